@@ -242,7 +242,9 @@ impl RemoteActor {
     /// A reference that does not keep the actor alive.
     #[must_use]
     pub fn downgrade(&self) -> WeakRemoteActor {
-        let (wire, object, owner) = (self.wire.clone(), self.object, self.owner);
+        let wire = self.wire.clone();
+        let object = self.object;
+        let owner = self.owner;
         WeakRemoteActor { wire, object, owner, client: self.client.clone() }
     }
 
@@ -370,7 +372,8 @@ impl RemoteActor {
 
     /// An argument of the constructor is an error, or cannot be encoded.
     pub(super) fn cannot_start(self: &Arc<Self>, error: &TaskError) {
-        let (actor, reason) = (self.id(), KnownCause::failed_constructor(&error));
+        let actor = self.id();
+        let reason = KnownCause::failed_constructor(&error);
         self.decide(|core, effects| core.on_kill(&reason, effects));
         if let Some(client) = self.client.upgrade() {
             client.on_end_requested(actor, ActorDeath::CreationFailed { message: reason.clone() });
@@ -507,7 +510,8 @@ impl RemoteActor {
     /// A call was answered. Returns it if it was in flight.
     fn on_answer(self: &Arc<Self>, call: TaskId) -> Option<PendingCall> {
         let mut inner = self.inner.lock();
-        let (answered, is_next_alone) = (inner.core.on_answer(call), inner.core.is_next_alone());
+        let answered = inner.core.on_answer(call);
+        let is_next_alone = inner.core.is_next_alone();
         self.report_pause(inner);
         if let Some(client) = is_next_alone.then(|| self.client.upgrade()).flatten() {
             let actor = self.clone();
@@ -677,13 +681,15 @@ impl RemoteActor {
                 call.task.on_unanswered(TaskErrorKind::ActorUnavailable { actor: actor(), method, reason }.into());
             }
             ActorCallEffect::Full(call) => {
-                let (head, limit) = (call.task.head(), self.wire.max_pending_calls);
+                let head = call.task.head();
+                let limit = self.wire.max_pending_calls;
                 let error = no_room(actor(), head.name().to_owned(), limit, head.attempts());
                 call.task.on_unanswered(error.into());
             }
             ActorCallEffect::AwaitAnswers => {
                 let Some(client) = self.client.upgrade() else { return };
-                let (actor, delivery) = (Arc::downgrade(self), client.link.delivery());
+                let actor = Arc::downgrade(self);
+                let delivery = client.link.delivery();
                 client.peers.spawn(async move {
                     delivery.await;
                     if let Some(actor) = actor.upgrade() {

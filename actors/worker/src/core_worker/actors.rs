@@ -89,7 +89,8 @@ fn node_ended(reason: &str) -> ActorStatus {
 }
 
 fn record_death(gcs: &GcsPort, info: &ActorInfo, death: ActorDeath) -> Result<(), GcsError> {
-    let (actor, step) = (info.spec.id, ActorStep::Dead(death));
+    let actor = info.spec.id;
+    let step = ActorStep::Dead(death);
     match gcs.write(ActorWrite::Step { actor, incarnation: info.incarnation, step }) {
         // The managing node was faster.
         Ok(_) | Err(GcsError::Refused(_)) => Ok(()),
@@ -101,7 +102,8 @@ impl ActorClient {
     /// Registers a new actor with its managing node. The arguments follow with [`ActorClient::construct`].
     pub fn declare(self: &Arc<Self>, new: NewActor, wire: WireActor) -> Arc<RemoteActor> {
         let supervised = new.options.supervisor.map(|_| new.options.clone());
-        let (object, owner) = (object_of(new.spec.id), new.owner);
+        let object = object_of(new.spec.id);
+        let owner = new.owner;
         let actor = RemoteActor::new(wire, (object, owner), new.options.strategy.group(), self);
         actor.on_declared(new.spec.resources.clone());
         self.insert(&actor);
@@ -157,7 +159,8 @@ impl ActorClient {
             Ok((args, stored)) => {
                 let refs = args.iter().flat_map(WireArg::values).flat_map(|value| &value.refs);
                 let objects: Vec<ObjectId> = refs.map(|wire| wire.id).collect();
-                let (client, has_refs) = (Arc::downgrade(self), !objects.is_empty());
+                let client = Arc::downgrade(self);
+                let has_refs = !objects.is_empty();
                 actor.keep(Arc::new(KeptRefs { client, managing_node, objects, _kept: (kept, stored) }), has_refs);
                 self.link.to_actor_manager(actor.managing_node(), ActorRequest::Construct { actor: actor.id(), args });
             }
@@ -250,7 +253,9 @@ impl ActorClient {
         self: &Arc<Self>,
         weak: &WeakRemoteActor,
     ) -> Result<Option<Arc<RemoteActor>>, NoAnswer> {
-        let (id, object, owner) = (weak.wire.id, weak.object, weak.owner);
+        let id = weak.wire.id;
+        let object = weak.object;
+        let owner = weak.owner;
         if self.find(id).is_some_and(|known| known.is_ended()) {
             return Ok(None);
         }
@@ -321,7 +326,9 @@ impl ActorClient {
     pub fn check_actor(&self, gcs: &GcsPort, actor: ActorId) -> Result<(), GcsError> {
         let info = gcs.actor(actor)?.filter(|info| info.state == ActorState::DependenciesUnready);
         let owner = info.and_then(|info| info.spec.owner);
-        owner.iter().for_each(|owner| self.link.to_actor_manager(owner.node, ActorRequest::Watch(actor)));
+        if let Some(owner) = &owner {
+            self.link.to_actor_manager(owner.node, ActorRequest::Watch(actor));
+        }
         Ok(())
     }
 

@@ -69,7 +69,10 @@ impl BlockedDetector {
         if self.expired == Some(lease) {
             return false;
         }
-        (self.serving, self.owner, self.has_cpu, self.probed) = (Some(lease), owner, has_cpu, None);
+        self.serving = Some(lease);
+        self.owner = owner;
+        self.has_cpu = has_cpu;
+        self.probed = None;
         true
     }
 
@@ -81,7 +84,8 @@ impl BlockedDetector {
             1 => None,
             2 => Some(WorkerToNode::Quiet(lease)),
             _ => {
-                (self.expired, self.yielding) = (Some(lease), Some(lease));
+                self.expired = Some(lease);
+                self.yielding = Some(lease);
                 Some(WorkerToNode::Expired(lease))
             }
         }
@@ -104,7 +108,8 @@ impl BlockedDetector {
     /// All tasks are blocked, and stay so until other workers have run their children. Returns a change that the node must know.
     pub(super) fn on_blocked_for_children(&mut self, progress: u64) -> Option<WorkerToNode> {
         let serving = self.serving?;
-        (self.progress, self.looks) = (progress, LOOKS);
+        self.progress = progress;
+        self.looks = LOOKS;
         (self.notified.replace(serving) != Some(serving)).then_some(WorkerToNode::Blocked(serving))
     }
 

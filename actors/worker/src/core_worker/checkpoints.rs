@@ -99,7 +99,8 @@ impl ActorHost {
 
     /// A hosted actor has saved a checkpoint, or has logged a call.
     pub(super) fn on_checkpoint(&self, actor: ActorId, calls: u64, update: StateUpdate) {
-        let (answers, updates) = (self.hosted.on_checkpoint(actor, calls, &update), vec![update]);
+        let answers = self.hosted.on_checkpoint(actor, calls, &update);
+        let updates = vec![update];
         match (self.hosted.lease_of(actor), &updates[0]) {
             (Some((managing_node, lease)), _) => {
                 let request = ActorRequest::Checkpoint { actor, lease, calls, updates, answers };
@@ -119,7 +120,8 @@ impl ActorHost {
     pub fn import_checkpoint(&self, managing_node: NodeId, checkpoint: &Bytes) -> Result<Parts, TaskError> {
         let damaged = || TaskErrorKind::codec("a checkpoint", CheckpointHeader::defect(checkpoint));
         let (state, values) = CheckpointHeader::decode(checkpoint).ok_or_else(damaged)?;
-        let (counted, from) = (ids(&state), ProcessId::manager(managing_node));
+        let counted = ids(&state);
+        let from = ProcessId::manager(managing_node);
         let WireForm::Inline(state) = self.values.import(from, state) else { return Err(damaged()) };
         let keeper = CheckpointHeader::of(checkpoint).and_then(|header| header.keeper);
         if let Some(keeper) = keeper {
@@ -150,7 +152,9 @@ impl ActorHost {
                 return;
             };
             let timers = cell.timers_of_life();
-            timers.iter().for_each(|timer| timer.pause(round));
+            for timer in &timers {
+                timer.pause(round);
+            }
             // Without this wait, the calls of the next host could overtake those of this one.
             let is_quiet =
                 || !timers.iter().any(TimerHandle::is_ticking) && cell.load() == (0, 0) && !host.actors.has_any_calls();
@@ -165,7 +169,9 @@ impl ActorHost {
                 false => save(cell).and_then(|state| host.export_for_move(actor, &state)),
             };
             if state.is_err() {
-                timers.iter().for_each(|timer| timer.resume(round));
+                for timer in &timers {
+                    timer.resume(round);
+                }
             }
             host.link.to_actor_manager(managing_node, ActorRequest::StateSaved { actor, round, state });
         });
@@ -203,7 +209,9 @@ impl ActorHost {
         // The last reference to a timer drops its callback, which is user code.
         self.on_worker_thread(move |host| {
             let cell = host.link.engine().and_then(|engine| engine.actors.get(actor));
-            cell.iter().flat_map(|cell| cell.timers_of_life()).for_each(|timer| timer.resume(round));
+            for timer in cell.iter().flat_map(|cell| cell.timers_of_life()) {
+                timer.resume(round);
+            }
             drop(host.actors.take_kept_for_move(actor));
         });
     }
@@ -224,7 +232,8 @@ impl ActorClient {
     /// Releases the references of a move, once the new host has had time to register.
     pub(super) fn release_refs(self: &Arc<Self>, actor: ActorId) {
         let Some(refs) = self.take_refs(actor) else { return };
-        let (client, delivery) = (Arc::downgrade(self), self.link.delivery());
+        let client = Arc::downgrade(self);
+        let delivery = self.link.delivery();
         self.peers.spawn(async move {
             delivery.await;
             if let Some(client) = client.upgrade() {

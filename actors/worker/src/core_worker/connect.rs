@@ -170,7 +170,8 @@ fn first_to_answer<T>(
 /// executable.
 fn first_byte(stream: &mut UnixStream, socket: &Path) -> Result<io::Cursor<[u8; 1]>, ConnectError> {
     let failed = |source| ConnectError::Io { socket: socket.to_owned(), source };
-    let (since, mut first) = (Instant::now(), [0]);
+    let since = Instant::now();
+    let mut first = [0];
     stream.set_read_timeout(Some(PROBE_AFTER)).map_err(failed)?;
     loop {
         match stream.read_exact(&mut first) {
@@ -277,7 +278,8 @@ impl DrainObserver {
     /// # Errors
     /// [`ConnectError`].
     pub fn connect(via: &Found, node: NodeId) -> Result<Self, ConnectError> {
-        let (socket, hello) = (via.socket(), Hello { version: PROTOCOL_VERSION, caller: Caller::ObserveDrain(node) });
+        let socket = via.socket();
+        let hello = Hello { version: PROTOCOL_VERSION, caller: Caller::ObserveDrain(node) };
         connect_unix(&socket, &hello).map(Self).map_err(|source| ConnectError::Io { socket, source })
     }
 

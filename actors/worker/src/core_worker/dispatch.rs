@@ -67,7 +67,8 @@ impl CoreWorker {
     /// Handles a message of another process, on any thread. It may drop the last reference to a user value, and that may panic.
     pub(super) fn on_message(self: &Arc<Self>, from: ProcessId, frame: WorkerToWorker) {
         if let Err(panic) = panics::catch(|| self.dispatch(from, frame)) {
-            let (at, message) = (panic.location, panic.message);
+            let at = panic.location;
+            let message = panic.message;
             actinic_actors_base::log!(error, %at, message, "a value that came with a task or result panicked in its destructor");
         }
     }
@@ -158,7 +159,8 @@ impl CoreWorker {
         let (ref_effects, lent) = self.values.references.on_process_died(process);
         if !lent.is_empty() {
             // Processes with references from the lost one register with the owners meanwhile.
-            let (core, delivery) = (Arc::downgrade(self), self.link.delivery());
+            let core = Arc::downgrade(self);
+            let delivery = self.link.delivery();
             self.peers.spawn(async move {
                 delivery.await;
                 if let Some(core) = core.upgrade() {
@@ -248,7 +250,9 @@ impl CoreWorker {
             ActorNotice::KeepRefs { host, refs, is_current } => self.actors.keep_refs(actor, host, *refs, is_current),
             ActorNotice::Granted(gpus) => self.actors.find(actor).map_or((), |actor| actor.on_granted(gpus)),
             ActorNotice::DelaysDrain(node) => {
-                self.actors.find(actor).iter().for_each(|actor| actor.on_delays_drain(node))
+                if let Some(actor) = &self.actors.find(actor) {
+                    actor.on_delays_drain(node);
+                }
             }
             ActorNotice::ReleaseRefs => self.actors.release_refs(actor),
             ActorNotice::SaveState { round } => self.host.save_for_move(actor, round),
@@ -300,7 +304,9 @@ impl FrameHandler for NodeHandler {
                     }
                 }
                 NodeToWorker::Probe(lease) => {
-                    core.runner.receiver.on_probe(lease).iter().for_each(|reply| core.link.send(reply))
+                    if let Some(reply) = &core.runner.receiver.on_probe(lease) {
+                        core.link.send(reply);
+                    }
                 }
                 NodeToWorker::ProbeOwner { lease, worker } => {
                     _ = core.peers.send(worker, &WorkerToWorker::KeepLease(lease))

@@ -221,9 +221,12 @@ mod tests {
 
     #[test]
     fn each_worker_of_a_task_with_several_attempts_is_remembered_once() {
-        let (parents, task) = (EndedParents::default(), TaskId::driver(JobId(1)).child(1));
+        let parents = EndedParents::default();
+        let task = TaskId::driver(JobId(1)).child(1);
         let worker = |number| ProcessId { node: NodeId(1), worker: WorkerId(number) };
-        [1, 2, 1].iter().for_each(|number| parents.add_worker(task, worker(*number)));
+        for number in &[1, 2, 1] {
+            parents.add_worker(task, worker(*number));
+        }
         assert_eq!(parents.take_workers(task)[..], [worker(1), worker(2)]);
         assert!(parents.take_workers(task).is_empty());
     }

@@ -105,7 +105,9 @@ impl CoreWorker {
         self.submitter.carry_out(effects);
         self.link.send(&WorkerToNode::Group(PlacementGroupRequest::Remove(group)));
         // The nodes end them, too, but a call that follows could arrive earlier.
-        self.actors.in_group(group).iter().for_each(|actor| actor.end(GROUP_REMOVED, false));
+        for actor in &self.actors.in_group(group) {
+            actor.end(GROUP_REMOVED, false);
+        }
         let waiting = self.groups.remove(group);
         if let Some(engine) = self.link.engine() {
             engine.gcs.group_removed(group);
@@ -130,7 +132,8 @@ impl CoreWorker {
                 }
                 self.link.to_manager_of(actor, owner, ActorRequest::Watch(actor));
             } else if owner.node == node {
-                let (reason, exit) = (reason.clone(), Exit::Failed(reason.clone()));
+                let reason = reason.clone();
+                let exit = Exit::Failed(reason.clone());
                 self.actors.on_actor_status(actor, ActorStatus::Dead { reason, exit, host_answers: false });
             }
         }

@@ -124,7 +124,9 @@ impl TaskRunner {
     }
 
     pub(super) fn send_answers(&self, answers: impl IntoIterator<Item = Answer>) {
-        answers.into_iter().for_each(|answer| self.send_answer(answer));
+        for answer in answers {
+            self.send_answer(answer);
+        }
     }
 
     /// A caller repeats a call after it has lost the connection to a host of the actor. Returns false if the state does not contain the

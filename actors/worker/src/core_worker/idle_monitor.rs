@@ -233,7 +233,9 @@ impl IdleMonitor {
         if self.is_owner()
             || self.link.engine().is_some_and(|engine| task_registry::has_work_beside(engine.tag, &tasks))
         {
-            tasks.iter().for_each(|task| _ = cancel::cancel(task));
+            for task in &tasks {
+                let _ = cancel::cancel(task);
+            }
         } else if !tasks.is_empty() {
             self.link.send(&WorkerToNode::Expendable(lease));
         }

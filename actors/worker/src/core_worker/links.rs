@@ -25,13 +25,16 @@ impl ActorClient {
     pub fn link_actors(&self, ends: [LinkedActor; 2], is_linked: bool) -> Result<(), NoAnswer> {
         let managers = ends.map(|end| ProcessId::manager(end.owner.node));
         self.queries.await_managers(&managers, |index, number| {
-            let (LinkedActor { id: actor, owner }, other) = (ends[index], ends[1 - index]);
+            let LinkedActor { id: actor, owner } = ends[index];
+            let other = ends[1 - index];
             self.link.to_manager_of(actor, owner, ActorRequest::Link { actor, other, is_linked, number: Some(number) });
         })
     }
 
     /// The supervisor of an actor is stopped, so this process sends it no further call.
     pub fn on_supervisor_stopped(&self, actor: ActorId) {
-        self.find(actor).iter().for_each(|actor| actor.refuse_calls(&Cause::SupervisorStopped.to_string()));
+        if let Some(actor) = &self.find(actor) {
+            actor.refuse_calls(&Cause::SupervisorStopped.to_string());
+        }
     }
 }

@@ -178,7 +178,9 @@ impl Queue {
                     let _ = writeln!(std::io::stderr(), "(actinic) {left_out} {text}");
                 }
             });
-            (state.busy, state.bytes, state.printed) = (false, state.bytes - text.len(), state.printed + 1);
+            state.busy = false;
+            state.bytes -= text.len();
+            state.printed += 1;
             self.changed.notify_all();
         }
     }

@@ -102,7 +102,8 @@ struct Source {
 
 impl Source {
     async fn call(&self, received: u64) -> io::Result<TcpChannel> {
-        let (purpose, limit) = (Purpose::Ring(self.address.clone()), NetLimits::default().handshake_max);
+        let purpose = Purpose::Ring(self.address.clone());
+        let limit = NetLimits::default().handshake_max;
         let (mut stream, _) =
             handshake::call(&self.address, &self.membership, purpose, limit).await.map_err(|error| match error {
                 NetError::Io { source, .. } => source,

@@ -36,7 +36,9 @@ pub(super) fn hand_over() {
         all.borrow_mut().iter_mut().filter_map(Option::take).collect()
     };
     let all = NEXT.try_with(take).unwrap_or_default();
-    all.into_iter().for_each(NextWork::hand_over);
+    for work in all {
+        work.hand_over();
+    }
 }
 
 #[cfg(test)]

@@ -280,7 +280,9 @@ impl PeerConnections {
         peer: Option<Arc<PeerConnection>>,
     ) -> Option<Vec<DeferredEvent>> {
         let Some(waiting) = self.deferred_events.lock().remove(&to) else {
-            peer.into_iter().for_each(|peer| peer.shut());
+            if let Some(peer) = peer {
+                peer.shut();
+            }
             return None;
         };
         self.routes.lock().entry(to).or_insert(peer.map_or(Route::Relayed, Route::Direct));
@@ -317,7 +319,8 @@ impl PeerConnections {
         closed_connections: &[ConnectionId],
         channel: Channel,
     ) -> io::Result<(Arc<PeerConnection>, bool)> {
-        let (mut lost, mut gone) = (false, Vec::new());
+        let mut lost = false;
+        let mut gone = Vec::new();
         // The lock is held until the connection is registered, so that replies to its first messages use it, and not one that has
         // ended.
         let mut routes = self.routes.lock();
@@ -333,7 +336,9 @@ impl PeerConnections {
         if lost {
             routes.insert(other, Route::Direct(peer.clone()));
             drop(routes);
-            gone.iter().filter_map(Weak::upgrade).for_each(|peer| peer.shut());
+            for peer in gone.iter().filter_map(Weak::upgrade) {
+                peer.shut();
+            }
         } else if name.caller == other {
             routes.entry(other).or_insert_with(|| Route::Direct(peer.clone()));
         }
@@ -343,7 +348,9 @@ impl PeerConnections {
     /// The other process has closed these connections. Returns whether messages are lost.
     pub(super) fn on_closed_by(&self, from: ProcessId, names: &[ConnectionId]) -> bool {
         let gone = self.remote.lock().on_given_up(from, names);
-        gone.iter().flatten().filter_map(Weak::upgrade).for_each(|peer| peer.shut());
+        for peer in gone.iter().flatten().filter_map(Weak::upgrade) {
+            peer.shut();
+        }
         gone.is_some()
     }
 
@@ -395,11 +402,15 @@ impl PeerConnections {
         let may_arrive =
             |peer: &Arc<PeerConnection>| !is_node_lost && peer.session().is_some_and(|session| session.is_direct());
         let (awaited, complete): (Vec<_>, Vec<_>) = open.iter().filter_map(Weak::upgrade).partition(may_arrive);
-        complete.iter().for_each(|peer| peer.shut());
+        for peer in &complete {
+            peer.shut();
+        }
         if !awaited.is_empty() {
             self.spawn(async move {
                 tokio::time::sleep(Duration::from_millis(GONE_MS_MAX)).await;
-                awaited.iter().for_each(|peer| peer.shut());
+                for peer in &awaited {
+                    peer.shut();
+                }
             });
         }
         None

@@ -65,7 +65,9 @@ impl PlacementGroups {
     /// The node has ended, and with it all groups.
     pub(super) fn fail_all(&self) {
         let all = std::mem::take(&mut *self.waiting.lock());
-        all.into_values().filter_map(|own| own.on_placed).for_each(|on_placed| on_placed(Err(disconnected())));
+        for on_placed in all.into_values().filter_map(|own| own.on_placed) {
+            on_placed(Err(disconnected()));
+        }
     }
 }
 

@@ -102,7 +102,9 @@ pub(super) type ReadyConnections = SmallVec<[Arc<PeerConnection>; 4]>;
 
 impl NextWork for ReadyConnections {
     fn hand_over(self: Box<Self>) {
-        self.into_iter().for_each(PeerConnection::serve_elsewhere);
+        for connection in *self {
+            connection.serve_elsewhere();
+        }
     }
 }
 
@@ -215,7 +217,9 @@ impl Poller {
     pub fn flush(&self) {
         if self.has_listed.swap(false, Ordering::AcqRel) {
             let listed = std::mem::take(&mut *self.listed.lock());
-            listed.iter().for_each(|peer| peer.flush(true));
+            for peer in &listed {
+                peer.flush(true);
+            }
         }
     }
 
@@ -354,7 +358,9 @@ impl Poller {
         if polling.polled_at > polling.ticked_at + ROUND_MAX {
             polling.ticked_at = polling.polled_at;
             let connections = self.connections.lock();
-            connections.iter().for_each(|(_, peer)| peer.tick());
+            for (_, peer) in connections.iter() {
+                peer.tick();
+            }
             self.is_crowded.store(connections.iter().any(|(_, peer)| peer.is_crowded()), Ordering::Relaxed);
         }
         let unreported = ready.len();
@@ -362,7 +368,9 @@ impl Poller {
             let peer = self.connections.lock().get(event.token().0).cloned();
             ready.extend(peer.inspect(|peer| peer.on_event(event.is_read_closed())));
         }
-        ready[unreported..].iter().for_each(|peer| polling.on_event(peer));
+        for peer in &ready[unreported..] {
+            polling.on_event(peer);
+        }
         ready
     }
 
@@ -402,13 +410,17 @@ impl Poller {
     /// Closes all connections.
     pub fn close(&self) {
         let all: Vec<Arc<PeerConnection>> = self.connections.lock().iter().map(|(_, peer)| peer.clone()).collect();
-        all.iter().for_each(|peer| peer.shut_channel());
+        for peer in &all {
+            peer.shut_channel();
+        }
     }
 
     /// Closes the connections of all sessions, which continue.
     pub(super) fn break_connections(&self) {
         let all: Vec<Arc<PeerConnection>> = self.connections.lock().iter().map(|(_, peer)| peer.clone()).collect();
-        all.iter().filter_map(|peer| peer.session()).for_each(|session| session.break_connection());
+        for session in all.iter().filter_map(|peer| peer.session()) {
+            session.break_connection();
+        }
     }
 
     /// Called by the monitor at each tick.

@@ -132,10 +132,13 @@ impl Queries {
     /// request. The loss of a node counts as an answer.
     pub(super) fn await_managers(&self, managers: &[ProcessId], send: impl Fn(usize, u64)) -> Result<(), NoAnswer> {
         let engine = self.link.engine().filter(|_| !self.link.is_gone()).ok_or(NoAnswer)?;
-        let (asker, until) = (Latch::after(managers.len()), Instant::now() + Duration::from_millis(DELAY_MS_MAX));
+        let asker = Latch::after(managers.len());
+        let until = Instant::now() + Duration::from_millis(DELAY_MS_MAX);
         let queries: Vec<_> = managers.iter().map(|manager| (*manager, Query::Ready)).collect();
         let first = self.open(&queries, &asker);
-        (first..).take(managers.len()).enumerate().for_each(|(index, number)| send(index, number));
+        for (index, number) in (first..).take(managers.len()).enumerate() {
+            send(index, number);
+        }
         blocking::sleep_on(&engine, &asker, Some(until));
         self.close(first, managers.len());
         (Instant::now() < until).then_some(()).ok_or(NoAnswer)

@@ -28,7 +28,9 @@ impl ActorHost {
     #[must_use]
     pub fn has_ended_in_host(&self, info: &ActorInfo) -> bool {
         let Some(ActorLocation { node, worker }) = info.location else { return false };
-        let (host, query, began) = (ProcessId { node, worker }, Query::HasEnded(info.spec.id), Instant::now());
+        let host = ProcessId { node, worker };
+        let query = Query::HasEnded(info.spec.id);
+        let began = Instant::now();
         if host == self.link.me() {
             return self.has_ended_here(info.spec.id);
         }
@@ -69,8 +71,11 @@ impl CoreWorker {
         let Some(engine) = self.link.engine().filter(|engine| engine.config.job == job) else {
             return WorkReport { known: vec![self.link.me()], ..WorkReport::default() };
         };
-        let (stats, port) = (engine.stats(), &engine.actors.port);
-        step.iter().for_each(|_| port.begin_drain());
+        let stats = engine.stats();
+        let port = &engine.actors.port;
+        if step.is_some() {
+            port.begin_drain();
+        }
         let is_busy = step.zip(port.services.get()).is_some_and(|(step, services)| services.on_drain_step(step))
             || task_registry::snapshot(engine.tag).iter().any(|task| task.head().state() != TaskState::Done)
             || self.actors.has_ending()
@@ -84,7 +89,8 @@ impl CoreWorker {
     /// submitted. The job is over if this is the same twice in a row: work that moves between two processes escapes one look.
     pub(super) fn work_elsewhere(&self) -> Option<u64> {
         let engine = self.link.engine()?;
-        let (job, step) = (engine.config.job, engine.actors.port.drain_step().filter(|_| self.link.is_driver()));
+        let job = engine.config.job;
+        let step = engine.actors.port.drain_step().filter(|_| self.link.is_driver());
         // Read first, so that the host of an actor that starts meanwhile is known.
         let has_starting = step.is_some() && self.actors.has_starting();
         // A message that waits for a host is no task yet.
@@ -118,7 +124,9 @@ impl CoreWorker {
             let queries: Vec<_> = next.drain(..).map(|process| (process, Query::Work(job, step))).collect();
             for ((process, _), answer) in queries.iter().zip(self.queries.query(&queries)) {
                 let mut report = if let Some(QueryResult::Work(report)) = answer { Some(report) } else { None };
-                report.iter_mut().for_each(|report| next.append(&mut report.known));
+                if let Some(report) = &mut report {
+                    next.append(&mut report.known);
+                }
                 reports.push((*process, report));
             }
         }

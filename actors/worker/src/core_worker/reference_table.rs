@@ -238,7 +238,8 @@ impl ReferenceTable {
 
     /// Registers a reference that waits for its value. Returns whether the value must be requested from the owner.
     pub(super) fn await_value(&self, wanted: &Arc<BorrowedRef>) -> bool {
-        let (object, owner) = (wanted.wire().id, wanted.wire().owner);
+        let object = wanted.wire().id;
+        let owner = wanted.wire().owner;
         let mut requested = self.requested.lock();
         let is_first = !requested.contains_key(&object);
         let of_object = requested.entry(object).or_insert_with(|| Requested { owner, waiting: Vec::new() });

@@ -135,14 +135,17 @@ impl PeerConnections {
         };
         let peers = self.clone();
         spawn::local(async move {
-            let (mut pending_handshakes, places) = (PendingHandshakes::new(), Arc::new(Semaphore::new(CALLERS_MAX)));
+            let mut pending_handshakes = PendingHandshakes::new();
+            let places = Arc::new(Semaphore::new(CALLERS_MAX));
             let refused = Arc::new(RejectionLog::default());
             loop {
                 let Ok((socket, caller)) = listener.accept().await else {
                     tokio::time::sleep(ACCEPT_AGAIN).await;
                     continue;
                 };
-                let (peers, membership, places) = (peers.clone(), membership.clone(), places.clone());
+                let peers = peers.clone();
+                let membership = membership.clone();
+                let places = places.clone();
                 let notes = refused.clone();
                 let displaced = pending_handshakes.admit(caller, async move {
                     let hello = greet(peers, membership, places, socket);
@@ -194,12 +197,17 @@ impl PeerConnections {
             ConnectionEnd::Known => return true,
             ConnectionEnd::First(connections) => connections,
         };
-        connections.iter().filter_map(Weak::upgrade).for_each(|peer| peer.shut());
-        let (peers, reason) = (Arc::downgrade(self), reason.to_owned());
+        for peer in connections.iter().filter_map(Weak::upgrade) {
+            peer.shut();
+        }
+        let peers = Arc::downgrade(self);
+        let reason = reason.to_owned();
         self.spawn(async move {
             tokio::time::sleep(Duration::from_millis(GONE_MS_MAX)).await;
             let Some(peers) = peers.upgrade() else { return };
-            peers.due().into_iter().for_each(|process| peers.report_loss(process, &reason));
+            for process in peers.due() {
+                peers.report_loss(process, &reason);
+            }
         });
         true
     }
@@ -227,7 +235,9 @@ impl PeerConnections {
         });
         let Some(waiting) = self.on_attempt_ended(to, peer.ok()) else { return };
         if let Some(port) = self.port.upgrade() {
-            waiting.into_iter().for_each(|event| port.on_reached(to, event));
+            for event in waiting {
+                port.on_reached(to, event);
+            }
         }
         self.poller().flush();
     }

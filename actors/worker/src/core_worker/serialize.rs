@@ -213,7 +213,9 @@ impl Values {
         let refs = values.iter().flat_map(|value| &value.refs);
         self.not_gone_out(to, &refs.map(|wire| wire.id).collect::<Vec<ObjectId>>());
         let passed = values.iter().filter_map(|value| value.remote.as_deref()).filter(|locator| locator.given);
-        passed.for_each(|locator| self.objects.take_back(locator));
+        for locator in passed {
+            self.objects.take_back(locator);
+        }
     }
 
     /// Moves the largest values of a message to the object store until the others fit into its frame. `values` returns the values of one
@@ -242,7 +244,8 @@ impl Values {
                 break;
             }
             bytes -= value.size_bytes();
-            let (meta, buffers) = (std::mem::take(&mut value.meta), std::mem::take(&mut value.buffers));
+            let meta = std::mem::take(&mut value.meta);
+            let buffers = std::mem::take(&mut value.buffers);
             // The message contains the references.
             let encoded = Encoded { meta: meta.into(), buffers, refs: Vec::new() };
             moved.push((value, self.objects.put(&engine, id(place), encoded)?));

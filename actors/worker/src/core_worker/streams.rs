@@ -61,7 +61,8 @@ impl TaskSubmitter {
     /// A task was sent. If it returns a stream, its first credit follows.
     pub(super) fn connect_stream(self: &Arc<Self>, task: &dyn Task) {
         let Some(stream) = task.stream() else { return };
-        let (submitter, task) = (Arc::downgrade(self), task.head().id);
+        let submitter = Arc::downgrade(self);
+        let task = task.head().id;
         stream.on_sent(Arc::new(move |credit| {
             let Some(submitter) = submitter.upgrade() else { return };
             if let Some(worker) = submitter.streams.worker_of(task) {

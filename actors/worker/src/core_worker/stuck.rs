@@ -72,11 +72,9 @@ impl ActorHost {
             return;
         }
         let mut by_caller: SortedMap<ProcessId, Vec<Arc<dyn Task>>> = SortedMap::new();
-        self.runner
-            .receiver
-            .take_calls(actor)
-            .into_iter()
-            .for_each(|(caller, call)| by_caller.entry(caller).or_default().push(call));
+        for (caller, call) in self.runner.receiver.take_calls(actor) {
+            by_caller.entry(caller).or_default().push(call);
+        }
         for (caller, mut calls) in by_caller {
             shutdown::sort_latest_first(&mut calls);
             let unstarted: Vec<TaskId> =

@@ -153,7 +153,8 @@ impl TaskReceiver {
 
     /// Whether a received task has not ended, and whether a received call has not.
     pub(super) fn is_serving(&self) -> (bool, bool) {
-        let (mut tasks, mut calls) = (false, false);
+        let mut tasks = false;
+        let mut calls = false;
         for execution in self.inbound.lock().running() {
             match execution.to {
                 ReplyTo::Task(_) => tasks = true,
@@ -279,7 +280,8 @@ mod tests {
         let count = |task: &Arc<dyn Task>| receiver.executions(task.head().id).len();
         let (first, first_key) = receive(&receiver, 1, TASK);
         assert_eq!(count(&first), 1);
-        let ((second, _), _again) = (receive(&receiver, 2, TASK), receive(&receiver, 1, CALL));
+        let (second, _) = receive(&receiver, 2, TASK);
+        let _again = receive(&receiver, 1, CALL);
         assert_eq!((count(&first), count(&second)), (2, 1));
         receiver.on_done(first_key, None);
         receiver.on_stolen(second.head().id, TASK);
@@ -289,7 +291,8 @@ mod tests {
     #[test]
     fn taken_executions_run_until_they_end() {
         let receiver = TaskReceiver::new(SortedMap::new());
-        let (task, call) = (receive(&receiver, 1, TASK), receive(&receiver, 2, CALL));
+        let task = receive(&receiver, 1, TASK);
+        let call = receive(&receiver, 2, CALL);
         let ends = |key| receiver.on_done(key, None).is_some();
         assert_eq!(receiver.take_calls(ACTOR).len(), 1);
         assert_eq!(receiver.take_calls(ACTOR).len(), 0);

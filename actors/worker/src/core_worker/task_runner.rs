@@ -42,7 +42,9 @@ impl TaskRunner {
     }
 
     pub(super) fn on_caller_left(&self, owner: ProcessId, task: TaskId) {
-        self.receiver.executions(task).into_iter().for_each(|task| task.head().mark_withdrawn());
+        for task in self.receiver.executions(task) {
+            task.head().mark_withdrawn();
+        }
         self.cancel_here(owner, task, CancelMode::Interrupt);
     }
 
@@ -51,7 +53,10 @@ impl TaskRunner {
         let inputs = run.large_inputs();
         let args = ReceivedArgs::of(&*self.values, from, std::mem::take(&mut run.args));
         let Some(engine) = self.link.engine() else { return };
-        let (id, function, has_cpu, is_additional) = (run.id, run.function, run.has_cpu, run.is_additional);
+        let id = run.id;
+        let function = run.function;
+        let has_cpu = run.has_cpu;
+        let is_additional = run.is_additional;
         if !self.receiver.serve(lease, Some(from), has_cpu) {
             drop(args);
             let _ = self.peers.send(from, &WorkerToWorker::TasksStolen { lease, tasks: vec![id] });

@@ -354,7 +354,8 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         self.lost = self.sent;
         let unstarted = std::mem::take(&mut self.unstarted);
         self.flow.relayed_bytes = 0;
-        let (mut again, mut all_share) = (VecDeque::new(), true);
+        let mut again = VecDeque::new();
+        let mut all_share = true;
         for (place, InFlight { call, .. }) in self.under_way.take().into_iter().enumerate() {
             all_share &= !self.runs_alone(&call);
             let is_unstarted = unstarted.contains(&call.id()) && !call.was_lost();
@@ -400,7 +401,8 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
 
     fn pump(&mut self, effects: &mut Vec<ActorCallEffect<T>>) {
         let (ActorStatus::Alive { process, .. }, None) = (&self.place, self.moving) else { return };
-        let (process, mut batch) = (*process, 0);
+        let process = *process;
+        let mut batch = 0;
         while !self.flow.is_paused && !self.waiting.is_empty() {
             let waits_for_answer =
                 self.is_next_alone() && !self.under_way.is_empty() && self.flow.checks <= RELAYED_CHECKS_MAX;
@@ -426,8 +428,10 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     fn send_next(&mut self, process: ProcessId, effects: &mut Vec<ActorCallEffect<T>>) -> bool {
         let Some(call) = self.waiting.pop_front().filter(T::claim) else { return false };
         self.sent += 1;
-        (self.flow.checks, self.flow.last_runs_alone) = (0, self.runs_alone(&call));
-        let (number, at_once) = (self.sent, self.under_way.is_empty());
+        self.flow.last_runs_alone = self.runs_alone(&call);
+        self.flow.checks = 0;
+        let number = self.sent;
+        let at_once = self.under_way.is_empty();
         self.under_way.push(InFlight { id: call.id(), number, call: call.clone(), relayed_bytes: 0 });
         effects.push(ActorCallEffect::Send { process, call, number, at_once });
         true

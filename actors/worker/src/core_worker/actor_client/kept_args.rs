@@ -53,7 +53,8 @@ mod tests {
         let alive = ActorStatus::Alive { process, endpoints: Endpoints::default() };
         let dead = ActorStatus::Dead { reason: String::new(), exit: Exit::Normal, host_answers: true };
         for (built_once, has_refs, is_kept) in [(true, false, false), (true, true, true), (false, false, true)] {
-            let (mut kept, args) = (KeptArgs::default(), Arc::new(7));
+            let mut kept = KeptArgs::default();
+            let args = Arc::new(7);
             if built_once {
                 kept.set_built_once();
             }

@@ -170,7 +170,9 @@ impl ActorClient {
         state.ended_hosts.insert(process, ());
         let actors = state.answering.remove(&process).unwrap_or_default();
         drop(state);
-        actors.iter().filter_map(Weak::upgrade).for_each(|actor| actor.on_host_ended());
+        for actor in actors.iter().filter_map(Weak::upgrade) {
+            actor.on_host_ended();
+        }
     }
 
     /// The last handle of this process was dropped.
@@ -203,7 +205,9 @@ impl ActorClient {
     /// This process receives no status any more: drops all callbacks.
     pub(in crate::core_worker) fn drop_watches(&self) {
         let watched = std::mem::take(&mut self.state.lock().watched);
-        watched.into_values().flat_map(|(_, on_death)| on_death).for_each(panics::contain_drop);
+        for on_death in watched.into_values().flat_map(|(_, on_death)| on_death) {
+            panics::contain_drop(on_death);
+        }
     }
 
     pub(in crate::core_worker) fn on_owned(&self, actor: &Arc<RemoteActor>) {
@@ -236,7 +240,9 @@ impl ActorClient {
     #[must_use]
     pub(in crate::core_worker) fn take_dependants(&self, actor: ActorId) -> Option<Dependants> {
         let dependants = self.state.lock().dependants.remove(&actor)?;
-        dependants.handle.iter().for_each(|actor| actor.remove_handle());
+        if let Some(actor) = &dependants.handle {
+            actor.remove_handle();
+        }
         Some(dependants)
     }
 
@@ -269,7 +275,8 @@ impl ActorClient {
         if !has_left || !self.state.lock().moving.contains_key(&actor) {
             return;
         }
-        let (client, delivery) = (Arc::downgrade(self), self.link.delivery());
+        let client = Arc::downgrade(self);
+        let delivery = self.link.delivery();
         self.peers.spawn(async move {
             delivery.await;
             if let Some(client) = client.upgrade() {

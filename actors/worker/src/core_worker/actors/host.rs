@@ -62,15 +62,20 @@ impl ActorHost {
         host: HostActor,
         start: impl FnOnce(ActorImporter, HostActor) -> Result<(), TaskError>,
     ) {
-        let (actor, lease, managing_node) = (host.new.spec.id, host.lease, host.managing_node);
+        let actor = host.new.spec.id;
+        let lease = host.lease;
+        let managing_node = host.managing_node;
         log_label::hosts(actor, &host.new.spec.class_name, host.new.spec.name.as_deref());
         self.lineage.on_constructor_args(host.new.owner, &host.args);
 
         let held = host.new.spec.checkpoint_every.map(|_| HeldAnswers::new());
 
         let mut answered = SavedAnswers::default();
-        host.answers.iter().cloned().for_each(|answer| answered.add(answer));
-        let (is_detached, unsaved) = (host.new.owner.is_manager(), Vec::new());
+        for answer in host.answers.iter().cloned() {
+            answered.add(answer);
+        }
+        let is_detached = host.new.owner.is_manager();
+        let unsaved = Vec::new();
         let hosted = Hosted {
             managing_node,
             lease,
@@ -156,14 +161,17 @@ impl ActorHost {
             return;
         }
         let Some(engine) = self.link.engine() else { return };
-        let (id, function, classes) = (run.id, run.function, &self.hosted.classes);
+        let id = run.id;
+        let function = run.function;
+        let classes = &self.hosted.classes;
         let direct = classes.direct.filter(|(direct, _)| *direct == function);
         let imported = match direct {
             Some((_, import)) => import(args, actor, &run),
             None => match (engine.actors.get(actor), classes.methods.get(&function)) {
                 (Some(cell), Some(import)) => import(args, cell, run),
                 (None, _) => {
-                    let (actor, method) = (actor.to_string(), "a call".to_owned());
+                    let actor = actor.to_string();
+                    let method = "a call".to_owned();
                     let reason = "it is no longer in this worker".to_owned();
                     Err(TaskErrorKind::ActorUnavailable { actor, method, reason }.into())
                 }

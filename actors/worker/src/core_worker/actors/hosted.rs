@@ -326,9 +326,12 @@ mod tests {
 
     /// Hosts the actor under the lease with this number.
     fn host(hosted: &HostedActors, number: u64) {
-        let (managing_node, answered) = (NodeId(1), SavedAnswers::default());
+        let managing_node = NodeId(1);
+        let answered = SavedAnswers::default();
 
-        let (lease, is_detached, unsaved) = (lease(number), false, Vec::new());
+        let lease = lease(number);
+        let is_detached = false;
+        let unsaved = Vec::new();
         let new = Hosted {
             managing_node,
             lease,

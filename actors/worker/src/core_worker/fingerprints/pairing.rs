@@ -35,7 +35,8 @@ pub(crate) fn pair(before: &ValueOutline, after: &ValueOutline) -> Vec<Option<us
     if before == after {
         return before.refs.iter().enumerate().map(|(position, fingerprint)| fingerprint.map(|_| position)).collect();
     }
-    let (former, new) = (before.positions(), after.positions());
+    let former = before.positions();
+    let new = after.positions();
     let replacement = |fingerprint: &Option<Fingerprint>| {
         let fingerprint = fingerprint.as_ref()?;
         former.get(fingerprint).copied().flatten().and(*new.get(fingerprint)?)

@@ -28,7 +28,8 @@ impl<T> HeldAnswers<T> {
     #[must_use]
     #[allow(clippy::new_without_default)]
     pub fn new() -> Self {
-        let (ending, new) = (FxHashSet::default(), FxHashMap::default());
+        let ending = FxHashSet::default();
+        let new = FxHashMap::default();
         Self { ending, new, covered: SortedMap::new(), unsaved: SortedSet::new(), saved: 0 }
     }
 
@@ -60,7 +61,9 @@ impl<T> HeldAnswers<T> {
     pub fn on_checkpoint(&mut self, checkpoint: u64, mut visit: impl FnMut(&T)) {
         let later = self.unsaved.split_off(&(checkpoint + 1));
         for number in std::mem::replace(&mut self.unsaved, later) {
-            self.covered.get(&number).into_iter().for_each(|(_, answer)| visit(answer));
+            if let Some((_, answer)) = self.covered.get(&number) {
+                visit(answer);
+            }
         }
     }
 

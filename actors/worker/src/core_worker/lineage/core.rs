@@ -159,7 +159,9 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
                 self.bytes += new.bytes;
                 self.keep(&new.kept);
                 let Some(entry) = self.entries.get_mut(&task) else { return };
-                (entry.inputs, entry.bytes, entry.kept) = (new.inputs, new.bytes, new.kept.into_keys().collect());
+                entry.inputs = new.inputs;
+                entry.bytes = new.bytes;
+                entry.kept = new.kept.into_keys().collect();
                 self.by_age.insert(entry.number, task);
                 Known::Recipe(new.recipe)
             }
@@ -380,12 +382,15 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
         if let Known::Recipe(recipe) = std::mem::replace(&mut entry.recipe, Known::Missing(reason.to_owned())) {
             effects.push(LineageEffect::DropRecipe(recipe));
         }
-        let (inputs, kept) = (std::mem::take(&mut entry.inputs), std::mem::take(&mut entry.kept));
+        let inputs = std::mem::take(&mut entry.inputs);
+        let kept = std::mem::take(&mut entry.kept);
         if entry.recovery.as_ref().is_some_and(|recovery| !recovery.has_started) {
             self.on_failed(task, reason, effects);
         }
         self.keep_no_longer(&kept);
-        inputs.iter().for_each(|input| self.on_released(input.task, effects));
+        for input in &inputs {
+            self.on_released(input.task, effects);
+        }
     }
 
     // --- queries -----------------------------------------------------------------------------------------------------

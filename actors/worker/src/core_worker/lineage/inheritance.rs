@@ -177,7 +177,9 @@ impl Lineage {
         let is_due = inheritance.0.lock().get(&object).is_some_and(|entry| entry.value.is_none());
         if is_due && value.as_ref().err().and_then(loss_of_owner).is_none() {
             let inner = value.iter().flat_map(borrowed_in).filter(|inner| inner.owner == owner);
-            inner.for_each(|inner| self.request_inheritance(inner));
+            for inner in inner {
+                self.request_inheritance(inner);
+            }
             inheritance.set_value(object, &value.clone().map(|value| self.held(value)));
         }
     }
@@ -187,7 +189,9 @@ impl Lineage {
         let mut seen = SortedSet::new();
         let mut reached = borrowed_in(value);
         while !reached.is_empty() {
-            reached.iter().for_each(|wire| self.request_inheritance(*wire));
+            for wire in &reached {
+                self.request_inheritance(*wire);
+            }
             let owners: SortedSet<ProcessId> = reached.iter().map(|wire| wire.owner).collect();
             self.queries.query(&owners.into_iter().map(|owner| (owner, Query::Ready)).collect::<Vec<_>>());
             let values = reached.iter().filter_map(|wire| self.inheritance.value(wire.id)?.ok());
@@ -199,7 +203,9 @@ impl Lineage {
     pub(in crate::core_worker) fn cancel_inherited_from(&self, task: TaskId) {
         let call = |entry: &Inherited| entry.call.clone().filter(|_| entry.returned_by == Some(task));
         let calls: Vec<_> = self.inheritance.0.lock().values().filter_map(call).collect();
-        calls.iter().for_each(|call| call.cancel());
+        for call in &calls {
+            call.cancel();
+        }
     }
 
     /// This process has no reference to an object of another one any more.
@@ -224,7 +230,9 @@ impl Lineage {
         for (object, entry) in self.inheritance.0.lock().iter_mut() {
             unreceived.extend(entry.awaited_from.take_if(|sender| *sender == process).map(|_| *object));
         }
-        unreceived.into_iter().for_each(|object| self.on_forgotten(object));
+        for object in unreceived {
+            self.on_forgotten(object);
+        }
     }
 
     /// Requests a value from its owner.

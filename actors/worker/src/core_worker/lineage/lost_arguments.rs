@@ -38,8 +38,14 @@ impl Lineage {
                 lost.extend(is_lost.then(|| locator.clone()));
             }
         };
-        task.each_dependency(&mut |object| object.remote().iter().for_each(|remote| check(&remote.latest())));
-        task.recovered_inputs().iter().for_each(|(_, input)| check(input));
+        task.each_dependency(&mut |object| {
+            if let Some(remote) = &object.remote() {
+                check(&remote.latest());
+            }
+        });
+        for (_, input) in task.recovered_inputs() {
+            check(input);
+        }
         lost
     }
 
@@ -59,7 +65,8 @@ impl Lineage {
         }
         let recovering = Arc::new(Recovering { task, missing: AtomicUsize::new(lost.len()), error: Mutex::new(None) });
         for locator in lost {
-            let (lineage, recovering) = (self.clone(), recovering.clone());
+            let lineage = self.clone();
+            let recovering = recovering.clone();
             let then = move |recovered: Result<Option<WireForm>, TaskError>| {
                 if let Err(error) = recovered {
                     recovering.error.lock().get_or_insert(error);
@@ -73,7 +80,8 @@ impl Lineage {
     }
 
     fn on_arguments_recovered(&self, recovering: &Recovering) {
-        let (task, error) = (&recovering.task, recovering.error.lock().take());
+        let task = &recovering.task;
+        let error = recovering.error.lock().take();
         match (error, self.link.engine()) {
             _ if !(task.head().mark_queued() && task.head().claim()) => {}
             (Some(error), _) => task.fail(error),

@@ -128,7 +128,8 @@ pub(super) fn loss_of_owner(error: &TaskError) -> Option<String> {
 
 impl Orphans {
     fn insert(&self, source: OriginSource, (name, depth): (&'static str, u32), values: &[&WireForm], new: &NewRefs) {
-        let (outline, rerun) = (outline_of(values), Mutex::new(Rerun::NotNeeded));
+        let outline = outline_of(values);
+        let rerun = Mutex::new(Rerun::NotNeeded);
         let origin = Arc::new(Origin { source, name, depth, outline, rerun });
         let mut origins = self.origins.lock();
         for (position, inner) in refs_of(values).enumerate() {
@@ -200,7 +201,9 @@ impl Lineage {
     pub(in crate::core_worker) fn on_object(&self, from: ProcessId, object: ObjectId, outcome: WireOutcome) {
         let new = self.new_refs(std::slice::from_ref(&outcome), None);
         let outcome = outcome.map(|value| self.values.import(from, value));
-        outcome.iter().for_each(|value| self.orphans.insert_nested(object, value, &new));
+        if let Ok(value) = &outcome {
+            self.orphans.insert_nested(object, value, &new);
+        }
         self.on_inherited_value(from, object, &outcome);
         self.values.references.on_value(object, &outcome);
     }
@@ -415,7 +418,9 @@ impl Lineage {
 
     fn orphan_answered(&self, lender: ProcessId, object: ObjectId, outcome: &Result<WireForm, TaskError>) {
         let waiting = self.orphans.requested.lock().remove(&(lender, object));
-        waiting.into_iter().flatten().for_each(|then| then(outcome.clone()));
+        for then in waiting.into_iter().flatten() {
+            then(outcome.clone());
+        }
     }
 
     fn requested_orphans(&self, is_lender: impl Fn(ProcessId) -> bool) -> Vec<(ProcessId, ObjectId)> {
@@ -451,7 +456,9 @@ impl Origin {
         });
         let before = std::mem::replace(&mut *self.rerun.lock(), Rerun::Done(replacements.clone()));
         if let Rerun::UnderWay(waiting) = before {
-            waiting.into_iter().for_each(|then| then(replacements.clone()));
+            for then in waiting {
+                then(replacements.clone());
+            }
         }
     }
 }

@@ -121,8 +121,10 @@ impl Draft {
         task.each_dependency(&mut |object| dependencies.push(object));
         let stored_as = |object: &dyn Object| object.remote().map_or(object.id(), |remote| remote.locator().object);
         let dependencies = dependencies.into_iter().map(|object| (stored_as(&*object), object)).collect();
-        let (values, head) = (encoder.values.take(), task.head());
-        let (name, options) = (head.function(), head.options.clone());
+        let values = encoder.values.take();
+        let head = task.head();
+        let name = head.function();
+        let options = head.options.clone();
         let recipe = Recipe {
             run,
             values,
@@ -139,7 +141,9 @@ impl Draft {
     /// Completes the recipe. `is_computed` tells which inputs it need not keep. The caller drops the objects that the recipe does not need.
     pub(super) fn complete(self, is_computed: impl Fn(ObjectId) -> bool) -> (NewRecipe<Arc<Recipe>>, Unused) {
         let Self { mut recipe, dependencies } = self;
-        let (mut inputs, mut kept, mut unused) = (SortedSet::new(), SortedMap::new(), Vec::new());
+        let mut inputs = SortedSet::new();
+        let mut kept = SortedMap::new();
+        let mut unused = Vec::new();
         for value in &mut recipe.values {
             let Value::Kept(remote) = value else { continue };
             let object = remote.locator().object;

@@ -69,8 +69,11 @@ impl Recomputation {
             task_registry::enter(engine.tag, again.head().live(), Arc::downgrade(&again));
         }
         if recipe.call.is_some() {
-            return lineage
-                .on_worker_thread(move |lineage| recipe.call.iter().for_each(|call| call.submit(lineage, &again)));
+            return lineage.on_worker_thread(move |lineage| {
+                if let Some(call) = &recipe.call {
+                    call.submit(lineage, &again);
+                }
+            });
         }
         // It must not run in this process, which may be a driver.
         again.head().mark_suspect();
@@ -118,7 +121,9 @@ impl Task for Recomputation {
     }
 
     fn each_dependency(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
-        self.recipe.kept.iter().cloned().for_each(visit);
+        for object in self.recipe.kept.iter().cloned() {
+            visit(object);
+        }
     }
 
     fn stream(&self) -> Option<&dyn RemoteStream> {

@@ -261,7 +261,9 @@ impl Task for Resubmission {
     }
 
     fn each_dependency(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
-        self.inputs.iter().flatten().cloned().for_each(visit);
+        for object in self.inputs.iter().flatten().cloned() {
+            visit(object);
+        }
     }
 
     fn help(self: Arc<Self>, _engine: &Arc<Engine>) -> bool {

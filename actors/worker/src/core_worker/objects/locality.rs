@@ -10,7 +10,9 @@ pub fn inputs_of(task: &dyn Task) -> InputBytes {
     if task.head().dependencies().is_none() {
         return InputBytes::default();
     }
-    let (mut seen, mut total, mut on) = (SortedSet::new(), 0_u64, Vec::new());
+    let mut seen = SortedSet::new();
+    let mut total = 0_u64;
+    let mut on = Vec::new();
     task.each_dependency(&mut |object| {
         let Some(remote) = object.remote() else { return };
         if seen.insert(remote.locator().stored) {

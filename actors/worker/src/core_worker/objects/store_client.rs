@@ -252,7 +252,8 @@ impl ObjectClient {
     pub fn arrived(self: &Arc<Self>, mut locator: Locator, refs: Arc<[AnyRef]>, from: ProcessId) -> Arc<RemoteObject> {
         let held = std::mem::replace(&mut locator.given, false) && locator.owner == self.me;
         if held {
-            let (node, stored) = (locator.stored.node, locator.stored);
+            let node = locator.stored.node;
+            let stored = locator.stored;
             self.directory.lock().on_owned(stored);
             self.ask(ObjectRequest::ForNode { node, frame: ObjectMessage::Claim { stored, by: self.me } });
         }
@@ -279,7 +280,9 @@ impl ObjectClient {
     /// An object was passed to a process in a message that was not sent. That process never claims it, so it is claimed and released
     /// here.
     pub(in crate::core_worker) fn take_back(&self, locator: &Locator) {
-        let (node, stored, by) = (locator.stored.node, locator.stored, locator.owner);
+        let node = locator.stored.node;
+        let stored = locator.stored;
+        let by = locator.owner;
         for frame in [ObjectMessage::Claim { stored, by }, ObjectMessage::Release { stored, by }] {
             self.ask_soon(ObjectRequest::ForNode { node, frame });
         }
@@ -291,7 +294,8 @@ impl ObjectClient {
     }
 
     pub(super) fn release(&self, locator: &Locator) {
-        let (node, stored) = (locator.stored.node, locator.stored);
+        let node = locator.stored.node;
+        let stored = locator.stored;
         let mut effects = Vec::new();
         self.directory.lock().on_released(stored, &mut effects);
         self.ask_soon(ObjectRequest::ForNode { node, frame: ObjectMessage::Release { stored, by: self.me } });
@@ -325,7 +329,10 @@ impl ObjectClient {
     }
 
     fn ask_to_pin(&self, asked: PinAsked) {
-        let (stored, owner, bytes, is_argument) = (asked.stored, asked.owner, asked.bytes, asked.is_argument);
+        let stored = asked.stored;
+        let owner = asked.owner;
+        let bytes = asked.bytes;
+        let is_argument = asked.is_argument;
         let request = {
             let mut state = self.state.lock();
             if state.gone {
@@ -422,8 +429,12 @@ impl ObjectClient {
         };
         drop(mapping);
         self.unmap();
-        reserving.into_values().for_each(|reserving| reserving.answer(Err(disconnected().to_string())));
-        pinning.into_values().for_each(|asked| (asked.then)(Err(unreadable())));
+        for reserving in reserving.into_values() {
+            reserving.answer(Err(disconnected().to_string()));
+        }
+        for asked in pinning.into_values() {
+            (asked.then)(Err(unreadable()));
+        }
     }
 
     /// The known locations of an object of this process.
@@ -531,7 +542,8 @@ mod tests {
         let lock = MappingLock::beside(&socket).unwrap();
         let store = ObjectStore::open(StoreConfig { capacity_bytes: 1 << 20, ..StoreConfig::default() }).unwrap();
         let room = store.room(100).unwrap();
-        let (segment, offset) = (store.segment_name().unwrap().to_owned(), room.location().offset as u64);
+        let segment = store.segment_name().unwrap().to_owned();
+        let offset = room.location().offset as u64;
         let place = SegmentLocation { segment, offset, file: None, mapping_lock: None };
         let node = NodeId(1);
         let client = ObjectClient::new(

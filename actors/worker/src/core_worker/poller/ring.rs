@@ -278,7 +278,8 @@ mod tests {
         const ALL: usize = 200 * RING_BYTES;
         const LIMIT: Duration = Duration::from_secs(60);
         let (mut writer, mut reader, _) = ring();
-        let ((wake_reader, reader_woken), (wake_writer, writer_woken)) = (mpsc::channel(), mpsc::channel());
+        let (wake_reader, reader_woken) = mpsc::channel();
+        let (wake_writer, writer_woken) = mpsc::channel();
         let writing = thread::spawn(move || {
             let mut left = ALL;
             while left > 0 {

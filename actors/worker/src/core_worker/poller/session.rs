@@ -95,7 +95,8 @@ impl PeerSession {
     pub(super) fn on_connected(&self, socket: TcpChannel) {
         let state = &mut *self.state.lock();
         if !state.has_ended {
-            let (incoming, outgoing) = (BytesMut::new(), BytesMut::new());
+            let incoming = BytesMut::new();
+            let outgoing = BytesMut::new();
             self.change_path(state, Some(DirectPath { socket, incoming, outgoing, has_received: true }));
             self.send(state);
         }

@@ -82,7 +82,9 @@ impl PollState {
             now = self.polled_at;
         }
         let came = !ready.is_empty() || self.events.iter().any(|event| event.token() != WAKER);
-        self.spin_policy.iter_mut().for_each(|policy| policy.on_waited(now - began, came));
+        if let Some(policy) = &mut self.spin_policy {
+            policy.on_waited(now - began, came);
+        }
         Ok(())
     }
 
@@ -124,7 +126,9 @@ impl PollState {
         std::thread::yield_now();
         now = Instant::now();
         self.is_processor_shared = now > self.polled_at + YIELD_ALONE_MAX;
-        self.spin_policy.iter_mut().for_each(|policy| policy.on_yielded(now - self.polled_at));
+        if let Some(policy) = &mut self.spin_policy {
+            policy.on_yielded(now - self.polled_at);
+        }
         Ok(now)
     }
 
@@ -143,7 +147,9 @@ impl PollState {
     }
 
     fn unwatch(&mut self, ready: &mut ReadyConnections) {
-        self.watched.iter().filter_map(|peer| peer.ring()).for_each(|ring| ring.reader.lock().announce_sleep());
+        for ring in self.watched.iter().filter_map(|peer| peer.ring()) {
+            ring.reader.lock().announce_sleep();
+        }
         self.check_rings(ready);
         self.watched.clear();
     }

@@ -44,7 +44,9 @@ impl Offers {
 impl ReferenceCounter {
     /// The object counts the handles of an actor.
     pub fn mark_handle(&mut self, object: ObjectId) {
-        self.entries.get_mut(&object).into_iter().for_each(|entry| entry.is_handle = true);
+        if let Some(entry) = self.entries.get_mut(&object) {
+            entry.is_handle = true;
+        }
     }
 
     /// The node is drained, and repeats that. Refused offers are due again.
@@ -181,7 +183,8 @@ mod tests {
 
     #[test]
     fn a_takeover_keeps_its_reference_and_is_only_for_the_parent() {
-        let (mut core, mut effects) = (ReferenceCounter::new(CHILD), Vec::new());
+        let mut core = ReferenceCounter::new(CHILD);
+        let mut effects = Vec::new();
         assert_eq!(core.on_offered(OBJECT, ME), None);
         core.on_receive(OBJECT, OTHER, ME, &mut effects);
         assert_eq!((core.on_offered(OBJECT, OTHER), core.on_offered(OBJECT, ME)), (None, Some(OTHER)));
@@ -191,7 +194,8 @@ mod tests {
 
     #[test]
     fn a_keeper_counts_a_host_that_has_overtaken_the_checkpoint() {
-        let (manager, mut effects) = (ProcessId::manager(NodeId(1)), Vec::new());
+        let manager = ProcessId::manager(NodeId(1));
+        let mut effects = Vec::new();
         let mut host = ReferenceCounter::new(CHILD);
         host.on_receive(OBJECT, OTHER, manager, &mut effects);
         host.on_restored(&[OBJECT], manager, ME, &mut effects);

@@ -163,7 +163,8 @@ impl World {
         let count = self.cores.len();
         match self.random(10) {
             0..=2 => {
-                let (from, to) = (self.random(count), self.random(count));
+                let from = self.random(count);
+                let to = self.random(count);
                 if from != to && self.alive[from] && self.alive[to] && self.can_send(from) {
                     self.send(from, to);
                 }
@@ -260,7 +261,8 @@ fn lost_processes_leak_no_references() {
 
 #[test]
 fn a_reference_sent_to_an_ended_process_keeps_no_object() {
-    let (mut core, mut effects) = (ReferenceCounter::new(process(0)), Vec::new());
+    let mut core = ReferenceCounter::new(process(0));
+    let mut effects = Vec::new();
     core.on_ended(process(1));
     let lent = core.on_process_died(process(1), &mut effects);
     assert_eq!(lent, []);
@@ -270,7 +272,8 @@ fn a_reference_sent_to_an_ended_process_keeps_no_object() {
 
 #[test]
 fn a_late_reference_from_an_ended_process_borrows_from_the_owner() {
-    let (mut core, mut effects) = (ReferenceCounter::new(process(2)), Vec::new());
+    let mut core = ReferenceCounter::new(process(2));
+    let mut effects = Vec::new();
     core.on_ended(process(1));
     let lent = core.on_process_died(process(1), &mut effects);
     assert_eq!(lent, []);
@@ -284,7 +287,9 @@ fn a_late_reference_from_an_ended_process_borrows_from_the_owner() {
 
 #[test]
 fn a_sender_that_is_done_releases_only_the_named_objects() {
-    let (mut core, mut effects, manager) = (ReferenceCounter::new(process(0)), Vec::new(), process(9));
+    let mut core = ReferenceCounter::new(process(0));
+    let mut effects = Vec::new();
+    let manager = process(9);
     let [own, named, other] = [1, 2, 3].map(|number| ObjectId::of_return(TaskId(7), number));
     assert!(core.on_send(own, process(0), manager));
     for received in [named, other] {

@@ -42,7 +42,8 @@ const KEPT_PLACES_MAX: usize = 1_024;
 
 impl InboundTasks {
     pub(super) fn insert(&mut self, execution: Execution) -> ExecutionKey {
-        let (id, key) = (execution.id, self.executions.insert(execution));
+        let id = execution.id;
+        let key = self.executions.insert(execution);
         self.unanswered += 1;
         if !self.by_id.is_empty() {
             self.by_id.entry(id).or_default().push(key);
@@ -92,7 +93,9 @@ impl InboundTasks {
 
     fn keys_of(&mut self, task: TaskId) -> SmallVec<[usize; 1]> {
         if self.by_id.is_empty() {
-            self.executions.iter().for_each(|(key, execution)| self.by_id.entry(execution.id).or_default().push(key));
+            for (key, execution) in &self.executions {
+                self.by_id.entry(execution.id).or_default().push(key);
+            }
         }
         self.by_id.get(&task).cloned().unwrap_or_default()
     }

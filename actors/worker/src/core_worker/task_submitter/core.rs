@@ -260,7 +260,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         if let Some(class) = self.index.by_spec.get(spec) {
             return *class;
         }
-        let (class, mut new) = (ClassId(self.index.next), Class::new(spec.clone()));
+        let class = ClassId(self.index.next);
+        let mut new = Class::new(spec.clone());
         self.index.next += 1;
         self.index.by_spec.insert(spec.clone(), class);
         self.index.by_group.extend(spec.strategy.group().map(|group| (group, class)));
@@ -284,7 +285,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         if let Some(spread) = of.spread.as_mut().filter(|_| of.queue.is_empty()) {
             spread.begin();
         }
-        let (number, runs_alone) = (self.submitted, task.runs_alone());
+        let number = self.submitted;
+        let runs_alone = task.runs_alone();
         if task.is_urgent() {
             // The earlier urgent tasks may wait for this one, each in a worker of its own.
             of.queue.push_front(Entry { number: NOT_URGENT - 1 - number, key, runs_alone, inputs, task });
@@ -315,7 +317,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         of.unschedulable = None;
         of.remote += u32::from(self.home.is_some_and(|home| lease.node != home));
         of.touch(class, &mut self.touched);
-        of.spread.iter_mut().for_each(|spread| spread.on_granted(lease.node));
+        if let Some(spread) = &mut of.spread {
+            spread.on_granted(lease.node);
+        }
         if let Some(held) = self.held.at(slot) {
             of.rank(slot, held);
         }
@@ -356,7 +360,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 of.touch(*id, &mut self.touched);
             }
             self.queued -= over.len();
-            over.iter().for_each(|entry| of.leave(entry));
+            for entry in &over {
+                of.leave(entry);
+            }
             effects.extend(over.into_iter().map(|entry| TaskSubmitterEffect::Discard(entry.task)));
         }
     }
@@ -379,7 +385,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// A lease has lent its CPUs for a while.
     pub fn on_long_loan(&mut self, lease: LeaseId) {
         let held = self.held.slot_of(lease).and_then(|slot| self.held.at(slot));
-        held.into_iter().for_each(|held| held.has_lent = true);
+        if let Some(held) = held {
+            held.has_lent = true;
+        }
     }
 
     /// A task has ended after `ran_us` microseconds. Returns it if it was in flight under this lease.
@@ -428,7 +436,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             }
         };
         self.under_way -= 1;
-        let (class, empty, mut must_return) = (held.class, held.is_empty(), held.recalled);
+        let class = held.class;
+        let empty = held.is_empty();
+        let mut must_return = held.recalled;
         if empty {
             held.idle_since = now;
         }
@@ -476,7 +486,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             entries.order_by_key(|entry| entry.number);
             self.under_way -= entries.len();
             if let Some(of) = self.classes.get_mut(&held.class) {
-                entries.iter().for_each(|entry| of.leave(entry));
+                for entry in &entries {
+                    of.leave(entry);
+                }
             }
             let was_alone = entries.len() == 1;
             let lost = |entry: Entry<T>| TaskSubmitterEffect::Lost { task: entry.task, worker: process, was_alone };
@@ -496,7 +508,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let Some(of) = self.classes.get_mut(&class) else { return };
         let entries = std::mem::take(&mut of.queue);
         self.queued -= entries.len();
-        entries.iter().for_each(|entry| of.leave(entry));
+        for entry in &entries {
+            of.leave(entry);
+        }
         of.touch(class, &mut self.touched);
         // The notice may come from a global scheduler. The own node must learn that the leases are no longer wanted. It answers a
         // demand of an infeasible class with another notice, so an unchanged demand is not sent again.
@@ -514,7 +528,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 Timer::Busy => busy.push((slot, granted)),
             }
         }
-        busy.into_iter().for_each(|(slot, granted)| self.look_whether_stalled(now, slot, granted, effects));
+        for (slot, granted) in busy {
+            self.look_whether_stalled(now, slot, granted, effects);
+        }
         self.look_whether_held_back(now, effects);
         self.make_way_for_siblings(effects);
         self.discard_cancelled(effects);
@@ -527,7 +543,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     pub fn on_parents_ended(&mut self, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         if self.queued == 0 {
             let idle: Vec<Slot> = self.held.iter().filter(|(_, held)| held.is_empty()).map(|(slot, _)| slot).collect();
-            idle.into_iter().for_each(|slot| self.give_up(slot, effects));
+            for slot in idle {
+                self.give_up(slot, effects);
+            }
             self.settle(effects);
         }
     }
@@ -539,7 +557,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let Some(of) = self.classes.get_mut(&class) else { return };
         of.shared.delays_first = false;
         while let Some(first) = of.queue.front() {
-            let (share_us, runs_alone) = (of.pace.share_us(first.key), first.runs_alone);
+            let share_us = of.pace.share_us(first.key);
+            let runs_alone = first.runs_alone;
             let Some(slot) = of.first() else {
                 of.pace.overlap.on_full(of.pace.open(), of.pace.mean_us());
                 if of.spread.as_ref().is_some_and(SpreadNodes::holds_back) {
@@ -569,18 +588,23 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 of.pace.overlap.on_sent(share_us, !at_once, of.pace.open(), of.leases);
             }
             if at_once {
-                (held.stall.moved_at, held.stall.requests) = (None, 0);
+                held.stall.moved_at = None;
+                held.stall.requests = 0;
                 if !std::mem::replace(&mut held.is_fresh, true) {
                     self.fresh.push((slot, held.granted));
                 }
             }
-            let (lease, worker, task) = (held.lease, held.worker, entry.task.clone());
+            let lease = held.lease;
+            let worker = held.worker;
+            let task = entry.task.clone();
             held.load_us += share_us;
             held.under_way.push_back(SentTask { entry, share_us });
             self.under_way += 1;
             of.rank(slot, held);
             of.shared.update(slot, held);
-            of.spread.iter_mut().for_each(|spread| spread.on_sent(lease.node));
+            if let Some(spread) = &mut of.spread {
+                spread.on_sent(lease.node);
+            }
             effects.push(TaskSubmitterEffect::Send { lease, worker, task, at_once, is_additional: false });
         }
     }
@@ -623,7 +647,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             of.leases -= 1;
             of.pace.overlap = Overlap::default();
             of.remote -= u32::from(self.home.is_some_and(|home| held.lease.node != home));
-            held.counted.iter().for_each(|key| of.pace.unstall(*key));
+            if let Some(key) = &held.counted {
+                of.pace.unstall(*key);
+            }
             of.touch(held.class, &mut self.touched);
         }
         Some(held)

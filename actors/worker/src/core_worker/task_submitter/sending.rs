@@ -150,7 +150,8 @@ impl TaskSubmitter {
         let exported = self.export_task(worker, task);
         let refused = match exported {
             Ok(mut run) => {
-                (run.gpus, run.is_additional) = (self.gpus_of(lease), is_additional);
+                run.gpus = self.gpus_of(lease);
+                run.is_additional = is_additional;
                 let sent = self.peers.send_soon(worker, &WorkerToWorker::Run(lease, run), at_once);
                 sent.err().map(|error| serialize::not_sent(task.head().name(), error))
             }
@@ -217,7 +218,8 @@ impl TaskSubmitter {
             _ if head.is_cancelled() => task.fail(head.cancelled_error()),
             (AfterLoss::RunAlone | AfterLoss::RunElsewhere | AfterLoss::RunAgain, Some(node)) => {
                 actinic_actors_base::log!(info, task = head.name(), %worker, reason, "the task's worker was lost; the task runs again");
-                let (name, reason) = (head.name().to_owned(), reason.to_owned());
+                let name = head.name().to_owned();
+                let reason = reason.to_owned();
                 let error = TaskErrorKind::WorkerLost { task: name, node: worker.to_string(), reason }.into();
                 node.observer.on_end_elsewhere(head, Ending::Retried(&error));
                 match next {
@@ -230,7 +232,8 @@ impl TaskSubmitter {
                 node.enqueue(task.clone(), None);
             }
             _ => {
-                let (name, node) = (head.name().to_owned(), worker.to_string());
+                let name = head.name().to_owned();
+                let node = worker.to_string();
                 let reason = format!("{reason}; `max_retries` allows no further retry");
                 task.fail(TaskErrorKind::WorkerLost { task: name, node, reason }.into());
             }
@@ -304,7 +307,9 @@ impl TaskSubmitter {
                 }
             }
             let entered = self.lineage.enter_lineage(&*task, &outcomes, &new_refs).then(|| task.clone());
-            entered.iter().for_each(|task| self.lineage.anchor_inputs(&**task, ran_us));
+            if let Some(task) = &entered {
+                self.lineage.anchor_inputs(&**task, ran_us);
+            }
             task.settle(&engine, outcomes);
             if let Some(task) = entered {
                 self.on_worker_thread(move |submitter| submitter.lineage.encode_recipe(&task, from));

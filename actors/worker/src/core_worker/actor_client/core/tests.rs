@@ -121,7 +121,8 @@ fn sent(effects: &mut Vec<ActorCallEffect<Fake>>) -> Vec<u128> {
 
 #[test]
 fn calls_queue_until_the_actor_has_started_and_keep_their_order() {
-    let (mut core, mut effects) = (core_for(10), Vec::new());
+    let mut core = core_for(10);
+    let mut effects = Vec::new();
     for id in 1..=3 {
         core.on_call(call(id, 0), true, &mut effects);
     }
@@ -136,11 +137,14 @@ fn calls_queue_until_the_actor_has_started_and_keep_their_order() {
 fn lost_calls_behind_an_exclusive_one_have_not_started() {
     let limits = CallLimits { waiting: 10, running: 1_000, overflow: OverflowPolicy::Fail };
     for (exclusive, started) in [(0, [true, false, false, false]), (2, [true, true, false, false])] {
-        let (mut core, mut effects) = (ActorCallCore::new(limits), Vec::new());
+        let mut core = ActorCallCore::new(limits);
+        let mut effects = Vec::new();
         core.on_place(at(1), &mut effects);
         let calls = [1, 2, 3, 4].map(|id| call(id, 1));
         calls[exclusive].0.is_exclusive.set(true);
-        calls.iter().for_each(|call| core.on_call(call.clone(), true, &mut effects));
+        for call in &calls {
+            core.on_call(call.clone(), true, &mut effects);
+        }
         core.on_place(ActorStatus::Unavailable { reason: "its worker has ended".to_owned() }, &mut effects);
         assert_eq!(calls.map(|call| call.0.had_started.get()), started.map(Some));
     }
@@ -148,7 +152,8 @@ fn lost_calls_behind_an_exclusive_one_have_not_started() {
 
 #[test]
 fn an_answered_call_is_not_lost_with_its_actor() {
-    let (mut core, mut effects) = (core_for(10), Vec::new());
+    let mut core = core_for(10);
+    let mut effects = Vec::new();
     core.on_place(at(1), &mut effects);
     core.on_call(call(1, 1), true, &mut effects);
     assert_eq!(sent(&mut effects), [1]);
@@ -160,7 +165,8 @@ fn an_answered_call_is_not_lost_with_its_actor() {
 
 #[test]
 fn a_call_without_its_arguments_delays_later_calls_of_its_caller() {
-    let (mut core, mut effects) = (core_for(10), Vec::new());
+    let mut core = core_for(10);
+    let mut effects = Vec::new();
     core.on_place(at(1), &mut effects);
     let first = call(1, 0);
     core.on_call(first.clone(), false, &mut effects);
@@ -173,9 +179,11 @@ fn a_call_without_its_arguments_delays_later_calls_of_its_caller() {
 
 #[test]
 fn a_call_without_its_arguments_delays_no_other_caller() {
-    let (mut core, mut effects) = (core_for(4), Vec::new());
+    let mut core = core_for(4);
+    let mut effects = Vec::new();
     core.on_place(at(1), &mut effects);
-    let (first, fourth) = (call_of(7, 1, 0), call_of(8, 4, 0));
+    let first = call_of(7, 1, 0);
+    let fourth = call_of(8, 4, 0);
     core.on_call(first.clone(), false, &mut effects);
     core.on_call(call_of(7, 2, 0), true, &mut effects);
     core.on_call(call_of(8, 3, 0), true, &mut effects);
@@ -192,7 +200,8 @@ fn a_call_without_its_arguments_delays_no_other_caller() {
 
 #[test]
 fn a_cancelled_call_delays_no_other_call() {
-    let (mut core, mut effects) = (core_for(10), Vec::new());
+    let mut core = core_for(10);
+    let mut effects = Vec::new();
     core.on_place(at(1), &mut effects);
     let first = call(1, 0);
     core.on_call(first.clone(), false, &mut effects);
@@ -204,7 +213,8 @@ fn a_cancelled_call_delays_no_other_call() {
 
 #[test]
 fn calls_in_flight_are_retried_in_order_or_reported_as_maybe_run() {
-    let (mut core, mut effects) = (core_for(10), Vec::new());
+    let mut core = core_for(10);
+    let mut effects = Vec::new();
     core.on_place(at(1), &mut effects);
     for (id, retries) in [(1, 1), (2, 0), (3, 1)] {
         core.on_call(call(id, retries), true, &mut effects);
@@ -222,7 +232,8 @@ fn calls_in_flight_are_retried_in_order_or_reported_as_maybe_run() {
 
 #[test]
 fn a_dead_actor_runs_no_further_calls() {
-    let (mut core, mut effects) = (core_for(10), Vec::new());
+    let mut core = core_for(10);
+    let mut effects = Vec::new();
     core.on_place(at(1), &mut effects);
     core.on_call(call(1, 9), true, &mut effects);
     core.on_call(call(2, 9), false, &mut effects);
@@ -240,7 +251,8 @@ fn a_dead_actor_runs_no_further_calls() {
 
 #[test]
 fn pending_calls_are_bounded() {
-    let (mut core, mut effects) = (core_for(2), Vec::new());
+    let mut core = core_for(2);
+    let mut effects = Vec::new();
     for id in 1..=3 {
         core.on_call(call(id, 0), true, &mut effects);
     }
@@ -250,20 +262,24 @@ fn pending_calls_are_bounded() {
 
 #[test]
 fn cancelled_calls_make_room_for_others() {
-    let (mut core, mut effects) = (core_for(3), Vec::new());
+    let mut core = core_for(3);
+    let mut effects = Vec::new();
     let calls = [call(1, 0), call_of(7, 2, 0), call_of(7, 3, 0)];
     for (call, ready) in calls.iter().zip([true, false, true]) {
         core.on_call(call.clone(), ready, &mut effects);
     }
     assert!(core.is_full());
-    [0, 2].iter().for_each(|at| calls[*at].0.over.set(true));
+    for at in &[0, 2] {
+        calls[*at].0.over.set(true);
+    }
     assert_eq!(core.remove_cancelled().len(), 2);
     assert_eq!((core.load(), core.is_full()), ((1, 0), false));
 }
 
 #[test]
 fn a_call_is_sent_once_for_each_attempt() {
-    let (mut core, mut effects) = (core_for(3), Vec::new());
+    let mut core = core_for(3);
+    let mut effects = Vec::new();
     core.on_place(at(1), &mut effects);
     core.on_call(call(1, 1), true, &mut effects);
     core.on_place(ActorStatus::Unavailable { reason: "lost".to_owned() }, &mut effects);
@@ -279,7 +295,8 @@ fn a_call_is_sent_once_for_each_attempt() {
 
 #[test]
 fn calls_after_a_kill_by_the_same_caller_fail() {
-    let (mut core, mut effects) = (core_for(10), Vec::new());
+    let mut core = core_for(10);
+    let mut effects = Vec::new();
     core.on_place(at(1), &mut effects);
     core.on_call(call(1, 0), true, &mut effects);
     core.on_call(call(2, 0), false, &mut effects);
@@ -292,7 +309,8 @@ fn calls_after_a_kill_by_the_same_caller_fail() {
 
 #[test]
 fn a_full_queue_drops_its_oldest_call_if_set() {
-    let (mut core, mut effects) = (with_overflow(2, OverflowPolicy::DropOldest), Vec::new());
+    let mut core = with_overflow(2, OverflowPolicy::DropOldest);
+    let mut effects = Vec::new();
     for id in 1..=3 {
         core.on_call(call(id, 0), true, &mut effects);
     }
@@ -304,7 +322,8 @@ fn a_full_queue_drops_its_oldest_call_if_set() {
 
 #[test]
 fn callers_that_wait_for_room_count_calls_in_flight() {
-    let (mut core, mut effects) = (with_overflow(2, OverflowPolicy::Block(Duration::MAX)), Vec::new());
+    let mut core = with_overflow(2, OverflowPolicy::Block(Duration::MAX));
+    let mut effects = Vec::new();
     for id in 1..=2 {
         assert!(!core.is_full());
         core.on_call(call(id, 0), true, &mut effects);
@@ -322,7 +341,8 @@ fn callers_that_wait_for_room_count_calls_in_flight() {
 
 #[test]
 fn a_worker_answers_calls_in_flight_to_an_actor_that_has_ended() {
-    let (mut core, mut effects) = (core_for(10), Vec::new());
+    let mut core = core_for(10);
+    let mut effects = Vec::new();
     core.on_place(at(1), &mut effects);
     for id in 1..=3 {
         core.on_call(call(id, 0), true, &mut effects);
@@ -349,7 +369,8 @@ fn a_worker_answers_calls_in_flight_to_an_actor_that_has_ended() {
 fn sending(calls: &[(u128, u128)]) -> Vec<ActorCallEffect<Fake>> {
     let process = ProcessId { node: NodeId(1), worker: WorkerId(1) };
     let send = |(caller, id): &(u128, u128)| {
-        let (call, number) = (call_of(*caller, *id, 0), *id as u64);
+        let call = call_of(*caller, *id, 0);
+        let number = *id as u64;
         ActorCallEffect::Send { process, call, number, at_once: false }
     };
     calls.iter().map(send).collect()
@@ -372,7 +393,8 @@ fn one_thread_at_a_time_carries_out_effects() {
 
 #[test]
 fn calls_to_a_process_that_reads_slowly_wait_and_count() {
-    let (mut core, mut effects) = (core_for(3), Vec::new());
+    let mut core = core_for(3);
+    let mut effects = Vec::new();
     core.on_place(at(1), &mut effects);
     core.set_crowded(true);
     for id in 1..=4 {
@@ -390,7 +412,8 @@ fn calls_to_a_process_that_reads_slowly_wait_and_count() {
 
 #[test]
 fn many_calls_leave_in_batches() {
-    let (mut core, mut effects) = (core_for(1_000), Vec::new());
+    let mut core = core_for(1_000);
+    let mut effects = Vec::new();
     for id in 1..=BATCH_MAX as u128 + 2 {
         core.on_call(call(id, 0), true, &mut effects);
     }
@@ -405,7 +428,8 @@ fn many_calls_leave_in_batches() {
 
 #[test]
 fn large_calls_through_the_nodes_wait_for_answers() {
-    let (mut core, mut effects) = (core_for(10), Vec::new());
+    let mut core = core_for(10);
+    let mut effects = Vec::new();
     core.on_place(at(1), &mut effects);
     core.on_call(call(1, 0), true, &mut effects);
     core.on_relayed(TaskId(1), RELAYED_BYTES_MAX + 1);

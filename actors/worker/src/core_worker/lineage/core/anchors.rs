@@ -68,7 +68,9 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
             return false;
         };
         let outdated = previous.and_then(|previous| self.anchors.all.get(&previous)?.previous);
-        outdated.into_iter().chain([task]).for_each(|outdated| self.anchors.remove(outdated, effects));
+        for outdated in outdated.into_iter().chain([task]) {
+            self.anchors.remove(outdated, effects);
+        }
         let fits = |anchors: &Anchors<V>| anchors.bytes + bytes <= self.bytes_max / LIMIT_DIVISOR;
         if let Some(previous) = previous.filter(|_| !fits(&self.anchors)) {
             self.anchors.remove(previous, effects);
@@ -106,7 +108,9 @@ mod tests {
         for (bytes, expected) in [(10, &[102, 153][..]), (60, &[153]), (101, &[])] {
             let mut core = LineageCore::new(100 * LIMIT_DIVISOR);
             assert_eq!(anchors_of_chain(&mut core, bytes), expected);
-            (1..=200).for_each(|number| core.on_released(TaskId(number), &mut Vec::new()));
+            for number in 1..=200 {
+                core.on_released(TaskId(number), &mut Vec::new());
+            }
             assert_eq!((core.anchors.all.len(), core.anchors.bytes), (0, 0));
         }
     }

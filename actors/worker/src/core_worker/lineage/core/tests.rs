@@ -192,7 +192,9 @@ fn a_kept_object_counts_once() {
         core.sanity_check();
     }
     assert_eq!((effects.len(), core.bytes()), (0, 90));
-    (1..=3).for_each(|number| core.on_released(task(number), &mut effects));
+    for number in 1..=3 {
+        core.on_released(task(number), &mut effects);
+    }
     assert_eq!(core.bytes(), 0);
 }
 

@@ -41,7 +41,9 @@ impl Admission {
             return false;
         }
         let mut demand = ResourceSet::new();
-        spec.demand.iter().for_each(|(name, _)| demand.set(name, Quantity::ONE));
+        for (name, _) in spec.demand.iter() {
+            demand.set(name, Quantity::ONE);
+        }
         let similar = self.similar.entry(ClassSpec { demand, ..spec.clone() }).or_default();
         if similar.admitted.len() < ADMITTED_MAX || similar.admitted.contains(&class) {
             similar.admitted.insert(class);

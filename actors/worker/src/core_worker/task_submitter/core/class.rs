@@ -126,8 +126,12 @@ impl<T> Class<T> {
         let first = || held.under_way.front().map(|sent| sent.entry.key);
         let counts = if held.stall.stalled { first() } else { None };
         if counts != held.counted {
-            held.counted.iter().for_each(|key| self.pace.unstall(*key));
-            counts.iter().for_each(|key| self.pace.stall(*key));
+            if let Some(key) = &held.counted {
+                self.pace.unstall(*key);
+            }
+            if let Some(key) = &counts {
+                self.pace.stall(*key);
+            }
             held.counted = counts;
         }
     }

@@ -45,7 +45,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     pub(super) fn admit(&mut self, now: Millis) {
         let is_unmet = |id| self.classes.get(&id).is_some_and(|class| class.leases == 0 && !class.queue.is_empty());
         for id in self.sent.admission.on_time(now, is_unmet) {
-            self.classes.get_mut(&id).into_iter().for_each(|class| class.touch(id, &mut self.touched));
+            if let Some(class) = self.classes.get_mut(&id) {
+                class.touch(id, &mut self.touched);
+            }
         }
     }
 
@@ -90,7 +92,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     pub(super) fn refuse(&mut self, class: ClassId, lease: LeaseId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         self.sent.revision += 1;
         let revision = self.sent.revision;
-        let (spec, work) = (ClassSpec::default(), Workload::default());
+        let spec = ClassSpec::default();
+        let work = Workload::default();
         let none = Demand { class, spec, want: 0, elsewhere: 0, work, revision };
         effects.extend([TaskSubmitterEffect::Demand(Box::new(none)), TaskSubmitterEffect::Return(lease)]);
     }
@@ -141,7 +144,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
 /// Records and returns the new demand.
 fn notify<T>(id: ClassId, class: &mut Class<T>, want: u32, revision: u64) -> Demand {
-    (class.notified, class.notified_elsewhere) = (want, class.remote);
+    class.notified = want;
+    class.notified_elsewhere = class.remote;
     let tasks = class.pace.open();
     let task_us = class.pace.mean_us().map_or(0, |mean_us| mean_us.max(1));
     let work = Workload { tasks, task_us, inputs: class.inputs.mean(tasks as usize) };

@@ -232,7 +232,9 @@ impl DurationEstimator {
     pub fn sanity_check(&self, open: usize, stalled: usize) {
         assert_eq!(self.sums.open, open as u64, "each unfinished task is counted once");
         let mut sums = Sums::default();
-        self.functions.iter().for_each(|function| sums.add(function));
+        for function in &self.functions {
+            sums.add(function);
+        }
         assert_eq!(self.sums, sums, "the sums match the functions");
         assert_eq!(self.functions.iter().map(|function| function.stalled).sum::<u64>(), stalled as u64);
         assert!(self.functions.len() <= FUNCTIONS_MAX + 1, "the number of averages is limited");
@@ -253,7 +255,9 @@ mod tests {
         let all: Vec<FunctionKey> = (0..1_000).map(|function| pace.enter(function)).collect();
         assert_eq!(all.iter().filter(|key| **key == OTHERS).count(), 1_000 - FUNCTIONS_MAX);
         pace.sanity_check(1_000, 0);
-        all.into_iter().for_each(|key| pace.leave(key));
+        for key in all {
+            pace.leave(key);
+        }
         pace.sanity_check(0, 0);
         assert_ne!(pace.enter(5_000), OTHERS, "a function without unfinished tasks is replaced");
     }

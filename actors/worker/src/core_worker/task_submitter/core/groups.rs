@@ -23,12 +23,18 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let listed = self.index.by_group.range((removed, ClassId(0))..=(removed, ClassId(u32::MAX)));
         let classes: Vec<ClassId> = listed.map(|(_, class)| *class).collect();
         for id in &classes {
-            self.classes.get_mut(id).into_iter().for_each(|class| class.over = Some(GROUP_REMOVED));
+            if let Some(class) = self.classes.get_mut(id) {
+                class.over = Some(GROUP_REMOVED);
+            }
         }
         let of_group = |class: &ClassId| classes.contains(class);
         let leases: Vec<LeaseId> =
             self.held.iter().filter(|(_, held)| of_group(&held.class)).map(|(_, held)| held.lease).collect();
-        classes.iter().for_each(|class| self.on_infeasible(*class, GROUP_REMOVED, effects));
-        leases.into_iter().for_each(|lease| self.on_recalled(lease, effects));
+        for class in &classes {
+            self.on_infeasible(*class, GROUP_REMOVED, effects);
+        }
+        for lease in leases {
+            self.on_recalled(lease, effects);
+        }
     }
 }

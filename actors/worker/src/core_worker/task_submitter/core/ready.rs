@@ -123,7 +123,8 @@ mod tests {
 
     #[test]
     fn the_least_loaded_lease_is_first_after_any_change() {
-        let (mut ready, mut state) = (Ready::default(), 7_u64);
+        let mut ready = Ready::default();
+        let mut state = 7_u64;
         let mut all = SortedMap::new();
         for step in 0..5_000 {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

@@ -52,7 +52,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// A class has received a lease, which ends its shortage.
     pub(super) fn fed(&mut self, class: ClassId) {
         let was_short = self.classes.get_mut(&class).and_then(|of| of.short_of.take());
-        was_short.into_iter().for_each(|(node, _)| self.forget_shortage(class, node));
+        if let Some((node, _)) = was_short {
+            self.forget_shortage(class, node);
+        }
     }
 
     fn forget_shortage(&mut self, class: ClassId, node: NodeId) {

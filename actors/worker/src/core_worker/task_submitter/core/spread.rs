@@ -202,7 +202,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 continue;
             }
             if now.0 >= spread.since.get_or_insert(now).0 + SPREAD_WAIT_MS {
-                (spread.is_known, spread.since) = (true, None);
+                spread.is_known = true;
+                spread.since = None;
                 spread.full.extend(std::mem::take(&mut spread.awaited));
                 self.pump(class, effects);
             }

@@ -99,7 +99,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             let open = class.queue.len() + of_class().map(HeldLease::in_flight).sum::<usize>();
             class.pace.sanity_check(open, of_class().filter(|held| held.counted.is_some()).count());
             class.ready.sanity_check();
-            class.spread.iter().for_each(|spread| spread.sanity_check(class.ready.len()));
+            if let Some(spread) = &class.spread {
+                spread.sanity_check(class.ready.len());
+            }
             assert_eq!(class.ready.len(), of_class().filter(|held| held.is_usable()).count());
             assert_eq!(class.leases as usize, of_class().count(), "the leases of a class are counted");
             let remote = |held: &&HeldLease<T>| self.home.is_some_and(|home| held.lease.node != home);

@@ -85,9 +85,12 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 effects.push(TaskSubmitterEffect::Cancelled(entry.task));
             }
         }
-        let (class, empty, recalled) = (held.class, held.is_empty(), held.recalled);
+        let class = held.class;
+        let empty = held.is_empty();
+        let recalled = held.recalled;
         if held.under_way.is_empty() {
-            (held.idle_since, held.stall) = (now, StallState::default());
+            held.idle_since = now;
+            held.stall = StallState::default();
         }
         of.shared.update(slot, held);
         of.rank(slot, held);

@@ -79,7 +79,9 @@ fn lease(number: u64) -> LeaseId {
 
 impl Kit {
     fn submit(&mut self, tasks: std::ops::Range<u64>) {
-        tasks.for_each(|task| self.core.on_submit(self.class, Job(task, true), &mut self.effects));
+        for task in tasks {
+            self.core.on_submit(self.class, Job(task, true), &mut self.effects);
+        }
         self.core.settle(&mut self.effects);
     }
 
@@ -155,10 +157,13 @@ fn an_owner_uses_workers_until_its_leases_are_returned() {
 #[test]
 fn an_idle_lease_is_returned_on_a_resource_shortage() {
     let mut kit = kit();
-    (1..=3).for_each(|number| kit.grant(number));
+    for number in 1..=3 {
+        kit.grant(number);
+    }
     kit.submit(0..1);
     let spec = |name, units| ClassSpec { demand: ResourceSet::new().with(name, units), ..ClassSpec::default() };
-    let (other, elsewhere) = (kit.core.class(&spec(CPU, 0.5)), kit.core.class(&spec("tpu", 1.0)));
+    let other = kit.core.class(&spec(CPU, 0.5));
+    let elsewhere = kit.core.class(&spec("tpu", 1.0));
     for (class, task) in [(other, 10), (elsewhere, 11)] {
         kit.core.on_submit(class, Job(task, true), &mut kit.effects);
     }
@@ -391,7 +396,9 @@ fn a_demand_includes_leases_of_other_nodes_and_its_workload() {
     let mut core = TaskSubmitterCore::<Job>::at(NodeId(9));
     let class = core.class(&ClassSpec::default());
     let mut effects = Vec::new();
-    (0..3).for_each(|task| core.on_submit(class, Job(task, true), &mut effects));
+    for task in 0..3 {
+        core.on_submit(class, Job(task, true), &mut effects);
+    }
     core.on_granted(Millis(0), class, lease(1), worker(1), &mut effects);
     core.settle(&mut effects);
     core.on_done(Millis(0), lease(1), Job(0, true).id(), 7_000, &mut effects);
@@ -439,7 +446,9 @@ fn cancelled_tasks_leave_the_queue_without_a_lease() {
     }
     kit.core.settle(&mut kit.effects);
     kit.take();
-    (0..8).for_each(|_| kit.core.on_cancelled(&mut kit.effects));
+    for _ in 0..8 {
+        kit.core.on_cancelled(&mut kit.effects);
+    }
     let is_discard = |effect: &&TaskSubmitterEffect<Job>| matches!(effect, TaskSubmitterEffect::Discard(_));
     assert_eq!((kit.take().iter().filter(is_discard).count(), kit.core.queued), (8, 2));
 }
@@ -467,7 +476,9 @@ fn a_task_goes_to_the_least_loaded_lease() {
     kit.grant(1);
     kit.take();
     kit.done(1, 0, 500);
-    (2..=100).for_each(|number| kit.grant(number));
+    for number in 2..=100 {
+        kit.grant(number);
+    }
     kit.submit(1..201);
     let mut sent: Vec<u64> = kit.sent().into_iter().map(|(lease, _)| lease).collect();
     assert_eq!(sent[..100], (1..=100).collect::<Vec<u64>>()[..], "in the order of the grants where all are alike");
@@ -506,7 +517,8 @@ fn an_idle_recalled_lease_is_not_requested_again() {
 #[test]
 fn a_new_class_of_a_removed_group_gets_no_lease() {
     let mut kit = kit();
-    let (group, demand) = (actinic_gcs::PlacementGroupId(7), ResourceSet::new().with(CPU, 1.0));
+    let group = actinic_gcs::PlacementGroupId(7);
+    let demand = ResourceSet::new().with(CPU, 1.0);
     kit.core.on_group_removed(group, &mut kit.effects);
     let strategy = actinic_actors_base::options::SchedulingStrategy::PlacementGroup { group, bundle: Some(1) };
     kit.class = kit.core.class(&ClassSpec { demand, strategy, retriable: true, ..ClassSpec::default() });
@@ -517,7 +529,8 @@ fn a_new_class_of_a_removed_group_gets_no_lease() {
 #[test]
 fn no_task_is_sent_into_a_removed_group() {
     let mut kit = kit();
-    let (group, demand) = (actinic_gcs::PlacementGroupId(7), ResourceSet::new().with(CPU, 1.0));
+    let group = actinic_gcs::PlacementGroupId(7);
+    let demand = ResourceSet::new().with(CPU, 1.0);
     let strategy = actinic_actors_base::options::SchedulingStrategy::PlacementGroup { group, bundle: Some(0) };
     kit.class = kit.core.class(&ClassSpec { demand, strategy, retriable: true, ..ClassSpec::default() });
     kit.submit(0..3);
@@ -602,14 +615,17 @@ fn short_tasks_without_a_demand_request_few_workers() {
 #[test]
 fn stalled_workers_with_a_small_demand_are_replaced_singly() {
     for cpus in [0, Quantity::UNIT / 100] {
-        let (mut kit, mut spec) = (kit(), ClassSpec { retriable: true, ..ClassSpec::default() });
+        let mut kit = kit();
+        let mut spec = ClassSpec { retriable: true, ..ClassSpec::default() };
         spec.demand.set("CPU", Quantity(cpus));
         kit.class = kit.core.class(&spec);
         kit.submit(0..1);
         kit.grant(1);
         kit.done(1, 0, 20);
         kit.submit(1..10_000);
-        (2..=16).for_each(|number| kit.grant(number));
+        for number in 2..=16 {
+            kit.grant(number);
+        }
         assert_eq!(kit.wanted().last(), Some(&16));
         for now in [0, 10 * STALLED_MS] {
             kit.core.on_time(Millis(now), &mut kit.effects);
@@ -623,7 +639,8 @@ fn stalled_workers_with_a_small_demand_are_replaced_singly() {
 #[test]
 fn an_owner_without_leases_rests_until_something_changes() {
     use super::ticks::{Activity, TickPace};
-    let (mut kit, mut pace) = (kit(), TickPace::default());
+    let mut kit = kit();
+    let mut pace = TickPace::default();
     assert_eq!(pace.on_tick(&kit.core), None);
     for task in 0..2 {
         kit.submit(task..task + 1);

@@ -120,7 +120,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 effects.push(TaskSubmitterEffect::Discard(entry.task));
                 continue;
             }
-            let (lease, worker, task) = (held.lease, held.worker, entry.task.clone());
+            let lease = held.lease;
+            let worker = held.worker;
+            let task = entry.task.clone();
             held.additional.tasks.insert(task.id(), entry);
             of.shared.update(slot, held);
             of.rank(slot, held);

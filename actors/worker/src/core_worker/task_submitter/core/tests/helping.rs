@@ -48,7 +48,9 @@ fn no_lease_is_requested_for_tasks_that_the_worker_ran_itself() {
 fn a_worker_skips_tasks_that_a_waiting_thread_has_run() {
     let mut kit = kit();
     kit.submit(0..1);
-    (1..3).for_each(|task| kit.core.on_submit(kit.class, Job(task, false), &mut kit.effects));
+    for task in 1..3 {
+        kit.core.on_submit(kit.class, Job(task, false), &mut kit.effects);
+    }
     assert_eq!(kit.help(HelpedTask::Ended), Some(0));
 }
 
@@ -56,7 +58,9 @@ fn a_worker_skips_tasks_that_a_waiting_thread_has_run() {
 fn a_worker_without_tasks_returns_its_idle_leases_at_once() {
     let mut kit = kit();
     kit.submit(0..2);
-    (1..=2).for_each(|number| kit.grant(number));
+    for number in 1..=2 {
+        kit.grant(number);
+    }
     kit.done(1, 0, 10);
     kit.effects.clear();
     kit.core.on_parents_ended(&mut kit.effects);

@@ -47,7 +47,9 @@ fn the_first_loss_together_with_others_does_not_count() {
 #[test]
 fn no_task_goes_to_the_idle_workers_of_a_lost_node() {
     let mut kit = kit();
-    (1..=3).for_each(|number| kit.grant(number));
+    for number in 1..=3 {
+        kit.grant(number);
+    }
     kit.take();
     kit.core.on_node_died(worker(1).node);
     kit.core.on_process_died(worker(1), &mut kit.effects);

@@ -12,7 +12,9 @@ fn demands(rows: u64, width: u64, task_us: u64) -> Vec<u32> {
     for row in 0..rows {
         let tasks = 1 + row * width..1 + (row + 1) * width;
         kit.submit(tasks.clone());
-        tasks.for_each(|task| assert!(kit.done(1, task, task_us).is_some()));
+        for task in tasks {
+            assert!(kit.done(1, task, task_us).is_some());
+        }
     }
     kit.core.on_time(Millis(10 * LINGER_MS), &mut kit.effects);
     kit.wanted()

@@ -106,7 +106,9 @@ fn short_spread_tasks_run_on_all_nodes_though_one_starts_first() {
     assert!(!world.core.holds_any());
     world.submit(30);
     assert!(world.want >= 3, "again, after all leases were returned: {}", world.want);
-    [2, 1, 3].into_iter().for_each(|node| world.grant(node));
+    for node in [2, 1, 3] {
+        world.grant(node);
+    }
     assert_eq!(world.ran(), [(1, 10), (2, 10), (3, 10)]);
 }
 
@@ -120,7 +122,9 @@ fn spread_tasks_one_at_a_time_go_to_each_node_in_turn() {
         world.grant(node);
         world.submit(1);
     }
-    (0..8).for_each(|_| world.submit(1));
+    for _ in 0..8 {
+        world.submit(1);
+    }
     assert_eq!(world.ran(), [(1, 4), (2, 4), (3, 4)]);
 }
 

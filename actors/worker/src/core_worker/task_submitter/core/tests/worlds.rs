@@ -162,7 +162,8 @@ impl World {
     /// One worker makes a step, or one message arrives.
     fn work(&mut self, at: u64, effects: &mut Vec<TaskSubmitterEffect<TaskMessage>>) {
         let took = [0, 0, 0, 0, 0, 0, 1, 40][self.below(8) as usize];
-        let (choice, other) = (self.below(4), self.below(8));
+        let choice = self.below(4);
+        let other = self.below(8);
         let now = self.now;
         let Some(worker) = self.workers.get_mut(&at) else { return };
         match choice {
@@ -186,7 +187,7 @@ impl World {
                 worker.to_owner.push_back(OwnerMessage::GivenBack(at, given));
             }
             2 if worker.additional.is_empty() || other < 4 => {
-                self.core.on_cpus_lent(Millis(now), self.class, other % 2 == 0);
+                self.core.on_cpus_lent(Millis(now), self.class, other.is_multiple_of(2));
                 self.core.on_waiting_tasks(Millis(now), lease(at), other as usize, effects);
             }
             2 => {
@@ -195,7 +196,8 @@ impl World {
             }
             _ => match worker.to_owner.pop_front() {
                 Some(OwnerMessage::Done(task, took)) => {
-                    let (id, millis) = (Job(task, true).id(), Millis(now));
+                    let id = Job(task, true).id();
+                    let millis = Millis(now);
                     let done = self.core.on_done(millis, lease(at), id, took * 1_000 + 100, effects);
                     assert_eq!(done.map(|done| done.number), Some(task), "a finished task was in flight");
                     assert!(self.done.insert(task), "done once");
@@ -215,7 +217,11 @@ impl World {
         let choice = self.below(if calm { 10 } else { 12 });
         let some = self.any_worker();
         match (choice, some) {
-            (0, _) if !calm => (0..self.below(6)).for_each(|_| self.submit(&mut effects)),
+            (0, _) if !calm => {
+                for _ in 0..self.below(6) {
+                    self.submit(&mut effects);
+                }
+            }
             (1, _) if self.want as usize > self.workers.len() && self.workers.len() < 5 => {
                 self.next_worker += 1;
                 let number = self.next_worker;
@@ -247,10 +253,13 @@ impl World {
 
 #[test]
 fn each_task_runs_exactly_once_or_is_lost_with_its_worker() {
-    let (mut taken_back, mut additional) = (0, 0);
+    let mut taken_back = 0;
+    let mut additional = 0;
     for seed in 0..random_cases(60).into() {
         let mut world = World::new(seed);
-        (0..2_000).for_each(|_| world.step(false));
+        for _ in 0..2_000 {
+            world.step(false);
+        }
         let all = world.rights.borrow().len();
         let mut steps = 0;
         while world.done.len() + world.lost.len() < all {
@@ -263,7 +272,8 @@ fn each_task_runs_exactly_once_or_is_lost_with_its_worker() {
             let expected = if world.lost.contains(&task) { 0..=1 } else { 1..=1 };
             assert!(expected.contains(&ran), "seed {seed}: task {task} ran {ran} times");
         }
-        (taken_back, additional) = (taken_back + world.taken_back, additional + world.additional);
+        taken_back += world.taken_back;
+        additional += world.additional;
     }
     assert!(taken_back > random_cases(100) as usize, "the simulations must include stolen tasks: {taken_back}");
     assert!(additional > random_cases(100) as usize, "the simulations must include additional tasks: {additional}");
