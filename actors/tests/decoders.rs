@@ -61,7 +61,8 @@ fn change(random: &mut Random, bytes: &mut Vec<u8>, other: &[u8]) {
         3 => bytes.extend((0..random.below(16)).map(|_| random.0 as u8)),
         4 => drop(bytes.splice(at..at, LIES[random.below(LIES.len())].iter().copied())),
         5 => {
-            let (lie, end) = (LIES[random.below(LIES.len())], bytes.len());
+            let lie = LIES[random.below(LIES.len())];
+            let end = bytes.len();
             bytes.splice(at..(at + lie.len()).min(end), lie.iter().copied());
         }
         6 => bytes.extend_from_slice(&other[random.below(other.len() + 1)..]),
@@ -108,7 +109,8 @@ fn the_allocation_check_detects_a_decoder_that_trusts_a_length() {
         let claimed = u32::from_be_bytes(bytes[1..5].try_into().unwrap());
         std::hint::black_box(Vec::<u64>::with_capacity(claimed as usize)).is_empty()
     };
-    let (round, samples) = (|_: &[u8]| {}, Vec::new);
+    let round = |_: &[u8]| {};
+    let samples = Vec::new;
     let trusting = Target { name: "trusting".to_owned(), decode, round, samples, made: None };
     assert!(allocated(&trusting, &[0xdd, 0x00, 0x98, 0x96, 0x80]) > 2 * FLOOR_BYTES, "10,000,000 numbers were claimed");
 }
@@ -132,7 +134,8 @@ fn no_input_makes_a_decoder_panic_or_take_much_memory() {
     if cfg!(feature = "arrow") {
         silence_caught_panics();
     }
-    let (corpus, only) = (corpus::corpus(), std::env::var("DECODER").ok());
+    let corpus = corpus::corpus();
+    let only = std::env::var("DECODER").ok();
     for target in targets().iter().filter(|target| only.as_ref().is_none_or(|only| *only == target.name)) {
         let samples = &corpus[&target.name];
         assert!(!samples.is_empty(), "{} has no sample", target.name);
@@ -142,7 +145,8 @@ fn no_input_makes_a_decoder_panic_or_take_much_memory() {
         }
         let mut random =
             Random(target.name.bytes().fold(0x5eed_u64, |seed, byte| seed.wrapping_mul(31) + u64::from(byte)));
-        let (began, mut round) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut round = 0;
         while has_time(round, began) {
             round += 1;
             let mut input = samples[random.below(samples.len())].clone();

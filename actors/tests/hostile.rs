@@ -80,7 +80,8 @@ impl Victim {
     fn serves(&self) {
         let since = Instant::now();
         let client = RemoteGcs::connect(&self.membership, vec![vec![self.address().to_string()]]).unwrap();
-        let (namespace, key) = ("hostile".into(), Bytes::from_static(b"key"));
+        let namespace = "hostile".into();
+        let key = Bytes::from_static(b"key");
         let write = KeyValueWrite::Put { namespace, key, value: Bytes::from_static(b"value"), overwrite: true };
         assert_eq!(client.write(write).unwrap(), Reply::Stored(true));
         let read = KeyValueRead::Get { namespace: "hostile".into(), key: Bytes::from_static(b"key") };
@@ -160,7 +161,8 @@ fn send_slowly(stream: &mut TcpStream, bytes: &[u8]) {
 #[test]
 fn a_handshake_sent_byte_by_byte_is_closed() {
     let victim = Victim::with_short_limits();
-    let (mut stream, words) = (victim.open(), words());
+    let mut stream = victim.open();
+    let words = words();
     let since = Instant::now();
     send_slowly(&mut stream, &words);
     is_closed(stream);
@@ -252,7 +254,11 @@ fn random_garbage_harms_no_other_connection() {
         match round % 4 {
             0 => bytes = (0..random() % 300).map(|_| random() as u8).collect(),
             1 => bytes.truncate(random() % words.len()),
-            _ => (0..1 + random() % 4).for_each(|_| bytes[random() % words.len()] ^= 1 << (random() % 8)),
+            _ => {
+                for _ in 0..1 + random() % 4 {
+                    bytes[random() % words.len()] ^= 1 << (random() % 8);
+                }
+            }
         }
         let _ = stream.write_all(&bytes);
         let _ = stream.shutdown(std::net::Shutdown::Write);

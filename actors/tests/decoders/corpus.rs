@@ -115,7 +115,8 @@ fn gcs_net(add: Add<'_>) {
     let change = MembershipChange::AddVoter(ReplicaId(2), "a:1".to_owned());
     add("admin_ask", packed(&AdminRequest::Change { shard: 0, change }));
     add("admin_answer", packed(&AdminReply::Refused("no".to_owned())));
-    let (namespace, key) = ("default".into(), Bytes::from_static(b"key"));
+    let namespace = "default".into();
+    let key = Bytes::from_static(b"key");
     let put = KeyValueWrite::Put { namespace, key, value: Bytes::from_static(b"value"), overwrite: true };
     let list = KeyValueRead::List { namespace: "default".into(), prefix: Bytes::new(), page: PageRequest::default() };
     let writes: Vec<Write> = vec![
@@ -189,7 +190,8 @@ fn actor() -> WireActor {
 }
 
 fn cluster(add: Add<'_>) {
-    let (lease, class) = (LeaseId { node: NodeId(7), number: 1 }, ClassId(2));
+    let lease = LeaseId { node: NodeId(7), number: 1 };
+    let class = ClassId(2);
     let spec = ClassSpec {
         demand: ResourceSet::new().with("CPU", 1.0),
         strategy: SchedulingStrategy::Spread,
@@ -259,7 +261,8 @@ fn cluster(add: Add<'_>) {
         add("from_node", packed(&frame));
         add("node_frame", packed(&NodeToNode::ForProcess { to: process(), frame: Box::new(frame) }));
     }
-    let (actor, reason) = (ActorId(5), "it ended".to_owned());
+    let actor = ActorId(5);
+    let reason = "it ended".to_owned();
     for request in [
         ActorRequest::Construct { actor, args: vec![WireArg::Value(value())] },
         ActorRequest::CannotStart { actor, reason: reason.clone() },
@@ -285,7 +288,8 @@ fn cluster(add: Add<'_>) {
         "data_frame",
         packed(&WorkerToWorker::Answer { actor, task: TaskId::driver(JobId(1)), outcomes: vec![Ok(value())] }),
     );
-    let (owner, revision) = (process(), 4);
+    let owner = process();
+    let revision = 4;
     let spilled = Box::new(SpilledDemand {
         owner,
         code: code(),
@@ -298,14 +302,16 @@ fn cluster(add: Add<'_>) {
     });
     add("node_frame", packed(&NodeToNode::Spilled(spilled)));
     add("node_frame", packed(&NodeToNode::Hello(Box::new(node()))));
-    let (stored, loan) = (StoredId { node: NodeId(7), serial: 3 }, SharedMapping { to: NodeId(8), number: 4 });
+    let stored = StoredId { node: NodeId(7), serial: 3 };
+    let loan = SharedMapping { to: NodeId(8), number: 4 };
     let place = SegmentLocation {
         segment: "actinic-1-2".to_owned(),
         offset: 64,
         file: None,
         mapping_lock: Some("/run/guests-1".to_owned()),
     };
-    let (from, number) = (loan.to, loan.number);
+    let from = loan.to;
+    let number = loan.number;
     for frame in [
         ObjectMessage::Source { stored, from: Ok(from) },
         ObjectMessage::Borrow { stored, loan },
@@ -345,7 +351,8 @@ fn cluster(add: Add<'_>) {
     let id = TaskId::driver(JobId(1));
     add("data_frame", packed(&WorkerToWorker::Done { lease, task: id, ran_us: 5, outcomes }));
     add("data_frame", packed(&WorkerToWorker::Fetch(ObjectId { task: id, index: 0 })));
-    let (stored, object) = (StoredId { node: NodeId(3), serial: 4 }, ObjectId { task: id, index: 0 });
+    let stored = StoredId { node: NodeId(3), serial: 4 };
+    let object = ObjectId { task: id, index: 0 };
     add("data_frame", packed(&WorkerToWorker::Recover { stored, object }));
     add("data_frame", packed(&WorkerToWorker::Recovered { stored, outcome: Ok(Some(value())) }));
     // The input with the highest memory use for each byte.
@@ -360,8 +367,12 @@ fn length(bytes: &[u8]) -> [u8; 2] {
 /// In the format of [`super::targets::parts_of`].
 fn written(value: &codec::Encoded) -> Vec<u8> {
     let mut bytes = vec![value.refs.len() as u8, value.buffers.len() as u8];
-    value.buffers.iter().for_each(|buffer| bytes.extend(length(buffer)));
-    value.buffers.iter().for_each(|buffer| bytes.extend_from_slice(buffer));
+    for buffer in &value.buffers {
+        bytes.extend(length(buffer));
+    }
+    for buffer in &value.buffers {
+        bytes.extend_from_slice(buffer);
+    }
     bytes.extend(&value.meta);
     bytes
 }

@@ -17,7 +17,8 @@ const ME: ReplicaId = ReplicaId(1);
 
 /// The format of a row: its column, the length of the key, the length of the value (2 bytes), the key and the value.
 fn store_of(mut bytes: &[u8]) -> MemoryStore {
-    let (mut store, mut batch) = (MemoryStore::new(), Batch::new());
+    let mut store = MemoryStore::new();
+    let mut batch = Batch::new();
     while let [column, key, low, high, rest @ ..] = bytes {
         let column = Column::ALL[usize::from(*column) % Column::ALL.len()];
         let (key, rest) = rest.split_at(usize::from(*key).min(rest.len()));
@@ -45,7 +46,8 @@ fn rows_of(store: &MemoryStore) -> Vec<u8> {
 /// Opens a shard, sends it a write, and subscribes to it.
 pub(crate) fn shard(bytes: &[u8]) -> bool {
     let Ok(mut shard) = ShardCore::open(store_of(bytes), ShardLimits::default()) else { return false };
-    let (client, mut effects) = (ClientId(7), Vec::new());
+    let client = ClientId(7);
+    let mut effects = Vec::new();
     let written = write().into_iter().zip(1..).all(|(write, number)| {
         shard.on_request(Millis(9), RequestId(number), client, &write.into(), &mut effects).is_ok()
     });
@@ -67,12 +69,17 @@ fn bootstrap() -> Bootstrap {
 }
 
 fn write() -> Vec<Write> {
-    let (namespace, key) = ("default".into(), Bytes::from_static(b"key"));
+    let namespace = "default".into();
+    let key = Bytes::from_static(b"key");
     let put = KeyValueWrite::Put { namespace, key, value: Bytes::from_static(b"value"), overwrite: true };
-    let (actor, incarnation) = (ActorId(5), 3);
+    let actor = ActorId(5);
+    let incarnation = 3;
     let call = CallEntry { task: TaskId(1), caller: TaskId(2), sequence: 3 };
-    let (at, node, subject) = (Millis(9), NodeId(7), Subject::Cluster);
-    let (label, message) = ("label".to_owned(), "message".to_owned());
+    let at = Millis(9);
+    let node = NodeId(7);
+    let subject = Subject::Cluster;
+    let label = "label".to_owned();
+    let message = "message".to_owned();
     let event = Event { at, node, severity: Severity::Info, subject, label, message };
     vec![
         put.into(),
@@ -146,7 +153,8 @@ pub(crate) fn replica_samples() -> Vec<Vec<u8>> {
 
 fn carry_out(core: &mut ReplicaCore, disk: &mut DiskCore<MemoryStore>) {
     loop {
-        let (mut effects, mut done) = (Vec::new(), Vec::new());
+        let mut effects = Vec::new();
+        let mut done = Vec::new();
         core.poll(&mut effects).expect("it is valid");
         let jobs: Vec<DiskJob> = effects
             .into_iter()
@@ -159,6 +167,8 @@ fn carry_out(core: &mut ReplicaCore, disk: &mut DiskCore<MemoryStore>) {
             return;
         }
         disk.run(jobs, &mut done).and_then(|()| disk.flush(&mut done)).expect("memory takes all");
-        done.into_iter().for_each(|done| core.on_disk(done, &mut Vec::new()).expect("it is valid"));
+        for done in done {
+            core.on_disk(done, &mut Vec::new()).expect("it is valid");
+        }
     }
 }

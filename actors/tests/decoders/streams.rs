@@ -114,7 +114,8 @@ fn receive_segments(bytes: &[u8]) -> bool {
 }
 
 fn segments() -> Vec<Vec<u8>> {
-    let (mut session, mut sent) = (SessionCore::default(), BytesMut::new());
+    let mut session = SessionCore::default();
+    let mut sent = BytesMut::new();
     let send = |frame: &Vec<u8>| {
         session.write(frame);
         session.next_segment(&mut sent);
@@ -137,7 +138,8 @@ fn round_object_ask(bytes: &[u8]) {
 
 fn object_asks() -> Vec<Vec<u8>> {
     let ask = |offset: u64, bytes: u64| {
-        let (node, serial) = (7_u128.to_le_bytes(), 3_u64.to_le_bytes());
+        let node = 7_u128.to_le_bytes();
+        let serial = 3_u64.to_le_bytes();
         [&node[..], &serial, &offset.to_le_bytes(), &bytes.to_le_bytes()].concat()
     };
     vec![ask(0, 0), ask(4 << 20, 4 << 20), ask(u64::MAX - 1, 1), ask(0, u64::MAX)]
@@ -249,7 +251,8 @@ fn inbox(pieces: &[&[u8]]) -> ReadFrames {
 
 /// Takes frames from a complete buffer.
 fn cut(bytes: &[u8]) -> ReadFrames {
-    let (mut bytes, mut kept) = (BytesMut::from(bytes), Vec::new());
+    let mut bytes = BytesMut::from(bytes);
+    let mut kept = Vec::new();
     loop {
         match take_frame(&mut bytes, FRAME_BYTES_MAX) {
             Ok(Some(frame)) if frame.is_empty() => {}
@@ -263,7 +266,8 @@ fn cut(bytes: &[u8]) -> ReadFrames {
 /// All three readers return the same frames, however the input is divided.
 fn framers_agree(bytes: &[u8]) {
     let mut state = bytes.iter().fold(7_u64, |sum, byte| sum.wrapping_mul(31).wrapping_add(u64::from(*byte)));
-    let (mut pieces, mut rest) = (Vec::new(), bytes);
+    let mut pieces = Vec::new();
+    let mut rest = bytes;
     while !rest.is_empty() {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let piece = (1 + (state >> 33) as usize % 200).min(rest.len());
@@ -320,7 +324,8 @@ fn exe_parts(bytes: &[u8]) -> bool {
     thread_local! {
         static FOLDER: OwnFolder = OwnFolder::create(&std::env::temp_dir()).expect("a folder can be made");
     }
-    let (mut parts, mut rest) = (Vec::new(), bytes.get(1..).unwrap_or_default());
+    let mut parts = Vec::new();
+    let mut rest = bytes.get(1..).unwrap_or_default();
     while let [astray, length, following @ ..] = rest {
         let (part, following) = following.split_at(usize::from(*length).min(following.len()));
         parts.push((astray % 2 == 1, part));

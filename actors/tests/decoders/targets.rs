@@ -307,7 +307,8 @@ fn all_parts_of(mut bytes: &[u8]) -> Vec<Parts> {
 /// buffer (2 bytes), the bytes of the buffers, and the structure.
 pub(crate) fn parts_of(bytes: &[u8]) -> Parts {
     let bytes = Bytes::copy_from_slice(bytes);
-    let (refs, count) = (bytes.first().copied().unwrap_or(0) % 4, bytes.get(1).copied().unwrap_or(0) % 4);
+    let refs = bytes.first().copied().unwrap_or(0) % 4;
+    let count = bytes.get(1).copied().unwrap_or(0) % 4;
     let mut at = (2 + 2 * usize::from(count)).min(bytes.len());
     let lengths = bytes.slice(2.min(at)..at);
     let mut cut = |length: usize| {
