@@ -140,7 +140,9 @@ pub fn check(operations: &[Operation]) -> Verdict {
     let mut seen: HashSet<(Vec<u64>, Option<Value>)> = HashSet::new();
     let mut stack: Vec<(usize, Option<Value>)> = Vec::new();
     let mut longest: Vec<usize> = Vec::new();
-    let (mut value, mut done, mut at) = (None, 0, events.nodes[0].next);
+    let mut value = None;
+    let mut done = 0;
+    let mut at = events.nodes[0].next;
     while done < answered {
         let Node { operation, call, next, .. } = events.nodes[at];
         if at != 0 && call {

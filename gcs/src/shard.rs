@@ -75,7 +75,9 @@ crate::record::records! { Request = "request" }
 #[must_use]
 pub fn shard_of(key_hash: u64, shards: usize) -> usize {
     assert!(shards > 0, "a cluster has at least one shard");
-    let (mut state, mut shard, mut next) = (key_hash, 0_usize, 0_usize);
+    let mut state = key_hash;
+    let mut shard = 0_usize;
+    let mut next = 0_usize;
     while next < shards {
         shard = next;
         state = state.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
@@ -109,7 +111,9 @@ mod tests {
     #[test]
     fn keys_are_spread_evenly() {
         let mut counts = [0; 8];
-        (0..8_000).for_each(|n| counts[shard_of(crate::tables::keys::hash_wide(n), 8)] += 1);
+        for n in 0..8_000 {
+            counts[shard_of(crate::tables::keys::hash_wide(n), 8)] += 1;
+        }
         assert!(counts.iter().all(|count| (850..1_150).contains(count)), "{counts:?}");
     }
 }

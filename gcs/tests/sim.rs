@@ -55,7 +55,8 @@ fn all_kinds_of_seeded_faults_keep_the_guarantees() {
         assert_eq!(outcome.failure, None);
         return;
     }
-    let (seeds, begun) = (setting("ACTINIC_SIM_SEEDS").unwrap_or(SEEDS), Instant::now());
+    let seeds = setting("ACTINIC_SIM_SEEDS").unwrap_or(SEEDS);
+    let begun = Instant::now();
     let counts = run_all(0..seeds);
     let each_second = seeds as f64 / begun.elapsed().as_secs_f64();
     println!("{seeds} seeds, {each_second:.0} a second: {counts:#?}");

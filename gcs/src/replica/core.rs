@@ -145,7 +145,9 @@ impl ReplicaCore {
     pub fn on_tick(&mut self, now: Millis, effects: &mut Vec<ReplicaEffect>) {
         self.clock.on_time(now);
         self.draw_timeout();
-        self.pending.front_mut().into_iter().for_each(|oldest| oldest.ticks += 1);
+        if let Some(oldest) = self.pending.front_mut() {
+            oldest.ticks += 1;
+        }
         if !self.installs() {
             self.raw.tick();
         }
@@ -157,7 +159,9 @@ impl ReplicaCore {
         if self.transfers.on_tick(&mut ended, effects) {
             self.raw.mut_store().set_snapshot(None);
         }
-        ended.into_iter().for_each(|ended| self.on_transfer_end(&ended));
+        for ended in ended {
+            self.on_transfer_end(&ended);
+        }
         let now = self.clock.now();
         if self.leadership.is_lease_check_due(now) {
             effects.push(ReplicaEffect::Disk(DiskJob::Tick(now)));
@@ -321,7 +325,11 @@ impl ReplicaCore {
                 effects.extend(all.into_iter().map(ReplicaEffect::Client));
             }
             DiskDone::Value(row, value) => self.reads.cache.insert(row, value),
-            DiskDone::Changed(Some(rows)) => rows.iter().for_each(|row| self.reads.cache.remove(row)),
+            DiskDone::Changed(Some(rows)) => {
+                for row in &rows {
+                    self.reads.cache.remove(row);
+                }
+            }
             DiskDone::Changed(None) => self.reads.cache = ValueCache::default(),
             DiskDone::Snapshot(snapshot, position) => {
                 self.transfers.taken(snapshot, position.index, effects);

@@ -324,7 +324,9 @@ impl<S: Store> DiskCore<S> {
         while self.first <= index {
             let mut batch = Batch::new();
             let to = index.min(self.first + PAGE as u64 - 1);
-            (self.first..=to).for_each(|gone| batch.delete(Column::Log, entry::row_key(gone)));
+            for gone in self.first..=to {
+                batch.delete(Column::Log, entry::row_key(gone));
+            }
             if to == index {
                 batch.put(Column::Raft, TRUNCATED, encode(&Truncated { index, term })?);
             }
@@ -355,7 +357,9 @@ impl<S: Store> DiskCore<S> {
     ) -> Result<(), ReplicaFailed> {
         self.write_log_early()?;
         let mut batch = Batch::new();
-        (self.first..=self.last).for_each(|gone| batch.delete(Column::Log, entry::row_key(gone)));
+        for gone in self.first..=self.last {
+            batch.delete(Column::Log, entry::row_key(gone));
+        }
         for entry in entries {
             batch.put(Column::Log, entry::row_key(entry.index), entry::row(entry)?);
         }

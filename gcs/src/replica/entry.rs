@@ -93,9 +93,7 @@ mod tests {
 
     #[test]
     fn a_row_with_one_flipped_bit_is_not_read() {
-        let mut entry = Entry::default();
-        (entry.index, entry.term) = (9, 2);
-        entry.data = Bytes::from_static(b"data");
+        let entry = Entry { index: 9, term: 2, data: Bytes::from_static(b"data"), ..Entry::default() };
         let row = row(&entry).unwrap();
         assert_eq!(parse_row(9, &row).unwrap(), entry);
         assert!(parse_row(8, &row).is_err());

@@ -136,7 +136,8 @@ impl Storage for LogCache {
         if high > self.last() + 1 {
             return Err(Error::Store(StorageError::Unavailable));
         }
-        let (from, to) = ((low - self.first()) as usize, (high - self.first()) as usize);
+        let from = (low - self.first()) as usize;
+        let to = (high - self.first()) as usize;
         let mut entries: Vec<Entry> = self.entries.range(from..to).cloned().collect();
         limit_size(&mut entries, max_size.into());
         Ok(entries)

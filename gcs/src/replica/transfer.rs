@@ -153,7 +153,10 @@ impl Transfers {
 
     fn read(&self, to: ReplicaId, effects: &mut Vec<ReplicaEffect>) {
         let Some(Outgoing { transfer, snapshot, after, .. }) = self.outgoing.get(&to) else { return };
-        let (transfer, snapshot, after, bytes_max) = (*transfer, *snapshot, after.clone(), self.chunk_bytes_max);
+        let transfer = *transfer;
+        let snapshot = *snapshot;
+        let after = after.clone();
+        let bytes_max = self.chunk_bytes_max;
         effects.push(ReplicaEffect::Disk(DiskJob::ReadChunk { snapshot, transfer, to, after, bytes_max }));
     }
 
@@ -177,7 +180,8 @@ impl Transfers {
         let end = last.then(|| Box::new(sending.end.clone()));
         let message = PeerMessage::Chunk { transfer, number: sending.number, rows, end };
         sending.chunk = Some(message.clone());
-        (sending.ticks, sending.again) = (0, AGAIN_TICKS);
+        sending.ticks = 0;
+        sending.again = AGAIN_TICKS;
         effects.push(ReplicaEffect::Send { to, message });
     }
 
@@ -331,7 +335,9 @@ mod tests {
 
     /// The ticks after which a chunk is sent again, and that of the failure.
     fn run(transfers: &mut Transfers, ticks: usize) -> (Vec<usize>, Option<usize>) {
-        let (mut again, mut ended, mut effects) = (Vec::new(), Vec::new(), Vec::new());
+        let mut again = Vec::new();
+        let mut ended = Vec::new();
+        let mut effects = Vec::new();
         for tick in 1..=ticks {
             transfers.on_tick(&mut ended, &mut effects);
             again.extend(effects.drain(..).filter(|effect| matches!(effect, ReplicaEffect::Send { .. })).map(|_| tick));
@@ -360,7 +366,8 @@ mod tests {
     #[test]
     fn a_receiver_that_has_restarted_gets_a_new_transfer() {
         let mut sender = sending();
-        let (number, mut effects) = (transfer(&sender), Vec::new());
+        let number = transfer(&sender);
+        let mut effects = Vec::new();
         sender.on_chunk(number, TO, Vec::new(), false, &mut Vec::new());
         let mut restarted = Transfers::new(100);
         restarted.on_incoming(ReplicaId(1), (number, 1), Vec::new(), None, &mut effects);

@@ -79,7 +79,8 @@ fn rows_from(store: &impl Store, mut from: u64, mut each: impl FnMut(u64, Vec<Ch
         let rows = store.scan(Column::Changes, b"", &keys::number(from), PAGE)?;
         let full = rows.len() == PAGE;
         for (key, value) in rows {
-            let (last, ChangedRow(changes)) = (number_of(&key)?, record::decode(&value)?);
+            let last = number_of(&key)?;
+            let ChangedRow(changes) = record::decode(&value)?;
             let corrupt = || ShardFailed::corrupt(Column::Changes, &key);
             let first = last.checked_sub(changes.len() as u64).ok_or_else(corrupt)?.checked_add(1);
             // A row contains at least one change, and there is room for further numbers.

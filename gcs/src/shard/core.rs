@@ -112,7 +112,8 @@ impl<S: Store> ShardCore<S> {
         }
         let changes = ChangeLog::open(&store, counters.next_change, limits.changes_max)?;
         let requests = Requests::open(&store, &limits)?;
-        let (applied, subscriptions) = (counters.applied, Subscriptions::default());
+        let applied = counters.applied;
+        let subscriptions = Subscriptions::default();
         Ok(Self { store, limits, applied, changes, requests, subscriptions, changed_values: None, failed: false })
     }
 
@@ -232,7 +233,8 @@ impl<S: Store> ShardCore<S> {
                 effects.push(Effect::SubscriptionRefused { client, subscription, max });
                 return Ok(());
             }
-            let (order, last) = (core.order(), core.changes.last());
+            let order = core.order();
+            let last = core.changes.last();
             let from = from.unwrap_or(last);
             if core.changes.covers(from) {
                 let missed = core.changes.since(&core.store, from, &filter)?;

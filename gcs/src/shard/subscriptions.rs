@@ -157,7 +157,9 @@ impl Subscriptions {
     /// Removes all subscriptions of a client.
     pub(super) fn remove_client(&mut self, client: ClientId) {
         let gone: Vec<_> = self.of_client(client).collect();
-        gone.into_iter().for_each(|subscriber| self.remove(subscriber));
+        for subscriber in gone {
+            self.remove(subscriber);
+        }
     }
 
     /// The subscribers to a change, each subscription once, in order.

@@ -104,7 +104,8 @@ mod tests {
 
     #[test]
     fn strict_strategies_admit_only_one_node_or_all_different() {
-        let (a, b) = (NodeId(1), NodeId(2));
+        let a = NodeId(1);
+        let b = NodeId(2);
         assert!(PlacementStrategy::StrictPack.admits(&[a, a]));
         assert!(!PlacementStrategy::StrictPack.admits(&[a, b]));
         assert!(PlacementStrategy::StrictSpread.admits(&[a, b]));

@@ -188,7 +188,8 @@ fn a_store_behaves_as_ordered_maps_do<F: Fixture>(fixture: &mut F) {
             store = fixture.reopen(store);
         }
         let column = columns[(state.next_u64() % 2) as usize];
-        let (prefix, from) = (draw_key(&mut state), draw_key(&mut state));
+        let prefix = draw_key(&mut state);
+        let from = draw_key(&mut state);
         let limit = (state.next_u64() % 10) as usize;
         let expected: Vec<Row> = model
             .iter()

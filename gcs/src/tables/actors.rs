@@ -203,7 +203,9 @@ pub(super) fn is_dead_node(node: NodeId, txn: &Txn<'_>) -> Result<bool, ApplyErr
 /// The current state of an actor: dead if it is lost, even if the row has another state.
 fn as_it_is(mut info: ActorInfo, txn: &Txn<'_>) -> Result<ActorInfo, ApplyError> {
     if info.state != ActorState::Dead && is_lost(&info, txn)? {
-        (info.state, info.location, info.death) = (ActorState::Dead, None, Some(ActorDeath::OwnerDied));
+        info.state = ActorState::Dead;
+        info.location = None;
+        info.death = Some(ActorDeath::OwnerDied);
         let manager = info.spec.owner.map(|owner| txn.record::<NodeInfo>(Column::Nodes, &keys::wide(owner.node.0)));
         if let Some(crate::spec::NodeState::Dead { at, .. }) = manager.transpose()?.flatten().map(|node| node.state) {
             info.since = at;
@@ -218,14 +220,18 @@ fn bury_if_lost(now: Millis, actor: ActorId, txn: &mut Txn<'_>) -> Result<bool, 
     if !is_lost(&info, txn)? {
         return Ok(false);
     }
-    (info.state, info.since, info.location, info.death) = (ActorState::Dead, now, None, Some(ActorDeath::OwnerDied));
+    info.state = ActorState::Dead;
+    info.since = now;
+    info.location = None;
+    info.death = Some(ActorDeath::OwnerDied);
     txn.put_row(Table::Actors, keys::wide(actor.0), &info)?;
     Ok(true)
 }
 
 fn take_step(now: Millis, actor: ActorId, incarnation: u32, step: &ActorStep, txn: &mut Txn<'_>) -> Applied {
     let mut info = find(actor, txn)?.ok_or(TableError::ActorUnknown(actor))?;
-    let (from, to) = (info.state, step.state());
+    let from = info.state;
+    let to = step.state();
     if incarnation != info.incarnation {
         let current = info.incarnation;
         return Err(TableError::StaleIncarnation { actor, given: incarnation, current }.into());

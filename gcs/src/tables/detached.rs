@@ -80,7 +80,9 @@ pub(super) fn take_over(actor: ActorId, from: NodeId, to: NodeId, txn: &mut Txn<
     if !actors::is_dead_node(from, txn)? || root(actor, txn)?.is_none() {
         return Err(TableError::NotManaged(actor).into());
     }
-    info.spec.owner.iter_mut().for_each(|owner| owner.node = to);
+    if let Some(owner) = &mut info.spec.owner {
+        owner.node = to;
+    }
     txn.put_row(Table::Actors, keys::wide(actor.0), &info)?;
     Ok(Reply::Done)
 }
@@ -154,7 +156,8 @@ mod tests {
     // Also tested by `exactly_one_node_takes_over_and_prefers_the_host`.
     #[test]
     fn one_node_takes_over_after_the_death_of_the_manager() {
-        let (mut bench, refused) = (registered(), Err(TableError::NotManaged(ACTOR)));
+        let mut bench = registered();
+        let refused = Err(TableError::NotManaged(ACTOR));
         bench.apply(save(1)).unwrap();
         assert_eq!(bench.apply(take_over(2)), refused, "its managing node lives");
         lose_node(&mut bench);

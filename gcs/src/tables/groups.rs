@@ -114,7 +114,8 @@ fn change(
     if !from.may_become(to) {
         return Err(TableError::IllegalGroupTransition { group, from, to }.into());
     }
-    (info.state, info.since) = (to, now);
+    info.state = to;
+    info.since = now;
     txn.put_row(Table::PlacementGroups, key, &info)?;
     Ok(Reply::Done)
 }

@@ -140,7 +140,8 @@ fn common_prefix(from: &Bytes, to: &Bytes) -> Bytes {
 
 fn delete_range(txn: &mut Txn<'_>, namespace: &str, from: &[u8], to: &[u8]) -> Result<(), ApplyError> {
     const CHUNK_LEN: usize = 32;
-    let (mut from, to) = (row_key(namespace, from)?, keys::scoped(namespace, to));
+    let mut from = row_key(namespace, from)?;
+    let to = keys::scoped(namespace, to);
     if to.strip_prefix(&from[..]) == Some(&[0]) {
         txn.delete(Column::KeyValue, from);
         return Ok(());
@@ -165,7 +166,8 @@ fn delete_range(txn: &mut Txn<'_>, namespace: &str, from: &[u8], to: &[u8]) -> R
 /// One page of [`KeyValueRead::Scan`].
 fn scan(txn: &Txn<'_>, namespace: &str, from: &[u8], to: &[u8]) -> Applied {
     let before = keys::scoped(namespace, b"").len();
-    let (from, to) = (row_key(namespace, from)?, keys::scoped(namespace, to));
+    let from = row_key(namespace, from)?;
+    let to = keys::scoped(namespace, to);
     let (rows, next) = txn.page_from(Column::KeyValue, &common_prefix(&from, &to), from, limits::PAGE_LEN_MAX)?;
     let within = rows.into_iter().take_while(|(key, _)| *key < to);
     let items = within.map(|(key, value)| (key.slice(before..), value)).collect();

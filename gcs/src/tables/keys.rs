@@ -158,13 +158,15 @@ mod tests {
             tables::{HistoryWrite, KeyValueWrite, Write},
             testing::Bench,
         };
-        let (key, value) = (Bytes::from("key"), Bytes::from("value"));
+        let key = Bytes::from("key");
+        let value = Bytes::from("value");
         let put = |namespace: &str| {
             let namespace = namespace.into();
             Write::from(KeyValueWrite::Put { namespace, key: key.clone(), value: value.clone(), overwrite: true })
         };
         let batch = |namespace: &str| {
-            let (namespace, puts) = (namespace.into(), vec![(key.clone(), value.clone())]);
+            let namespace = namespace.into();
+            let puts = vec![(key.clone(), value.clone())];
             Write::from(KeyValueWrite::Batch { namespace, guard: "g".into(), expected: None, deletes: vec![], puts })
         };
         let state = CheckpointState::Inline(value.clone());

@@ -50,7 +50,9 @@ impl TaskWrite {
             }
             Self::Delete(ids) => {
                 Bound::BatchLen.check(ids.len(), limits::BATCH_LEN_MAX)?;
-                ids.iter().for_each(|id| txn.delete(Column::Tasks, keys::wide(id.0)));
+                for id in ids {
+                    txn.delete(Column::Tasks, keys::wide(id.0));
+                }
             }
         }
         Ok(Reply::Done)

@@ -234,7 +234,9 @@ mod tests {
     fn filled(keys: &[&'static str]) -> MemoryStore {
         let mut store = MemoryStore::new();
         let mut batch = Batch::new();
-        keys.iter().for_each(|k| batch.put(Column::KeyValue, key(k), key(k)));
+        for k in keys {
+            batch.put(Column::KeyValue, key(k), key(k));
+        }
         store.apply(batch).unwrap();
         store
     }
@@ -273,7 +275,9 @@ mod tests {
         let mut store = MemoryStore::new();
         let mut batch = Batch::new();
         let value = Bytes::from(vec![0; limits::VALUE_BYTES_MAX]);
-        (0..10_u8).for_each(|n| batch.put(Column::KeyValue, vec![n], value.clone()));
+        for n in 0..10_u8 {
+            batch.put(Column::KeyValue, vec![n], value.clone());
+        }
         store.apply(batch).unwrap();
         let page = PageRequest { after: None, limit: 10 };
         let (rows, next) = Txn::new(&store).page(Column::KeyValue, b"", &page).unwrap();

@@ -68,7 +68,8 @@ pub(crate) fn read_of(key: u8) -> Read {
 }
 
 fn request_of(key: u8, action: Action) -> Request {
-    let (namespace, key_bytes) = (NAMESPACE.into(), key_name(key));
+    let namespace = NAMESPACE.into();
+    let key_bytes = key_name(key);
     let write = match action {
         Action::Get => return Request::Read(read_of(key)),
         Action::Put { value, overwrite } => {
@@ -105,7 +106,8 @@ impl World {
             watch,
         };
         self.clients.push(client);
-        let (at, client) = (self.now + self.rng.below(20 * MILLISECOND), self.clients.len() - 1);
+        let at = self.now + self.rng.below(20 * MILLISECOND);
+        let client = self.clients.len() - 1;
         self.queue.push(at, Event::ClientWakes { client });
     }
 
@@ -114,7 +116,8 @@ impl World {
         let state = &mut self.clients[client];
         state.busy = false;
         state.asked.clear();
-        let (watched, connection) = (state.watch.take().is_some(), state.connection.take());
+        let watched = state.watch.take().is_some();
+        let connection = state.connection.take();
         if let Some(connection) = connection {
             self.break_connection(connection);
         }
@@ -124,7 +127,8 @@ impl World {
     pub(crate) fn client_wakes(&mut self, client: usize) {
         let again = self.now + self.rng.range(5, 15) * MILLISECOND;
         self.queue.push(again, Event::ClientWakes { client });
-        let (state, patience) = (&mut self.clients[client], self.plan.patience_us);
+        let state = &mut self.clients[client];
+        let patience = self.plan.patience_us;
         let waits = state.asked.values().any(|asked| asked.sent_at + patience < self.now);
         let watch_waits = state.watch.as_ref().is_some_and(|watch| watch.waits_since(self.now, patience));
         if state.connection.is_some() && (waits || watch_waits) {
@@ -163,7 +167,8 @@ impl World {
         state.connection = Some(connection);
         let mut again = Vec::with_capacity(state.asked.len());
         for (request, asked) in &mut state.asked {
-            (asked.sent_at, asked.again_at) = (self.now, None);
+            asked.sent_at = self.now;
+            asked.again_at = None;
             again.push(ToHost::Ask(*request, asked.what.clone()));
         }
         again.extend(state.watch.as_mut().map(|watch| watch.subscribe(self.now)));
@@ -323,7 +328,8 @@ impl World {
                 return self.checks.fail("the answer fits the request", detail);
             }
         };
-        let (key, operation) = (asked.key, asked.operation);
+        let key = asked.key;
+        let operation = asked.operation;
         self.clients[client].asked.remove(&request);
         let Some(operation) = operation else { return self.read_again(client, key, outcome) };
         self.moment += 1;

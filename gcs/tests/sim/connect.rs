@@ -20,7 +20,8 @@ use super::{
 impl World {
     /// Opens a connection. If the replica is down, it breaks soon.
     pub(crate) fn connect(&mut self, client: usize, host: usize) -> usize {
-        let (life, now) = (self.hosts[host].life, self.now);
+        let life = self.hosts[host].life;
+        let now = self.now;
         let connection = Connection { client, host, life, open: true, at_host: now, at_client: now };
         self.network.connections.push(connection);
         let connection = self.network.connections.len() - 1;
@@ -32,7 +33,8 @@ impl World {
 
     pub(crate) fn break_connection(&mut self, connection: usize) {
         if std::mem::replace(&mut self.network.connections[connection].open, false) {
-            let (at_client, at_host) = (self.rng.range(1, 100) * MILLISECOND, self.rng.range(1, 300) * MILLISECOND);
+            let at_client = self.rng.range(1, 100) * MILLISECOND;
+            let at_host = self.rng.range(1, 300) * MILLISECOND;
             self.queue.push(self.now + at_client, Event::ClientLost { connection });
             self.queue.push(self.now + at_host, Event::HostLost { connection });
         }
@@ -105,7 +107,8 @@ impl World {
 
     pub(crate) fn host_lost(&mut self, connection: usize) {
         let Connection { client, host, life, .. } = self.network.connections[connection];
-        let (id, same) = (self.clients[client].id, self.hosts[host].life == life);
+        let id = self.clients[client].id;
+        let same = self.hosts[host].life == life;
         let Some(process) = self.hosts[host].process.as_mut() else { return };
         if same && process.clients.get(&id) == Some(&connection) {
             process.clients.remove(&id);

@@ -22,7 +22,8 @@ impl World {
         match effect {
             ReplicaEffect::Send { to, message } => self.send(host, to, &message),
             ReplicaEffect::Disk(job) => {
-                let (life, at) = (self.hosts[host].life, self.now + self.rng.range(10, 200));
+                let life = self.hosts[host].life;
+                let at = self.now + self.rng.range(10, 200);
                 let Some(process) = self.hosts[host].process.as_mut() else { return };
                 process.jobs.push_back(job);
                 if !process.disk_busy {
@@ -53,7 +54,8 @@ impl World {
                 self.hosts[host].members = members;
             }
             ReplicaEffect::Timer { number, after_ms } => {
-                let (life, rate) = (self.hosts[host].life, self.hosts[host].clock.rate);
+                let life = self.hosts[host].life;
+                let rate = self.hosts[host].clock.rate;
                 self.queue.push(self.now + after_ms * 1_000_000 / rate, Event::Timer { host, life, number });
             }
             ReplicaEffect::Removed => {
@@ -118,12 +120,15 @@ impl World {
     /// Runs all waiting jobs of a disk, then its fsync.
     pub(crate) fn disk_run(&mut self, host: usize) {
         let few = self.rng.chance(100);
-        let (id, life) = (self.hosts[host].id, self.hosts[host].life);
+        let id = self.hosts[host].id;
+        let life = self.hosts[host].life;
         let Some(process) = self.hosts[host].process.as_mut() else { return };
         let len = if few { 1.min(process.jobs.len()) } else { process.jobs.len() };
         let jobs: Vec<DiskJob> = process.jobs.drain(..len).collect();
         let writes = jobs.iter().any(|job| matches!(job, DiskJob::Append { .. } | DiskJob::Install { .. }));
-        jobs.iter().for_each(|job| self.checks.on_job(id, job));
+        for job in &jobs {
+            self.checks.on_job(id, job);
+        }
         let mut done = Vec::new();
         let ran = process.disk.run(jobs, &mut done);
         process.disk_runs += 1;

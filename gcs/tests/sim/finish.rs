@@ -70,7 +70,9 @@ impl World {
         self.add_client(false);
         let client = self.clients.len() - 1;
         self.clients[client].busy = false;
-        (0..self.plan.keys).for_each(|key| self.ask(client, key, Action::Get));
+        for key in 0..self.plan.keys {
+            self.ask(client, key, Action::Get);
+        }
         self.wait_for_answers();
     }
 
@@ -98,7 +100,8 @@ impl World {
         if places.values().any(|(last, committed, applied)| last != applied || committed != applied) {
             return Err(format!("entries are under way: {places:?}; {}", self.standing()));
         }
-        let (mut values, mut first) = (places.values(), None);
+        let mut values = places.values();
+        let mut first = None;
         if values.any(|place| first.get_or_insert(place) != &place) || places.is_empty() {
             return Err(format!("members have applied different entries: {places:?}; {}", self.standing()));
         }

@@ -39,7 +39,9 @@ impl Clock {
     }
 
     pub(crate) fn set(&mut self, now: u64, to: Millis, rate: u64) {
-        (self.offset_ms, self.since, self.rate) = (to.0, now, rate);
+        self.offset_ms = to.0;
+        self.since = now;
+        self.rate = rate;
     }
 }
 

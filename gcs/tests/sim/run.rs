@@ -49,7 +49,8 @@ const FAILURES_MAX: usize = 5;
 /// # Panics
 /// If a seed fails.
 pub(crate) fn run_all(seeds: impl IntoIterator<Item = u64>) -> Counts {
-    let (mut counts, mut failed) = (Counts::default(), Vec::new());
+    let mut counts = Counts::default();
+    let mut failed = Vec::new();
     for seed in seeds {
         let outcome = run(Plan::draw(seed));
         counts.add(&outcome.counts);

@@ -29,7 +29,8 @@ pub(crate) struct Device {
 
 impl Device {
     pub(crate) fn new() -> Rc<RefCell<Self>> {
-        let (live, durable) = (MemoryStore::new(), MemoryStore::new());
+        let live = MemoryStore::new();
+        let durable = MemoryStore::new();
         Rc::new(RefCell::new(Self {
             live,
             durable,
@@ -49,7 +50,9 @@ impl Device {
         let needed = self.unsynced.iter().filter(|(number, _)| *number < follows).count();
         let synced = needed + rng.index(self.unsynced.len() - needed + 1);
         let left = self.unsynced.drain(..).take(synced).chain(self.rebuildable.drain(..).take(kept));
-        left.for_each(|(_, batch)| self.durable.apply(batch).expect("the memory store does not fail"));
+        for (_, batch) in left {
+            self.durable.apply(batch).expect("the memory store does not fail");
+        }
         self.durable.clear_stage().expect("the memory store does not fail");
         self.live = self.durable.clone();
     }

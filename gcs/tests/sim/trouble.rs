@@ -28,7 +28,11 @@ impl World {
         match trouble {
             Trouble::Crash => self.crash_for_a_while(host),
             Trouble::CrashLeader => self.crash_for_a_while(leader),
-            Trouble::PowerCut => self.present().into_iter().for_each(|host| self.crash_for_a_while(host)),
+            Trouble::PowerCut => {
+                for host in self.present() {
+                    self.crash_for_a_while(host);
+                }
+            }
             Trouble::Partition => self.partition(),
             Trouble::IsolateLeader => self.isolate(leader),
             Trouble::Pause => {
@@ -97,7 +101,9 @@ impl World {
         let ways = self.rng.pick(&[(true, true), (true, true), (true, false), (false, true)]).unwrap_or((true, true));
         self.network.isolate(host, self.hosts.len(), ways);
         if self.rng.chance(300) {
-            (0..self.clients.len()).for_each(|client| self.network.cut_client(client, host));
+            for client in 0..self.clients.len() {
+                self.network.cut_client(client, host);
+            }
         }
         self.mend_later();
     }
@@ -184,7 +190,8 @@ impl World {
         self.network.weather = Weather { delay_us: (100, 1_000), late: 0, lost: 0, doubled: 0, broken: 0 };
         for host in 0..self.hosts.len() {
             let state = &mut self.hosts[host];
-            (state.paused_until, state.disk_slow_until) = (0, 0);
+            state.paused_until = 0;
+            state.disk_slow_until = 0;
             state.device.borrow_mut().full = false;
             let now = state.clock.now(self.now);
             state.clock.set(self.now, now, 1_000);
@@ -192,6 +199,8 @@ impl World {
                 self.start(host);
             }
         }
-        self.clients.iter_mut().for_each(|client| client.busy = false);
+        for client in &mut self.clients {
+            client.busy = false;
+        }
     }
 }

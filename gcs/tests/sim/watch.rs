@@ -92,7 +92,8 @@ impl World {
             }
             ToWatcher::Notify(change) => {
                 let watched = watch.keys.iter().find(|key| keys::scoped(NAMESPACE, &key_name(**key)) == change.key);
-                let (seen, now) = (watch.seen, change.sequence);
+                let seen = watch.seen;
+                let now = change.sequence;
                 match watched {
                     Some(key) => drop(watch.view.insert(*key, value_of(change.value.as_ref()))),
                     None => self.checks.fail("subscribers receive only watched keys", format!("{:?}", change.key)),

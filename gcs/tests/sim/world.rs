@@ -69,9 +69,14 @@ impl World {
             let at = world.rng.below(20 * MILLISECOND);
             world.queue.push(at, Event::Start { host });
         }
-        let (clients, watchers) = (world.plan.clients, world.plan.watchers);
-        (0..clients).for_each(|_| world.add_client(false));
-        (0..watchers).for_each(|_| world.add_client(true));
+        let clients = world.plan.clients;
+        let watchers = world.plan.watchers;
+        for _ in 0..clients {
+            world.add_client(false);
+        }
+        for _ in 0..watchers {
+            world.add_client(true);
+        }
         let first = world.rng.range(100, 600) * MILLISECOND;
         world.queue.push(first, Event::Trouble);
         world
@@ -288,7 +293,8 @@ impl World {
         let noticed = self.rng.chance(700);
         for other in 0..self.hosts.len() {
             if noticed && other != host && !self.network.is_cut(host, other) && self.rng.chance(900) {
-                let (at, life) = (self.now + self.network.delay(&mut self.rng), self.hosts[other].life);
+                let at = self.now + self.network.delay(&mut self.rng);
+                let life = self.hosts[other].life;
                 self.queue.push(at, Event::PeerGone { host: other, life, peer });
             }
         }

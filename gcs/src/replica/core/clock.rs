@@ -58,7 +58,8 @@ impl QuietTimer {
     /// Whether to persist the tables now. `applied` is the last applied entry.
     pub(super) fn is_due(&mut self, now: Millis, applied: u64) -> bool {
         if self.applied != applied {
-            (self.applied, self.since) = (applied, now);
+            self.applied = applied;
+            self.since = now;
             return false;
         }
         let is_due = self.persisted != applied && now.since(self.since) >= QUIET_MS;

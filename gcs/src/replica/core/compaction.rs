@@ -17,7 +17,8 @@ const HELD_FACTOR: usize = 16;
 impl ReplicaCore {
     /// Drops the oldest half of the log once it exceeds its bounds.
     pub(super) fn compact(&mut self, effects: &mut Vec<ReplicaEffect>) {
-        let (log, config) = (self.raw.store(), &self.config);
+        let log = self.raw.store();
+        let config = &self.config;
         if log.len() <= config.log_entries_max && log.bytes() <= config.log_bytes_max {
             return;
         }
@@ -33,7 +34,8 @@ impl ReplicaCore {
 
     /// The last entry that no other replica needs. `None` if none needs any.
     fn spare(&self) -> Option<u64> {
-        let (first, replicas) = (self.raw.store().first(), self.raw.raft.prs());
+        let first = self.raw.store().first();
+        let replicas = self.raw.raft.prs();
         let of_snapshots = self.transfers.spare(|to| replicas.get(to.0).map_or(u64::MAX, |progress| progress.matched));
         let follows = |id: u64| id != self.config.id.0 && !self.leadership.is_silent(id, self.config.election_ticks);
         let of_followers =

@@ -87,7 +87,8 @@ impl ReplicaCore {
     /// A candidate requests a vote or a pre-vote.
     pub(super) fn on_candidate(&mut self, message: Message) {
         let raft = &self.raw.raft;
-        let (from, real) = (message.from, message.get_msg_type() == MessageType::MsgRequestVote);
+        let from = message.from;
+        let real = message.get_msg_type() == MessageType::MsgRequestVote;
         let newer = message.term > raft.term;
         // A candidate by leadership transfer sets the context. Its request is never delayed.
         if newer && self.in_lease() && message.context.is_empty() {
@@ -96,7 +97,8 @@ impl ReplicaCore {
             }
             return;
         }
-        let (leader, asked) = (raft.leader_id, message.term);
+        let leader = raft.leader_id;
+        let asked = message.term;
         let lags = !raft.raft_log.is_up_to_date(message.index, message.log_term);
         if self.raw.step(message).is_err() || !newer {
             return;
@@ -164,7 +166,8 @@ impl ReplicaCore {
 
     /// The `raft` crate uses a thread-local random generator; these timeouts come from the seed.
     pub(super) fn draw_timeout(&mut self) {
-        let (raft, elections) = (&mut self.raw.raft, &mut self.elections);
+        let raft = &mut self.raw.raft;
+        let elections = &mut self.elections;
         if elections.drawn_for != (raft.term, raft.state) {
             elections.drawn_for = (raft.term, raft.state);
             elections.timeout = self.config.election_ticks + elections.seeded.below(self.config.election_ticks);

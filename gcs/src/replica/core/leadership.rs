@@ -39,7 +39,8 @@ impl Leadership {
             return None;
         }
         let led = self.leads && !leads;
-        (self.leader, self.leads) = (leader, leads);
+        self.leader = leader;
+        self.leads = leads;
         self.unanswered.clear();
         if leads {
             self.leases_checked = now.after(LEASE_GRACE_MS);

@@ -169,8 +169,12 @@ impl Reads {
 
     fn retain(&mut self, keep: impl Fn(&PendingRead) -> bool) {
         self.waiting.retain(|(_, asked)| keep(asked));
-        self.confirming.values_mut().for_each(|(_, asked)| asked.retain(&keep));
-        self.confirmed.iter_mut().for_each(|(_, asked)| asked.retain(&keep));
+        for (_, asked) in self.confirming.values_mut() {
+            asked.retain(&keep);
+        }
+        for (_, asked) in &mut self.confirmed {
+            asked.retain(&keep);
+        }
         self.len = self.waiting.len()
             + self.confirming.values().map(|(_, asked)| asked.len()).sum::<usize>()
             + self.confirmed.iter().map(|(_, asked)| asked.len()).sum::<usize>();

@@ -59,7 +59,8 @@ impl ReadLease {
     pub(super) fn on_confirmed(&mut self, round: &Round) {
         let until = round.began.after(round.lease_ms.into());
         if round.lease_ms > 0 && (round.term, until) > (self.term, self.until) {
-            (self.term, self.until) = (round.term, until);
+            self.term = round.term;
+            self.until = until;
         }
     }
 
@@ -86,7 +87,9 @@ impl Promise {
     pub(super) fn give(&mut self, lease_ms: u16) {
         if lease_ms > 0 {
             self.number += 1;
-            (self.is_active, self.needs_timer, self.lease_ms) = (true, true, self.lease_ms.max(lease_ms));
+            self.is_active = true;
+            self.needs_timer = true;
+            self.lease_ms = self.lease_ms.max(lease_ms);
         }
     }
 
@@ -126,14 +129,17 @@ impl ReplicaCore {
         let round = Round::decode(&message.context).filter(|_| message.term >= self.raw.raft.term);
         #[cfg(any(test, feature = "suite"))]
         let round = round.filter(|_| !self.has_fault(crate::replica::Fault::VoteDuringLease));
-        round.into_iter().for_each(|round| self.elections.promise.give(round.lease_ms));
+        if let Some(round) = round {
+            self.elections.promise.give(round.lease_ms);
+        }
         // A message that Raft refuses counts as lost.
         let _ = self.raw.step(message);
     }
 
     /// Whether the lease covers all reads that have arrived. Renews it after half of its time.
     pub(super) fn use_lease(&mut self) -> bool {
-        let (lease, now) = (&self.reads.lease, self.clock.now());
+        let lease = &self.reads.lease;
+        let now = self.clock.now();
         let is_valid = self.leads() && lease.term == self.raw.raft.term && now < lease.until;
         if is_valid && now >= lease.renews_at {
             self.start_round(0);
@@ -143,7 +149,8 @@ impl ReplicaCore {
 
     /// Asks a majority to confirm this leader.
     pub(super) fn start_round(&mut self, number: u64) {
-        let (began, lease_ms) = (self.clock.now(), self.config.read_lease_ms);
+        let began = self.clock.now();
+        let lease_ms = self.config.read_lease_ms;
         self.reads.lease.renews_at = began.after(lease_ms.div_ceil(2).into());
         self.raw.read_index(Round { term: self.raw.raft.term, number, began, lease_ms }.encode());
     }

@@ -31,7 +31,8 @@ pub(super) const STALL_TIMEOUTS: usize = 10;
 pub(super) fn snapshot_of(position: &Position) -> Snapshot {
     let mut snapshot = Snapshot::default();
     let metadata = snapshot.mut_metadata();
-    (metadata.index, metadata.term) = (position.index, position.term);
+    metadata.index = position.index;
+    metadata.term = position.term;
     metadata.set_conf_state(position.members.clone());
     snapshot.data = Bytes::from(pack_addresses(&position.addresses));
     snapshot
@@ -141,7 +142,8 @@ impl ReplicaCore {
 
     fn carry_out(&mut self, mut ready: Ready, effects: &mut Vec<ReplicaEffect>) -> Result<(), ReplicaFailed> {
         self.send(ready.take_messages(), effects);
-        let (number, must_sync) = (ready.number(), ready.must_sync());
+        let number = ready.number();
+        let must_sync = ready.must_sync();
         let mut held = ready.take_persisted_messages();
         if self.pending.front().is_none_or(|oldest| oldest.ticks < STALL_TIMEOUTS * self.config.election_ticks) {
             let answers = held.extract_if(.., |message| message.get_msg_type() == MessageType::MsgHeartbeatResponse);
@@ -258,7 +260,8 @@ impl ReplicaCore {
         // A deliberate mistake may have applied some of these before.
         let committed: Vec<Entry> = committed.into_iter().filter(|entry| entry.index > self.position.index).collect();
         let Some(last) = committed.last() else { return Ok(()) };
-        (self.position.index, self.position.term) = (last.index, last.term);
+        self.position.index = last.index;
+        self.position.term = last.term;
         let mut changed = false;
         for entry in committed.iter().filter(|entry| entry.get_entry_type() == EntryType::EntryConfChange) {
             let change = parse::<ConfChange>(&entry.data)
@@ -296,7 +299,8 @@ impl ReplicaCore {
 
     fn members_changed(&mut self, effects: &mut Vec<ReplicaEffect>) {
         effects.push(ReplicaEffect::Members(self.position.addresses.clone()));
-        let (me, members) = (self.config.id.0, &self.position.members);
+        let me = self.config.id.0;
+        let members = &self.position.members;
         let is_member = members.voters.contains(&me) || members.learners.contains(&me);
         if !self.removed && !is_member && !self.config.may_return {
             self.removed = true;

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn a_value_is_cached_until_its_removal_unless_it_is_large() {
-        let (mut cache, row) = (ValueCache::default(), keys::scoped("n", b"k"));
+        let mut cache = ValueCache::default();
+        let row = keys::scoped("n", b"k");
         cache.insert(row.clone(), None);
         assert_eq!((answer(&mut cache, b"k"), answer(&mut cache, b"l")), (Some(Reply::Value(None)), None));
         cache.remove(&row);
@@ -85,8 +86,11 @@ mod tests {
 
     #[test]
     fn new_rows_replace_the_oldest() {
-        let (mut cache, rows) = (ValueCache::default(), 10 * SETS * WAYS);
-        (0..rows).for_each(|key| cache.insert(keys::scoped("n", &key.to_be_bytes()), None));
+        let mut cache = ValueCache::default();
+        let rows = 10 * SETS * WAYS;
+        for key in 0..rows {
+            cache.insert(keys::scoped("n", &key.to_be_bytes()), None);
+        }
         assert_eq!(cache.sets.iter().map(Vec::len).sum::<usize>(), SETS * WAYS);
         assert!(answer(&mut cache, &(rows - 1).to_be_bytes()).is_some());
     }

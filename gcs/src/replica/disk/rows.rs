@@ -54,7 +54,9 @@ pub(super) fn hard_state_row(hard_state: &HardState) -> Result<Bytes, ReplicaFai
 
 pub(super) fn position_row(position: &Position) -> Result<Bytes, ReplicaFailed> {
     let members = position.members.write_to_bytes().map_err(|error| damaged(error.to_string()))?;
-    let (index, term, addresses) = (position.index, position.term, position.addresses.clone());
+    let index = position.index;
+    let term = position.term;
+    let addresses = position.addresses.clone();
     encode(&PositionRow { index, term, members: Bytes::from(members), addresses })
 }
 
@@ -70,7 +72,8 @@ pub(super) fn begin<S: Store>(store: &mut S, bootstrap: &Bootstrap) -> Result<()
         }
         Bootstrap::Join => (0, Addresses::new()),
     };
-    (hard_state.term, hard_state.commit) = (at, at);
+    hard_state.term = at;
+    hard_state.commit = at;
     let mut batch = Batch::new();
     batch.put(Column::Raft, HARD_STATE, hard_state_row(&hard_state)?);
     batch.put(Column::Raft, TRUNCATED, encode(&Truncated { index: at, term: at })?);
@@ -105,7 +108,8 @@ pub(super) fn recover<S: Store>(store: &S) -> Result<Recovered, ReplicaFailed> {
         return Err(damaged(format!("it ends at entry {last}, but entry {needed} was acknowledged")));
     }
     if position.index < truncated.index {
-        let (at, gone) = (position.index, truncated.index);
+        let at = position.index;
+        let gone = truncated.index;
         return Err(damaged(format!("it starts after entry {gone}, but the tables are at entry {at}")));
     }
     // The commit index is not always stored, but applied entries are committed.
@@ -122,7 +126,8 @@ pub(super) fn recover<S: Store>(store: &S) -> Result<Recovered, ReplicaFailed> {
 
 /// Whether these members are possible in a group that changes by one replica at a time. Raft panics otherwise.
 fn may_be(members: &ConfState) -> bool {
-    let (voters, learners) = (&members.voters, &members.learners);
+    let voters = &members.voters;
+    let learners = &members.learners;
     let ids: SortedSet<u64> = voters.iter().chain(learners).copied().collect();
     let in_between = members.auto_leave || !members.voters_outgoing.is_empty() || !members.learners_next.is_empty();
     !in_between && !ids.contains(&0) && ids.len() == voters.len() + learners.len()
@@ -138,7 +143,9 @@ pub(super) fn remove_dropped<S: Store>(store: &mut S, index: u64) -> Result<(), 
             return Ok(());
         }
         let mut batch = Batch::new();
-        rows.into_iter().for_each(|(key, _)| batch.delete(Column::Log, key));
+        for (key, _) in rows {
+            batch.delete(Column::Log, key);
+        }
         store.apply(batch)?;
     }
 }

@@ -180,7 +180,9 @@ fn a_log_without_its_acknowledged_entries_is_refused() {
     for gone in [9, 5] {
         let mut store = disk.shard().store().clone();
         let mut batch = Batch::new();
-        (gone..=9).for_each(|index| batch.delete(Column::Log, entry::row_key(index)));
+        for index in gone..=9 {
+            batch.delete(Column::Log, entry::row_key(index));
+        }
         store.apply(batch).unwrap();
         assert_eq!(open(store).is_err(), gone == 5, "an entry that was never acknowledged may be missing, {gone}");
     }
@@ -200,7 +202,8 @@ fn an_installed_snapshot_replaces_tables_and_log() {
     let Some(DiskDone::Snapshot(7, position)) = done.into_iter().nth(2) else { panic!("no snapshot") };
     let (mut to, _) = DiskCore::open(MemoryStore::new(), &Bootstrap::Join, ShardLimits::default()).unwrap();
     run(&mut to, vec![append(1, 1, 1..=3)]);
-    let (mut after, mut number) = (None, 0);
+    let mut after = None;
+    let mut number = 0;
     loop {
         let job =
             DiskJob::ReadChunk { snapshot: 7, transfer: 1, to: ReplicaId(2), after: after.clone(), bytes_max: 40 };

@@ -82,7 +82,8 @@ fn outcome(effects: &[Effect]) -> Result<Reply, RequestError> {
 }
 
 fn put(key: &'static str, value: &'static str) -> KeyValueWrite {
-    let (key, value) = (Bytes::from_static(key.as_bytes()), Bytes::from_static(value.as_bytes()));
+    let key = Bytes::from_static(key.as_bytes());
+    let value = Bytes::from_static(value.as_bytes());
     KeyValueWrite::Put { namespace: "a".into(), key, value, overwrite: true }
 }
 
@@ -373,7 +374,8 @@ fn batched_writes_have_the_results_of_single_ones() {
         let rows = |core: &ShardCore<MemoryStore>| core.store().scan(column, b"", b"", 10).unwrap();
         assert_eq!(rows(&together), rows(&one_by_one), "{column}");
     }
-    let (mut later, mut again) = (Vec::new(), Vec::new());
+    let mut later = Vec::new();
+    let mut again = Vec::new();
     together.on_request(Millis(6), RequestId(1), CLIENT, &writes[1].clone().into(), &mut later).unwrap();
     one_by_one.on_request(Millis(6), RequestId(1), CLIENT, &writes[1].clone().into(), &mut again).unwrap();
     assert_eq!(later, again, "a later retry is answered as well");

@@ -71,8 +71,10 @@ impl History {
         let mut rows = self.states.last().cloned().expect("invariant: a history begins with an empty state");
         let mut batch = Batch::new();
         for column in self.columns.iter().copied() {
-            let (added, removed) = (self.random.next_u64() % 8, self.random.next_u64() % 8);
-            let (added, removed) = (Bytes::from(vec![added as u8]), Bytes::from(vec![removed as u8]));
+            let added = self.random.next_u64() % 8;
+            let removed = self.random.next_u64() % 8;
+            let added = Bytes::from(vec![added as u8]);
+            let removed = Bytes::from(vec![removed as u8]);
             batch.delete(column, removed.clone());
             batch.put(column, added.clone(), number.clone());
             rows.remove(&(column, removed));
@@ -197,7 +199,9 @@ impl BothKinds {
         let before = self.before[left.1];
         assert!(left.0 >= before, "{} rebuildable batches are left, and {} of {before} before them", left.1, left.0);
         self.before.truncate(left.1 + 1);
-        self.before.iter_mut().for_each(|before| *before = left.0.min(*before));
+        for before in &mut self.before {
+            *before = left.0.min(*before);
+        }
         self.persisting = self.persisting.min(left.1);
         left
     }

@@ -8,7 +8,8 @@ use super::*;
 use crate::testing::Bench;
 
 fn put(namespace: &str, key: &str, value: &str, overwrite: bool) -> KeyValueWrite {
-    let (key, value) = (Bytes::from(key.to_owned()), Bytes::from(value.to_owned()));
+    let key = Bytes::from(key.to_owned());
+    let value = Bytes::from(value.to_owned());
     KeyValueWrite::Put { namespace: namespace.into(), key, value, overwrite }
 }
 
@@ -75,7 +76,8 @@ enum Action {
 }
 
 fn any_action() -> impl Strategy<Value = Action> {
-    let (key, value) = (0..3_u8, 0..3_u8);
+    let key = 0..3_u8;
+    let value = 0..3_u8;
     let option = || prop::option::of(0..3_u8);
     prop_oneof![
         (key.clone(), value, any::<bool>()).prop_map(|(k, v, o)| Action::Put(k, v, o)),
@@ -110,7 +112,8 @@ fn run(bench: &mut Bench, model: &mut BTreeMap<u8, u8>, action: &Action) -> (Rep
                 None if stored => drop(model.remove(&key)),
                 _ => {}
             }
-            let (expected, new) = (expected.map(bytes), new.map(bytes));
+            let expected = expected.map(bytes);
+            let new = new.map(bytes);
             let write = KeyValueWrite::CompareAndSwap { namespace, key: bytes(key), expected, new };
             (bench.apply(write).unwrap(), Reply::Stored(stored))
         }

@@ -29,7 +29,8 @@ impl Replica {
 
     /// Runs both halves until they have nothing to do. Returns the messages to the other replica, and how many views were taken.
     fn work(&mut self) -> (Vec<PeerMessage>, usize) {
-        let (mut sent, mut views) = (Vec::new(), 0);
+        let mut sent = Vec::new();
+        let mut views = 0;
         loop {
             self.core.poll(&mut self.effects).unwrap();
             self.core.sanity_check();
@@ -48,7 +49,9 @@ impl Replica {
             let mut done = Vec::new();
             self.disk.run(jobs, &mut done).unwrap();
             self.disk.flush(&mut done).unwrap();
-            done.into_iter().for_each(|done| self.core.on_disk(done, &mut self.effects).unwrap());
+            for done in done {
+                self.core.on_disk(done, &mut self.effects).unwrap();
+            }
         }
     }
 }
@@ -66,7 +69,8 @@ struct Pair {
 impl Pair {
     fn new() -> Self {
         let founder = Bootstrap::Found([(ReplicaId(1), "host 1".to_owned())].into());
-        let (leader, learner) = (Replica::new(1, &founder), Replica::new(2, &Bootstrap::Join));
+        let leader = Replica::new(1, &founder);
+        let learner = Replica::new(2, &Bootstrap::Join);
         Self { leader, learner, sent: VecDeque::new(), now: Millis(0), writes: 0, views: 0 }
     }
 
@@ -88,7 +92,8 @@ impl Pair {
     fn write(&mut self, count: u64) {
         for _ in 0..count {
             self.writes += 1;
-            let (key, value) = (Bytes::from(self.writes.to_be_bytes().to_vec()), Bytes::from(vec![7; 100]));
+            let key = Bytes::from(self.writes.to_be_bytes().to_vec());
+            let value = Bytes::from(vec![7; 100]);
             let write: Write = KeyValueWrite::Put { namespace: "".into(), key, value, overwrite: true }.into();
             let request = RequestId(self.writes);
             self.leader.core.on_request(self.now, ClientId(1), request, write.into(), &mut self.leader.effects);

@@ -71,7 +71,9 @@ impl Group {
     /// Runs all replicas, and delivers the messages for which `receives` accepts sender and receiver. Others are lost.
     fn settle_if(&mut self, receives: impl Fn(u64, u64) -> bool) {
         loop {
-            (1..=self.cores.len() as u64).for_each(|id| self.work(id));
+            for id in 1..=self.cores.len() as u64 {
+                self.work(id);
+            }
             let Some((from, to, message)) = self.sent.pop_front() else { return };
             if receives(from, to) {
                 self.core(to).on_message(ReplicaId(from), message, &mut Vec::new());
@@ -86,7 +88,8 @@ impl Group {
     /// The leader receives a write, which the replicas accepted by `receives` append to their logs.
     fn write(&mut self, leader: u64, receives: impl Fn(u64) -> bool) {
         self.requests += 1;
-        let (now, request) = (self.now, RequestId(self.requests));
+        let now = self.now;
+        let request = RequestId(self.requests);
         let write = Write::from(JobWrite::NextId);
         self.core(leader).on_request(now, ClientId(1), request, write.into(), &mut Vec::new());
         self.settle_if(|from, to| receives(from) && receives(to));
@@ -186,14 +189,18 @@ fn a_vote_request_that_came_much_too_early_expires() {
     let mut group = Group::new(3);
     group.notice(3, &[1]);
     group.settle_if(|from, to| from != 3 && to != 3);
-    (0..EARLY_TICKS).for_each(|_| group.tick(&[2]));
+    for _ in 0..EARLY_TICKS {
+        group.tick(&[2]);
+    }
     group.notice(3, &[2]);
     assert!(
         group.sent.iter().all(|(from, ..)| *from != 2),
         "it does not vote for a replica that may have ended its candidacy"
     );
     // The second waits for its own turn.
-    (0..=RANK_TICKS).for_each(|_| group.tick(&[2]));
+    for _ in 0..=RANK_TICKS {
+        group.tick(&[2]);
+    }
     group.settle_if(|from, to| from != 3 && to != 3);
     assert_eq!(group.leaders(), [2, 3]);
 }
@@ -210,10 +217,10 @@ fn a_silent_leader_is_replaced_although_clocks_differ_by_a_tick() {
     }
     group.settle_if(|from, to| from != 3 && to != 3);
     let stood = group.cores[0].config.election_ticks;
-    (0..EARLY_TICKS).for_each(|_| {
+    for _ in 0..EARLY_TICKS {
         group.tick(&[1, 2]);
         group.settle_if(|from, to| from != 3 && to != 3);
-    });
+    }
     assert!(ticks >= stood && group.leaders().first().is_some_and(|id| *id != 3), "{:?}", group.leaders());
 }
 
@@ -251,7 +258,9 @@ fn a_replica_stops_if_a_disk_was_rolled_back() {
     assert!(fails(&mut group, 3, 1), "the leader counts on the lost entry");
 
     let mut group = rolled_back();
-    [2, 1].into_iter().for_each(|id| group.core(id).on_peer_died(ReplicaId(3)));
+    for id in [2, 1] {
+        group.core(id).on_peer_died(ReplicaId(3));
+    }
     group.settle_if(|from, to| from != 3 && to != 3);
     group.core(1).raw.raft.mut_prs().get_mut(3).unwrap().resume();
     group.core(1).raw.raft.send_append(3);

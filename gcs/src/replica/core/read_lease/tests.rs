@@ -63,7 +63,9 @@ impl Group {
     /// The first replica leads, and has got a lease at time 100.
     fn leased() -> Self {
         let mut group = Self::opened();
-        (0..3).for_each(|at| group.end_timer(at));
+        for at in 0..3 {
+            group.end_timer(at);
+        }
         group.settle(|_| true);
         group.ask(100, put("old"), true);
         assert_eq!(group.ask(100, get(), true), value("old"));
@@ -88,7 +90,9 @@ impl Group {
                 }
             }
             disk.flush(&mut done).unwrap();
-            done.into_iter().for_each(|done| core.on_disk(done, effects).unwrap());
+            for done in done {
+                core.on_disk(done, effects).unwrap();
+            }
             core.poll(effects).unwrap();
         }
     }
@@ -96,7 +100,9 @@ impl Group {
     /// Delivers the messages between connected replicas. Others are lost.
     fn settle(&mut self, is_connected: impl Fn(usize) -> bool) {
         loop {
-            (0..3).for_each(|at| self.work(at));
+            for at in 0..3 {
+                self.work(at);
+            }
             let Some((from, to, message)) = self.sent.pop_front() else { return };
             let to = to.0 as usize - 1;
             if let Some(to) = self.replicas.get_mut(to).filter(|_| is_connected(from) && is_connected(to)) {
@@ -176,7 +182,9 @@ fn a_change_of_members_ends_the_lease() {
 fn no_successor_is_elected_before_both_promises_end() {
     for order in [[1, 2], [2, 1]] {
         let mut group = Group::leased();
-        (1..3).for_each(|at| group.replicas[at].core.on_peer_died(id(0)));
+        for replica in &mut group.replicas[1..3] {
+            replica.core.on_peer_died(id(0));
+        }
         let leads = order.map(|at| {
             group.settle(|at| at != 0);
             group.end_timer(at);

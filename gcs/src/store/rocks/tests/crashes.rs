@@ -16,7 +16,8 @@ struct Crashed {
 
 fn crashed(batches: usize) -> Crashed {
     let root = TempDir::new().unwrap();
-    let (live, path) = (root.path().join("live"), root.path().join("crashed"));
+    let live = root.path().join("live");
+    let path = root.path().join("crashed");
     let mut store = open(&live);
     let mut history = History::new();
     let log = newest_log(&live);
@@ -46,7 +47,8 @@ fn reopened(crashed: &Crashed, change: impl FnOnce(&mut Vec<u8>)) -> Result<Rock
 fn a_log_that_ends_anywhere_leaves_the_batches_that_are_whole() {
     let crashed = crashed(6);
     // Every byte of the last batches' headers and near their ends, and some bytes between.
-    let (first, last) = (crashed.ends[3], crashed.ends[5]);
+    let first = crashed.ends[3];
+    let last = crashed.ends[5];
     let near = |len: u64| crashed.ends.iter().any(|end| (end - 2..end + 21).contains(&len));
     for len in (first..=last).filter(|len| near(*len) || len % 7 == 0) {
         let store = reopened(&crashed, |log| log.truncate(len as usize)).unwrap();
@@ -69,7 +71,8 @@ fn a_log_that_ends_in_zeros_leaves_the_batches_before_them() {
 #[test]
 fn a_damaged_byte_before_the_last_record_is_always_reported() {
     let crashed = crashed(6);
-    let (begin, end) = (crashed.ends[2] as usize, crashed.ends[3] as usize);
+    let begin = crashed.ends[2] as usize;
+    let end = crashed.ends[3] as usize;
     // The header, where damage can look like the end of the log, and some other bytes.
     let places = (begin..begin + 7).chain((begin + 7..end).step_by(23)).chain([begin - 1, end - 1]);
     for at in places {
@@ -87,7 +90,8 @@ fn a_damaged_byte_before_the_last_record_is_always_reported() {
 #[test]
 fn damage_to_the_last_batch_of_a_sync_is_reported() {
     let root = TempDir::new().unwrap();
-    let (live, path) = (root.path().join("live"), root.path().join("copy"));
+    let live = root.path().join("live");
+    let path = root.path().join("copy");
     let mut store = open(&live);
     let log = newest_log(&live);
     let begin = fs::metadata(&log).unwrap().len() as usize;
@@ -107,7 +111,9 @@ fn a_damaged_table_is_an_error() {
     let root = TempDir::new().unwrap();
     let mut store = open(root.path());
     let mut batch = Batch::new();
-    (0..1_000_u32).for_each(|n| batch.put(Column::Tasks, n.to_be_bytes().to_vec(), vec![7; 100]));
+    for n in 0..1_000_u32 {
+        batch.put(Column::Tasks, n.to_be_bytes().to_vec(), vec![7; 100]);
+    }
     store.apply(batch).unwrap();
     store.reclaim().unwrap();
     drop(store);

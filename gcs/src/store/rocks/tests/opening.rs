@@ -81,7 +81,9 @@ fn a_store_with_rows_but_without_identity_is_refused() {
     open(root.path());
     let forget = || {
         let mut batch = WriteBatch::default();
-        [&b"format"[..], b"identity", b"generation"].into_iter().for_each(|key| batch.delete(key));
+        for key in [&b"format"[..], b"identity", b"generation"] {
+            batch.delete(key);
+        }
         raw(root.path()).write(batch).unwrap();
     };
     // As if the creation had been interrupted.
@@ -98,7 +100,9 @@ fn a_column_newer_than_the_store_is_empty_and_writable() {
     store.apply(put(Column::Jobs, b"key")).unwrap();
     drop(store);
     let mut db = raw(root.path());
-    ["tasks@0", "raft"].into_iter().for_each(|name| db.drop_cf(name).unwrap());
+    for name in ["tasks@0", "raft"] {
+        db.drop_cf(name).unwrap();
+    }
     drop(db);
     let mut store = open(root.path());
     assert!(store.get(Column::Tasks, b"key").unwrap().is_none());
@@ -132,7 +136,9 @@ fn a_store_that_lost_a_file_is_damaged_and_never_new() {
         let names = fs::read_dir(copied.path()).unwrap().map(|entry| entry.unwrap().path());
         let lost: Vec<_> = names.filter(|path| is_lost(path.file_name().unwrap().to_str().unwrap())).collect();
         assert!(!lost.is_empty());
-        lost.into_iter().for_each(|path| fs::remove_file(path).unwrap());
+        for path in lost {
+            fs::remove_file(path).unwrap();
+        }
         reason(copied.path(), IDENTITY)
     };
     for (what, is_lost) in [

@@ -16,7 +16,9 @@ fn key(number: u32) -> Vec<u8> {
 fn change(store: &mut RocksStore, change: impl Fn(&mut Batch, u32)) {
     for first in (0..ROWS).step_by(1_000) {
         let mut batch = Batch::new();
-        (first..first + 1_000).for_each(|number| change(&mut batch, number));
+        for number in first..first + 1_000 {
+            change(&mut batch, number);
+        }
         store.apply(batch).unwrap();
     }
     store.sync().unwrap();
@@ -45,7 +47,9 @@ fn deleted_rows_that_can_be_rebuilt_leave_the_disk_once_they_are_persisted() {
     let mut disk_after = |change: &dyn Fn(&mut Batch, u32)| {
         for first in (0..ROWS).step_by(1_000) {
             let mut batch = Batch::new();
-            (first..first + 1_000).for_each(|number| change(&mut batch, number));
+            for number in first..first + 1_000 {
+                change(&mut batch, number);
+            }
             store.apply_rebuildable(batch).unwrap();
         }
         store.begin_persist().unwrap();
@@ -81,7 +85,9 @@ fn the_memory_of_the_store_is_bounded() {
     let mut most = 0;
     for first in (0..40_000_u32).step_by(1_000) {
         let mut batch = Batch::new();
-        (first..first + 1_000).for_each(|number| batch.put(Column::Objects, key(number), vec![1; 400]));
+        for number in first..first + 1_000 {
+            batch.put(Column::Objects, key(number), vec![1; 400]);
+        }
         store.apply(batch).unwrap();
         store.scan(Column::Objects, &[(first / 1_000) as u8], b"", 1_000).unwrap();
         most = most.max(store.memory_bytes());
