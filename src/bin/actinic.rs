@@ -374,7 +374,9 @@ fn status(which: &Which, format: Format, check: bool, ready: bool) -> Outcome {
         });
         let mut faults = if check { state.snapshot()?.faults() } else { Vec::new() };
         faults.extend(status::unreadiness(&status).filter(|_| ready).map(str::to_owned));
-        faults.iter().for_each(|fault| eprintln!("actinic: {}", status::plain(fault)));
+        for fault in &faults {
+            eprintln!("actinic: {}", status::plain(fault));
+        }
         exit_with(if faults.is_empty() { 0 } else { CHECK_FAILED })
     };
     if which.remote_address()?.is_some() {

@@ -709,7 +709,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// The stop in a drain. An actor without calls does not wait for its resources, since their holder may stop only after it.
     fn stop_for_drain(&self) -> ObjectRef<Exit> {
         const REASON: &str = "the runtime was drained before its start";
-        let (has_calls, exit) = (self.load() != Ok((0, 0)), self.stop());
+        let has_calls = self.load() != Ok((0, 0));
+        let exit = self.stop();
         match self.place() {
             _ if has_calls => {}
             Ok(Place::Here(cell)) if shutdown::lacks_resources(cell.clone().creation().head()) => cell.kill(REASON),
@@ -723,7 +724,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// As [`ActorHandle::watch`], but ready only once the state is dropped.
     pub(crate) fn exit_after_drop(&self, cell: &Arc<ActorCell>) -> ObjectRef<Exit> {
         let object = ObjectCell::<Exit>::pending(context::next_put(cell.engine()).1);
-        let (watcher, own) = (Watcher(object.clone()), cell.clone());
+        let watcher = Watcher(object.clone());
+        let own = cell.clone();
         let on_death = move |exit| own.after_drop(Box::new(move || watcher.fill(exit)));
         cell.engine().supervisor.watch(cell.id(), Box::new(on_death));
         ObjectRef::of(object)
@@ -787,14 +789,16 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             if let Place::Entity(entity) = self.place()? {
                 return entity.watch();
             }
-            let (engine, actor) = (self.engine()?, self.id()?);
+            let engine = self.engine()?;
+            let actor = self.id()?;
             let object = ObjectCell::<Exit>::pending(context::next_put(&engine).1);
             // A callback cannot be removed, so all handles of this process share one.
             match Services::of(&engine).watches.lock().entry(actor) {
                 Entry::Occupied(shared) => return Ok(shared.get().clone()),
                 Entry::Vacant(place) => place.insert(ObjectRef::of(object.clone())),
             };
-            let (watcher, engine) = (Watcher(object.clone()), Arc::downgrade(&engine));
+            let watcher = Watcher(object.clone());
+            let engine = Arc::downgrade(&engine);
             self.after_death(move |exit| {
                 engine.upgrade().map(|engine| Services::of(&engine).watches.lock().remove(&actor));
                 watcher.fill(exit);
@@ -962,8 +966,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         let latest = Arc::new(parking_lot::Mutex::default());
         let of_timer = latest.clone();
         let timer = self.callback_timer(period, repeat, move |handle| {
-            if LatestCall::is_done(&of_timer) {
-                call(handle).as_object().producer().iter().for_each(|call| LatestCall::set(&of_timer, call));
+            if LatestCall::is_done(&of_timer)
+                && let Some(call) = &call(handle).as_object().producer()
+            {
+                LatestCall::set(&of_timer, call);
             }
             true
         });

@@ -465,7 +465,8 @@ impl RuntimeBuilder {
         let runtime = Runtime::own(RunningEngine::start(self.config()?)?);
         if let Some(folder) = folder {
             let archive = ArchiveWriter::create(&folder, runtime.engine.id, runtime.engine.id).map_err(|error| {
-                let (value, hint) = (folder.display().to_string(), format!("cannot write there: {error}"));
+                let value = folder.display().to_string();
+                let hint = format!("cannot write there: {error}");
                 Error::Setting { name: "history_folder", value, hint }
             })?;
             runtime.engine.observer.write_to(archive);

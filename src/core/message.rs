@@ -190,7 +190,9 @@ where
         let Self { message, hosting, completion, claim, trace, waiting } = self;
         drop(waiting);
         let is_withdrawn = claim.is_some_and(|claim| !claim.take());
-        completion.iter().for_each(Handled::on_taken);
+        if let Some(completion) = &completion {
+            completion.on_taken();
+        }
         let life = hosting.restarts();
         // The failed start answers a withdrawn message.
         let completion = completion.filter(|_| !is_withdrawn);
@@ -303,8 +305,10 @@ impl<A, M: Message> Answer<A, M> {
     /// Reports a panic to the caller, and ends the life of the actor that handled the message.
     fn panicked(mut self, panic: panics::Panic) {
         if let Some(asker) = self.asker.take() {
-            let (actor, message) = (type_name::<A>(), type_name::<M>());
-            let (text, location) = (panic.message.clone(), panic.location.clone());
+            let actor = type_name::<A>();
+            let message = type_name::<M>();
+            let text = panic.message.clone();
+            let location = panic.location.clone();
             asker.send(Err(AskError::Panicked { actor, message, text, location }));
         }
         self.hosting.lives.crash(self.life, panic);
@@ -315,7 +319,8 @@ impl<A, M: Message> Drop for Answer<A, M> {
     fn drop(&mut self) {
         self.hosting.lives.on_answer_ended();
         if let Some(asker) = self.asker.take() {
-            let (actor, message) = (type_name::<A>(), type_name::<M>());
+            let actor = type_name::<A>();
+            let message = type_name::<M>();
             let cause = if self.hosting.lives.killed.is_closed() { "it was killed" } else { "the answer was dropped" };
             let panic = self.hosting.lives.record.panic_of(self.life);
             let reason = panic.map_or_else(|| cause.to_owned(), |panic| format!("the actor {panic}"));

@@ -156,7 +156,9 @@ impl Histogram {
         if value.is_finite() {
             let mut sample = self.0.lock();
             sample.value += value;
-            sample.buckets.iter_mut().filter(|(bound, _)| value <= *bound).for_each(|(_, count)| *count += 1.0);
+            for (_, count) in sample.buckets.iter_mut().filter(|(bound, _)| value <= *bound) {
+                *count += 1.0;
+            }
         }
     }
 }

@@ -355,7 +355,9 @@ enum Producer {
 
 fn cancel_children_of(producer: &Mutex<Option<Producer>>, task: TaskId) {
     let Some(Producer::Ended(children)) = producer.lock().clone() else { return };
-    children.iter().for_each(|children| cancel::cancel_children_of_ended(children, task));
+    if let Some(children) = &children {
+        cancel::cancel_children_of_ended(children, task);
+    }
     let _ = context::with_thread(|thread| {
         CoreWorker::of(thread.engine()).map(|core| core.children.cancel_children_of(task))
     });

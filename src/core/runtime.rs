@@ -215,7 +215,8 @@ impl Runtime {
     /// #[remote]
     /// fn square(n: u64) -> u64 { n * n }
     ///
-    /// let (first, _second) = (Runtime::init()?, Runtime::init()?);
+    /// let first = Runtime::init()?;
+    /// let _second = Runtime::init()?;
     /// let nine = std::thread::scope(|scope| {
     ///     let thread = scope.spawn(|| {
     ///         let _entered = first.enter();
@@ -409,7 +410,9 @@ impl Runtime {
     #[must_use]
     pub fn as_completed<T: Data>(&self, refs: &[ObjectRef<T>]) -> AsCompleted<T> {
         let mut all = AsCompleted::new();
-        refs.iter().for_each(|object| all.push(object.clone()));
+        for object in refs {
+            all.push(object.clone());
+        }
         all
     }
 
@@ -602,7 +605,9 @@ impl Runtime {
         };
         let room = |NodeStatus { spec, load }| {
             let mut largest_demand = load.free.clone();
-            load.gpus_max.into_iter().for_each(|largest| largest_demand.set(GPU, largest));
+            if let Some(largest) = load.gpus_max {
+                largest_demand.set(GPU, largest);
+            }
             load.draining.is_none().then_some((spec.id, FreeResources { sum: load.free, largest_demand }))
         };
         let status = blocking::briefly_blocked(&self.engine, || cluster.link.status());
@@ -612,7 +617,9 @@ impl Runtime {
     fn sum(&self, cluster: &Arc<CoreWorker>, of: impl Fn(&NodeStatus) -> Option<&ResourceSet>) -> ResourceSet {
         let status = blocking::briefly_blocked(&self.engine, || cluster.link.status());
         let mut sum = ResourceSet::new();
-        status.unwrap_or_default().nodes.iter().filter_map(of).for_each(|resources| sum.add(resources));
+        for resources in status.unwrap_or_default().nodes.iter().filter_map(of) {
+            sum.add(resources);
+        }
         sum
     }
 

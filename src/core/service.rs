@@ -210,7 +210,9 @@ fn objection(directory: &Directory, release: &str, percent: u8) -> Option<String
         return Some(format!("no replica of it runs; the running releases are {running:?}"));
     };
     let behind = |earlier: &Member, later: &Member| {
-        let (class, earlier, later) = (earlier.class_behind(later)?, &earlier.release, &later.release);
+        let class = earlier.class_behind(later)?;
+        let earlier = &earlier.release;
+        let later = &later.release;
         Some(format!("`{later}` has a later version of `{class}`, and `{earlier}` cannot load those states"))
     };
     staying().find_map(|other| behind(chosen, other).or_else(|| behind(other, chosen).filter(|_| percent < 100)))

@@ -194,7 +194,8 @@ impl Simulation {
         while let Some(left) = self.0.time_until_calm() {
             sleep(left).await;
         }
-        let (until, mut pause) = (self.elapsed() + MESSAGES_MAX, Duration::from_millis(10));
+        let until = self.elapsed() + MESSAGES_MAX;
+        let mut pause = Duration::from_millis(10);
         while self.0.database.borrow().has_messages() && self.elapsed() < until {
             sleep(pause).await;
             pause = (2 * pause).min(Duration::from_secs(1));
@@ -313,7 +314,9 @@ pub fn shared<T: Default + Send + Sync + 'static>() -> Option<Arc<T>> {
 
 /// Within a simulation: adds a line to the trace, as from a mock or a method. It does nothing anywhere else.
 pub fn note(text: impl fmt::Display) {
-    World::current().iter().for_each(|world| world.note(text.to_string()));
+    if let Some(world) = &World::current() {
+        world.note(text.to_string());
+    }
 }
 
 pub(crate) fn provided(key: TypeId) -> Option<Arc<dyn std::any::Any + Send + Sync>> {

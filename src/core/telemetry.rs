@@ -122,8 +122,8 @@ pub(crate) fn current() -> Option<Box<TraceContext>> {
     Context::map_current(|context| {
         let span = context.has_active_span().then(|| context.span())?;
         let span = Some(span.span_context()).filter(|span| span.is_valid())?;
-        let (trace, id) =
-            (u128::from_be_bytes(span.trace_id().to_bytes()), u64::from_be_bytes(span.span_id().to_bytes()));
+        let trace = u128::from_be_bytes(span.trace_id().to_bytes());
+        let id = u64::from_be_bytes(span.span_id().to_bytes());
         let mut current = TraceContext::from(TraceParent { trace, span: id, flags: span.trace_flags().to_u8() });
         current.state = span.trace_state().header();
         for (name, (value, metadata)) in context.baggage() {

@@ -325,7 +325,8 @@ impl<I: Data, T: Data> Run<I, T> {
     /// # Errors
     /// `Failed` with the text of the function's error, or if the run is deleted meanwhile. `Cancelled` after a cancel. Also those of [`Run::status`].
     pub async fn result(&self) -> Result<T, TaskError> {
-        let (engine, mut pause) = (context::with_thread(|thread| thread.engine().clone())?, POLL.0);
+        let engine = context::with_thread(|thread| thread.engine().clone())?;
+        let mut pause = POLL.0;
         let failed = |message| {
             TaskErrorKind::Failed { task: self.key.0.clone(), node: engine.name.clone(), message, causes: Vec::new() }
                 .into()

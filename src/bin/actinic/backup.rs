@@ -41,7 +41,9 @@ fn input(path: PathBuf) -> PathBuf {
 
 /// Prints the warnings of a backup, and returns a line about its contents.
 fn report(summary: &BackupSummary) -> String {
-    summary.warnings.iter().for_each(|warning| eprintln!("actinic: warning: {}", plain(warning)));
+    for warning in &summary.warnings {
+        eprintln!("actinic: warning: {}", plain(warning));
+    }
     let age = summary.taken_at.map(|at| at.elapsed().unwrap_or_default().as_micros() as f64);
     let age = age.map(|micros| format!(" as it was {} ago", output::duration(micros))).unwrap_or_default();
     let BackupSummary { rows, executables, .. } = summary;

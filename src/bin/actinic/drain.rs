@@ -37,7 +37,9 @@ pub(crate) fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) 
     say!("draining node {short}");
     let mut shown = BTreeSet::new();
     let mut show = |all: &[String]| {
-        all.iter().filter(|text| shown.insert((*text).clone())).for_each(|text| say!("  {}", plain(text)));
+        for text in all.iter().filter(|text| shown.insert((*text).clone())) {
+            say!("  {}", plain(text));
+        }
     };
     let deadline = Instant::now().checked_add(timeout);
     let drained = match &via {

@@ -133,7 +133,8 @@ fn remark_on_lost_nodes(state: &State) {
 }
 
 pub(crate) fn list(list: List) -> Outcome {
-    let (kind, state) = (list.kind.0, list.view.subject.state()?);
+    let kind = list.kind.0;
+    let state = list.view.subject.state()?;
     let mut query = list.filters.query().limit(list.limit);
     query = list.sort.into_iter().fold(query, StateQuery::sort);
     query = list.cursor.into_iter().fold(query, StateQuery::after);
@@ -181,10 +182,13 @@ pub(crate) fn get(kind: &KindName, id: &str, view: &View) -> Outcome {
 }
 
 fn all_rows<R: Listed>(state: &State, query: StateQuery) -> Fallible<Vec<R>> {
-    let (mut query, mut rows) = (query.limit(LIMIT_MAX), Vec::new());
+    let mut query = query.limit(LIMIT_MAX);
+    let mut rows = Vec::new();
     loop {
         let page = state.list::<R>(&query)?;
-        page.warnings.iter().for_each(|warning| eprintln!("actinic: incomplete: {}", plain(warning)));
+        for warning in &page.warnings {
+            eprintln!("actinic: incomplete: {}", plain(warning));
+        }
         rows.extend(page.rows);
         let Some(next) = page.next else { return Ok(rows) };
         query = query.after(next);
@@ -229,7 +233,8 @@ fn objects_by(column: &str, objects: &[ObjectRow]) -> Vec<Value> {
 }
 
 pub(crate) fn summary(of: Summarised, filters: &Filters, view: &View) -> Outcome {
-    let (state, query) = (view.subject.state()?, filters.query());
+    let state = view.subject.state()?;
+    let query = filters.query();
     let (columns, rows) = match of {
         Summarised::Tasks => {
             let rows = all_rows::<actinic::state::FunctionRow>(&state, query)?;
@@ -257,8 +262,8 @@ pub(crate) fn memory(filters: &Filters, view: &View) -> Outcome {
         .iter()
         .map(Row::to_json)
         .collect();
-    let (processes, references) =
-        (objects_by("worker", &objects), objects.iter().map(Row::to_json).collect::<Vec<_>>());
+    let processes = objects_by("worker", &objects);
+    let references = objects.iter().map(Row::to_json).collect::<Vec<_>>();
     view.format.print(&json!({ "nodes": nodes, "processes": processes, "references": references }), || {
         say!("{}\n", output::table("id hostname store_used_bytes store_bytes spilled_bytes", &nodes));
         if objects.is_empty() {
@@ -328,11 +333,13 @@ pub(crate) fn logs(logs: &Logs) -> Outcome {
     filters.extend(logs.actor.as_deref().map(|id| lines_of_actor(&state, id)).transpose()?.into_iter().flatten());
     let query = filters.into_iter().fold(logs.filters.query(), StateQuery::filter);
     let mut page = state.logs_after(&query.clone().limit(logs.tail), &BTreeMap::new())?;
-    page.warnings.iter().for_each(|warning| eprintln!("actinic: incomplete: {}", plain(warning)));
+    for warning in &page.warnings {
+        eprintln!("actinic: incomplete: {}", plain(warning));
+    }
     // Lines before the tail are never printed, also those of nodes without a line in it.
     let since = page.rows.last().map_or(0, |line| line.written_at_us);
-    let (query, mut known) =
-        (query.filter(format!("written_at_us>={since}")).sort("written_at_us").limit(LIMIT_MAX), BTreeMap::new());
+    let query = query.filter(format!("written_at_us>={since}")).sort("written_at_us").limit(LIMIT_MAX);
+    let mut known = BTreeMap::new();
     page.rows.reverse();
     let mut is_shown = logs.tail > 0;
     loop {
@@ -356,13 +363,16 @@ pub(crate) fn logs(logs: &Logs) -> Outcome {
             std::thread::sleep(Duration::from_millis(200));
         }
         let dropped = page.dropped;
-        (page, is_shown) = (state.logs_after(&query, &known)?, true);
+        page = state.logs_after(&query, &known)?;
+        is_shown = true;
         let follows = |line: &LogRow| known.insert(line.node, line.line).unwrap_or(0) + 1 == line.line;
         let gaps = page.rows.iter().map(follows).filter(|follows| !follows).count();
         if gaps > 0 && page.dropped > dropped {
             eprintln!("actinic: lines may be missing, since workers write faster than their nodes can keep them");
         }
-        page.warnings.iter().for_each(|warning| eprintln!("actinic: incomplete: {}", plain(warning)));
+        for warning in &page.warnings {
+            eprintln!("actinic: incomplete: {}", plain(warning));
+        }
     }
 }
 
@@ -375,11 +385,9 @@ pub(crate) fn stack(id: &str, is_native: bool, which: &Which) -> Outcome {
     let running =
         StateQuery::new().filter(format!("worker={}", worker.id)).filter("state=running").sort("started_at_us");
     let mut threads = BTreeMap::<_, Vec<TaskRow>>::new();
-    state
-        .list::<TaskRow>(&running)?
-        .rows
-        .into_iter()
-        .for_each(|task| threads.entry(task.thread).or_default().push(task));
+    for task in state.list::<TaskRow>(&running)?.rows {
+        threads.entry(task.thread).or_default().push(task);
+    }
     for (thread, tasks) in threads {
         say!(
             "\n{}",
@@ -401,7 +409,9 @@ pub(crate) fn stack(id: &str, is_native: bool, which: &Which) -> Outcome {
     let gdb = || Command::new("gdb").args(["-nx", "-batch", "-p", &pid, "-ex", "thread apply all backtrace"]).output();
     let traced = Command::new("eu-stack").args(["-p", &pid]).output().or_else(|_| gdb());
     let traced = traced.map_err(|_| "--native needs eu-stack (package elfutils) or gdb")?;
-    String::from_utf8_lossy(&traced.stdout).lines().for_each(|line| say!("{}", plain(line)));
+    for line in String::from_utf8_lossy(&traced.stdout).lines() {
+        say!("{}", plain(line));
+    }
     if !traced.status.success() {
         return Err(format!(
             "the debugger has failed; it may need sudo: {}",
@@ -425,18 +435,27 @@ pub(crate) fn timeline(file: &PathBuf, filters: &Filters, subject: &Subject) -> 
 
 pub(crate) fn explain(id: &str, view: &View) -> Outcome {
     let lines = view.subject.state()?.explain(id)?;
-    view.format.print(&lines, || lines.iter().for_each(|line| say!("{}", plain(line))));
+    view.format.print(&lines, || {
+        for line in &lines {
+            say!("{}", plain(line));
+        }
+    });
     Ok(())
 }
 
 fn screen(state: &State, before: &StateSnapshot, now: &StateSnapshot, seconds: f64) -> String {
     const ROWS: usize = 10;
-    let (tasks, nodes) = (now.tasks(), now.nodes.iter().filter(|node| node.state != "DEAD").count());
+    let tasks = now.tasks();
+    let nodes = now.nodes.iter().filter(|node| node.state != "DEAD").count();
     let rate = tasks.finished.saturating_sub(before.tasks().finished) as f64 / seconds;
-    let (pending, running, finished, failed) =
-        (tasks.waiting + tasks.queued, tasks.running, tasks.finished, tasks.failed);
+    let pending = tasks.waiting + tasks.queued;
+    let running = tasks.running;
+    let finished = tasks.finished;
+    let failed = tasks.failed;
     let mut text = format!("{state}: {nodes} nodes; tasks: {running} run, {pending} wait, {finished} finished ({rate:.0}/s), {failed} failed\n");
-    now.faults().iter().for_each(|fault| text += &format!("! {}\n", plain(fault)));
+    for fault in &now.faults() {
+        text += &format!("! {}\n", plain(fault));
+    }
     let with_load = |worker: &WorkerRow| {
         let earlier = before.workers.iter().find(|earlier| earlier.id == worker.id).map_or(0, |earlier| earlier.cpu_us);
         let mut row = worker.to_json();
@@ -462,7 +481,8 @@ fn screen(state: &State, before: &StateSnapshot, now: &StateSnapshot, seconds: f
 pub(crate) fn top(is_once: bool, which: &Which) -> Outcome {
     let state = which.state()?;
     let is_live = !is_once && std::io::stdout().is_terminal();
-    let (mut before, mut since) = (state.snapshot()?, Instant::now());
+    let mut before = state.snapshot()?;
+    let mut since = Instant::now();
     loop {
         std::thread::sleep(Duration::from_secs(1));
         let now = state.snapshot()?;
@@ -471,7 +491,8 @@ pub(crate) fn top(is_once: bool, which: &Which) -> Outcome {
         if !is_live {
             return Ok(());
         }
-        (before, since) = (now, Instant::now());
+        before = now;
+        since = Instant::now();
     }
 }
 
@@ -505,7 +526,9 @@ pub(crate) fn dashboard(serve: &Serve) -> Outcome {
     if !dashboard.address().ip().is_loopback() {
         eprintln!("This is plain HTTP beyond loopback: put a proxy with TLS in front of it, or use an SSH tunnel.");
     }
-    std::io::stdin().lines().map_while(Result::ok).for_each(|_| say!("{}", dashboard.login_link(permission)));
+    for _ in std::io::stdin().lines().map_while(Result::ok) {
+        say!("{}", dashboard.login_link(permission));
+    }
     loop {
         std::thread::park();
     }

@@ -168,7 +168,8 @@ fn patiently<T>(request: impl Fn() -> Result<T, StateError>) -> Result<T, StateE
 
 /// Returns the last row that it has read.
 fn print_log(state: &State, id: &str, follow: bool) -> Fallible<SubmissionRow> {
-    let (mut offset, mut queued) = (0, 0);
+    let mut offset = 0;
+    let mut queued = 0;
     let mut row = state.submission(id)?;
     loop {
         let log = patiently(|| state.submission_log(id, offset))?;

@@ -117,14 +117,16 @@ pub(crate) fn table(columns: &str, rows: &[Value]) -> String {
 
 /// One row with all its columns, one on each line.
 pub(crate) fn record(kind: &RowKind, row: &Value) {
-    kind.columns
-        .iter()
-        .for_each(|column| say!("{:<18} {}", title(column.name), cell(column.name, &row[column.name], false)));
+    for column in kind.columns {
+        say!("{:<18} {}", title(column.name), cell(column.name, &row[column.name], false));
+    }
 }
 
 /// Says on standard error what a page lacks.
 pub(crate) fn remarks<R>(page: &RowPage<R>) {
-    page.warnings.iter().for_each(|warning| eprintln!("actinic: incomplete: {}", plain(warning)));
+    for warning in &page.warnings {
+        eprintln!("actinic: incomplete: {}", plain(warning));
+    }
     if page.dropped > 0 {
         eprintln!(
             "actinic: {} records were dropped under load or for newer ones; `actinic summary tasks` counts all tasks",

@@ -300,7 +300,9 @@ pub(crate) fn begin(start: Start) -> Outcome {
     let node = node.log_folder(run_folder()?).spawn()?;
     let log = node.log.as_ref().map(|log| format!("log {}", log.display()));
     tell(&node.card, &log.unwrap_or_default());
-    gcs_shards.into_iter().for_each(|wanted| check_shards(&node.card, wanted));
+    if let Some(wanted) = gcs_shards {
+        check_shards(&node.card, wanted);
+    }
     // The node continues after this command.
     std::mem::forget(node);
     Ok(())

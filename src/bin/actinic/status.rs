@@ -60,7 +60,9 @@ pub(crate) fn show(cluster: &str, status: &ClusterStatus) {
     }
     if !status.waiting.is_empty() {
         say!("\nwaiting:");
-        status.waiting.iter().for_each(|waiting| say!("  {}", plain(waiting)));
+        for waiting in &status.waiting {
+            say!("  {}", plain(waiting));
+        }
     }
 }
 

@@ -157,7 +157,11 @@ impl Envelope {
             Route::Process { actor, .. }
                 if self.method.is_stop && matches!(error.kind(), TaskErrorKind::ActorUnavailable { .. }) =>
             {
-                actor.upgrade().filter(|actor| !actor.is_ended()).iter().for_each(stop::send);
+                if let Some(actor) = actor.upgrade()
+                    && !actor.is_ended()
+                {
+                    stop::send(&actor);
+                }
             }
             Route::Attempt(hosted) => hosted.on_error(error),
             _ => {}
@@ -202,7 +206,9 @@ impl dyn AnyCall {
             false => match self.params(envelope) {
                 Some(Ok(params)) => params,
                 failed => {
-                    failed.into_iter().for_each(|error| self.end(actor.engine(), error.map(drop)));
+                    if let Some(error) = failed {
+                        self.end(actor.engine(), error.map(drop));
+                    }
                     return Ran::Done;
                 }
             },
@@ -333,7 +339,8 @@ impl dyn AnyCall {
 
     /// The call is marked as withdrawn. A start checks that mark, so the call cannot be ended after its start.
     fn withdraw(&self) {
-        let (head, envelope) = (self.head(), self.envelope());
+        let head = self.head();
+        let envelope = self.envelope();
         if !envelope.is_durable() && head.end_unstarted() {
             return self.fail(head.cancelled_error());
         }
@@ -366,13 +373,19 @@ impl dyn AnyCall {
         let envelope = self.envelope();
         match &envelope.route {
             Route::Process { actor, .. } => {
-                actor.upgrade().iter().for_each(|actor| actor.call_ready(self.head(), envelope.caller))
+                if let Some(actor) = &actor.upgrade() {
+                    actor.call_ready(self.head(), envelope.caller);
+                }
             }
             Route::Host(to) => {
                 self.head().mark_queued();
                 to.send_ready(envelope.caller);
             }
-            _ => envelope.actor().iter().for_each(|actor| actor.call_ready(self)),
+            _ => {
+                if let Some(actor) = &envelope.actor() {
+                    actor.call_ready(self);
+                }
+            }
         }
     }
 
@@ -381,8 +394,16 @@ impl dyn AnyCall {
         let envelope = self.envelope();
         match &envelope.route {
             _ if !self.head().is_cancelled() => {}
-            Route::Process { actor, .. } => actor.upgrade().iter().for_each(|actor| actor.on_cancelled_call()),
-            _ => envelope.actor().iter().for_each(|actor| actor.on_cancelled_call(self)),
+            Route::Process { actor, .. } => {
+                if let Some(actor) = &actor.upgrade() {
+                    actor.on_cancelled_call();
+                }
+            }
+            _ => {
+                if let Some(actor) = &envelope.actor() {
+                    actor.on_cancelled_call(self);
+                }
+            }
         }
         let has_engine =
             || envelope.actor().map_or_else(|| context::running_state().is_ok(), |actor| !actor.engine().is_down());
@@ -422,9 +443,9 @@ impl dyn AnyCall {
         if let Some(reason) = refusal.or_else(|| self.head().is_withdrawn().then(|| self.head().cancelled_error())) {
             // The host cannot tell a caller that leaves from one that shuts down.
             let errors = outcomes.iter_mut().filter_map(|outcome| outcome.as_mut().err());
-            errors
-                .filter(|error| matches!(error.kind(), TaskErrorKind::NoRuntime { .. }))
-                .for_each(|error| *error = reason.clone());
+            for error in errors.filter(|error| matches!(error.kind(), TaskErrorKind::NoRuntime { .. })) {
+                *error = reason.clone();
+            }
         }
         match &self.envelope().route {
             Route::Host(to) => to.on_answer(&self, engine, outcomes),

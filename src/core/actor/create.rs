@@ -257,8 +257,8 @@ fn create_here(
         return Ok(found);
     }
     let factory = factory(class, args, is_built_once(&options));
-    let (has_async_readers, extras) =
-        ((class.methods)().has_async_readers, Extras::of(&class.hooks, class.has_arbiter, None));
+    let has_async_readers = (class.methods)().has_async_readers;
+    let extras = Extras::of(&class.hooks, class.has_arbiter, None);
     let parts = ActorParts {
         head,
         options,

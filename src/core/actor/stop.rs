@@ -89,7 +89,9 @@ pub(super) fn import(
     cell: Arc<dyn AnyActor>,
     _run: RunTask,
 ) -> Result<ReceivedTask, TaskError> {
-    let (actor, method, reason) = (cell.label().to_owned(), "stop".to_owned(), "it was stopped".to_owned());
+    let actor = cell.label().to_owned();
+    let method = "stop".to_owned();
+    let reason = "it was stopped".to_owned();
     cell.stop();
     Err(TaskErrorKind::ActorDied { actor, method, reason }.into())
 }

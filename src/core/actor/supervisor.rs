@@ -135,7 +135,11 @@ impl Supervisor {
         for actor in engine.supervisor.stop_supervisor(self.id) {
             match CoreWorker::of(engine) {
                 Some(core) => core.actors.on_supervisor_stopped(actor),
-                None => engine.actors.get(actor).iter().for_each(|cell| cell.refuse_calls()),
+                None => {
+                    if let Some(cell) = &engine.actors.get(actor) {
+                        cell.refuse_calls();
+                    }
+                }
             }
         }
     }

@@ -40,7 +40,8 @@ pub fn drain_node(
     timeout: Duration,
     mut progress: impl FnMut(&[String]),
 ) -> Result<(), DrainError> {
-    let (began, mut obstacles) = (Instant::now(), vec!["it has reported no obstacle yet".to_owned()]);
+    let began = Instant::now();
+    let mut obstacles = vec!["it has reported no obstacle yet".to_owned()];
     let observer = DrainObserver::connect(via, node)?;
     let outcome = || if observer.is_confirmed() { Ok(()) } else { Err(DrainError::Interrupted) };
     ask(via, Caller::Drain { node, is_on: true })?;

@@ -87,7 +87,9 @@ fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
     crate::chaos::inject::start_in_worker();
     let core = CoreWorker::new(connection, functions, crate::actor::remote::classes());
     let lineage_bytes = environment::variable(LINEAGE_VARIABLE).and_then(|bytes| bytes.to_str()?.parse().ok());
-    lineage_bytes.into_iter().for_each(|bytes| core.lineage.set_limit(bytes));
+    if let Some(bytes) = lineage_bytes {
+        core.lineage.set_limit(bytes);
+    }
     let events = environment::variable(EVENTS_VARIABLE).and_then(|events| events.to_str()?.parse().ok());
     let builder = events.into_iter().fold(RuntimeBuilder::default(), RuntimeBuilder::task_events);
     #[cfg(feature = "opentelemetry")]

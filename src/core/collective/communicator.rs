@@ -68,7 +68,9 @@ impl Communicator {
             let parts =
                 if this.rank() == root { vec![(Target::Others, this.member.whole(tensor)?)] } else { Vec::new() };
             let received = this.member.relay(&format!("broadcast of {} from rank {root}", T::DTYPE), parts)?;
-            received.into_iter().for_each(|of_root| *tensor = of_root);
+            for of_root in received {
+                *tensor = of_root;
+            }
             Ok(())
         })
     }

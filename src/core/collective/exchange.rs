@@ -88,6 +88,8 @@ impl Exchange {
     #[local]
     fn decide(&self, event: impl FnOnce(&mut GroupCore<Part, Waiter>) -> Vec<(Waiter, Received<Part>)>) {
         let answers = event(&mut self.core.lock());
-        answers.into_iter().for_each(|(waiter, received)| drop(waiter.send(received)));
+        for (waiter, received) in answers {
+            drop(waiter.send(received));
+        }
     }
 }

@@ -46,7 +46,11 @@ impl ReduceOp {
 }
 
 fn fold<T: Element>(earlier: &[&[T]], own: &mut [T], combine: impl Fn(T, T) -> T) {
-    let finish = |partial: &[T], own: &mut [T]| own.iter_mut().zip(partial).for_each(|(b, a)| *b = combine(*a, *b));
+    let finish = |partial: &[T], own: &mut [T]| {
+        for (b, a) in own.iter_mut().zip(partial) {
+            *b = combine(*a, *b);
+        }
+    };
     match earlier {
         [] => {}
         [only] => finish(only, own),
@@ -57,7 +61,9 @@ fn fold<T: Element>(earlier: &[&[T]], own: &mut [T], combine: impl Fn(T, T) -> T
                 partial.clear();
                 partial.extend_from_slice(&first[range.clone()]);
                 for other in others {
-                    partial.iter_mut().zip(&other[range.clone()]).for_each(|(a, b)| *a = combine(*a, *b));
+                    for (a, b) in partial.iter_mut().zip(&other[range.clone()]) {
+                        *a = combine(*a, *b);
+                    }
                 }
                 finish(&partial, own);
             }

@@ -93,7 +93,8 @@ impl<T: Element> Round<'_, T> {
     }
 
     pub(super) fn direct(&mut self, op: ReduceOp, is_shared: bool) -> Outcome<()> {
-        let (rank, size) = (self.member.rank, self.pieces.len());
+        let rank = self.member.rank;
+        let size = self.pieces.len();
         let others = (0..size).filter(|other| *other != rank);
         let mut received = self.send(others.clone().map(|other| (Target::Rank(other), other)))?;
         received.rotate_left(rank);
@@ -109,7 +110,8 @@ impl<T: Element> Round<'_, T> {
     /// In step `k`, rank `r` sends piece `r - 1 - k` to rank `r + 1`. After `n - 1` steps it has the result of piece `r`, which
     /// then goes around the ring.
     pub(super) fn ring(&mut self, op: ReduceOp, is_shared: bool) -> Outcome<()> {
-        let (rank, size) = (self.member.rank, self.pieces.len());
+        let rank = self.member.rank;
+        let size = self.pieces.len();
         let behind = |steps: usize| (rank + 2 * size - steps) % size;
         for step in 0..(size - 1) * if is_shared { 2 } else { 1 } {
             for received in self.send([(Target::Rank((rank + 1) % size), behind(step + 1))])? {

@@ -99,6 +99,7 @@ fn connect(member: &mut Member, operation: &str) -> Outcome<Option<Neighbours>> 
 /// A number that is equal in processes that share the memory of their object stores.
 fn shared_memory_id() -> Result<u64, TaskError> {
     let runtime = Runtime::current()?;
-    let (node, nodes) = (runtime.node_id(), runtime.ask(|| runtime.engine.gcs.nodes()).unwrap_or_default());
+    let node = runtime.node_id();
+    let nodes = runtime.ask(|| runtime.engine.gcs.nodes()).unwrap_or_default();
     Ok(nodes.iter().find(|info| info.spec.id == node).and_then(|info| info.spec.shared_memory).unwrap_or(node.0 as u64))
 }

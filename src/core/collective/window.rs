@@ -168,16 +168,18 @@ impl Window {
     ) -> Outcome<()> {
         let Self { rank, size, .. } = *self;
         let others = || (rank + 1..size).chain(0..rank);
-        others().for_each(|other| self.write(other, &values[pieces[other].clone()]));
+        for other in others() {
+            self.write(other, &values[pieces[other].clone()]);
+        }
         self.step(member, operation)?;
         let own = &mut values[pieces[rank].clone()];
         op.fold(&others().map(|other| self.read(other, rank, own.len())).collect::<Vec<_>>(), own);
         if is_shared {
             self.write(0, own);
             self.step(member, operation)?;
-            others().for_each(|other| {
+            for other in others() {
                 values[pieces[other].clone()].copy_from_slice(self.read(other, 0, pieces[other].len()))
-            });
+            }
         }
         Ok(())
     }

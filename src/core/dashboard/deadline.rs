@@ -34,7 +34,11 @@ pub(super) fn watch(connection: &dyn Any, data: &mut Extensions) {
             tokio::time::sleep(FIRST).await;
             match weak.upgrade() {
                 Some(deadline) if deadline.until.get() > Instant::now() => {}
-                late => return late.into_iter().for_each(|late| _ = late.socket.shutdown(Shutdown::Both)),
+                Some(late) => {
+                    let _ = late.socket.shutdown(Shutdown::Both);
+                    return;
+                }
+                None => return,
             }
         }
     });
@@ -42,8 +46,7 @@ pub(super) fn watch(connection: &dyn Any, data: &mut Extensions) {
 
 /// The connection of this request may stay for `time` from now.
 pub(super) fn extend(request: &HttpRequest, time: Duration) {
-    request
-        .conn_data::<Rc<ConnectionDeadline>>()
-        .into_iter()
-        .for_each(|deadline| deadline.until.set(Instant::now() + time));
+    if let Some(deadline) = request.conn_data::<Rc<ConnectionDeadline>>() {
+        deadline.until.set(Instant::now() + time);
+    }
 }

@@ -93,9 +93,11 @@ pub(super) struct Sampler {
 
 impl Sampler {
     pub(super) fn start(state: State) -> io::Result<Self> {
-        let (latest, (wake, woken)) = (Arc::new(watch::channel(Bytes::new()).0), mpsc::sync_channel(1));
+        let latest = Arc::new(watch::channel(Bytes::new()).0);
+        let (wake, woken) = mpsc::sync_channel(1);
         let sampler = Self { latest, series: Arc::default(), wake };
-        let (latest, series) = (sampler.latest.clone(), sampler.series.clone());
+        let latest = sampler.latest.clone();
+        let series = sampler.series.clone();
         let thread = thread::Builder::new().name("actinic-sampler".to_owned());
         thread.spawn(move || sample(&state, &latest, &series, &woken))?;
         Ok(sampler)
@@ -125,7 +127,8 @@ impl Sampler {
 fn sample(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<TimeSeries>, woken: &mpsc::Receiver<()>) {
     let mut watched = Instant::now();
     loop {
-        let (began, is_watched) = (Instant::now(), latest.receiver_count() > 0);
+        let began = Instant::now();
+        let is_watched = latest.receiver_count() > 0;
         let all = state.measured(if is_watched { &Want::Actors } else { &Want::Usage });
         let all = all.map(|all| (figures(&all), all)).inspect(|(figures, _)| series.lock().add(*figures));
         let event = is_watched.then(|| {
@@ -133,7 +136,8 @@ fn sample(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<TimeSerie
                 Ok((figures, all)) => overview(state, &all, figures),
                 Err(error) => json!({ "error": error.to_string() }),
             };
-            (overview["title"], overview["mode"]) = (state.to_string().into(), state.mode().into());
+            overview["title"] = state.to_string().into();
+            overview["mode"] = state.mode().into();
             overview["now_us"] = now_us().into();
             format!("data: {overview}\n\n")
         });
@@ -158,7 +162,8 @@ fn living_nodes(all: &StateSnapshot) -> impl Iterator<Item = &NodeRow> {
 }
 
 fn figures(all: &StateSnapshot) -> Figures {
-    let (tasks, machines) = (all.tasks(), all.machines());
+    let tasks = all.tasks();
+    let machines = all.machines();
     let of_nodes = |figure: fn(&NodeRow) -> u64| living_nodes(all).map(figure).sum::<u64>();
     let millicpus = of_nodes(|node| (node.resources.of(CPU).units() * 1e3) as u64);
     // Nodes with the same host name and limits measure the same machine.
@@ -222,7 +227,9 @@ fn notices(all: &StateSnapshot) -> Vec<String> {
 
 fn overview(state: &State, all: &StateSnapshot, sample: Figures) -> Value {
     let mut actors = SortedMap::<String, u64>::new();
-    all.actors.iter().for_each(|actor| *actors.entry(actor.state.to_string()).or_default() += 1);
+    for actor in &all.actors {
+        *actors.entry(actor.state.to_string()).or_default() += 1;
+    }
     let mut jobs: Vec<_> = all.jobs.iter().collect();
     jobs.order_by_key(|job| (job.state != "RUNNING", Reverse(job.id)));
     let submissions: Vec<Value> = state.submissions_beside(all).iter().flatten().map(Row::to_json).collect();

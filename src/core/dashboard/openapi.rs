@@ -101,7 +101,7 @@ pub(super) fn description() -> Value {
     let mut get = |path: &str, id: &str, summary, parameters: &[Value], media, answer| {
         paths[path]["get"] = operation(id, summary, parameters, media, answer);
     };
-    for kind in KINDS.iter() {
+    for kind in KINDS {
         let id = format!("list_{}", kind.name.replace('-', "_"));
         get(&format!("/api/v1/{}", kind.name), &id, kind.doc, &list, json, page_of(kind));
     }

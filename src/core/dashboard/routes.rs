@@ -129,9 +129,9 @@ impl Site {
             }
             response.force_close().content_type(JSON).body(json!(openapi::ErrorBody { error: why }).to_string())
         });
-        HEADERS
-            .into_iter()
-            .for_each(|(name, value)| _ = response.headers_mut().insert(name, HeaderValue::from_static(value)));
+        for (name, value) in HEADERS {
+            response.headers_mut().insert(name, HeaderValue::from_static(value));
+        }
         response
     }
 
@@ -162,7 +162,8 @@ impl Site {
 
     async fn route(self: Arc<Self>, request: &HttpRequest, body: web::Payload) -> Result<HttpResponse, Rejection> {
         self.check_head(request)?;
-        let (method, path) = (request.method().clone(), request.path().to_owned());
+        let method = request.method().clone();
+        let path = request.path().to_owned();
         let ok = |media: &str, body: String| Ok(HttpResponse::Ok().content_type(media).body(body));
         if let Some((_, media, body)) = FILES.iter().find(|(name, ..)| *name == path && method == Method::GET) {
             return Ok(HttpResponse::Ok().content_type(*media).body(*body));
@@ -219,7 +220,9 @@ impl Site {
         body: web::Payload,
     ) -> Result<HttpResponse, Rejection> {
         let ok = |media: &str, body: String| Ok(HttpResponse::Ok().content_type(media).body(body));
-        let (method, path, state) = (request.method().clone(), request.path().to_owned(), self.state.clone());
+        let method = request.method().clone();
+        let path = request.path().to_owned();
+        let state = self.state.clone();
         let Ok(_open) = self.open.try_acquire() else { return too_many() };
         if (&method, path.as_str()) == (&Method::POST, SUBMISSIONS) {
             if !self.authenticator.may_submit(credential, now_us()) {

@@ -217,7 +217,9 @@ impl EntitySettings {
 
     /// The version of the stored state and events.
     pub fn version(mut self, version: u32) -> Self {
-        self.durability.iter_mut().for_each(|durability| durability.version = version);
+        if let Some(durability) = &mut self.durability {
+            durability.version = version;
+        }
         self
     }
 
@@ -356,7 +358,8 @@ impl EntityType {
     ) -> Result<(&'static MethodEntry, Input), TaskError> {
         let has_upcast =
             self.settings().durability.as_ref().is_some_and(|durability| durability.upcast_event.is_some());
-        let (found, is_earlier) = (self.method(method), (1..self.version()).contains(&version));
+        let found = self.method(method);
+        let is_earlier = (1..self.version()).contains(&version);
         match input {
             _ if version > self.version() => {
                 let reason = format!("its sender has the later version {version} of the class; run the newer program");
@@ -546,7 +549,8 @@ pub(crate) fn check() -> Result<(), Error> {
                 hint: hint.to_owned(),
             })
         };
-        let (options, methods) = (&class.settings().options, (class.actor.methods)());
+        let options = &class.settings().options;
+        let methods = (class.actor.methods)();
         if named(class.name).is_some_and(|other| !std::ptr::eq(other, class)) {
             return invalid(
                 "entity_name",

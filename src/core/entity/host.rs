@@ -370,7 +370,9 @@ impl Host {
     /// Starts the calls that this thread has made. For threads that run no turns themselves.
     pub(super) fn flush(&self, engine: &Engine) {
         engine.rouse();
-        engine.config.cluster.iter().for_each(|cluster| cluster.flush());
+        if let Some(cluster) = &engine.config.cluster {
+            cluster.flush();
+        }
     }
 
     // --- activations -----------------------------------------------------------------------------------------------
@@ -492,14 +494,19 @@ impl Host {
                 })
             }
             Action::Passivate => {
-                let (activation, waiter) = (self.find(&message.to), Arc::new(Passivation(delivery.clone())));
+                let activation = self.find(&message.to);
+                let waiter = Arc::new(Passivation(delivery.clone()));
                 // A new activation still needs the state for the calls before this stop.
                 if activation.as_ref().is_none_or(|activation| activation.is_closed() && activation.is_idle()) {
-                    activation.iter().for_each(|closed| closed.must_stop.store(true, Ordering::Release));
+                    if let Some(closed) = &activation {
+                        closed.must_stop.store(true, Ordering::Release);
+                    }
                     self.partitions[usize::from(message.to.partition())].carried.take(self, &message.to);
                 }
                 let cause = if delivery.urgency.is_essential { Cause::Forced } else { Cause::Stop };
-                activation.iter().for_each(|activation| self.clock.stop_when_idle(activation, cause));
+                if let Some(activation) = &activation {
+                    self.clock.stop_when_idle(activation, cause);
+                }
                 if activation
                     .and_then(|activation| activation.gone.register(Waiter::Dependent(waiter.clone())))
                     .is_none()
@@ -511,7 +518,8 @@ impl Host {
             Action::Resolve { number, retries } => {
                 let tenure =
                     self.tenure(message.to.partition()).map_err(|error| message.to.not_run("a message", error))?;
-                let ((is_found, ticket), delivery) = (tenure.resolve(self, number, retries), delivery.clone());
+                let (is_found, ticket) = tenure.resolve(self, number, retries);
+                let delivery = delivery.clone();
                 let answer = Opaque::of(&is_found)?;
                 self.when_stored(thread.engine(), Some(Written::of_ledger(tenure, ticket)), move |_, stored| {
                     delivery.end(Outcome::Done(
@@ -551,7 +559,9 @@ impl Host {
             let committed =
                 tenure.commit(self, Transaction { messages: vec![message], receipt, ..Transaction::default() });
             committed.inspect_err(|_| {
-                delivery.receipt.iter().for_each(|receipt| tenure.forget(receipt, Failure::OfMessage))
+                if let Some(receipt) = &delivery.receipt {
+                    tenure.forget(receipt, Failure::OfMessage);
+                }
             })?
         };
         self.when_stored(engine, Some(Written::of_ledger(tenure, ticket)), move |_, stored| {
@@ -700,7 +710,9 @@ impl Host {
         let claims: Vec<(u16, u64)> = missing.iter().copied().zip(storage.claim(missing)?).collect();
         self.slowness.writes_since.lock().take();
         let partition = |number: u16| &self.partitions[usize::from(number)];
-        claims.iter().for_each(|(number, epoch)| partition(*number).carried.on_claimed(*epoch));
+        for (number, epoch) in &claims {
+            partition(*number).carried.on_claimed(*epoch);
+        }
         if let Some((0, epoch)) = claims.first() {
             schema::record(&**storage, url, *epoch)?;
         }
@@ -759,13 +771,17 @@ impl Host {
         // The cause may be a dropped table, or an older copy of the database.
         self.tables.are_prepared.store(false, Ordering::Release);
         partition.tenure.write().take_if(|current| Arc::ptr_eq(current, tenure));
-        partition.activations().iter().for_each(|activation| activation.reload(reason));
+        for activation in &partition.activations() {
+            activation.reload(reason);
+        }
     }
 
     /// Ends the tenures that the storage has revoked.
     pub(super) fn lose_revoked(&self) {
         for tenure in self.partitions.iter().filter_map(Partition::tenure) {
-            tenure.revocation().iter().for_each(|reason| self.lose(&tenure, reason));
+            if let Some(reason) = &tenure.revocation() {
+                self.lose(&tenure, reason);
+            }
         }
     }
 

@@ -100,7 +100,9 @@ impl EntityHost {
     }
 
     fn withdraw(&mut self, partition: u16, id: (u128, u64)) {
-        self.member.recall(partition, id).iter().for_each(cancel::on_caller_left);
+        if let Some(call) = &self.member.recall(partition, id) {
+            cancel::on_caller_left(call);
+        }
     }
 }
 
@@ -131,7 +133,9 @@ impl Component for Renewal {
     fn step(&mut self, engine: &Arc<Engine>) -> Next {
         let Self { member, core } = self;
         if member.has_ended() || engine.is_down() {
-            engine.actors.get(member.actor).into_iter().for_each(|cell| cell.stop());
+            if let Some(cell) = engine.actors.get(member.actor) {
+                cell.stop();
+            }
             return Next::End;
         }
         let began = pace::lease_time();

@@ -68,8 +68,10 @@ impl Delivery {
 
     /// A life has crashed before it has taken the message. `failed_start` is the reason if it has not started.
     pub(super) fn on_crash(&self, failed_start: Option<&str>) {
-        if let Some(reason) = failed_start.filter(|_| self.claim.as_ref().is_some_and(Claim::take)) {
-            self.take_reply().into_iter().for_each(|reply| reply.fail(reason));
+        if let Some(reason) = failed_start.filter(|_| self.claim.as_ref().is_some_and(Claim::take))
+            && let Some(reply) = self.take_reply()
+        {
+            reply.fail(reason);
         }
         let _ = self.events.send(HandlerEvent::Ended);
     }
@@ -83,7 +85,9 @@ impl Delivery {
     fn on_taken(&self) {
         self.is_taken.store(true, Ordering::Release);
         let proxy = self.delayed.lock().take().and_then(|proxy| proxy.upgrade());
-        proxy.into_iter().for_each(|proxy| proxy.change_backlog(-1));
+        if let Some(proxy) = proxy {
+            proxy.change_backlog(-1);
+        }
     }
 
     /// Makes a stop of `proxy` wait until a life has taken the message.
@@ -117,7 +121,9 @@ impl Drop for Delivery {
             true => Unanswered::Lost("the actor has ended".to_owned()),
             false => Unanswered::Gone,
         };
-        self.reply.get_mut().take().into_iter().for_each(|reply| reply.send(Err(unanswered.clone())));
+        if let Some(reply) = self.reply.get_mut().take() {
+            reply.send(Err(unanswered.clone()));
+        }
     }
 }
 

@@ -190,7 +190,9 @@ impl Forwarders {
         let (first, last) = actor.map_or((ActorId(0), ActorId(u128::MAX)), |actor| (actor, actor));
         let keys = (first, TaskId(0))..=(last, TaskId(u128::MAX));
         let chosen: Vec<_> = self.all.lock().range(keys).map(|(_, flush)| flush.clone()).collect();
-        chosen.iter().for_each(|flush| flush(guard.clone(), actor.is_some()));
+        for flush in &chosen {
+            flush(guard.clone(), actor.is_some());
+        }
     }
 }
 

@@ -236,13 +236,16 @@ impl Lives {
         let message = format!("a message to `{}`", self.type_name);
         let letter =
             DeadLetter { actor: proxy.id(), message, caller: String::new(), reason: DeadLetterReason::ActorDead };
-        (0..count).for_each(|_| engine.supervisor.keep_dead_letter(letter.clone()));
+        for _ in 0..count {
+            engine.supervisor.keep_dead_letter(letter.clone());
+        }
     }
 
     /// A life of the proxy begins.
     pub(super) fn permit(&self, proxy: &Arc<dyn AnyActor>) {
         self.change(|state| {
-            (state.permits, state.is_permitted) = (state.permits + 1, true);
+            state.permits += 1;
+            state.is_permitted = true;
             state.has_crashed_early = false;
             state.proxy = Some(Arc::downgrade(proxy));
         });
@@ -460,7 +463,9 @@ impl Lives {
         }
         *crash = Some(Crash { life, reason, has_served });
         drop(crash);
-        self.untaken().iter().for_each(|delivery| delivery.on_crash(failed_start.as_deref()));
+        for delivery in &self.untaken() {
+            delivery.on_crash(failed_start.as_deref());
+        }
         if let Some(engine) = self.engine.upgrade() {
             let lives = self.clone();
             engine.call_back("the crash of an actor", move |_| lives.report_crash());

@@ -65,8 +65,8 @@ impl OpenResponses {
         if self.are_over() || self.is_awaited.replace(true) {
             return;
         }
-        let (this, side_work) =
-            (self.clone(), self.lives.engine.upgrade().map(|engine| engine.actors.port.begin_side_work()));
+        let this = self.clone();
+        let side_work = self.lives.engine.upgrade().map(|engine| engine.actors.port.begin_side_work());
         actix::spawn(async move {
             let all_ended = async {
                 while !this.are_over() {

@@ -361,7 +361,8 @@ fn wait_for_handler(lives: &Lives, events: &Receiver<HandlerEvent>) -> bool {
 
 impl Drop for ActixActor {
     fn drop(&mut self) {
-        let (lives, proxy) = (&self.lives, self.lives.proxy());
+        let lives = &self.lives;
+        let proxy = self.lives.proxy();
         let wait =
             |longest| crate::block_in_place(|| wait_until(blocking::deadline_after(longest), || lives.has_ended()));
         if proxy.as_ref().is_some_and(|proxy| proxy.is_killed()) {

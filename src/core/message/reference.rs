@@ -139,7 +139,8 @@ pub(super) fn close(lives: &Lives, proxy: &ActorHandle<ActixActor>) -> ObjectRef
 
 /// A task that blocks on `answer` lends its CPU meanwhile, as it does for an object.
 async fn lending_cpu<F: Future>(answer: F) -> F::Output {
-    let (mut answer, mut awaited) = (pin!(answer), context::PendingAwait::default());
+    let mut answer = pin!(answer);
+    let mut awaited = context::PendingAwait::default();
     let lending = future::poll_fn(|cx| {
         let polled = answer.as_mut().poll(cx);
         if polled.is_pending() && context::cpu() != context::Cpu::None {
@@ -160,7 +161,8 @@ fn gone<A, M>() -> AskError {
 
 /// The error of a message that its proxy has not answered.
 fn ask_error<A, M>(error: TaskError) -> AskError {
-    let (actor, message) = (type_name::<A>(), type_name::<M>());
+    let actor = type_name::<A>();
+    let message = type_name::<M>();
     let failed_start = format!("`{actor}` panicked{IN_START}");
     match error.kind() {
         TaskErrorKind::ActorDied { reason, .. } | TaskErrorKind::Failed { message: reason, .. }
@@ -179,7 +181,8 @@ fn result_of<A, M: Message<Result: 'static>>(
     codec: MessageCodec,
     answer: Result<Answer, TaskError>,
 ) -> Result<M::Result, AskError> {
-    let (actor, message) = (type_name::<A>(), type_name::<M>());
+    let actor = type_name::<A>();
+    let message = type_name::<M>();
     let result = answer.map_err(ask_error::<A, M>)?.map_err(|unanswered| match unanswered {
         Unanswered::Panicked { text, location } => AskError::Panicked { actor, message, text, location },
         Unanswered::Lost(reason) => AskError::Lost { actor, message, reason },
@@ -310,7 +313,9 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
             Some(_) => Some(gone::<A, M>()),
             None => context::with_essential_calls(|| self.offer(message)).err().map(|(error, _)| error),
         };
-        error.iter().for_each(|error| actinic_actors::report::warn(&format!("dead letter: {error}")));
+        if let Some(error) = &error {
+            actinic_actors::report::warn(&format!("dead letter: {error}"));
+        }
     }
 
     /// The recipient of Actix for one type of message, as in `Subscribe(actor.recipient()?)`. If the message has no answer, its sender gets

@@ -190,7 +190,8 @@ where
     if options.creation.options.max_pending_calls != MAX_PENDING_CALLS_DEFAULT {
         report::warn_once(&format!("`max_pending_calls` has no effect on `{}`; set `mailbox`", type_name::<A>()));
     }
-    let (lives, weak) = (hosting.lives.clone(), (address.downgrade(), Arc::downgrade(&hosting)));
+    let lives = hosting.lives.clone();
+    let weak = (address.downgrade(), Arc::downgrade(&hosting));
     lives.set_lookup(Arc::new(Box::new(move || {
         Some(Hosted { address: Arc::new(weak.0.upgrade()?), hosting: weak.1.upgrade()? })
     }) as Lookup<A>));
@@ -207,7 +208,8 @@ where
             options.full_name(&engine).is_some_and(|(namespace, name)| engine.actors.is_dropping(namespace, name));
         lives.begin(&(cell.clone() as _), proxy.clone(), waits);
     }
-    let (weak, closed) = (proxy.downgrade(), lives.clone());
+    let weak = proxy.downgrade();
+    let closed = lives.clone();
     let stopper = Arc::new(move || {
         let proxy = weak.upgrade()?;
         if closed.is_on_this_thread() {
@@ -219,7 +221,8 @@ where
         }
         Some(super::reference::close(&closed, &proxy))
     });
-    let (id, kept) = (proxy.id()?, is_detached.then(|| address.clone()));
+    let id = proxy.id()?;
+    let kept = is_detached.then(|| address.clone());
     let by = if lives.stops_with_type() { StopBy::Type(lives.type_name) } else { StopBy::Itself(stopper) };
     let on_death = Services::stop_in_order(&engine, id, is_supervised, by);
     let weak_engine = Arc::downgrade(&engine);
@@ -328,15 +331,16 @@ where
         state: Opaque::of(&state)?,
         own_thread: options.own_thread,
     };
-    let (may_exist, ends_with_job) =
-        (options.creation.options.get_if_exists, options.creation.options.lifetime == Lifetime::Job);
+    let may_exist = options.creation.options.get_if_exists;
+    let ends_with_job = options.creation.options.lifetime == Lifetime::Job;
     let is_supervised = options.creation.options.supervisor.is_some();
     let proxy = try_create::<ActixActor>((Arg::Value(source),), options.creation)?;
     if may_exist {
         return reference_to(proxy);
     }
     if ends_with_job {
-        let (engine, weak) = (context::with_thread(|thread| thread.engine().clone())?, proxy.downgrade());
+        let engine = context::with_thread(|thread| thread.engine().clone())?;
+        let weak = proxy.downgrade();
         proxy.after_death(Services::stop_in_order(
             &engine,
             proxy.id()?,

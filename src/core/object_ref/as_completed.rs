@@ -49,7 +49,8 @@ impl Dependent for Completion {
     fn dependency_ready(self: Arc<Self>) {
         let mut ready = self.ready.lock();
         ready.indices.push_back(self.index);
-        let (signal, waker) = (ready.signal.take(), ready.waker.take());
+        let signal = ready.signal.take();
+        let waker = ready.waker.take();
         drop(ready);
         if let Some(signal) = signal {
             signal.notify();
@@ -165,7 +166,9 @@ impl<T, W> Completions<T, W> {
             ready.has_rung = true;
             let signal = ready.signal.take();
             drop(ready);
-            signal.iter().for_each(|signal| signal.notify());
+            if let Some(signal) = &signal {
+                signal.notify();
+            }
         })
     }
 

@@ -217,7 +217,8 @@ pub(crate) fn request(object: &dyn Object) {
 /// Asks the owners of those `objects` that belong to other processes which are ready. This takes one round trip for all of them,
 /// and only at the first check. Later the owners send the values without a request.
 pub(crate) fn catch_up(objects: &[Arc<dyn Object>]) {
-    let (mut owners, mut core) = (SortedSet::new(), None);
+    let mut owners = SortedSet::new();
+    let mut core = None;
     for object in objects.iter().filter(|object| !object.is_ready()) {
         let Some(borrowed) = object.borrowed() else { continue };
         request(&**object);

@@ -27,7 +27,8 @@ impl Runtime {
     /// # Errors
     /// If key or value exceed their maximum size, or the control store cannot be reached.
     pub fn kv_put(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>, overwrite: bool) -> Result<bool> {
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         self.ask(|| self.engine.gcs.kv_put(&self.engine.config.kv_namespace, key, value, overwrite))
     }
 
@@ -62,7 +63,8 @@ impl Runtime {
         new: Option<Vec<u8>>,
     ) -> Result<bool> {
         let key = key.into();
-        let (expected, new) = (expected.map(Into::into), new.map(Into::into));
+        let expected = expected.map(Into::into);
+        let new = new.map(Into::into);
         self.ask(|| self.engine.gcs.kv_compare_and_swap(&self.engine.config.kv_namespace, key, expected, new))
     }
 

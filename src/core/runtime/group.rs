@@ -270,7 +270,9 @@ fn remove(engine: &Arc<Engine>, group: PlacementGroupId) {
     }
     engine.scheduler.remove_group(group);
     engine.gcs.group_removed(group);
-    engine.actors.in_group(group).iter().for_each(|actor| actor.kill(GROUP_REMOVED));
+    for actor in &engine.actors.in_group(group) {
+        actor.kill(GROUP_REMOVED);
+    }
 }
 
 /// The groups that the tasks of this process have created and not removed, each with the [life](life_of) of its creator.
@@ -325,7 +327,9 @@ pub(crate) fn remove_of_interrupted(engine: &Arc<Engine>) {
 /// Enters a new group of the current task. A constructor or a call that runs again loses the groups of its last run.
 fn enter(engine: &Arc<Engine>, group: PlacementGroupId, ready: &Arc<ObjectCell<()>>) -> TaskId {
     let Some(task) = context::current_task() else { return context::current_id(engine) };
-    let (groups, creator, life) = (&Services::of(engine).groups, task.head().id, life_of(task.head()));
+    let groups = &Services::of(engine).groups;
+    let creator = task.head().id;
+    let life = life_of(task.head());
     if groups.are_stale(creator, life) {
         remove_of_failed(engine, creator);
     }
@@ -350,7 +354,9 @@ fn remove_at_failure(engine: &Arc<Engine>, actor: ActorId) {
         if exit.is_abnormal() {
             let own: Vec<_> =
                 groups.all.lock().iter().filter(|(_, own)| own.actor == Some(actor)).map(|(key, _)| *key).collect();
-            own.into_iter().for_each(|(_, group)| remove(&engine, group));
+            for (_, group) in own {
+                remove(&engine, group);
+            }
         }
     };
     engine.supervisor.watch(actor, Box::new(on_death));
@@ -364,9 +370,13 @@ fn created(
     bundles: Vec<ResourceSet>,
 ) -> PlacementGroup {
     let actor = Services::of(engine).groups.all.lock().get(&(creator, id)).and_then(|own| own.actor);
-    actor.into_iter().for_each(|actor| remove_at_failure(engine, actor));
+    if let Some(actor) = actor {
+        remove_at_failure(engine, actor);
+    }
     // The cancel may have come before the group.
-    context::current_task().iter().for_each(|task| cancel_unplaced(task.head()));
+    if let Some(task) = &context::current_task() {
+        cancel_unplaced(task.head());
+    }
     if context::is_cancelled() && ready.error().is_some() {
         // The removal by the cancelling thread may have preceded the creation.
         remove(engine, id);

@@ -76,7 +76,9 @@ impl<T: Data> Get for &[ObjectRef<T>] {
     type Value = Vec<T>;
 
     fn each_open(&self, visit: Visit<'_>) {
-        self.iter().for_each(|object| visit(object.unless_succeeded()));
+        for object in *self {
+            visit(object.unless_succeeded());
+        }
     }
 
     fn get_until(self, deadline: Option<Instant>) -> Result<Vec<T>, TaskError> {

@@ -69,7 +69,8 @@ fn number_by_families(stops: &mut SortedMap<ActorId, Stop>) {
         children.entry(stop.parent.filter(|parent| stops.contains_key(parent))).or_default().insert(stop.number, *id);
     }
     let mut children_of = |parent| children.remove(&parent).unwrap_or_default().into_values();
-    let (mut next, mut number): (Vec<_>, _) = (children_of(None).collect(), u64::MAX);
+    let mut next: Vec<_> = children_of(None).collect();
+    let mut number = u64::MAX;
     while let Some(id) = next.pop() {
         stops.entry(id).and_modify(|stop| stop.number = number);
         number -= 1;

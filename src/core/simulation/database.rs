@@ -35,7 +35,9 @@ impl Database {
         };
         for keys in &batch.deletes {
             let deleted: Vec<Vec<u8>> = partition.rows.range(keys.clone()).map(|(key, _)| key.clone()).collect();
-            deleted.iter().for_each(|key| drop(partition.rows.remove(key)));
+            for key in &deleted {
+                partition.rows.remove(key);
+            }
         }
         partition.rows.extend(batch.puts.iter().cloned());
         true
@@ -82,7 +84,8 @@ impl Connection {
         let world = World::current().ok_or_else(|| error("no simulation runs on this thread"))?;
         let Some(number) = self.0 else { return Ok(request(&world)) };
         let process = world.process(number).ok_or_else(|| error("the replica has ended"))?;
-        let (now, troubles) = (world.now(), &process.troubles);
+        let now = world.now();
+        let troubles = &process.troubles;
         let check = |process: &Rc<Process>| {
             if tempts {
                 faults::tempt(&world, process);

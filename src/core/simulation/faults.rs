@@ -240,7 +240,8 @@ pub(super) fn slow_down(world: &World, delay: Time, time: Time) {
 }
 
 fn crash(world: &Rc<World>, victim: &Rc<Process>, silence: Time) {
-    let (back_after, is_replaced) = (duration(world), victim.is_serving());
+    let back_after = duration(world);
+    let is_replaced = victim.is_serving();
     world.note(format!(
         "FAULT: replica {} {}",
         victim.number,
@@ -255,7 +256,9 @@ fn crash(world: &Rc<World>, victim: &Rc<Process>, silence: Time) {
 }
 
 fn inject(world: &Rc<World>, victim: &Rc<Process>, kind: Kind) {
-    let (time, number, troubles) = (duration(world), victim.number, &victim.troubles);
+    let time = duration(world);
+    let number = victim.number;
+    let troubles = &victim.troubles;
     let extend = |until: &Cell<Time>| until.set(until.get().max(world.now() + time));
     let begin = |what: &str| {
         world.note(format!("FAULT: replica {number} {what} for {time} ms"));
@@ -267,7 +270,9 @@ fn inject(world: &Rc<World>, victim: &Rc<Process>, kind: Kind) {
         Kind::LoseMachine => crash(world, victim, SILENCE),
         Kind::CrashOthers => {
             let others = world.processes().into_iter().filter(|other| other.number != number && other.is_alive());
-            others.for_each(|other| crash(world, &other, 0));
+            for other in others {
+                crash(world, &other, 0);
+            }
         }
         Kind::Pause => {
             begin("pauses");
@@ -297,7 +302,9 @@ fn inject(world: &Rc<World>, victim: &Rc<Process>, kind: Kind) {
         Kind::Outage => {
             world.note(format!("FAULT: the storage is down for {time} ms"));
             world.disturb(time);
-            world.processes().iter().for_each(|process| extend(&process.troubles.without_storage_until));
+            for process in &world.processes() {
+                extend(&process.troubles.without_storage_until);
+            }
         }
         Kind::Stall => {
             begin("waits for answers of the storage");

@@ -39,7 +39,9 @@ fn report(world: &World, end: (LinkId, u32), event: LinkEvent) {
     };
     let listener = links.listeners.get(&end.1).filter(|_| is_open).cloned();
     drop(links);
-    listener.into_iter().zip([event]).for_each(|(listener, event)| listener(end.0, event));
+    if let Some(listener) = listener {
+        listener(end.0, event);
+    }
 }
 
 /// The time from which packets pass between two replicas.
@@ -91,7 +93,8 @@ impl Network for Port {
     fn dial(&self, to: &Endpoint) -> LinkId {
         let Some(world) = self.world() else { return LinkId::MAX };
         let peer = to.address.trim_start_matches("replica-").parse().unwrap_or_default();
-        let (now, mut links) = (world.now(), world.links.borrow_mut());
+        let now = world.now();
+        let mut links = world.links.borrow_mut();
         links.latest += 1;
         let link = links.latest;
         links.ends.insert((link, self.0), End { peer, busy_until: now });
@@ -106,7 +109,9 @@ impl Network for Port {
             Some(at) => {
                 links.ends.insert((link, peer), End { peer: self.0, busy_until: now });
                 drop(links);
-                [peer, self.0].into_iter().for_each(|end| carry(&world, (link, end), at, LinkEvent::Opened));
+                for end in [peer, self.0] {
+                    carry(&world, (link, end), at, LinkEvent::Opened);
+                }
             }
         }
         link

@@ -112,9 +112,11 @@ impl Process {
     }
 
     fn try_start(world: &Rc<World>) -> Result<()> {
-        let (number, release) = (world.faults.next_number(), world.faults.release());
+        let number = world.faults.next_number();
+        let release = world.faults.release();
         let settings = Runtime::builder().num_cpus(2).num_gpus(0).memory(1 << 30).task_events(0);
-        let (config, id) = (settings.config()?, u128::from(number) << 96 | u128::from(world.random(0..u64::MAX)) << 32);
+        let config = settings.config()?;
+        let id = u128::from(number) << 96 | u128::from(world.random(0..u64::MAX)) << 32;
         let tokio_tasks = world.settings.has_runtime_per_replica.then(|| TokioTasks::new(world.now(), world.clock()));
         let io = tokio_tasks.as_ref().map_or(world.tokio(), TokioTasks::handle).clone();
         let control = world.control.handle();
@@ -139,7 +141,8 @@ impl Process {
         process.within(world, || {
             world.note(format!("starts as release {release}"));
             crate::entity::class::check()?;
-            let (engine, url) = (&process.runtime.engine, database::url());
+            let engine = &process.runtime.engine;
+            let url = database::url();
             let roster = StoredRoster::open(&url, &engine.config.kv_namespace, Role::Driver)?;
             let job = JobId((world.random(0..1 << 15) as u32) << 16 | number);
             Replica::start(engine, (job, release), (url, roster), |on_event| Ok(links::listen(world, number, on_event)))
@@ -175,10 +178,13 @@ impl Process {
     // --- components ------------------------------------------------------------------------------------------------
 
     pub(super) fn add(&self, world: &World, bell: Arc<Bell>, component: Box<dyn Component>) {
-        let (number, index) = (self.number, self.parts.borrow().len());
+        let number = self.number;
+        let index = self.parts.borrow().len();
         bell.serve(Some(Box::new(move || {
             let Some(world) = World::current() else { return };
-            world.process(number).iter().for_each(|process| process.plan(&world, index, world.now()));
+            if let Some(process) = &world.process(number) {
+                process.plan(&world, index, world.now());
+            }
         })));
         self.parts.borrow_mut().push(Part {
             component: Some(component),
@@ -192,12 +198,18 @@ impl Process {
 
     /// Plans a step, unless an earlier one is planned.
     fn plan(&self, world: &World, index: usize, time: Time) {
-        let (number, part) = (self.number, &mut self.parts.borrow_mut()[index]);
+        let number = self.number;
+        let part = &mut self.parts.borrow_mut()[index];
         let time = time.max(part.not_before);
         if part.step.is_none_or(|(planned, _)| time < planned) {
-            let step =
-                move |world: &Rc<World>| world.process(number).iter().for_each(|process| process.step(world, index));
-            part.step.replace(world.at(time, step)).into_iter().for_each(|later| world.cancel(later));
+            let step = move |world: &Rc<World>| {
+                if let Some(process) = &world.process(number) {
+                    process.step(world, index);
+                }
+            };
+            if let Some(later) = part.step.replace(world.at(time, step)) {
+                world.cancel(later);
+            }
         }
     }
 
@@ -205,7 +217,9 @@ impl Process {
         let len = if self.is_alive() { self.parts.borrow().len() } else { 0 };
         for index in 0..len {
             let routine = self.parts.borrow_mut()[index].routine.take();
-            routine.into_iter().for_each(|time| self.plan(world, index, time.max(world.now())));
+            if let Some(time) = routine {
+                self.plan(world, index, time.max(world.now()));
+            }
         }
     }
 
@@ -239,11 +253,15 @@ impl Process {
         let skipped = routine.filter(|time| world.is_calm_at(*time));
         let rung = {
             let part = &mut self.parts.borrow_mut()[index];
-            (part.component, part.not_before, part.routine) = (Some(component), not_before, skipped);
+            part.component = Some(component);
+            part.not_before = not_before;
+            part.routine = skipped;
             part.step.take().inspect(|step| world.cancel(*step)).map(|_| ended)
         };
         let times = [due, rung, routine.filter(|_| skipped.is_none())];
-        times.into_iter().flatten().min().into_iter().for_each(|time| self.plan(world, index, time));
+        if let Some(time) = times.into_iter().flatten().min() {
+            self.plan(world, index, time);
+        }
         if matches!(next, Next::Sleep(_)) {
             world.disturb(0);
         }
@@ -267,7 +285,9 @@ impl Process {
     fn close(self: Rc<Self>, world: &Rc<World>) {
         self.within(world, || {
             let entities = EntitySystem::of(&self.runtime.engine);
-            entities.replica().iter().for_each(|replica| replica.end_lease());
+            if let Some(replica) = &entities.replica() {
+                replica.end_lease();
+            }
             entities.shut_down(Services::of(&self.runtime.engine), Instant::now());
             for part in self.parts.take() {
                 drop(part.component);
@@ -302,7 +322,9 @@ impl Process {
         if !world.programs.borrow().is_empty() {
             Services::of(&self.runtime.engine).is_closing.send_replace(true);
         }
-        EntitySystem::of(&self.runtime.engine).replica().iter().for_each(|replica| replica.advance(Stage::Drains));
+        if let Some(replica) = &EntitySystem::of(&self.runtime.engine).replica() {
+            replica.advance(Stage::Drains);
+        }
         self.clone().go_on_draining(world, world.now() + DRAIN_MAX, Box::new(then));
     }
 

@@ -277,14 +277,19 @@ impl Plan {
             let runtime = system.block_on(async { tokio::runtime::Handle::current() });
             let _entered = runtime.enter();
             let world = World::begin(settings, system);
-            (0..self.replicas).for_each(|_| Process::start(&world));
-            let (own, test) = (Rc::downgrade(&world), test(Simulation(world.clone())));
+            for _ in 0..self.replicas {
+                Process::start(&world);
+            }
+            let own = Rc::downgrade(&world);
+            let test = test(Simulation(world.clone()));
             let judge = async move {
                 let error = AssertUnwindSafe(test)
                     .catch_unwind()
                     .await
                     .map_or_else(|panic| Some(text_of(&*panic)), Verdict::error);
-                own.upgrade().into_iter().zip([error]).for_each(|(world, error)| world.end(error.map_or(Ok(()), Err)));
+                if let Some(world) = own.upgrade() {
+                    world.end(error.map_or(Ok(()), Err));
+                }
             };
             let judge = world.in_executor(|| actix_rt::spawn(judge));
             world.run();

@@ -22,7 +22,9 @@ impl PartialEq for What {
             // An answer begins with a hash of its arguments, and its second row has one of its request.
             let is_answer = key.starts_with(crate::entity::record::rows::ANSWER);
             let mut counts = [0_u32; 256];
-            value.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
+            for byte in value {
+                counts[usize::from(*byte)] += 1;
+            }
             (!is_answer).then(|| (key.clone(), counts))
         };
         match (self, other) {
@@ -59,7 +61,8 @@ fn shares(directory: &[u8]) -> Option<String> {
 }
 
 pub(super) fn time_of_day(time: Time) -> String {
-    let (seconds, millis) = (time / 1_000, time % 1_000);
+    let seconds = time / 1_000;
+    let millis = time % 1_000;
     let days = if seconds >= 86_400 { format!("{} d ", seconds / 86_400) } else { String::new() };
     format!("{days}{:02}:{:02}:{:02}.{millis:03}", seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60)
 }
@@ -108,7 +111,8 @@ impl Trace {
         let same = self.entries.iter().zip(&other.entries).take_while(|(one, other)| one == other).count();
         let next =
             |trace: &Self| trace.entries[same..].iter().flat_map(Entry::lines).next().unwrap_or("(its end)".to_owned());
-        let (one, other) = (next(self), next(other));
+        let one = next(self);
+        let other = next(other);
         let hint = if one == other { "\n  (the stored bytes differ)" } else { "" };
         format!("  first run:  {one}\n  second run: {other}{hint}")
     }

@@ -147,7 +147,11 @@ pub(super) fn tokio_runtime(configure: impl FnOnce(&mut Builder) -> &mut Builder
 
 /// The Actix system of a run.
 pub(super) fn system() -> SystemRunner {
-    let on_park = || World::current().iter().for_each(|world| world.end_idle_if_due());
+    let on_park = || {
+        if let Some(world) = &World::current() {
+            world.end_idle_if_due();
+        }
+    };
     let system = actix_rt::System::with_tokio_rt(|| tokio_runtime(|builder| builder.on_thread_park(on_park)));
     system.block_on(tokio::time::advance(HEAD_START));
     system
@@ -220,7 +224,9 @@ impl World {
             self.verdict.replace(Some(verdict));
             self.trace.borrow_mut().close();
             self.faults.stop();
-            self.processes().iter().for_each(|process| process.kill(self, 0));
+            for process in &self.processes() {
+                process.kill(self, 0);
+            }
         }
     }
 
@@ -340,12 +346,15 @@ impl World {
 
     /// The service is not calm for at least this time.
     pub(super) fn disturb(&self, time: Time) {
-        let (now, mut unrest) = (self.now(), self.unrest.get());
+        let now = self.now();
+        let mut unrest = self.unrest.get();
         if now > unrest.until {
             unrest = Unrest { since: now, until: now, base: unrest.base + unrest.until - unrest.since };
         }
         self.unrest.set(Unrest { until: unrest.until.max(now + time + CALM_AFTER), ..unrest });
-        self.processes.borrow().iter().for_each(|process| process.resume_routines(self));
+        for process in self.processes.borrow().iter() {
+            process.resume_routines(self);
+        }
     }
 
     pub(super) fn is_calm_at(&self, time: Time) -> bool {
@@ -392,7 +401,9 @@ impl World {
             Some(process) => process.run(self, index),
             None => {
                 let event = self.events.borrow_mut().0.pop_first();
-                event.into_iter().for_each(|(_, event)| event(self));
+                if let Some((_, event)) = event {
+                    event(self);
+                }
             }
         });
         if let Err(panic) = ran {
@@ -445,11 +456,14 @@ impl World {
     /// Ends the wait for Tokio if the scheduler has work. Tokio calls this before it advances the time.
     fn end_idle_if_due(&self) {
         let Some(idle) = &mut *self.executor.idle.borrow_mut() else { return };
-        let (now, next) = (self.now(), self.next_event());
+        let now = self.now();
+        let next = self.next_event();
         let has_turns = || self.processes.borrow().iter().any(|process| process.work_len(self, now) > 0);
         if next.min(idle.until) <= now || next < idle.until || has_turns() {
             idle.is_over = true;
-            idle.waker.iter().for_each(Waker::wake_by_ref);
+            if let Some(waker) = &idle.waker {
+                waker.wake_by_ref();
+            }
         }
     }
 }
@@ -471,7 +485,9 @@ impl Simulator for Rc<World> {
 
     fn start(&self, _engine: &Arc<Engine>, bell: Arc<Bell>, component: Box<dyn Component>) {
         let process = self.current.borrow().clone();
-        process.into_iter().zip([(bell, component)]).for_each(|(process, (bell, part))| process.add(self, bell, part));
+        if let Some(process) = process {
+            process.add(self, bell, component);
+        }
     }
 
     fn block(&self, recheck: Option<Duration>, holds: &mut dyn FnMut() -> bool) -> bool {

@@ -20,7 +20,8 @@ impl State {
     /// # Errors
     /// If nothing has such an id. The event of a finished task may have been dropped.
     pub fn explain(&self, id: &str) -> Result<Vec<String>> {
-        let (object, id) = (id, id.split(':').next().unwrap_or(id));
+        let object = id;
+        let id = id.split(':').next().unwrap_or(id);
         let few = || StateQuery::new().limit(SUBJECTS_MAX);
         let tasks = self.with_id(id, few().sort("-attempt"))?;
         let mut lines: Vec<String> = tasks.rows.iter().map(about_task).collect();
@@ -43,8 +44,10 @@ impl State {
             lines.extend(self.list::<TaskRow>(&busy)?.rows.iter().map(about_task));
         }
         for group in self.with_id::<PlacementGroupRow>(id, few())?.rows {
-            let (placed, all) = (group.nodes.iter().flatten().count(), group.bundles.len());
-            let (id, state) = (group.id.to_string(), &group.state);
+            let placed = group.nodes.iter().flatten().count();
+            let all = group.bundles.len();
+            let id = group.id.to_string();
+            let state = &group.state;
             lines.push(format!("placement group {id:.8} is {state}: {placed} of {all} bundles have a node"));
             needs_resources |= placed < all && state != "REMOVED";
         }

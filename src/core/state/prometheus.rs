@@ -42,7 +42,8 @@ impl Exposition {
             }
         }
         for usage in &all.usage {
-            let (id, store) = (usage.node.short(), &usage.store);
+            let id = usage.node.short();
+            let store = &usage.store;
             for (name, help, bytes) in [
                 ("object_store_capacity_bytes", "The capacity of the object store.", store.capacity_bytes),
                 ("object_store_used_bytes", "The memory of the object store in use.", store.used_bytes),
@@ -54,7 +55,8 @@ impl Exposition {
             }
         }
         for worker in &all.workers {
-            let (node, id) = (worker.node.short(), worker.id.to_string());
+            let node = worker.node.short();
+            let id = worker.id.to_string();
             let labels = [("node", node.as_str()), ("worker", &id), ("role", &worker.role)];
             self.add("process_cpu_seconds_total", "Processor time of a process.", &labels, worker.cpu_us as f64 / 1e6);
             self.add("process_resident_bytes", "Resident memory of a process.", &labels, worker.resident_bytes as f64);
@@ -149,7 +151,8 @@ impl Exposition {
 fn as_age((mut series, mut sample): (Series, Sample)) -> (Series, Sample) {
     if let Some(name) = series.name.strip_suffix("_since_ms").filter(|name| name.starts_with("actinic_")) {
         let age_ms = if sample.value > 0.0 { (now_us() / 1_000) as f64 - sample.value } else { 0.0 };
-        (series.name, sample.value) = (format!("{name}_seconds"), age_ms.max(0.0) / 1e3);
+        series.name = format!("{name}_seconds");
+        sample.value = age_ms.max(0.0) / 1e3;
     }
     (series, sample)
 }

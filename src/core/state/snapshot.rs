@@ -83,9 +83,9 @@ impl StateSnapshot {
         }
         let functions: Vec<FunctionRow> = functions.into_values().collect();
         let mut of_jobs = SortedMap::new();
-        functions
-            .iter()
-            .for_each(|row| of_jobs.entry(row.job).or_insert_with(|| FunctionRow::empty(row.job, "")).add(row));
+        for row in &functions {
+            of_jobs.entry(row.job).or_insert_with(|| FunctionRow::empty(row.job, "")).add(row);
+        }
         let usage: SortedMap<_, _> = report.actors.iter().map(|usage| (usage.actor, usage)).collect();
         let mut supervised: SortedMap<_, _> = std::mem::take(&mut report.supervised).into_iter().collect();
         let actor = |info: &ActorInfo| {
@@ -118,7 +118,9 @@ impl StateSnapshot {
     #[must_use]
     pub fn tasks(&self) -> FunctionRow {
         let mut sum = FunctionRow::empty(JobId(0), "");
-        self.functions.iter().for_each(|row| sum.add(row));
+        for row in &self.functions {
+            sum.add(row);
+        }
         sum
     }
 
@@ -211,7 +213,8 @@ fn state_of_job(outcome: &JobOutcome) -> (&'static str, &'static str) {
 
 /// A history has no `now_us`.
 fn job_row(info: &JobInfo, tasks: Option<&FunctionRow>, now_us: Option<u64>) -> JobRow {
-    let (spec, started_at_us) = (&info.spec, micros(info.started_at));
+    let spec = &info.spec;
+    let started_at_us = micros(info.started_at);
     let (state, until) = match &info.state {
         JobState::Running => now_us.map_or(("UNKNOWN", 0), |now| ("RUNNING", now)),
         JobState::Finished { at, outcome } => (state_of_job(outcome).0, micros(*at)),
@@ -299,7 +302,8 @@ fn shard_rows(report: &Report) -> Vec<ShardRow> {
         let is_lost = |address: &String| !report.shards.iter().any(|row| row.shard == shard && row.address == *address);
         let has_failed =
             |node: &&NodeInfo| matches!(node.state, NodeState::Dead { cause, .. } if cause != NodeDeath::Left);
-        let (nodes, wanted) = (&report.gcs.nodes, report.gcs.replicas.wanted as usize);
+        let nodes = &report.gcs.nodes;
+        let wanted = report.gcs.replicas.wanted as usize;
         // A voter in a folder stays listed until it is replaced.
         let had_all = !nodes.iter().any(|node| node.spec.labels.contains_key(actinic_actors::gcs::FOLDER_LABEL))
             && nodes.iter().filter(|node| node.is_alive() || has_failed(node)).count() >= wanted;
@@ -310,7 +314,8 @@ fn shard_rows(report: &Report) -> Vec<ShardRow> {
         let lost = voters.iter().filter(|(address, lives)| !lives || is_lost(address)).map(|(address, _)| address);
         for address in lost.chain(unreplaced.filter(|address| is_lost(address))) {
             let (node, term, committed, applied, lag, log_bytes) = Default::default();
-            let (address, role) = (address.clone(), "LOST".to_owned());
+            let address = address.clone();
+            let role = "LOST".to_owned();
             rows.push(ShardRow { shard, node, address, role, term, committed, applied, lag, log_bytes });
         }
     }
@@ -319,7 +324,8 @@ fn shard_rows(report: &Report) -> Vec<ShardRow> {
 
 /// The events that nodes have recorded. Each replica records an election, of which the earliest record stays.
 fn recorded_events(report: &Report) -> Vec<EventRow> {
-    let (mut events, mut elections) = (report.events.clone(), SortedSet::new());
+    let mut events = report.events.clone();
+    let mut elections = SortedSet::new();
     events.order_by_key(|event| event.occurred_at_us);
     events.retain(|event| {
         event.label != "LEADER_ELECTED" || elections.insert((event.subject.clone(), event.message.clone()))
@@ -393,7 +399,8 @@ fn events_of(report: &Report) -> Vec<EventRow> {
             }
             // An embedded runtime records no restarts, and the records of a lost node are gone.
             None if *incarnation > 0 => {
-                let (subject, restart) = (spec.id.to_string(), format!("restart number {incarnation}"));
+                let subject = spec.id.to_string();
+                let restart = format!("restart number {incarnation}");
                 if !restarts.contains(&(subject.as_str(), restart.as_str())) {
                     add(*since, "WARNING", "ACTOR_RESTARTED", subject, format!("{class}: {restart}"));
                 }

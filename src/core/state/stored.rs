@@ -122,7 +122,8 @@ impl State {
             StateSource::Cluster(nodes) => nodes.engine(),
             StateSource::Files(_) => None,
         };
-        let (mut selection, kind) = (Selection::new(query)?, R::KIND);
+        let mut selection = Selection::new(query)?;
+        let kind = R::KIND;
         let warning = match engine.filter(|engine| !engine.is_down()) {
             Some(engine) => super::blocking(|| {
                 let Some(store) = Store::if_used(&engine)? else { return Ok(None) };

@@ -15,7 +15,8 @@ impl State {
     /// As [`State::list`].
     pub fn timeline(&self, query: &StateQuery) -> Result<String> {
         let mut query = query.clone().filter("duration_us>=0").sort("-started_at_us").limit(LIMIT_MAX);
-        let (mut tasks, mut dropped) = (Vec::new(), 0);
+        let mut tasks = Vec::new();
+        let mut dropped = 0;
         for _ in 0..PAGES_MAX {
             let page = self.list::<TaskRow>(&query)?;
             dropped = page.dropped;
@@ -29,7 +30,8 @@ impl State {
         for task in tasks.iter().rev() {
             let count = processes.len();
             let (pid, rows) = processes.entry(task.worker).or_insert_with(|| (count + 1, SortedSet::new()));
-            let (start, duration) = (task.started_at_us.unwrap_or(0), task.duration_us.unwrap_or(0));
+            let start = task.started_at_us.unwrap_or(0);
+            let duration = task.duration_us.unwrap_or(0);
             let free = rows.first().copied().filter(|(from, _)| *from <= start).and_then(|first| rows.take(&first));
             let tid = free.map_or(rows.len() + 1, |(_, row)| row);
             rows.insert((start + duration, tid));

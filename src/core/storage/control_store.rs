@@ -64,7 +64,8 @@ impl ControlStore {
     }
 
     fn scan_request(&self, partition: u16, keys: Range<&[u8]>) -> Request {
-        let (from, to) = (Bytes::copy_from_slice(keys.start), Bytes::copy_from_slice(keys.end));
+        let from = Bytes::copy_from_slice(keys.start);
+        let to = Bytes::copy_from_slice(keys.end);
         Request::Read(KeyValueRead::Scan { namespace: self.namespace(partition), from, to }.into())
     }
 

@@ -120,7 +120,8 @@ fn share(lock: &FileLock, database: &Path, cluster: u128) -> Result<(), TryLockE
     let path = database.with_extension("cluster");
     let mut user = private_file(&path).map(FileLock::from).map_err(TryLockError::Error)?;
     user.lock().map_err(TryLockError::Error)?;
-    let (own, found) = (format!("{cluster:032x}"), fs::read_to_string(&path).map_err(TryLockError::Error)?);
+    let own = format!("{cluster:032x}");
+    let found = fs::read_to_string(&path).map_err(TryLockError::Error)?;
     if found != own {
         // The processes of earlier releases write no id.
         lock.try_lock().or_else(|error| if found.is_empty() { Ok(()) } else { Err(error) })?;
@@ -321,7 +322,8 @@ impl Storage for Folder {
             let idle = self.readers.iter().find_map(Mutex::try_lock);
             let mut place = idle.unwrap_or_else(|| self.readers[usize::from(partition) % READERS_MAX].lock());
             let reader = place.take().map_or_else(|| connect(&self.database), Ok)?;
-            let (mut page, mut bytes) = (Page::default(), 0);
+            let mut page = Page::default();
+            let mut bytes = 0;
             {
                 let mut select = reader.prepare_cached(
                     "SELECT key, value FROM rows WHERE partition = ? AND key >= ? AND key < ? ORDER BY key",
@@ -332,7 +334,8 @@ impl Storage for Folder {
                     if page.has_more {
                         break;
                     }
-                    let (key, value): (Vec<u8>, Vec<u8>) = (row.get(0)?, row.get(1)?);
+                    let key: Vec<u8> = row.get(0)?;
+                    let value: Vec<u8> = row.get(1)?;
                     bytes += value.len();
                     page.rows.push((key, value));
                 }

@@ -53,7 +53,8 @@ impl DueCredit {
 impl<T> Inner<T> {
     /// A credit is due if the task may be waiting for one, or if half of the room has become free.
     pub(super) fn due_credit(&mut self) -> DueCredit {
-        let (delivered, is_over) = (self.delivered, self.is_over());
+        let delivered = self.delivered;
+        let is_over = self.is_over();
         let Some(end) = self.consumer_end.as_mut().filter(|_| !self.closed) else { return DueCredit(None) };
         let limit = delivered.saturating_sub(self.items.len() as u32).saturating_add(end.room);
         let more = limit.saturating_sub(end.limit);
@@ -120,7 +121,8 @@ impl<T: Data> Streaming<T> {
 impl<T: Data> RemoteStream for Streaming<T> {
     fn on_sent(&self, send: SendCredit) {
         let mut inner = self.inner.lock();
-        let (room, delivered) = (u32::try_from(self.room).unwrap_or(u32::MAX), inner.delivered);
+        let room = u32::try_from(self.room).unwrap_or(u32::MAX);
+        let delivered = inner.delivered;
         let limit = delivered.saturating_sub(inner.items.len() as u32).saturating_add(room);
         inner.consumer_end = Some(ConsumerEnd { send: send.clone(), room, limit });
         // Under the lock, since the first credit says where this attempt continues.
@@ -150,7 +152,8 @@ impl<T: Data> RemoteStream for Streaming<T> {
         inner.delivered += 1;
         inner.digest = digest;
         inner.is_paused = inner.items.len() >= self.room;
-        let (reader, credit) = (inner.take_reader(), inner.due_credit());
+        let reader = inner.take_reader();
+        let credit = inner.due_credit();
         drop(inner);
         credit.send();
         reader.wake();

@@ -68,7 +68,9 @@ pub trait Gather<T>: Send + Sync {
 
 impl<T: Data> Gather<Vec<T>> for Vec<ObjectRef<T>> {
     fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
-        self.iter().for_each(|object| visit(object.as_object()));
+        for object in self {
+            visit(object.as_object());
+        }
     }
 
     fn gather(&self) -> Result<Vec<T>, TaskError> {

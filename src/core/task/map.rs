@@ -106,7 +106,8 @@ impl Running {
     }
 
     fn ahead(&self, ended: usize) -> Ahead {
-        let (running, slots) = (self.chunks.len(), self.slots.map_or(1, |(slots, _)| slots));
+        let running = self.chunks.len();
+        let slots = self.slots.map_or(1, |(slots, _)| slots);
         Ahead { slots, running, ended, bytes: self.bytes + running * self.result_bytes, stalled: self.stalled }
     }
 
@@ -147,7 +148,9 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.chunks.refs().for_each(|running| _ = running.cancel());
+        for running in self.chunks.refs() {
+            let _ = running.cancel();
+        }
     }
 }
 
@@ -322,7 +325,8 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         // Otherwise the values would be cloned.
         drop(ended);
         let sent_bytes = values.encoded_bytes();
-        let (values, errors) = (values.unpack::<Vec<O>>()?, errors.unpack::<Errors>()?);
+        let values = values.unpack::<Vec<O>>()?;
+        let errors = errors.unpack::<Errors>()?;
         let known = if sent_bytes > 0 { Some(sent_bytes) } else { measured(&values, self.ahead()) };
         self.running.result_bytes = known.unwrap_or(self.running.result_bytes);
         let bytes = if sent_bytes > 0 { (span.bytes + sent_bytes).saturating_sub(rest.encoded_bytes()) } else { 0 };

@@ -330,7 +330,9 @@ impl<T: Data> Output for Many<T> {
         for (cell, stored) in self.objects.iter().zip(sealed?) {
             cell.fill(Ok(stored));
         }
-        self.end.iter().for_each(|end| end.fill(Ok(Stored::Live(()))));
+        if let Some(end) = &self.end {
+            end.fill(Ok(Stored::Live(())));
+        }
         Ok(())
     }
 
@@ -359,7 +361,9 @@ impl<T: Data> Output for Many<T> {
     }
 
     fn fail(&self, error: TaskError) {
-        self.end.iter().for_each(|end| end.fill(Err(error.clone())));
+        if let Some(end) = &self.end {
+            end.fill(Err(error.clone()));
+        }
         for cell in &self.objects {
             cell.fill(Err(error.clone()));
         }
@@ -374,7 +378,9 @@ impl<T: Data> Output for Many<T> {
         TaskCell<K, P, Self>: Task,
     {
         let all = &cell.out.objects;
-        all.iter().for_each(|object| object.set_result_of(cell.clone()));
+        for object in all {
+            object.set_result_of(cell.clone());
+        }
         all.iter().map(|object| ObjectRef::of(object.clone())).collect()
     }
 

@@ -38,7 +38,9 @@ impl SpanOutcome {
 
 impl Drop for SpanOutcome {
     fn drop(&mut self) {
-        self.0.iter().for_each(|context| context.span().set_status(Status::error("it has panicked or was cancelled")));
+        if let Some(context) = &self.0 {
+            context.span().set_status(Status::error("it has panicked or was cancelled"));
+        }
     }
 }
 
@@ -64,7 +66,8 @@ fn context_of_body(head: &TaskHead, parent: Option<&TraceContext>) -> Option<Con
 }
 
 fn in_context<V: 'static>(context: Context, body: Box<dyn FnOnce() -> Body<V> + '_>) -> Body<V> {
-    let (outcome, _attached) = (SpanOutcome(Some(context.clone())), context.clone().attach());
+    let outcome = SpanOutcome(Some(context.clone()));
+    let _attached = context.clone().attach();
     match body() {
         Body::Now(given) => Body::Now(outcome.set(given)),
         Body::Later(future) => Body::Later(Box::pin(async move { outcome.set(future.await) }.with_context(context))),

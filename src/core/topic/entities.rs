@@ -63,7 +63,9 @@ impl LiveTopic {
     #[local]
     fn tick(&mut self) -> u64 {
         let now_ms = (pace::instant() - self.began).as_millis() as u64;
-        self.core.expire(now_ms).iter().for_each(|id| drop(self.waiting.remove(id)));
+        for id in &self.core.expire(now_ms) {
+            self.waiting.remove(id);
+        }
         now_ms
     }
 
@@ -97,7 +99,8 @@ impl LiveTopic {
     }
 
     fn publish(&mut self, message: Opaque, capacity: usize) {
-        let (now_ms, bytes) = (self.tick(), message.size_bytes());
+        let now_ms = self.tick();
+        let bytes = message.size_bytes();
         self.core.publish(Input::Live(message), bytes, capacity);
         for (id, reply) in std::mem::take(&mut self.waiting).into_iter().filter(|(_, reply)| !reply.is_cancelled()) {
             if let Some(batch) = self.core.read(id, now_ms) {
@@ -182,14 +185,16 @@ impl StoredTopic {
             let what = format!("a message has {} bytes, too many for this storage", message.len());
             return Err(TaskErrorKind::LimitExceeded { what, limit }.into());
         }
-        let (offset, first) = (self.end, (self.end + 1).saturating_sub(capacity as u64).max(self.first));
+        let offset = self.end;
+        let first = (self.end + 1).saturating_sub(capacity as u64).max(self.first);
         activation.with_effects(call, |effects| {
             effects.changes.push(Change::Put(activation.log_key(offset), message.to_vec()));
             effects.changes.extend(
                 (first > self.first).then(|| Change::Delete(activation.log_key(self.first)..activation.log_key(first))),
             );
         });
-        (self.first, self.end) = (first, offset + 1);
+        self.first = first;
+        self.end = offset + 1;
         self.tail.push(offset, Input::Stored(message.clone()), message.len(), TAIL_LEN);
         for (_, reply) in self.waiting.get_mut().extract_if(.., |(first, _)| *first <= offset) {
             reply.send(Batch::of((offset, vec![Input::Stored(message.clone())])));

@@ -124,7 +124,9 @@ pub struct Results<'a, H, I: Iterator, R, F> {
 
 impl<'a, H, I: Iterator, R: Data, F> Results<'a, H, I, R, F> {
     fn new(pool: &'a mut ActorPool<H>, inputs: I, call: F, is_ordered: bool) -> Self {
-        let (inputs, under_way, early) = (inputs.fuse().peekable(), Completions::new(), SortedMap::new());
+        let inputs = inputs.fuse().peekable();
+        let under_way = Completions::new();
+        let early = SortedMap::new();
         Self {
             pool,
             inputs,
@@ -226,7 +228,8 @@ fn lacks_resources(actor: &impl Handle) -> bool {
 }
 
 fn no_actor() -> TaskError {
-    let (actor, method) = ("ActorPool".to_owned(), "map".to_owned());
+    let actor = "ActorPool".to_owned();
+    let method = "map".to_owned();
     TaskErrorKind::ActorDied { actor, method, reason: "no actor of the pool is alive".to_owned() }.into()
 }
 

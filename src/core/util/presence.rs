@@ -31,6 +31,8 @@ impl<T: Data + Default> Presence<T> {
 
 impl<T: Data + Default> Drop for Presence<T> {
     fn drop(&mut self) {
-        self.cell.iter().for_each(|object| object.fill(Ok(Stored::Live(self.last_words.clone()))));
+        if let Some(object) = &self.cell {
+            object.fill(Ok(Stored::Live(self.last_words.clone())));
+        }
     }
 }

@@ -193,7 +193,8 @@ impl QueueActor {
         &self,
         add: impl FnOnce(&mut WaitingOperations, u64, oneshot::Sender<()>),
     ) -> (Ticket<'_>, oneshot::Receiver<()>) {
-        let (mut state, (wake, woken)) = (self.state.lock(), oneshot::channel());
+        let mut state = self.state.lock();
+        let (wake, woken) = oneshot::channel();
         let number = state.waiting.next_ticket;
         state.waiting.next_ticket += 1;
         add(&mut state.waiting, number, wake);
@@ -255,7 +256,9 @@ impl QueueActor {
 
     /// Takes back the result of a `get` that was given up.
     async fn restore(&self, item: Option<Item>) {
-        item.into_iter().for_each(|item| self.state.lock().restore(item));
+        if let Some(item) = item {
+            self.state.lock().restore(item);
+        }
     }
 
     async fn len(&self) -> usize {

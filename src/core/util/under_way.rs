@@ -35,8 +35,16 @@ impl<R: Data, W> UnderWay<R, W> {
     /// Cancels the calls of all results.
     pub(super) fn cancel(&self) {
         match self {
-            Self::Ordered(all) => all.iter().for_each(|(result, _)| _ = result.cancel()),
-            Self::Unordered(all) => all.refs().for_each(|result| _ = result.cancel()),
+            Self::Ordered(all) => {
+                for (result, _) in all {
+                    let _ = result.cancel();
+                }
+            }
+            Self::Unordered(all) => {
+                for result in all.refs() {
+                    let _ = result.cancel();
+                }
+            }
         }
     }
 

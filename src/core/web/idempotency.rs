@@ -97,7 +97,11 @@ fn content_hash(request: &HttpRequest, payload: &mut Payload, has_credentials: b
         let hashed = stream::poll_fn(move |cx| {
             let chunk = std::task::ready!(body.poll_next_unpin(cx));
             match &chunk {
-                Some(chunk) => chunk.iter().for_each(|bytes| hasher.update(bytes)),
+                Some(chunk) => {
+                    if let Ok(bytes) = chunk {
+                        hasher.update(bytes);
+                    }
+                }
                 None => _ = content.set(hasher.digest()),
             }
             chunk.into()

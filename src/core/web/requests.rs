@@ -224,7 +224,8 @@ where
         actix_web::rt::spawn(start_in_rounds());
         let open = Arc::new(AtomicUsize::new(0));
         Services::of(&self.engine).accepted.requests.lock().push(open.clone());
-        let (latest_id, timers) = (Cell::new(context::next_child(&self.engine).1), RefCell::default());
+        let latest_id = Cell::new(context::next_child(&self.engine).1);
+        let timers = RefCell::default();
         let thread = ServerThread { service, settings: self.clone(), latest_id, open, timers };
         future::ready(Ok(RequestsService(Rc::new(thread))))
     }
@@ -393,7 +394,8 @@ where
 
     #[inline]
     fn call(&self, request: ServiceRequest) -> Self::Future {
-        let (thread, engine) = (&self.0, &self.0.settings.engine);
+        let thread = &self.0;
+        let engine = &self.0.settings.engine;
         // Counted first: either the drain sees the request, or the request sees the drain.
         thread.open.fetch_add(1, Ordering::SeqCst);
         let open = Some(OpenRequest {
@@ -404,7 +406,8 @@ where
             span: None,
         });
         thread.latest_id.set(TaskId(thread.latest_id.get().0.wrapping_add(ID_STEP)));
-        let (caller, requested_timeout) = (Callback::new(thread.latest_id.get()), requested_timeout(&request));
+        let caller = Callback::new(thread.latest_id.get());
+        let requested_timeout = requested_timeout(&request);
         let admission = match Callback::is_entered(FRAME_NAME) {
             true => Admission::Nested,
             false if engine.actors.port.is_draining() || engine.is_down() => Admission::Refused,
@@ -466,7 +469,9 @@ where
                     None => refusal(request),
                 };
                 #[cfg(feature = "opentelemetry")]
-                open.span.iter().for_each(|span| span.set_status(response.status()));
+                if let Some(span) = &open.span {
+                    span.set_status(response.status());
+                }
                 *this.open = None;
                 return Poll::Ready(Ok(response));
             }

@@ -123,13 +123,15 @@ impl Change<'_> {
         match phase {
             Phase::Failed(error) => warn_of_run(&format!("has failed: {error}")),
             Phase::NotStarted => {}
-            _ => self
-                .run
-                .signals
-                .iter()
-                .for_each(|(name, _)| warn_of_run(&format!("has ended, so its signal `{name}` is dropped"))),
+            _ => {
+                for (name, _) in &self.run.signals {
+                    warn_of_run(&format!("has ended, so its signal `{name}` is dropped"));
+                }
+            }
         }
-        self.run.watchers.iter().for_each(|watcher| tell_end(watcher.clone(), phase));
+        for watcher in &self.run.watchers {
+            tell_end(watcher.clone(), phase);
+        }
         self.leave_queue();
         match phase {
             Phase::Failed(_) => {}
@@ -254,7 +256,9 @@ impl Change<'_> {
         if matches!(self.run.phase, Phase::NotStarted | Phase::Queued | Phase::Running) && !self.run.is_cancelled {
             self.input(Entry::Cancel);
             // Its function may have to undo what the caller of `start` has done.
-            self.run.ticket.clone().into_iter().for_each(|ticket| self.admit(ticket));
+            if let Some(ticket) = self.run.ticket.clone() {
+                self.admit(ticket);
+            }
         }
     }
 

@@ -80,7 +80,9 @@ impl RunEntity {
     /// Only a load calls it.
     #[remote(event)]
     fn apply(&mut self, entries: Vec<Entry>) {
-        entries.into_iter().for_each(|entry| self.0.get_mut().run.apply(entry));
+        for entry in entries {
+            self.0.get_mut().run.apply(entry);
+        }
     }
 
     async fn advance(&self) {

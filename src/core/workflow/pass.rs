@@ -168,7 +168,9 @@ impl Pass {
 
     /// Applies `entry` to the run, and queues it with `order` as one write. `bytes` is the size of the values in both.
     pub(super) fn write(&mut self, entry: Option<Entry>, order: Order, bytes: usize) {
-        entry.iter().for_each(|entry| self.run.apply(entry.clone()));
+        if let Some(entry) = &entry {
+            self.run.apply(entry.clone());
+        }
         self.writes.waiting.push_back((entry, order, bytes));
         self.writes.count += 1;
     }

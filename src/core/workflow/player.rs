@@ -146,7 +146,9 @@ impl Player {
                 }
             }
             let Some(time_ms) = pass.lock().release() else { break };
-            script.iter_mut().for_each(|script| script.time_ms = script.time_ms.max(time_ms));
+            if let Some(script) = script.as_mut() {
+                script.time_ms = script.time_ms.max(time_ms);
+            }
         }
         woken.1.register(cx.waker());
         if woken.0.load(Ordering::Acquire) {

@@ -121,7 +121,11 @@ fn stop_others(first: &Found) {
     };
     let state = &State::of_node(first);
     for nodes in others().chunks(STOPS_AT_ONCE) {
-        thread::scope(|scope| nodes.iter().for_each(|node| _ = scope.spawn(move || state.stop_node(node))));
+        thread::scope(|scope| {
+            for node in nodes {
+                scope.spawn(move || state.stop_node(node));
+            }
+        });
     }
     let began = Instant::now();
     while !others().is_empty() && began.elapsed() < END_WAIT_MAX {

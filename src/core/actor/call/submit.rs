@@ -127,7 +127,9 @@ pub(crate) fn offer(thread: &ThreadState, actor: &Arc<ActorCell>, call: Arc<dyn 
 fn enqueue(call: Arc<dyn AnyCall>, add: impl FnOnce(Arc<dyn AnyCall>, bool)) {
     let waiting = call.head().dependencies().map(|_| call.clone());
     add(call, waiting.is_none());
-    waiting.iter().for_each(arm);
+    if let Some(call) = &waiting {
+        arm(call);
+    }
 }
 
 /// Waits for the arguments of a call.

@@ -139,7 +139,8 @@ fn register(
 ) -> Result<Option<AnyHandle>> {
     let if_exists = if share { IfExists::Get } else { IfExists::Fail };
     let mut began = Instant::now();
-    let (mut until, mut last_holder) = (began + patience, None);
+    let mut until = began + patience;
+    let mut last_holder = None;
     loop {
         let holder = match gcs.write(ActorWrite::Register { spec: Box::new(spec.clone()), if_exists }) {
             Ok(Reply::Registered { actor, created: false }) if actor != spec.id => {
@@ -275,7 +276,9 @@ fn construct_when_ready(core: &Arc<CoreWorker>, actor: &Arc<RemoteActor>, args: 
     let dependencies = args.objects();
     // This function itself holds one count.
     let missing = AtomicUsize::new(dependencies.len() + 1);
-    let (core, actor, args) = (core.clone(), actor.clone(), Mutex::new(Some(args)));
+    let core = core.clone();
+    let actor = actor.clone();
+    let args = Mutex::new(Some(args));
     let constructor = Arc::new(Constructor { core, actor, args, missing });
     for object in dependencies {
         if object.register(Waiter::Dependent(constructor.clone())).is_none() {

@@ -197,7 +197,8 @@ pub fn new_id() -> String {
 pub fn call_id() -> Option<String> {
     static PROCESS: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(std::process::id()));
     let (activation, call) = Activation::current()?;
-    let (id, engine) = (activation.with_effects(call, |effects| effects.id)?, activation.host.engine()?);
+    let id = activation.with_effects(call, |effects| effects.id)?;
+    let engine = activation.host.engine()?;
     let local = || hash(&[&PROCESS.to_be_bytes(), &engine.tag.to_be_bytes(), &call.0.to_be_bytes()]);
     let id = id.map_or_else(local, |id| hash(&[engine.config.kv_namespace.as_bytes(), &id.shown.to_be_bytes()]));
     Some(format!("{id:032x}"))

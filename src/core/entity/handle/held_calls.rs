@@ -110,7 +110,8 @@ impl HeldCalls {
     /// The object is ready when the message is stored.
     pub(crate) fn add_message(self: &Arc<Self>, message: Message) -> ObjectRef<()> {
         let added = context::with_thread(|thread| {
-            let (object, to) = (ObjectCell::pending(context::next_put(thread.engine()).1), message.to.clone());
+            let object = ObjectCell::pending(context::next_put(thread.engine()).1);
+            let to = message.to.clone();
             let filled = object.clone();
             let on_outcome =
                 move |outcome: Outcome| filled.fill(outcome.into_answer(&to, "a message").map(|_| Stored::Live(())));
@@ -129,7 +130,9 @@ impl HeldCalls {
         let (Some(engine), this) = (self.engine.upgrade(), self.clone()) else { return };
         engine.call_back("the held calls of a request", move |engine| {
             this.send_ready(engine);
-            engine.config.cluster.iter().for_each(|cluster| cluster.flush());
+            if let Some(cluster) = &engine.config.cluster {
+                cluster.flush();
+            }
         });
     }
 
@@ -163,7 +166,8 @@ impl HeldCalls {
 
     /// The queue stays busy until the entity has answered.
     fn store(self: &Arc<Self>, engine: &Arc<Engine>, failed: FailedCall) {
-        let (this, message) = (self.clone(), failed.message());
+        let this = self.clone();
+        let message = failed.message();
         let on_outcome = move |outcome: Outcome| {
             let FailedCall { to, method, .. } = failed;
             let has_failed = |results: Vec<Opaque>| results.first().map_or(Ok(false), Opaque::decode);
@@ -204,7 +208,8 @@ impl HeldRoute {
 
     /// Sends the call, unless it has ended. Runs user code.
     fn send(&self, call: &Arc<dyn AnyCall>, engine: &Arc<Engine>, refusal: Option<String>) {
-        let (head, method) = (call.head(), call.envelope().method.own_name());
+        let head = call.head();
+        let method = call.envelope().method.own_name();
         let Some(args) = head.claim().then(|| encode_args(&**call)).flatten() else { return };
         let args = match refusal {
             Some(refusal) => Err(self.to.not_run(method, refusal)),

@@ -97,7 +97,9 @@ impl HandleTimers {
 
 impl Drop for HandleTimers {
     fn drop(&mut self) {
-        self.engines().iter().for_each(|engine| engine.actors.timers.end(self.owner()));
+        for engine in &self.engines() {
+            engine.actors.timers.end(self.owner());
+        }
     }
 }
 

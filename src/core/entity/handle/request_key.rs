@@ -205,7 +205,8 @@ impl RequestKey {
 
     fn first_key(&self, number: usize, is_change: bool) -> CallKey {
         let request = self.request.content.get().copied();
-        let (key, ordinal) = (self.key.to_be_bytes(), (number as u64).to_be_bytes());
+        let key = self.key.to_be_bytes();
+        let ordinal = (number as u64).to_be_bytes();
         let hash = match request.filter(|_| !is_change) {
             // Another request with this key reads afresh.
             Some(request) => hash(&[&key, &ordinal, &request.to_be_bytes()]),
@@ -217,7 +218,8 @@ impl RequestKey {
 
     /// Gives the next call to this method its key.
     pub(crate) fn number(&self, to: &Address, entry: &MethodEntry, submit: Submit<'_>) {
-        let (target, is_change) = ((to.clone(), entry.own_name()), entry.is_change());
+        let target = (to.clone(), entry.own_name());
+        let is_change = entry.is_change();
         let mut calls = self.request.calls.lock();
         let earlier = calls.numbered.entry(target.clone()).or_default();
         let is_repeated = |call: &Numbered| is_change && call.result.as_ref().is_some_and(ResultWatch::is_unanswered);
@@ -238,7 +240,9 @@ impl RequestKey {
         let held = calls.held.clone();
         drop(calls);
         if let Some(held) = &held {
-            failed.into_iter().for_each(|failed| held.add_failure(failed));
+            for failed in failed {
+                held.add_failure(failed);
+            }
         }
         let result = submit(key, held).map(ResultWatch::new);
         self.request.calls.lock().numbered.entry(target).or_default()[number].result = result;

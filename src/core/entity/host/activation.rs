@@ -363,7 +363,8 @@ impl Activation {
 
     /// Whether a call has waited or run since the last check.
     pub(super) fn check_use(&self) -> bool {
-        let (latest, is_busy) = (self.cell.latest_call(), !self.is_idle());
+        let latest = self.cell.latest_call();
+        let is_busy = !self.is_idle();
         // A call that runs now counts as a use at the next check, since it ends later.
         self.checked_call.swap(if is_busy { IN_USE } else { latest }, Ordering::Relaxed) != latest || is_busy
     }
@@ -378,7 +379,9 @@ impl Activation {
         struct CloseUnlessBuilt<'a>(Option<&'a Activation>);
         impl Drop for CloseUnlessBuilt<'_> {
             fn drop(&mut self) {
-                self.0.iter().for_each(|activation| activation.close(Cause::Forced));
+                if let Some(activation) = &self.0 {
+                    activation.close(Cause::Forced);
+                }
             }
         }
         let mut guard = CloseUnlessBuilt(Some(self));
@@ -401,7 +404,8 @@ impl Activation {
     }
 
     fn load_error(&self, message: impl std::fmt::Display) -> TaskError {
-        let (task, node) = (format!("the activation of {}", self.address), self.host.name());
+        let task = format!("the activation of {}", self.address);
+        let node = self.host.name();
         TaskErrorKind::Failed { task, node, message: message.to_string(), causes: Vec::new() }.into()
     }
 
@@ -415,7 +419,8 @@ impl Activation {
     fn read_rows(&self) -> Result<(Arc<Tenure>, Vec<Row>), StorageError> {
         let ticket = self.saved.lock().ticket;
         self.host.journal.wait_for(ticket);
-        let (tenure, mut rows) = (self.host.tenure(self.address.partition())?, Vec::new());
+        let tenure = self.host.tenure(self.address.partition())?;
+        let mut rows = Vec::new();
         each_row(
             &*tenure.storage()?,
             tenure.partition,
@@ -476,14 +481,17 @@ impl Activation {
         snapshot.extend(durability.version.to_be_bytes());
         (durability.save)(state, &mut snapshot)?;
         self.add_unknown_fields(durability, state, &mut snapshot);
-        let (summary, mut saved) = (Some((snapshot.len(), xxh3_128(&snapshot))), saved.lock());
+        let summary = Some((snapshot.len(), xxh3_128(&snapshot)));
+        let mut saved = saved.lock();
         if saved.events > 0 {
             changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 1..saved.events + 1)));
         }
         if saved.snapshot != summary {
             changes.push(Change::Put(rows::numbered(STATE, address.as_bytes(), 0), snapshot));
         }
-        (saved.snapshot, saved.events, saved.event_bytes) = (summary, 0, 0);
+        saved.snapshot = summary;
+        saved.events = 0;
+        saved.event_bytes = 0;
         Ok(())
     }
 

@@ -161,7 +161,9 @@ impl Carried {
     /// Queues the write of the states for the next host, unless the tenure has it.
     pub(crate) fn hand_over(&self, host: &Host, tenure: Option<&Arc<Tenure>>, successor: ActorId) {
         let losses = std::mem::take(&mut self.0.lock().losses);
-        losses.iter().for_each(|text| report::warn_once(text));
+        for text in &losses {
+            report::warn_once(text);
+        }
         let mut states = self.0.lock();
         if states.by_address.is_empty() || tenure.is_some_and(|tenure| states.written == Some(tenure.epoch)) {
             return;

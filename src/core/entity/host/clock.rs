@@ -164,12 +164,14 @@ pub(super) struct Ticks {
 
 impl Component for Ticks {
     fn step(&mut self, engine: &Arc<Engine>) -> Next {
-        let (clock, now) = (&self.host.clock, pace::instant());
+        let clock = &self.host.clock;
+        let now = pace::instant();
         if self.host.is_closed() {
             return Next::End;
         }
         let routine = SLEEP_MAX.saturating_sub(now - self.latest);
-        let (next, now_ms) = (clock.next.load(Ordering::SeqCst), now_ms());
+        let next = clock.next.load(Ordering::SeqCst);
+        let now_ms = now_ms();
         let step_back_ms = std::mem::replace(&mut self.latest_ms, now_ms).saturating_sub(now_ms);
         if step_back_ms > 0 {
             for tenure in self.host.partitions.iter().filter_map(Partition::tenure) {

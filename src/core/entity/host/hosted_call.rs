@@ -143,8 +143,11 @@ impl Hosted {
     async fn run_async(call: Arc<dyn AnyCall>, state: Arc<dyn AnyState>) {
         let run = Run::of(&call);
         let Some((mut attempt, params, _)) = run.begin() else { return };
-        if run.method.info.exclusive && run.hosted.is_atomic() {
-            state.slot().read().state().into_iter().for_each(|state| attempt.remember(state));
+        if run.method.info.exclusive
+            && run.hosted.is_atomic()
+            && let Some(state) = state.slot().read().state()
+        {
+            attempt.remember(state);
         }
         let method = call.cell().observed_later(run.method.start(state.clone(), Params::Resolved(params)));
         let given = match run.within_time_limit(method).await {
@@ -174,7 +177,9 @@ impl AttemptRoute for Hosted {
     }
 
     fn on_error(&self, error: &TaskError) {
-        self.delivery().iter().for_each(|delivery| delivery.end(Outcome::Failed(error.clone())));
+        if let Some(delivery) = &self.delivery() {
+            delivery.end(Outcome::Failed(error.clone()));
+        }
     }
 
     fn run(&self, call: Arc<dyn AnyCall>, state: StateRef<'_>) -> Ran {

@@ -241,7 +241,9 @@ impl Drop for Writer {
         self.host.journal.close();
         let unwritten = std::mem::take(&mut self.host.journal.queue.lock().entries);
         drop(unwritten);
-        self.host.engine().iter().for_each(|engine| self.host.journal.decide(engine, u64::MAX));
+        if let Some(engine) = &self.host.engine() {
+            self.host.journal.decide(engine, u64::MAX);
+        }
     }
 }
 
@@ -395,8 +397,12 @@ impl Journal {
         if !ready.is_empty() {
             let ready = panics::Contained::new(Mutex::new(ready));
             engine.call_back("the answers of entities", move |engine| {
-                ready.lock().drain(..).for_each(|then| panics::contain("the answer of an entity", || then(engine)));
-                engine.config.cluster.iter().for_each(|cluster| cluster.flush());
+                for then in ready.lock().drain(..) {
+                    panics::contain("the answer of an entity", || then(engine));
+                }
+                if let Some(cluster) = &engine.config.cluster {
+                    cluster.flush();
+                }
             });
         }
     }

@@ -157,7 +157,8 @@ impl Tenure {
         each_row_from(first, &**storage, partition, rows::ledger(), |(key, value)| {
             ledger.load(&key, &value, now).ok_or_else(|| damaged(partition, &key))
         })?;
-        let (appended, stored) = (AtomicU64::new(0), AtomicU64::new(0));
+        let appended = AtomicU64::new(0);
+        let stored = AtomicU64::new(0);
         Ok(Arc::new(Self {
             partition,
             epoch,
@@ -214,7 +215,8 @@ impl Tenure {
     /// A step of a drain. Returns whether messages are under way.
     pub(super) fn drain_outbox(&self, host: &Host) -> bool {
         let mut ledger = self.ledger.lock();
-        let (has_retries, is_sending) = (ledger.begin_drain(now_ms()), ledger.is_sending());
+        let has_retries = ledger.begin_drain(now_ms());
+        let is_sending = ledger.is_sending();
         drop(ledger);
         if has_retries {
             host.clock.wake_at(0);
@@ -245,7 +247,9 @@ impl Tenure {
             self.appended.store(ticket, Ordering::Release);
             ledger.reminders.on_queued(self.last_ticket());
         }
-        self.metrics.lock().iter_mut().for_each(|share| share.set(ledger.backlog()));
+        if let Some(share) = self.metrics.lock().as_mut() {
+            share.set(ledger.backlog());
+        }
         self.last_ticket()
     }
 
@@ -260,8 +264,8 @@ impl Tenure {
     /// The schedules of the reminders on which steps depend, with the read that keeps them valid. A failure ends the tenure, as
     /// that of a write does.
     fn look_up(self: &Arc<Self>, host: &Host, steps: &[Step]) -> (Option<Read>, SortedMap<Bytes, Schedule>) {
-        let (names, mut schedules): (Vec<_>, _) =
-            (steps.iter().filter_map(Step::depends_on).collect(), SortedMap::new());
+        let names: Vec<_> = steps.iter().filter_map(Step::depends_on).collect();
+        let mut schedules = SortedMap::new();
         if names.is_empty() {
             return (None, schedules);
         }
@@ -443,8 +447,11 @@ impl Tenure {
         let _in_order = self.sending.lock();
         let messages = std::mem::take(&mut *self.unsent.lock());
         for Outgoing { receipt, message } in messages {
-            let (tenure, own_host, bytes) = (self.clone(), host.clone(), message.clone());
-            let (number, is_suspect) = (receipt.number, receipt.epoch() + 2 <= self.epoch);
+            let tenure = self.clone();
+            let own_host = host.clone();
+            let bytes = message.clone();
+            let number = receipt.number;
+            let is_suspect = receipt.epoch() + 2 <= self.epoch;
             let on_outcome = move |outcome| tenure.on_outcome(&own_host, number, &bytes, outcome);
             match from_stored(&message) {
                 Ok(message) => host.send(message, receipt, is_suspect, Box::new(on_outcome)),
@@ -482,7 +489,9 @@ impl Tenure {
             },
             _ => Failure::Unavailable,
         };
-        let (now, mut is_repeated, mut next) = (now_ms(), false, 0);
+        let now = now_ms();
+        let mut is_repeated = false;
+        let mut next = 0;
         self.change(host, |ledger, changes| {
             let released;
             (is_repeated, released) = match (&outcome, failure) {
@@ -529,8 +538,8 @@ enum Step {
 
 impl Step {
     fn of(own_partition: u16, message: Message) -> Result<Self, TaskError> {
-        let (partition, name_of) =
-            (message.to.partition(), |name: &str| Bytes::from([message.to.as_bytes(), name.as_bytes()].concat()));
+        let partition = message.to.partition();
+        let name_of = |name: &str| Bytes::from([message.to.as_bytes(), name.as_bytes()].concat());
         Ok(match &message.action {
             Action::Post(inner) => Self::Post(partition, inner.clone()),
             &Action::Remind { ref name, due, period_ms, ref message, keeps_ticks, if_absent }

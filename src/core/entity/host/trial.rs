@@ -50,7 +50,9 @@ impl Trials {
     /// The host ends in order, which counts against no message.
     pub(crate) fn close(&self, host: &Host) {
         let open = std::mem::take(&mut *self.open.lock());
-        open.into_iter().for_each(|(key, tenure)| _ = write(host, &tenure, Change::delete(key)));
+        for (key, tenure) in open {
+            let _ = write(host, &tenure, Change::delete(key));
+        }
     }
 }
 

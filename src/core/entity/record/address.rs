@@ -120,7 +120,9 @@ impl Address {
 
     /// The error of a call that may have taken effect.
     pub(crate) fn unavailable(&self, method: &str, reason: impl fmt::Display) -> TaskError {
-        let (actor, method, reason) = (self.to_string(), method.to_owned(), reason.to_string());
+        let actor = self.to_string();
+        let method = method.to_owned();
+        let reason = reason.to_string();
         TaskErrorKind::ActorUnavailable { actor, method, reason }.into()
     }
 }

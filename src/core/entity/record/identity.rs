@@ -160,7 +160,8 @@ impl CallId {
     /// The id of a message, from its receipt and its content. The numbers of messages alone repeat after a restore of the storage.
     pub(crate) fn of_receipt(to: &Address, method: &str, input: &Input, receipt: &Receipt) -> Self {
         let args: &[u8] = if let Input::Stored(args) = input { args } else { &[] };
-        let (sender, number) = (receipt.sender.to_be_bytes(), receipt.number.to_be_bytes());
+        let sender = receipt.sender.to_be_bytes();
+        let number = receipt.number.to_be_bytes();
         // In a simulation, the id must not depend on the order of a `HashMap`.
         let args = if crate::entity::pace::simulator().is_some() { &[] } else { args };
         Self::new(hash(&[to.as_bytes(), method.as_bytes(), args, &sender, &number]))

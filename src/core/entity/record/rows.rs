@@ -28,13 +28,16 @@ pub(crate) fn check_format(storage: &dyn Storage, url: &StorageUrl) -> Result<()
 
 /// The batch with the same effect as `changes` in their order. Of several puts to a key, only the last one remains.
 pub(crate) fn batch_of(partition: u16, epoch: u64, changes: Vec<Change>) -> Batch {
-    let (mut deletes, mut puts) = (Vec::<Range<Vec<u8>>>::new(), SortedMap::new());
+    let mut deletes = Vec::<Range<Vec<u8>>>::new();
+    let mut puts = SortedMap::new();
     for change in changes {
         match change {
             Change::Put(key, value) => drop(puts.insert(key, value)),
             Change::Delete(keys) => {
                 let covered: Vec<Vec<u8>> = puts.range(keys.clone()).map(|(key, _)| Vec::clone(key)).collect();
-                covered.iter().for_each(|key| drop(puts.remove(key)));
+                for key in &covered {
+                    puts.remove(key);
+                }
                 deletes.push(keys);
             }
         }

@@ -203,11 +203,15 @@ impl Client {
     /// `may_repeat` tells whether the message is sent again after the loss of its host.
     pub(crate) fn submit(self: &Arc<Self>, message: Message, delivery: Arc<Delivery>, may_repeat: bool) -> u64 {
         let partition = message.to.partition();
-        let (lane, call) = (&self.lanes[usize::from(partition)], Arc::new((message, delivery)));
-        let (mut frame, mut core) = (lane.sending.lock(), lane.core.lock());
+        let lane = &self.lanes[usize::from(partition)];
+        let call = Arc::new((message, delivery));
+        let mut frame = lane.sending.lock();
+        let mut core = lane.core.lock();
         if self.is_closed.load(Ordering::Acquire) || core.len() >= MAX_PENDING_CALLS_DEFAULT {
             drop((core, frame));
-            let (actor, method, limit) = (call.0.to.to_string(), "a call".to_owned(), MAX_PENDING_CALLS_DEFAULT);
+            let actor = call.0.to.to_string();
+            let method = "a call".to_owned();
+            let limit = MAX_PENDING_CALLS_DEFAULT;
             let is_closed = self.is_closed.load(Ordering::Acquire);
             call.1.end(if is_closed {
                 Outcome::Rejected
@@ -253,7 +257,9 @@ impl Client {
     /// Continues a direct call as a request, the first attempt of which has ended with `error`.
     pub(super) fn on_direct_failure(&self, number: u64, call: EncodedCall, error: TaskError) {
         let Some(engine) = self.engine.upgrade() else { return };
-        let (partition, task, request) = (call.to.partition, call.task.clone(), Arc::new(call.into_request(engine)));
+        let partition = call.to.partition;
+        let task = call.task.clone();
+        let request = Arc::new(call.into_request(engine));
         let mut core = self.lanes[usize::from(partition)].core.lock();
         // Read under the lock: a later cancel or close finds the request.
         let is_over = task.head().is_cancelled() || self.is_closed.load(Ordering::Acquire);
@@ -288,7 +294,9 @@ impl Client {
     ) -> Option<ObjectRef<Outcome>> {
         let receipt =
             call.1.receipt.clone().unwrap_or(Receipt { sender: self.session, number, floor, previous: Vec::new() });
-        let (id, urgency, message) = ((self.session, number), call.1.urgency, call.0.clone());
+        let id = (self.session, number);
+        let urgency = call.1.urgency;
+        let message = call.0.clone();
         let request = Request { generation: *generation, id, receipt, urgency, message };
         let outcome = match peer {
             // The message has its own trace. This thread may be in another one.
@@ -331,7 +339,8 @@ impl Client {
         if matches!(outcome, Outcome::Done(_)) {
             core.on_done(number);
         }
-        let (ended, has_waiting) = (core.on_attempt(number, attempted), core.has_waiting());
+        let ended = core.on_attempt(number, attempted);
+        let has_waiting = core.has_waiting();
         drop(core);
         if has_waiting {
             self.wait_for_route(partition);
@@ -340,7 +349,11 @@ impl Client {
             // An earlier attempt may have taken effect, although this one has not.
             (Some(ended), Outcome::Failed(error)) if ended.may_have_run && is_refusal(&error) => abandon(ended),
             (Some(ended), outcome) if attempted == Attempted::Answered => ended.call.1.end(outcome),
-            (ended, _) => ended.into_iter().for_each(abandon),
+            (ended, _) => {
+                if let Some(call) = ended {
+                    abandon(call);
+                }
+            }
         }
     }
 
@@ -384,7 +397,8 @@ impl Client {
 
     /// The partitions that need a route now. `None` if no request waits.
     pub(super) fn without_route(&self) -> Option<Vec<u16>> {
-        let (mut partitions, mut waiting) = (Vec::new(), self.waiting.lock());
+        let mut partitions = Vec::new();
+        let mut waiting = self.waiting.lock();
         waiting.retain(|partition| {
             let core = self.lanes[usize::from(*partition)].core.lock();
             partitions.extend(core.needs_route().then_some(*partition));
@@ -397,7 +411,9 @@ impl Client {
     pub(crate) fn expire(&self, now: Duration) {
         for lane in &self.lanes {
             let expired = lane.core.lock().expire(now.as_millis() as u64);
-            expired.into_iter().for_each(abandon);
+            for call in expired {
+                abandon(call);
+            }
         }
     }
 
@@ -407,14 +423,17 @@ impl Client {
 
     pub(super) fn on_route(self: &Arc<Self>, partition: u16, route: &Route) {
         let lane = &self.lanes[usize::from(partition)];
-        let (mut frame, mut core) = (lane.sending.lock(), lane.core.lock());
+        let mut frame = lane.sending.lock();
+        let mut core = lane.core.lock();
         let calls = core.on_route(route.clone());
         let calls: Vec<_> = calls.into_iter().map(|(number, call)| (number, core.floor(number), call)).collect();
         drop(core);
         let send = |(number, floor, call): (u64, Floor, Outbound)| (number, self.send(route, number, floor, &call));
         let sent: Vec<_> = self.in_frame(&mut frame, || calls.into_iter().map(send).collect()).unwrap_or_default();
         drop(frame);
-        sent.into_iter().for_each(|(number, outcome)| self.watch(partition, number, outcome));
+        for (number, outcome) in sent {
+            self.watch(partition, number, outcome);
+        }
     }
 
     /// The partition and the id of the sent request for which `call` waits.
@@ -435,7 +454,9 @@ impl Client {
         self.bell.ring();
         for lane in &self.lanes {
             let open = lane.core.lock().close();
-            open.into_iter().for_each(abandon);
+            for call in open {
+                abandon(call);
+            }
         }
         let stalled = std::mem::take(&mut *self.stalled.lock());
         actinic_actors::panics::contain_drop(stalled);

@@ -96,8 +96,10 @@ impl<'a> DirectHeader<'a> {
     /// Returns the header and the parameters.
     #[inline]
     fn decode(mut bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        let (generation, origin) = (bytes.try_get_u64().ok()?, bytes.try_get_u16().ok()?.checked_sub(1));
-        let (method_len, to_len) = (bytes.try_get_u16().ok()?, bytes.try_get_u16().ok()?);
+        let generation = bytes.try_get_u64().ok()?;
+        let origin = bytes.try_get_u16().ok()?.checked_sub(1);
+        let method_len = bytes.try_get_u16().ok()?;
+        let to_len = bytes.try_get_u16().ok()?;
         let (method, rest) = bytes.split_at_checked(method_len.into())?;
         let (to, params) = rest.split_at_checked(to_len.into())?;
         Some((Self { generation, origin, method, to }, params))
@@ -267,7 +269,8 @@ pub(super) fn park(
     call.cell().on_imported(run);
     call.head().set_run_mark(RunMark::Elsewhere);
     let _ = call.head().mark_queued() && call.head().claim();
-    let (received, engine) = (ReceivedTask { objects: call.clone().objects(), task: call.clone() }, engine.clone());
+    let received = ReceivedTask { objects: call.clone().objects(), task: call.clone() };
+    let engine = engine.clone();
     let id = Member::id_of_direct(call.head().id);
     let urgency = Urgency { is_essential: call.head().is_essential(), origin, is_suspect: false };
     let delivery = member.open_request((partition, id), None, urgency, move |outcome| match outcome {

@@ -92,7 +92,8 @@ pub(crate) fn update(engine: &Engine, mut change: impl FnMut(&mut Directory)) ->
         let (before, expected) = row(engine)?;
         let mut directory = before.clone();
         change(&mut directory);
-        let (key, new) = (engine.config.kv_namespace.clone(), crate::entity::record::wire::stored_record(&directory)?);
+        let key = engine.config.kv_namespace.clone();
+        let new = crate::entity::record::wire::stored_record(&directory)?;
         if directory == before || engine.gcs.kv_compare_and_swap(NAMESPACE, key, expected, Some(new))? {
             return Ok(directory);
         }

@@ -205,11 +205,15 @@ impl Keeper {
                 },
             );
         }
-        engine.config.cluster.iter().for_each(|cluster| cluster.flush());
+        if let Some(cluster) = &engine.config.cluster {
+            cluster.flush();
+        }
         if !draining.is_empty() && !staying.is_empty() {
             let must_leave = |member: &&mut Member| draining.iter().any(|node| node.spec.id == member.node);
             directory::update(engine, |directory| {
-                directory.members.iter_mut().filter(must_leave).for_each(|member| member.is_leaving = true)
+                for member in directory.members.iter_mut().filter(must_leave) {
+                    member.is_leaving = true;
+                }
             })?;
         }
         Ok(())
@@ -261,9 +265,13 @@ impl Keeper {
 
     /// Passes the partitions to a successor. Without one, it closes the hosts to clients.
     fn hand_over(&self, engine: &Arc<Engine>) {
-        let (job, successor, mut has_closed) = (engine.config.job, Self::successor(engine), false);
+        let job = engine.config.job;
+        let successor = Self::successor(engine);
+        let mut has_closed = false;
         let updated = directory::update(engine, |directory| {
-            successor.iter().for_each(|successor| directory.hand_over(job, *successor));
+            if let Some(successor) = &successor {
+                directory.hand_over(job, *successor);
+            }
             has_closed = directory.close(job);
         });
         if updated.is_ok_and(|directory| directory.dependents.contains(&job)) {
@@ -279,8 +287,12 @@ impl Keeper {
             return;
         }
         engine.call_back("the keeper of entities", move |engine| {
-            hosts.iter().for_each(|host| drop(call(host)));
-            engine.config.cluster.iter().for_each(|cluster| cluster.flush());
+            for host in &hosts {
+                drop(call(host));
+            }
+            if let Some(cluster) = &engine.config.cluster {
+                cluster.flush();
+            }
         });
     }
 

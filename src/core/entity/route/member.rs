@@ -143,7 +143,9 @@ impl Member {
 
     pub(crate) fn on_view(&self, view: View) {
         self.host.is_upgrading.store(view.directory.is_upgrading(), Ordering::Release);
-        self.host.routed.iter().for_each(|(_, lease)| lease.renew(view.lease_until()));
+        if let Some((_, lease)) = &self.host.routed {
+            lease.renew(view.lease_until());
+        }
         *self.host.directory.lock() = view.directory.clone();
         *self.view.lock() = view;
         self.bell.ring();
@@ -169,7 +171,9 @@ impl Member {
     }
 
     pub(super) fn close_gates(&self) {
-        (0..PARTITIONS).for_each(|partition| self.set_generation(partition, None));
+        for partition in 0..PARTITIONS {
+            self.set_generation(partition, None);
+        }
     }
 
     /// `waiter` is the call that ends with the outcome.
@@ -187,7 +191,9 @@ impl Member {
         // Locked first: the release of the partition reports each open request as lost.
         let mut gate = self.gate(partition);
         let delivery = self.open_request((partition, id), receipt, urgency, reply);
-        waiter.into_iter().for_each(|waiter| delivery.set_waiter(waiter));
+        if let Some(waiter) = waiter {
+            delivery.set_waiter(waiter);
+        }
         let received = Arc::downgrade(&delivery);
         self.admit(&mut gate, Arrival { generation, message, delivery });
         received
@@ -196,9 +202,13 @@ impl Member {
     /// Rejects further calls of clients. It also passivates the topics, which ends the requests of their subscribers.
     pub(crate) fn close_to_clients(&self) {
         let Self { gates, host, .. } = self;
-        gates.iter().for_each(|gate| gate.lock().is_closed = true);
+        for gate in gates {
+            gate.lock().is_closed = true;
+        }
         let topics = host.partitions.iter().flat_map(Partition::activations).filter(|found| found.class.is_built_in());
-        topics.for_each(|topic| host.clock.stop_when_idle(&topic, Cause::Forced));
+        for topic in topics {
+            host.clock.stop_when_idle(&topic, Cause::Forced);
+        }
     }
 
     /// A drain has timed out, since calls keep some partitions from moving. Writes the states of their idle entities for the next host.
@@ -210,7 +220,9 @@ impl Member {
         else {
             return;
         };
-        gates.iter().for_each(|gate| gate.lock().is_closed = true);
+        for gate in gates {
+            gate.lock().is_closed = true;
+        }
         let left = || {
             host.partitions
                 .iter()
@@ -241,7 +253,8 @@ impl Member {
         urgency: Urgency,
         reply: impl FnOnce(Outcome) + Send + 'static,
     ) -> Arc<Delivery> {
-        let (member, partition) = (self.clone(), usize::from(partition));
+        let member = self.clone();
+        let partition = usize::from(partition);
         let on_outcome = Box::new(move |outcome| {
             let delivery = member.open[partition].lock().remove(&id);
             let call = delivery.and_then(|delivery| delivery.upgrade()?.task.get()?.upgrade());
@@ -288,7 +301,8 @@ impl Member {
         thread: &ThreadState,
         call: &ReceivedCall<'_>,
     ) -> Result<ReceivedTask, TaskError> {
-        let (header, partition) = (&call.header, Address::partition_of(call.header.to));
+        let header = &call.header;
+        let partition = Address::partition_of(call.header.to);
         let gate = &mut *self.gate(partition);
         let is_served = gate.parked.is_none() && self.serves(gate, header.generation);
         let live = is_served.then(|| gate.latest.find(&self.host.partitions[usize::from(partition)], header)).flatten();
@@ -327,7 +341,9 @@ impl Member {
 
     pub(crate) fn cancel(&self, partition: u16, id: RequestId) {
         let ended = self.ended.lock().remove(&(usize::from(partition), id));
-        ended.iter().for_each(|(call, children)| cancel::cancel_children_of_ended(children, *call));
+        if let Some((call, children)) = &ended {
+            cancel::cancel_children_of_ended(children, *call);
+        }
         self.recall(partition, id).map(|task| cancel::cancel(&task));
     }
 
@@ -336,9 +352,9 @@ impl Member {
         let delivery = self.open.get(usize::from(partition))?.lock().get(&id).cloned()?.upgrade()?;
         if let Some(parked) = &mut self.gate(partition).parked {
             // The sender ends a cancelled call that has no outcome.
-            parked
-                .extract_if(.., |arrival| Arc::ptr_eq(&arrival.delivery, &delivery))
-                .for_each(|arrival| arrival.delivery.end(Outcome::Rejected));
+            for arrival in parked.extract_if(.., |arrival| Arc::ptr_eq(&arrival.delivery, &delivery)) {
+                arrival.delivery.end(Outcome::Rejected);
+            }
         }
         delivery.task.get()?.upgrade()
     }
@@ -369,14 +385,18 @@ impl Gates<Address> for Member {
 
     fn set_generation(&self, partition: u16, generation: Option<u64>) {
         let mut gate = self.gate(partition);
-        (gate.generation, gate.latest, gate.slow) = (generation, LatestTarget::default(), None);
+        gate.generation = generation;
+        gate.latest = LatestTarget::default();
+        gate.slow = None;
         for arrival in gate.parked.take().unwrap_or_default() {
             self.admit(&mut gate, arrival);
         }
         if generation.is_none() {
             // Fails the open requests, such as those with a `Reply` kept outside of the state. Their senders would otherwise keep waiting.
             let open = std::mem::take(&mut *self.open[usize::from(partition)].lock());
-            open.values().filter_map(Weak::upgrade).for_each(|delivery| delivery.end(Outcome::Lost));
+            for delivery in open.values().filter_map(Weak::upgrade) {
+                delivery.end(Outcome::Lost);
+            }
         }
     }
 
@@ -385,7 +405,9 @@ impl Gates<Address> for Member {
         let activations = partition.activations();
         if activations.iter().all(|activation| activation.is_idle()) {
             let with_room = activations.iter().filter(|activation| activation.has_room(Cause::Release));
-            with_room.for_each(|activation| activation.close(Cause::Release));
+            for activation in with_room {
+                activation.close(Cause::Release);
+            }
         }
         let tenure = partition.tenure();
         if let Some(successor) = successor.filter(|_| activations.is_empty()) {
@@ -407,7 +429,9 @@ impl Gates<Address> for Member {
         let last_calls: HashMap<Address, usize> = calls.map(|(at, call)| (call.message.to.clone(), at)).collect();
         let mut places = 0..;
         let is_due = |arrival: &mut Arrival| places.next() <= last_calls.get(&arrival.message.to).copied();
-        parked.extract_if(.., is_due).for_each(|arrival| self.admit(&mut gate, arrival));
+        for arrival in parked.extract_if(.., is_due) {
+            self.admit(&mut gate, arrival);
+        }
         gate.parked = Some(parked);
     }
 
@@ -419,7 +443,9 @@ impl Gates<Address> for Member {
         };
         gate.slow = Some(slow.clone());
         let due = parked.extract_if(.., |arrival| !slow.contains(&arrival.message.to));
-        due.for_each(|arrival| self.admit(&mut gate, arrival));
+        for arrival in due {
+            self.admit(&mut gate, arrival);
+        }
         gate.parked = Some(parked);
     }
 }

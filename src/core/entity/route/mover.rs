@@ -46,7 +46,8 @@ impl Mover {
     }
 
     fn plan(&mut self) -> Next {
-        let (view, peers) = (self.member.view(), self.member.peers.load(Ordering::Relaxed));
+        let view = self.member.view();
+        let peers = self.member.peers.load(Ordering::Relaxed);
         match self.core.plan(pace::lease_time(), &view, peers, &*self.member) {
             Plan::Publish(handover) => self.phase = Phase::Publish(handover),
             Plan::Wait(time) => return Next::Sleep(time),
@@ -71,7 +72,9 @@ impl Mover {
         };
         self.has_failed = false;
         self.phase = Phase::Open(self.core.on_published(pace::lease_time(), &handover, &directory));
-        handover.released.iter().for_each(|partition| self.member.set_generation(*partition, None));
+        for partition in &handover.released {
+            self.member.set_generation(*partition, None);
+        }
         Next::Now
     }
 
@@ -83,7 +86,9 @@ impl Mover {
         if let Some(Err(error)) = (!taken.is_empty()).then(|| host.open()) {
             warn(host.is_on_cluster(), || format!("a host cannot load its partitions, and tries again: {error}"));
         }
-        taken.iter().for_each(|(partition, generation)| self.member.set_generation(*partition, *generation));
+        for (partition, generation) in taken {
+            self.member.set_generation(*partition, *generation);
+        }
         Next::Now
     }
 }

@@ -77,7 +77,8 @@ impl StalledCall for StalledRequest {
 /// Sends a request after the earlier calls of `caller` to its entity.
 pub(super) fn submit_in_order(client: &Arc<Client>, caller: TaskId, message: Message, delivery: Arc<Delivery>) {
     if let Some(queue) = client.stalled.lock().get_mut(&(caller, message.to.id())) {
-        let (client, is_claimed) = (client.clone(), AtomicBool::new(false));
+        let client = client.clone();
+        let is_claimed = AtomicBool::new(false);
         return queue.push_back(Arc::new(StalledRequest { client, message, delivery, is_claimed }));
     }
     client.submit(message, delivery, true);
@@ -306,7 +307,9 @@ impl HostRoute for ToHost {
         let key: QueueKey = (caller, self.to.id);
         let send = move |engine: &Arc<Engine>| {
             client.send_stalled(key, engine);
-            engine.config.cluster.iter().for_each(|cluster| cluster.flush());
+            if let Some(cluster) = &engine.config.cluster {
+                cluster.flush();
+            }
         };
         let _ = context::with_thread(|thread| thread.engine().call_back("the calls to an entity", send));
     }

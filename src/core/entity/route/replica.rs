@@ -222,7 +222,9 @@ impl Replica {
     /// Expires the lease at once, as a crash would. No hook `stopping` runs afterwards.
     #[cfg(feature = "simulation")]
     pub(crate) fn end_lease(&self) {
-        self.member().iter().flat_map(|member| &member.host.routed).for_each(|(_, lease)| lease.renew(Duration::ZERO));
+        for (_, lease) in self.member().iter().flat_map(|member| &member.host.routed) {
+            lease.renew(Duration::ZERO);
+        }
     }
 
     fn stage(&self) -> Stage {
@@ -253,7 +255,9 @@ impl Replica {
         // Taken first, since the end of the presence gives a host no time for its writes.
         let member = self.member.lock().take();
         self.advance(Stage::Closed);
-        member.iter().for_each(|member| member.end(reason, until));
+        if let Some(member) = &member {
+            member.end(reason, until);
+        }
         self.exchange.close();
         wait_until(Some(until), || !self.bell.is_served() && !member.iter().any(|member| member.has_mover()));
         // Otherwise each failed start, as of a build in a crash loop, would stall calls until the others notice its silence.

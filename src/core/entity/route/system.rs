@@ -177,7 +177,8 @@ pub(crate) fn request_with<T: Data>(
         if thread.is_refused_by_drain(parent) {
             return Err(refusal_of(name));
         }
-        let (object, to) = (ObjectCell::pending(id), message.to.clone());
+        let object = ObjectCell::pending(id);
+        let to = message.to.clone();
         let filled = object.clone();
         let on_outcome =
             move |outcome: Outcome| filled.fill(outcome.into_answer(&to, name).map(value).map(Stored::Live));
@@ -298,7 +299,8 @@ impl EntitySystem {
         replica: Option<&ReplicaSettings>,
     ) -> Result<()> {
         class::check()?;
-        let (is_set, has_classes) = (url.is_some(), class::of_program().next().is_some());
+        let is_set = url.is_some();
+        let has_classes = class::of_program().next().is_some();
         let url = self.url.get_or_init(|| StorageUrl::resolved(url, engine.config.cluster.is_some()));
         let has_durable = class::of_program().any(|class| class.is_durable());
         #[cfg(feature = "web")]
@@ -345,7 +347,9 @@ impl Entities for EntitySystem {
         if let Some(Ok(keeper)) = self.keeper.get() {
             keeper.begin_drain(engine, until);
         }
-        self.replica().iter().for_each(|replica| replica.advance(Stage::Drains));
+        if let Some(replica) = &self.replica() {
+            replica.advance(Stage::Drains);
+        }
     }
 
     fn on_drain_step(&self, step: DrainStep) -> bool {
@@ -390,14 +394,20 @@ impl Entities for EntitySystem {
 
     fn shut_down(&self, services: &Services, until: Instant) {
         #[cfg(feature = "web")]
-        self.probe.get().into_iter().for_each(StorageProbe::close);
+        if let Some(probe) = self.probe.get() {
+            probe.close();
+        }
         if let Some(Ok(keeper)) = self.keeper.get() {
             keeper.close();
         }
         const REASON: &str = "the runtime was shut down";
-        self.replica().iter().for_each(|replica| replica.close(REASON, until));
+        if let Some(replica) = &self.replica() {
+            replica.close(REASON, until);
+        }
         let host = self.hosted.lock().take();
-        host.iter().for_each(|host| host.close(REASON, until));
+        if let Some(host) = &host {
+            host.close(REASON, until);
+        }
         match self.access.get() {
             Some(Ok(Access::Embedded(host))) => host.close(REASON, until),
             Some(Ok(Access::Routed(client))) => client.close(),

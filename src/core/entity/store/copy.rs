@@ -23,7 +23,8 @@ impl<'a> Target<'a> {
     /// `used` has the epochs of the rows that it gets. The numbers of messages derive from the epoch, and a receiver ignores one that is
     /// not new.
     pub(super) fn claim(store: &'a Store, used: &[u64]) -> Result<Self> {
-        let (url, partitions) = (store.stopped_url()?, Vec::from_iter(0..PARTITIONS));
+        let url = store.stopped_url()?;
+        let partitions = Vec::from_iter(0..PARTITIONS);
         loop {
             let epochs = store.storage.claim(&partitions)?;
             if epochs.iter().zip(used).all(|(epoch, used)| epoch >= used) {
@@ -35,7 +36,9 @@ impl<'a> Target<'a> {
     /// Writes changes of any partitions in one commit.
     pub(super) fn write(&self, changes: impl IntoIterator<Item = (u16, Change)>) -> Result<()> {
         let mut parts = SortedMap::<u16, Vec<Change>>::new();
-        changes.into_iter().for_each(|(partition, change)| parts.entry(partition).or_default().push(change));
+        for (partition, change) in changes {
+            parts.entry(partition).or_default().push(change);
+        }
         let batch = |(partition, changes)| rows::batch_of(partition, self.epochs[usize::from(partition)], changes);
         let batches: Vec<_> = parts.into_iter().map(batch).collect();
         if batches.is_empty() || self.storage.commit(&batches)? == vec![true; batches.len()] {
@@ -49,11 +52,14 @@ impl<'a> Target<'a> {
         let clear = |partition| (partition, Change::Delete(all_keys()));
         self.write([clear(0), (0, Change::Put(FORMAT_MARK.to_vec(), INCOMPLETE.to_vec()))])?;
         (1..PARTITIONS).try_for_each(|partition| self.write([clear(partition)]))?;
-        let (mut puts, mut mark) = (Vec::new(), Change::delete(FORMAT_MARK.to_vec()));
-        let (mut count, mut bytes) = (0, 0);
+        let mut puts = Vec::new();
+        let mut mark = Change::delete(FORMAT_MARK.to_vec());
+        let mut count = 0;
+        let mut bytes = 0;
         for row in rows {
             let (partition, (key, value)) = row?;
-            (count, bytes) = (count + 1, bytes + key.len() + value.len());
+            count += 1;
+            bytes += key.len() + value.len();
             match key == FORMAT_MARK {
                 true => mark = Change::Put(key, value),
                 // The tables of the target do not have these entities.
@@ -91,7 +97,8 @@ impl Store {
     /// # Errors
     /// If a runtime uses the source or the target, the source is empty, the target is not empty, or a storage fails.
     pub fn copy(from: &str, to: &str, namespace: &str) -> Result<u64> {
-        let (source, url) = (Self::open_stopped(from, namespace)?, StorageUrl::from(to.to_owned()));
+        let source = Self::open_stopped(from, namespace)?;
+        let url = StorageUrl::from(to.to_owned());
         if source.rows(0..PARTITIONS, all_keys()).next().is_none() {
             return Err(StorageError::new(source.stopped_url()?, "it has no rows in this namespace").into());
         }

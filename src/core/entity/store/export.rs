@@ -35,7 +35,8 @@ impl Digest {
 }
 
 fn write_records(records: impl Iterator<Item = Result<Record>>, output: impl Write) -> Result<u64> {
-    let (mut output, mut count) = (BufWriter::new(output), 0);
+    let mut output = BufWriter::new(output);
+    let mut count = 0;
     for record in records {
         for line in record?.to_lines() {
             writeln!(output, "{line}")?;
@@ -81,8 +82,14 @@ impl Store {
         let mut digest = Digest::default();
         writeln!(output, "{}", Json::object([("kind", Json::text("namespace")), ("format", Json::number(FORMAT))]))?;
         let records = self.records(0..PARTITIONS, all_keys());
-        let count =
-            write_records(records.inspect(|record| record.iter().for_each(|record| digest.add(record))), &mut output)?;
+        let count = write_records(
+            records.inspect(|record| {
+                if let Ok(record) = record {
+                    digest.add(record);
+                }
+            }),
+            &mut output,
+        )?;
         writeln!(output, "{}", Json::object([("kind", Json::text("end")), ("digest", Json::hex(&digest.finish()))]))?;
         output.flush()?;
         Ok(count)

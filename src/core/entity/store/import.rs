@@ -76,7 +76,8 @@ impl Input {
     fn parse(text: &str) -> Result<Self, ImportError> {
         let mut parser =
             Parser::new(text.trim_start_matches('\u{feff}')).map_err(|(line, cause)| fault(line, cause))?;
-        let (mut input, mut last) = (Self::default(), 1);
+        let mut input = Self::default();
+        let mut last = 1;
         while let Some((line, record)) = parser.next_record() {
             record.and_then(|record| input.add(line, &record)).map_err(|cause| fault(line, cause))?;
             last = line;
@@ -124,7 +125,8 @@ impl Input {
 
     /// Checks that the records fit into the storage, and counts them.
     fn examine(&self, store: &Store, is_vacant: bool) -> Result<Imported> {
-        let (limit, mut new_entities) = (store.storage.write_bytes_max(), 0);
+        let limit = store.storage.write_bytes_max();
+        let mut new_entities = 0;
         for ((partition, key), (line, record)) in &self.records {
             if record.rows.iter().any(|(_, value)| value.len() > limit) {
                 return Err(fault(*line, format!("it exceeds the {limit} bytes that this storage allows")).into());
@@ -215,7 +217,9 @@ impl Store {
 
     fn replace_records(&self, input: Input) -> Result<Imported> {
         let imported = input.examine(self, false)?;
-        let (target, mut changes, mut bytes) = (Target::claim(self, &[])?, Vec::new(), 0);
+        let target = Target::claim(self, &[])?;
+        let mut changes = Vec::new();
+        let mut bytes = 0;
         for ((partition, key), (_, record)) in input.records {
             let start = changes.len();
             if is_snapshot(&key) {

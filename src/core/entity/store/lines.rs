@@ -49,7 +49,8 @@ impl Record {
         let ((key, value), events) = self.rows.split_first()?;
         let table = [STATE, REMINDER, OUTBOX, LOG].into_iter().find(|table| key.starts_with(table))?;
         if table == OUTBOX {
-            let (Message { to, action }, number) = (from_stored(value.get(2..)?).ok()?, rows::number_of(key)?);
+            let Message { to, action } = from_stored(value.get(2..)?).ok()?;
+            let number = rows::number_of(key)?;
             let mut entries = head("message", &to);
             entries.push(("id", Json::Text(format!("{}-{number}", self.partition))));
             if let Some((_, name)) =
@@ -73,8 +74,8 @@ impl Record {
                         ("version", Json::number(version)),
                     ]))
                 };
-                let (version, events) =
-                    (u32::from_be_bytes(*version), events.iter().map(event).collect::<Option<_>>()?);
+                let version = u32::from_be_bytes(*version);
+                let events = events.iter().map(event).collect::<Option<_>>()?;
                 (
                     "entity",
                     vec![
@@ -106,9 +107,11 @@ impl Record {
         if !["entity", "reminder", "message", "publication"].contains(&kind) {
             return Err(within("kind", Json::text(kind).is_not("entity, reminder, message, publication or row")));
         }
-        let (class, key) = (line.read("class", short_text)?, line.read("key", values::to_stored)?);
+        let class = line.read("class", short_text)?;
+        let key = line.read("key", values::to_stored)?;
         let address = super::address_of(class, &key).map_err(|error| error.to_string())?;
-        let (mut partition, own) = (address.partition(), address.as_bytes());
+        let mut partition = address.partition();
+        let own = address.as_bytes();
         let rows = match kind {
             "entity" => {
                 let version: u32 = line.read("version", Json::to_integer)?;
@@ -190,14 +193,16 @@ fn message_of(to: &Address, line: &mut Fields<'_>) -> Result<Bytes, String> {
 
 fn event_row(event: &Json) -> Result<Vec<u8>, String> {
     let mut event = Fields::of(event)?;
-    let (version, method): (u32, _) = (event.read("version", Json::to_integer)?, event.read("method", short_text)?);
+    let version: u32 = event.read("version", Json::to_integer)?;
+    let method = event.read("method", short_text)?;
     let arguments = event.read("arguments", values::to_stored)?;
     event.finish().map(|()| [&version.to_be_bytes()[..], &[method.len() as u8], method.as_bytes(), &arguments].concat())
 }
 
 fn raw_record(mut line: Fields<'_>) -> Result<Record, String> {
     let partition = line.read("partition", Json::to_integer)?;
-    let (key, value) = (line.read("key", Json::to_bytes)?, line.read("value", Json::to_bytes)?);
+    let key = line.read("key", Json::to_bytes)?;
+    let value = line.read("value", Json::to_bytes)?;
     if partition >= PARTITIONS || !super::all_keys().contains(&key) || key.len() > KEY_BYTES_MAX || key == FORMAT_MARK {
         return Err("no row of a namespace has this partition and key".to_owned());
     }

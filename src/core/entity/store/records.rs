@@ -95,9 +95,11 @@ pub struct StoredReminder {
 
 impl StoredEntity {
     pub(super) fn of(key: &[u8], snapshot: &[u8], events: &[Vec<u8>]) -> Option<Self> {
-        let ((address, _), (version, state)) = (Address::split(key)?, snapshot.split_first_chunk()?);
+        let (address, _) = Address::split(key)?;
+        let (version, state) = snapshot.split_first_chunk()?;
         let events = events.iter().map(|event| StoredCall::of_event(&address, event)).collect::<Option<_>>()?;
-        let (class, key) = (address.class_name().to_owned(), json(address.key())?);
+        let class = address.class_name().to_owned();
+        let key = json(address.key())?;
         let key_text = other_text(&address, &key);
         Some(Self {
             class,
@@ -126,7 +128,9 @@ impl StoredMessage {
     pub(super) fn of(id: String, value: &[u8], failures: FailureRecord) -> Option<Self> {
         let Message { to, action } = from_stored(value.get(size_of::<u16>()..)?).ok()?;
         let FailureRecord { count, is_set_aside, error, .. } = failures;
-        let (class, key, call) = (to.class_name().to_owned(), json(to.key())?, StoredCall::of_action(&to, action));
+        let class = to.class_name().to_owned();
+        let key = json(to.key())?;
+        let call = StoredCall::of_action(&to, action);
         let key_text = other_text(&to, &key);
         Some(Self {
             id,
@@ -143,7 +147,8 @@ impl StoredMessage {
 
 impl StoredReminder {
     pub(super) fn of(key: &[u8], value: &[u8]) -> Option<Self> {
-        let ((address, name), ((due_ms, period_ms), message)) = (Address::split(key)?, reminders::split_row(value)?);
+        let (address, name) = Address::split(key)?;
+        let ((due_ms, period_ms), message) = reminders::split_row(value)?;
         let action = from_stored::<Message>(message).ok()?.action;
         let Action::Call { schedule, .. } = &action else { return None };
         let key = json(address.key())?;

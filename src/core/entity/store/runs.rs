@@ -99,7 +99,9 @@ pub(crate) fn state_of_run(rows: &EntityRows) -> Option<(RunKey, RunState)> {
     };
     for event in &rows.events {
         let (entries,): (Vec<Entry>,) = from_stored(rows::split_event(event)?.2).ok()?;
-        entries.into_iter().for_each(|entry| run.apply(entry));
+        for entry in entries {
+            run.apply(entry);
+        }
     }
     Some((from_stored(rows.address.key()).ok()?, run))
 }

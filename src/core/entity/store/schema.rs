@@ -47,7 +47,9 @@ pub(crate) fn record(storage: &dyn Storage, url: &StorageUrl, epoch: u64) -> Res
 
 /// It only reads. `is_rolling`: another job runs, and replaces its events by snapshots when its entities move.
 pub(crate) fn check(storage: &Arc<dyn Storage>, url: &StorageUrl, is_rolling: bool) -> Result<(), StorageError> {
-    let (schema, classes, store) = (read(&**storage, url)?, own_classes(), Store::reading(storage.clone()));
+    let schema = read(&**storage, url)?;
+    let classes = own_classes();
+    let store = Store::reading(storage.clone());
     for conflict in schema.conflicts(&classes) {
         let Some(rows) = affected_rows(&store, &conflict).map_err(|error| StorageError::new(url, error))? else {
             continue;

@@ -68,7 +68,8 @@ pub(super) struct Writes {
 impl Writes {
     /// One statement cannot change a row twice, so the deleted ranges leave out the keys of the puts.
     pub(super) fn of(batches: &[Batch]) -> Self {
-        let (mut writes, mut puts) = (Self::default(), Vec::<&(Vec<u8>, Vec<u8>)>::new());
+        let mut writes = Self::default();
+        let mut puts = Vec::<&(Vec<u8>, Vec<u8>)>::new();
         for batch in batches {
             writes.epochs.push((batch.partition, batch.epoch));
             puts.extend(batch.puts.iter().filter(|put| !tables::is_change(put)));
@@ -81,7 +82,9 @@ impl Writes {
                 }
                 writes.deletes.push(batch.partition, &start, &keys.end);
             }
-            puts.drain(..).for_each(|(key, value)| writes.puts.push(batch.partition, key, value));
+            for (key, value) in puts.drain(..) {
+                writes.puts.push(batch.partition, key, value);
+            }
         }
         writes
     }

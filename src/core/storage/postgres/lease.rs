@@ -93,11 +93,15 @@ impl Lease {
 
     pub(super) fn on_claimed(&self, epochs: &BTreeMap<u16, u64>) {
         let mut claims = self.claims.lock();
-        epochs.iter().for_each(|(partition, epoch)| claims.entry(*partition).or_default().latest = *epoch);
+        for (partition, epoch) in epochs {
+            claims.entry(*partition).or_default().latest = *epoch;
+        }
     }
 
     fn revoke_claims(&self) {
-        self.claims.lock().values_mut().for_each(|claim| claim.revoked = claim.latest);
+        for claim in self.claims.lock().values_mut() {
+            claim.revoked = claim.latest;
+        }
     }
 
     pub(super) async fn turn(&self) -> Turn<'_> {
@@ -138,7 +142,8 @@ impl Lease {
 
     pub(super) async fn release(self: Arc<Self>) -> Result<(), Failure> {
         if self.serials.lock().await.confirmed.take().is_some() {
-            let (client, namespace) = (self.database.connection().await?, &*self.database.namespace);
+            let client = self.database.connection().await?;
+            let namespace = &*self.database.namespace;
             client.query_typed(RELEASE, &[(&namespace, Type::TEXT), (&self.key, Type::BYTEA)]).await?;
         }
         Ok(())

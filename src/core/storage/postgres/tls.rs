@@ -122,10 +122,9 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(trusted) = &self.trusted else { return Ok(ServerCertVerified::assertion()) };
-        let (parsed, mut roots) = (
-            ParsedCertificate::try_from(own).map_err(|error| Error::General(unreadable("the server", &error)))?,
-            RootCertStore::empty(),
-        );
+        let parsed =
+            ParsedCertificate::try_from(own).map_err(|error| Error::General(unreadable("the server", &error)))?;
+        let mut roots = RootCertStore::empty();
         // A self-signed certificate is often marked as an authority, which a chain does not allow at its end.
         if !trusted.iter().any(|root| root == own) {
             roots.add_parsable_certificates(trusted.iter().cloned());

@@ -135,9 +135,11 @@ fn execute(function: &FunctionEntry, cell: Arc<dyn AnyCell>, engine: &Arc<Engine
 /// Moves the current frame into the running future of this task, and polls it for the first time.
 fn fly(cell: &Arc<dyn AnyCell>, engine: &Arc<Engine>, future: AnyFuture) {
     let Some(frame) = context::pop_frame() else { return };
-    let (running, on) = (cell.clone(), engine.clone());
+    let running = cell.clone();
+    let on = engine.clone();
     let future = Box::pin(async move { end(&running, &on, running.fill_later(&on, future).await) });
-    let (ended, on) = (cell.clone(), engine.clone());
+    let ended = cell.clone();
+    let on = engine.clone();
     let on_end = Box::new(move |how: End| match how {
         End::Completed => {}
         End::Panicked(panic) => end(&ended, &on, Err(ended.panicked(panic))),

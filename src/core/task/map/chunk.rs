@@ -189,7 +189,8 @@ fn run<I: Data, O: Data>(inputs: Packed, setup: Duration, function: &dyn Fn(I) -
 /// Replaces each value that cannot be encoded by an error.
 #[cold]
 fn without_unencodable<O: Data>(values: Vec<O>, errors: &mut Errors) -> Result<Packed, TaskError> {
-    let (mut kept, mut earlier) = (Vec::new(), std::mem::take(errors).into_iter().peekable());
+    let mut kept = Vec::new();
+    let mut earlier = std::mem::take(errors).into_iter().peekable();
     for value in values {
         while let Some(error) = earlier.next_if(|(at, _)| *at == kept.len() + errors.len()) {
             errors.push(error);

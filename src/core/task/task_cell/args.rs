@@ -144,7 +144,9 @@ impl dyn AnyArgs {
     pub(crate) fn each_unlocked(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
         let mut all = SmallVec::<[_; 8]>::new();
         self.each(&mut |object| all.push(object));
-        all.into_iter().for_each(visit);
+        for object in all {
+            visit(object);
+        }
     }
 
     /// The ids of the referenced objects. `None` if there are none.

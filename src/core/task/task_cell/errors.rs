@@ -39,7 +39,8 @@ fn node_name() -> String {
 }
 
 pub(crate) fn panicked(head: &TaskHead, Panic { message, location, is_loss }: Panic) -> TaskError {
-    let (task, node) = (head.name().to_owned(), node_name());
+    let task = head.name().to_owned();
+    let node = node_name();
     match is_loss {
         true => TaskErrorKind::WorkerLost { task, node, reason: message }.into(),
         false => TaskErrorKind::Panicked { task, node, message, location }.into(),

@@ -70,7 +70,8 @@ impl Attempt {
         receipt: Option<Receipt>,
     ) -> Result<Self, Skipped> {
         let method = entry.info.name;
-        let (host, is_durable) = (&activation.host, activation.class.is_durable());
+        let host = &activation.host;
+        let is_durable = activation.class.is_durable();
         let failed = |reason: &dyn std::fmt::Display| Skipped::Failed(activation.address.not_run(method, reason));
         if !host.wait_for_lease() {
             return Err(failed(&"its host has no lease"));
@@ -106,7 +107,8 @@ impl Attempt {
         let changes_state = is_durable && entry.is_change();
         if changes_state {
             let mut saved = activation.saved.lock();
-            (saved.held, saved.is_spoiled) = (Some(Vec::new()), true);
+            saved.held = Some(Vec::new());
+            saved.is_spoiled = true;
         }
         let is_late_call = engine.actors.port.is_grace_over() && !receipt.as_ref().is_some_and(Receipt::is_of_outbox);
         Ok(Self {
@@ -136,7 +138,10 @@ impl Attempt {
         };
         let trial = Trial::begin(&self.activation.host, tenure, receipt, (&self.activation.address, method));
         // The state is untouched, so it needs no load.
-        let trial = trial.inspect_err(|error| (self.is_committed, self.has_returned) = (true, is_verdict(error)));
+        let trial = trial.inspect_err(|error| {
+            self.is_committed = true;
+            self.has_returned = is_verdict(error);
+        });
         self.trial = Some(trial.map_err(Skipped::Failed)?);
         Ok(self)
     }

@@ -147,7 +147,8 @@ impl Exchange {
     }
 
     fn reach(&self, host: ActorId, to: &Endpoint) -> Option<LinkId> {
-        let (Links { dialed, sent }, now) = (&mut *self.links.lock(), pace::lease_time());
+        let Links { dialed, sent } = &mut *self.links.lock();
+        let now = pace::lease_time();
         if let Some(known) = dialed.get_mut(&host).filter(|known| known.redial_at.is_none_or(|at| now < at)) {
             known.needed_at = now;
             return sent.contains_key(&known.link).then_some(known.link);
@@ -194,7 +195,9 @@ impl Exchange {
 
     /// Closes the links to all hosts.
     pub(super) fn hang_up(&self) {
-        std::mem::take(&mut self.links.lock().dialed).values().for_each(|dialed| self.network.close(dialed.link));
+        for dialed in std::mem::take(&mut self.links.lock().dialed).values() {
+            self.network.close(dialed.link);
+        }
     }
 
     pub(super) fn close(&self) {
@@ -225,7 +228,9 @@ impl Exchange {
             Packet::Outcome(key, _) => encode(&Packet::Outcome(*key, Outcome::Failed(error))),
             _ => Err(error),
         });
-        encoded.into_iter().for_each(|packet| self.transmit(link, packet));
+        if let Ok(packet) = encoded {
+            self.transmit(link, packet);
+        }
     }
 }
 
@@ -258,7 +263,8 @@ impl Dispatch {
         let member = self.replica.member();
         match packet {
             Packet::Call(request) => {
-                let (replica, key) = (self.replica.clone(), (request.message.to.partition(), request.id.1));
+                let replica = self.replica.clone();
+                let key = (request.message.to.partition(), request.id.1);
                 let reply = move |outcome| replica.exchange.send(link, &Packet::Outcome(key, outcome));
                 let Some(member) = member else { return reply(Outcome::Rejected) };
                 let delivery = member.receive(*request, None, reply);
@@ -280,9 +286,15 @@ impl Dispatch {
                 });
             }
             Packet::Waits(number, waits) => self.replica.questions.on_answer(number, waits),
-            Packet::Cancel(partition, id) => member.iter().for_each(|member| member.cancel(partition, id)),
+            Packet::Cancel(partition, id) => {
+                if let Some(member) = &member {
+                    member.cancel(partition, id);
+                }
+            }
             Packet::Withdraw(partition, id) => {
-                member.and_then(|member| member.recall(partition, id)).iter().for_each(cancel::on_caller_left);
+                if let Some(call) = &member.and_then(|member| member.recall(partition, id)) {
+                    cancel::on_caller_left(call);
+                }
             }
             Packet::Outcome(key, outcome) => {
                 let is_awaited =
@@ -303,14 +315,17 @@ impl Dispatch {
             dialed.address.clone()
         });
         drop(links);
-        address
-            .iter()
-            .for_each(|address| warn(false, || format!("the replica at {address} cannot be reached: {reason}")));
-        lost.into_iter().for_each(|(partition, number)| self.client.on_outcome(partition, number, Ok(Outcome::Lost)));
+        if let Some(address) = &address {
+            warn(false, || format!("the replica at {address} cannot be reached: {reason}"));
+        }
+        for (partition, number) in lost {
+            self.client.on_outcome(partition, number, Ok(Outcome::Lost));
+        }
         // The latest first, so that none starts without the earlier ones.
         let left = self.received.remove(&link).unwrap_or_default().into_iter().rev();
-        left.filter_map(|delivery| delivery.upgrade()?.task.get()?.upgrade())
-            .for_each(|call| cancel::on_caller_left(&call));
+        for call in left.filter_map(|delivery| delivery.upgrade()?.task.get()?.upgrade()) {
+            cancel::on_caller_left(&call);
+        }
     }
 }
 

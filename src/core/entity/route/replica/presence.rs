@@ -81,7 +81,8 @@ impl Presence {
     }
 
     fn read(&mut self) -> Result<Round> {
-        let (roster, began) = (&self.replica.roster, pace::lease_time());
+        let roster = &self.replica.roster;
+        let began = pace::lease_time();
         self.count += 1;
         if let Some((_, lease)) = self.hosted.as_ref().and_then(|hosted| hosted.member.host.routed.as_ref()) {
             lease.shorten(began + self.beats.lease());
@@ -137,7 +138,8 @@ impl Presence {
     }
 
     fn judge(&mut self, engine: &Arc<Engine>, round: Round) -> Result<Next> {
-        let (job, stage) = (self.replica.job, self.replica.stage());
+        let job = self.replica.job;
+        let stage = self.replica.stage();
         let silent = self.beats.on_round(round.ended, &round.directory, &round.counts.of_replicas);
         self.epoch = round.counts.epoch;
         self.forgotten = round.counts.of_replicas.keys().copied().filter(|job| self.beats.is_forgotten(*job)).collect();
@@ -166,7 +168,9 @@ impl Presence {
         }
         let has_host = self.hosted.is_some();
         let change = |directory: &mut Directory| {
-            silent.iter().for_each(|replica| directory.evict(*replica));
+            for replica in &silent {
+                directory.evict(*replica);
+            }
             if let Some(entry) = joins_as.as_ref().filter(|_| may_join(directory)) {
                 directory.join_as_replica(entry.clone());
             }
@@ -230,6 +234,8 @@ impl Component for Presence {
 impl Drop for Presence {
     fn drop(&mut self) {
         let member = self.replica.member.lock().take();
-        member.iter().for_each(|member| member.end("its replica has ended", Instant::now()));
+        if let Some(member) = &member {
+            member.end("its replica has ended", Instant::now());
+        }
     }
 }

@@ -92,7 +92,8 @@ impl StoredRoster {
 
     fn on_read(&self, mut page: Page) -> Result<Arc<Directory>, StorageError> {
         let row = page.rows.pop();
-        let (bytes, mut latest) = (row.unwrap_or_default().1, self.latest.lock());
+        let bytes = row.unwrap_or_default().1;
+        let mut latest = self.latest.lock();
         if bytes != latest.0 {
             let directory = if bytes.is_empty() { Ok(Directory::default()) } else { from_stored(&bytes) };
             *latest = (bytes, Arc::new(directory.map_err(|error| self.error(error))?));

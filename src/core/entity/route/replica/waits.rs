@@ -50,8 +50,8 @@ fn id_of(partition: u16, (sender, number): RequestId) -> TaskId {
 
 impl Replicas for Client {
     fn request_of(&self, call: &dyn Task) -> Option<WaitPoint> {
-        let ((partition, request), directory) =
-            (Client::request_of(self, call)?, self.replica.as_ref()?.roster.latest());
+        let (partition, request) = Client::request_of(self, call)?;
+        let directory = self.replica.as_ref()?.roster.latest();
         let node = directory.member(directory.owners.get(&partition)?.actor)?.node;
         Some((Awaited::Task(id_of(partition, request)), ProcessId { node, ..self.engine.upgrade()?.process() }))
     }
@@ -61,16 +61,21 @@ impl Replicas for Client {
     }
 
     fn chains_at(&self, (start, process): WaitPoint) -> Option<Chains> {
-        let (replica, engine) = (self.replica.as_ref()?, self.engine.upgrade()?);
-        let (directory, Questions { latest, answers }) = (replica.roster.latest(), &replica.questions);
+        let replica = self.replica.as_ref()?;
+        let engine = self.engine.upgrade()?;
+        let directory = replica.roster.latest();
+        let Questions { latest, answers } = &replica.questions;
         let host = directory.members.iter().find(|member| member.node == process.node)?;
-        let (number, until) = (latest.fetch_add(1, Ordering::Relaxed), pace::instant() + ANSWER_MAX);
+        let number = latest.fetch_add(1, Ordering::Relaxed);
+        let until = pace::instant() + ANSWER_MAX;
         let mut link = None;
         answers.lock().insert(number, None);
         pace::poll_until(&engine, || {
             if link.is_none() {
                 link = replica.exchange.link_to(replica.job, host);
-                link.iter().for_each(|link| replica.exchange.send(*link, &Packet::AskWaits(number, start)));
+                if let Some(link) = &link {
+                    replica.exchange.send(*link, &Packet::AskWaits(number, start));
+                }
             }
             answers.lock().get(&number).is_some_and(Option::is_some) || pace::instant() >= until
         });
