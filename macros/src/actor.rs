@@ -161,7 +161,8 @@ fn instances(arguments: &Arguments, item: &ItemImpl) -> Result<Vec<(TokenStream,
 /// Finds the remote items of a block, and removes their attributes.
 fn block_of(item: &mut ItemImpl) -> Result<Block> {
     let mut block = Block::default();
-    let (of, implemented) = (&item.self_ty, item.trait_.as_ref().map(|(path, _)| path));
+    let of = &item.self_ty;
+    let implemented = item.trait_.as_ref().map(|(path, _)| path);
     let of_items = implemented.map_or_else(|| quote!(<#of>), |path| quote!(<#of as #path>));
     for function in &mut item.items {
         let ImplItem::Fn(function) = function else { continue };
@@ -190,7 +191,8 @@ fn block_of(item: &mut ItemImpl) -> Result<Block> {
             continue;
         }
         if function.sig.receiver().is_some() {
-            let (mut function, signature) = (function.clone(), &function.sig);
+            let signature = &function.sig;
+            let mut function = function.clone();
             function.sig = syn::parse2(qualified(quote!(#signature), &of_items))?;
             block.methods.push(method(&function, &item.self_ty, group, &arguments)?);
         } else if name == "new" && item.trait_.is_none() {
@@ -216,7 +218,8 @@ fn take_attribute(function: &mut ImplItemFn, name: &str) -> Option<Attribute> {
 
 /// Replaces `Self` in paths such as `Self::Output` by `owner`, which names the trait of the item.
 fn qualified(tokens: TokenStream, owner: &TokenStream) -> TokenStream {
-    let (mut tokens, mut replaced) = (tokens.into_iter().peekable(), TokenStream::new());
+    let mut tokens = tokens.into_iter().peekable();
+    let mut replaced = TokenStream::new();
     while let Some(token) = tokens.next() {
         let is_path = matches!(tokens.peek(), Some(TokenTree::Punct(next)) if next.as_char() == ':');
         match token {
@@ -363,7 +366,9 @@ fn hooks(of: &Class, hooks: &[Hook]) -> TokenStream {
 
 fn creation(of: &Class, constructor: &Constructor, hook_names: &[Hook]) -> TokenStream {
     let require = of.section.as_ref().map(|_| quote!(__Linked::require();));
-    let (class, handle, shown) = (&of.of, of.handle(), &of.shown);
+    let class = &of.of;
+    let handle = of.handle();
+    let shown = &of.shown;
     let options = of.generated(&class::options_name(&of.name));
     let hooks = hooks(of, hook_names);
     let is_in_process = constructor.params.iter().any(|param| signature::mentions_local(&param.of));
@@ -450,7 +455,8 @@ fn creation(of: &Class, constructor: &Constructor, hook_names: &[Hook]) -> Token
 
 /// The traits of the handle, and the registration of the class.
 fn conversions(of: &Class) -> TokenStream {
-    let (class, handle) = (&of.of, of.handle());
+    let class = &of.of;
+    let handle = of.handle();
     quote! {
         const _: () = {
             impl ::actinic::__private::Handle for #handle {
@@ -493,13 +499,15 @@ fn conversions(of: &Class) -> TokenStream {
 /// The methods of the handle and of the sender, and their registration.
 fn methods(of: &Class, block: &Block) -> TokenStream {
     let methods = &block.methods;
-    let (handle, sender) = (of.handle(), of.generated(&class::sender_name(&of.name)));
+    let handle = of.handle();
+    let sender = of.generated(&class::sender_name(&of.name));
     let calls = methods.iter().map(|method| call(of, method));
     let sends = methods.iter().map(|method| send(of, method));
     let markers = methods.iter().map(|method| marker(of, method));
     let registration = registration(of, block);
     let errors = methods.iter().map(|method| {
-        let (conditions, error) = (&method.conditions, method.returned.registered_error(&method.output));
+        let conditions = &method.conditions;
+        let error = method.returned.registered_error(&method.output);
         if error.is_empty() {
             error
         } else {
@@ -527,7 +535,8 @@ fn methods(of: &Class, block: &Block) -> TokenStream {
 fn registration(of: &Class, block: &Block) -> TokenStream {
     let state = &of.of;
     let entries = block.methods.iter().map(|method| {
-        let (conditions, entry) = (&method.conditions, entry_name(of, method));
+        let conditions = &method.conditions;
+        let entry = entry_name(of, method);
         quote!(#(#conditions)* #entry.registered)
     });
     let class = quote! {
@@ -638,7 +647,10 @@ fn future(of: &Class, method: &RemoteMethod) -> TokenStream {
 fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
     let RemoteMethod { name, conditions, params, returned, exclusive, is_async, group, is_inline, is_event, .. } =
         method;
-    let (class, owner, handle, marker) = (&of.of, &of.owner, of.handle(), marker_name(of, method));
+    let class = &of.of;
+    let owner = &of.owner;
+    let handle = of.handle();
+    let marker = marker_name(of, method);
     let output = returned.output();
     let (names, types): (Vec<_>, Vec<_>) = params.iter().map(|param| (&param.name, &param.of)).unzip();
     let shown = format!("{}.{name}", of.shown);
@@ -652,7 +664,8 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
         let _ = (__state, __params);
         ::actinic::__private::Body::Now(::std::result::Result::Err("this method is not called this way".into()))
     };
-    let (has_reply, is_fallible) = (method.has_reply, returned.fallible);
+    let has_reply = method.has_reply;
+    let is_fallible = returned.fallible;
     let now = if has_reply {
         quote! {
             let (#(#names,)*) = __params;
@@ -689,9 +702,11 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
         let message = "a method of an entity cannot stream: return a Vec, or publish to a Topic";
         quote_spanned!(name.span()=> #(#conditions)* const _: () = ::std::assert!(!<#handle>::__IS_ENTITY, #message);)
     });
-    let (retries, source) = (retries(&handle, method), source(method));
+    let retries = retries(&handle, method);
+    let source = source(method);
     let clause = returned.data_clause(params);
-    let (entry, refs) = (entry_name(of, method), returned.refs());
+    let entry = entry_name(of, method);
+    let refs = returned.refs();
     let checked = quote_spanned!(name.span()=> ::actinic::__private::RemoteMethod::of::<#marker>());
     quote! {
         #not_of_entity
@@ -774,6 +789,7 @@ fn source(method: &RemoteMethod) -> TokenStream {
     let names: Vec<String> =
         method.params.iter().map(|param| param.name.to_string().trim_start_matches('_').to_owned()).collect();
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-    let (names, hash) = (names.join(" "), method.event_code.bytes().fold(0xcbf2_9ce4_8422_2325, step));
+    let names = names.join(" ");
+    let hash = method.event_code.bytes().fold(0xcbf2_9ce4_8422_2325, step);
     quote!((#names, #hash))
 }

@@ -121,7 +121,9 @@ pub(crate) struct Arguments {
 
 impl Parse for Arguments {
     fn parse(input: ParseStream<'_>) -> Result<Self> {
-        let (mut single, mut settings, mut types) = (None, Vec::new(), Vec::new());
+        let mut single = None;
+        let mut settings = Vec::new();
+        let mut types = Vec::new();
         while !input.is_empty() {
             let name: Ident = input.parse()?;
             if name == "num_returns" {

@@ -44,7 +44,9 @@ pub(crate) fn state(
         arguments.calls(&[OF_ACTORS, &["arbiter"]].concat())?;
         (arguments.calls_of(OF_ACTORS), None)
     };
-    let (handle, options, sender) = (handle_name(name), options_name(name), sender_name(name));
+    let handle = handle_name(name);
+    let options = options_name(name);
+    let sender = sender_name(name);
     let (_, types, _) = generics.split_for_impl();
     let class = quote!(#name #types);
     let mut generics = generics.clone();
@@ -174,7 +176,9 @@ fn has_skipped_fields(state: &Item) -> bool {
 
 /// `of(key)`, the traits of an entity class, and its registration.
 fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, skips: bool) -> Result<TokenStream> {
-    let (handle, options, sender) = (handle_name(name), options_name(name), sender_name(name));
+    let handle = handle_name(name);
+    let options = options_name(name);
+    let sender = sender_name(name);
     let module = crate::paths::of_module();
     let stored_name = arguments.text("entity_name")?.unwrap_or_else(|| name.to_string());
     let durable = match (is_durable, arguments.find("movable")) {

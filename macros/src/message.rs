@@ -26,7 +26,8 @@ pub(crate) fn expand(handler: &ItemImpl) -> Result<TokenStream> {
     let mut handler = handler.clone();
     for item in &mut handler.items {
         if let ImplItem::Fn(handle) = item {
-            let (body, result) = (&handle.block, &handle.sig.output);
+            let body = &handle.block;
+            let result = &handle.sig.output;
             handle.block =
                 parse_quote!({ ::actinic::__private::track_response::<Self, #message, _>(|| #result #body) });
         }

@@ -18,7 +18,8 @@ pub(crate) fn expand(settings: &Settings, mut function: ItemFn) -> syn::Result<T
         return Err(syn::Error::new_spanned(&other.path, message));
     }
     let settings = settings.iter().map(|MetaNameValue { path, value, .. }| quote!(.#path(#value)));
-    let (attributes, name) = (std::mem::take(&mut function.attrs), &function.sig.ident);
+    let attributes = std::mem::take(&mut function.attrs);
+    let name = &function.sig.ident;
     Ok(quote! {
         #[::core::prelude::v1::test]
         #(#attributes)*

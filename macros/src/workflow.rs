@@ -22,7 +22,8 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
             "a workflow is `async fn name(mut steps: Steps, input: I) -> Result<T, E>`",
         ));
     };
-    let (input, name) = (&input.of, std::mem::replace(&mut sig.ident, format_ident!("__body")));
+    let input = &input.of;
+    let name = std::mem::replace(&mut sig.ident, format_ident!("__body"));
     let stored_name = arguments.text("name")?.unwrap_or_else(|| name.to_string());
     let (docs, others): (Vec<_>, Vec<_>) = attrs.into_iter().partition(|attr| attr.path().is_ident("doc"));
     let limit = arguments.value("max_running");
