@@ -16,7 +16,8 @@ struct Total {
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (_rt, folder) = (Runtime::init()?, tempfile::tempdir()?);
+    let _rt = Runtime::init()?;
+    let folder = tempfile::tempdir()?;
     let place = std::env::args().nth(1).map_or_else(|| folder.path().join("squares"), Into::into);
     let rows = Vec::from_iter((1..=1_000).map(|number| Row { square: number * number }));
     let written = Dataset::from_rows(&rows)?.repartition(4).write_parquet(&place)?;

@@ -13,7 +13,8 @@ use actinic_train::nn::{argmax, softmax, Activation, Adam, Mlp};
 use ndarray::{s, Ix2};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (rt, folder) = (Runtime::init()?, tempfile::tempdir()?);
+    let rt = Runtime::init()?;
+    let folder = tempfile::tempdir()?;
     let (train, test) = actinic_train::Dataset::digits().split(360);
     let names: Vec<String> = (0..64).map(|pixel| format!("pixel_{pixel}")).chain(["label".to_owned()]).collect();
     let pixels = (0..64).map(|at| Arc::new(Float32Array::from(train.features().column(at).to_vec())) as ArrayRef);
@@ -36,7 +37,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             let forward = network.forward(&parameters, input);
             let mut errors = forward.output().clone();
             for (mut scores, label) in errors.rows_mut().into_iter().zip(batch.column(64)) {
-                scores.as_slice_mut().into_iter().for_each(softmax);
+                if let Some(row) = scores.as_slice_mut() {
+                    softmax(row);
+                }
                 scores[*label as usize] -= 1.0;
             }
             let mut gradient = vec![0.0; parameters.len()];

@@ -110,7 +110,9 @@ pub fn to_tensor(batch: &RecordBatch, columns: impl IntoIterator<Item = impl AsR
     let shape = [table.num_rows(), columns.iter().map(|(_, width)| width).sum()];
     let mut values = Vec::with_capacity(shape[0] * shape[1]);
     for row in 0..table.num_rows() {
-        columns.iter().for_each(|(all, width)| values.extend_from_slice(&all[row * width..][..*width]));
+        for (all, width) in &columns {
+            values.extend_from_slice(&all[row * width..][..*width]);
+        }
     }
     Tensor::from_vec(shape, values).map_err(|error| Error::Invalid(error.to_string()))
 }

@@ -63,7 +63,8 @@ fn derive(seed: u64, number: usize) -> u64 {
 
 /// Joins neighbouring blocks up to the size of one.
 fn runs(blocks: Vec<Block>, block_bytes: u64) -> Vec<Vec<Block>> {
-    let (mut runs, mut bytes) = (Vec::<Vec<Block>>::new(), 0);
+    let mut runs = Vec::<Vec<Block>>::new();
+    let mut bytes = 0;
     for block in blocks {
         bytes += block.stats.bytes;
         match runs.last_mut().filter(|_| bytes <= block_bytes) {
@@ -94,8 +95,8 @@ impl Exchange {
         let (rows, bytes) = self.indivisible(&whole);
         // A margin, since the parts differ in size.
         let count = (bytes + bytes / 4).div_ceil(self.limits.block_bytes).clamp(2, FAN_OUT_MAX) as usize;
-        let (blocks, right) =
-            (self.scatter(whole.blocks, whole.seed, count)?, self.scatter(whole.right, whole.seed, count)?);
+        let blocks = self.scatter(whole.blocks, whole.seed, count)?;
+        let right = self.scatter(whole.right, whole.seed, count)?;
         for (number, (blocks, right)) in blocks.into_iter().zip(right).enumerate().rev() {
             let mut part = Partition { blocks, right, seed: derive(whole.seed, number), stalls: 0 };
             if self.indivisible(&part).0 > rows - rows / 16 - 1 {

@@ -152,9 +152,13 @@ impl Blocks {
     fn cancel_from(&mut self, index: u64) {
         self.inputs = Box::new(std::iter::empty());
         let chains = self.chains.split_off(&index);
-        chains.values().for_each(|chain| chain.cancel(&self.shared.rt));
+        for chain in chains.values() {
+            chain.cancel(&self.shared.rt);
+        }
         // No file is written after its run has returned.
-        chains.values().for_each(Chain::wait_for_write);
+        for chain in chains.values() {
+            chain.wait_for_write();
+        }
     }
 
     pub(crate) fn cancel(&mut self) {

@@ -146,7 +146,9 @@ impl Manifest {
     /// Drops the open writes of these runs.
     pub(crate) fn drop_open(&mut self, tokens: &[String]) {
         let dropped: Vec<_> = self.open.extract_if(.., |write| tokens.contains(&write.token)).collect();
-        dropped.iter().for_each(|write| self.discard(&write.prefix));
+        for write in &dropped {
+            self.discard(&write.prefix);
+        }
     }
 
     /// Opens a write, and returns its prefix. `is_alone`: no other write runs, and the folder has no garbage.
@@ -190,7 +192,9 @@ impl Manifest {
             false => self.commits.push(commit),
         }
         let names = dropped.iter().flat_map(|commit| &commit.files).filter_map(|file| Name::parse(file));
-        names.for_each(|name| self.discard(name.prefix));
+        for name in names {
+            self.discard(name.prefix);
+        }
     }
 
     /// The files that are missing, as `exists` tells. First those of partitions that a person has removed as a whole, then the others.

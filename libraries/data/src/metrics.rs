@@ -76,7 +76,9 @@ impl PipelineMetrics {
 impl Drop for PipelineMetrics {
     fn drop(&mut self) {
         let of_steps = self.steps.iter().flat_map(|step| &step.levels);
-        of_steps.chain([&self.running, &self.blocks, &self.expected_blocks]).for_each(|gauge| gauge.set(0.0));
+        for gauge in of_steps.chain([&self.running, &self.blocks, &self.expected_blocks]) {
+            gauge.set(0.0);
+        }
         RUNNING.lock().remove(&self.number);
     }
 }

@@ -119,7 +119,8 @@ impl Op {
             }
             Self::Filter(condition) => filter_record_batch(table, &compute::evaluate_condition(condition, table)?)?,
             Self::WithColumn(name, value) => {
-                let (mut columns, column) = (columns_of(table), named(name, compute::evaluate(value, table)?));
+                let mut columns = columns_of(table);
+                let column = named(name, compute::evaluate(value, table)?);
                 match table.schema_ref().fields().find(name) {
                     Some((at, _)) => columns[at] = column,
                     None => columns.push(column),

@@ -145,7 +145,9 @@ fn passes_order_of_columns(stages: &[Stage]) -> bool {
 fn of_files(opened: Arc<Opened>, conditions: Vec<Condition>, Demand { limits, needed, .. }: Demand) -> Prepared {
     Prepared::new(Some(opened.empty.clone()), move || {
         // The splits also depend on the needed columns and on the conditions, which follow from the steps.
-        let (signature, blocks, bad_rows) = (opened.signature(), opened.blocks(limits.block_bytes), opened.bad_rows());
+        let signature = opened.signature();
+        let blocks = opened.blocks(limits.block_bytes);
+        let bad_rows = opened.bad_rows();
         let splits = opened.splits(&needed, &conditions, limits.block_bytes)?;
         let inputs = splits.map(move |split| Ok(Input { split: Some((split?, bad_rows.clone())), ..Input::default() }));
         Ok(Plan::new(Box::new(inputs), limits, &signature, Some(blocks)))
@@ -182,7 +184,9 @@ fn both_columns(first: &Table, second: &Table, needed: &Needed) -> Result<Table>
             Some(both) => field.set_data_type(both),
             None if !needed.has(field.name()) => {}
             None => {
-                let (name, a, b) = (field.name(), field.data_type(), other.data_type());
+                let name = field.name();
+                let a = field.data_type();
+                let b = other.data_type();
                 return Err(Error::Invalid(format!(
                     "the column `{name}` of a union has the types {a} and {b}; `cast` one"
                 )));
@@ -193,7 +197,8 @@ fn both_columns(first: &Table, second: &Table, needed: &Needed) -> Result<Table>
 }
 
 fn union(sides: &[Dataset; 2], demand: &Demand) -> Result<Prepared> {
-    let (mut first, mut second) = (sides[0].prepare(demand)?, sides[1].prepare(demand)?);
+    let mut first = sides[0].prepare(demand)?;
+    let mut second = sides[1].prepare(demand)?;
     let both =
         first.empty.as_ref().zip(second.empty.as_ref()).map(|(a, b)| both_columns(a, b, &demand.needed)).transpose()?;
     let mut steps = Vec::new();
@@ -203,10 +208,12 @@ fn union(sides: &[Dataset; 2], demand: &Demand) -> Result<Prepared> {
     } else if demand.needed != Needed::All {
         // Their blocks must have the same columns.
         let demand = demand.of(Needed::All);
-        (first, second) = (sides[0].prepare(&demand)?, sides[1].prepare(&demand)?);
+        first = sides[0].prepare(&demand)?;
+        second = sides[1].prepare(&demand)?;
     }
     Ok(Prepared::new(both, move || {
-        let (first, second) = ((first.start)()?, (second.start)()?);
+        let first = (first.start)()?;
+        let second = (second.start)()?;
         let both = Plan {
             inputs: Box::new(first.inputs.chain(second.inputs)),
             signature: format!("({}) union ({})", first.signature, second.signature),
@@ -239,7 +246,8 @@ impl Dataset {
                 Stage::Hint(_) | Stage::NeedsAll => {}
             }
         }
-        let (stages, limits) = (self.stages.clone(), demand.limits);
+        let stages = self.stages.clone();
+        let limits = demand.limits;
         let keepers = demand.keepers.clone();
         Ok(Prepared::new(prepared.empty, move || {
             let plan = (prepared.start)()?;
@@ -310,7 +318,8 @@ impl Dataset {
             }
             Source::Group(partials, keys, merge) => {
                 let partials = partials.prepare(&demand.of_all())?;
-                let (name, merge) = (format!("{merge:?}"), merge.clone());
+                let name = format!("{merge:?}");
+                let merge = merge.clone();
                 exchange(partials, demand, (Purpose::Group(keys.clone()), 0), move |_| merge.clone(), name)?
             }
             Source::Join(sides, keys, kind) => join::join(sides, keys, *kind, &demand)?,

@@ -47,14 +47,18 @@ impl Progress {
 
     pub(crate) fn on_block(&mut self) {
         self.metrics.on_block();
-        self.blocks.iter().for_each(|blocks| blocks.inc(1));
+        if let Some(blocks) = &self.blocks {
+            blocks.inc(1);
+        }
     }
 
     /// Further blocks could run, but for their memory.
     pub(crate) fn on_held_back(&mut self, running: usize) {
         if !std::mem::replace(&mut self.is_held_back, true) {
             tracing::info!(running, "`memory_limit` holds blocks back; raise it, or lower `block_bytes`");
-            self.blocks.iter().for_each(|blocks| blocks.set_message("; `memory_limit` holds some back"));
+            if let Some(blocks) = &self.blocks {
+                blocks.set_message("; `memory_limit` holds some back");
+            }
         }
     }
 }

@@ -107,7 +107,8 @@ struct Hints {
 /// ```
 /// use actinic_data::{BadRows, Dataset, Files};
 ///
-/// let (_rt, file) = (actinic::Runtime::init()?, tempfile::NamedTempFile::new()?);
+/// let _rt = actinic::Runtime::init()?;
+/// let file = tempfile::NamedTempFile::new()?;
 /// std::fs::write(&file, "code;price\n01234;1,50\nbroken\n99084;12,00\n")?;
 /// let bad = BadRows::default();
 /// assert_eq!(Dataset::read(Files::csv(&file).skip_bad_rows(&bad)).count()?, 2);

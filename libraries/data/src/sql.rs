@@ -56,7 +56,8 @@ const STACK_BYTES: usize = 256 << 20;
 /// ```
 /// use actinic_data::{sql, Dataset};
 ///
-/// let (_rt, file) = (actinic::Runtime::init()?, tempfile::NamedTempFile::new()?);
+/// let _rt = actinic::Runtime::init()?;
+/// let file = tempfile::NamedTempFile::new()?;
 /// std::fs::write(&file, "city,km\nOslo,3\nRome,9\nOslo,5\n")?;
 /// let best = sql("SELECT city, sum(km) AS km FROM trips GROUP BY city ORDER BY km DESC LIMIT 1", [("trips", Dataset::read_csv(&file))]);
 /// assert_eq!(best.rows::<(String, i64)>()?.next().transpose()?, Some(("Rome".to_owned(), 9)));
@@ -161,7 +162,8 @@ impl Query {
         let empty = unpack(&Table::new_empty(plan.schema()))?;
         Ok(Prepared::new(Some(empty), move || {
             let blocks = apart(|| run(plan, context, &demand))?;
-            let (signature, count) = (signature_of(&blocks), blocks.len() as u64);
+            let signature = signature_of(&blocks);
+            let count = blocks.len() as u64;
             let inputs = references(blocks).into_iter().map(|block| Ok(Input::of(vec![block])));
             Ok(Plan::new(Box::new(inputs), demand.limits, &signature, Some(count)))
         }))

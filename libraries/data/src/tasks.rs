@@ -39,7 +39,8 @@ pub(crate) struct Stats {
 impl Stats {
     /// `working` is the size of the largest table before it in the same task.
     pub(crate) fn of(table: &Table, working: u64, needs_digest: bool) -> Result<Self> {
-        let (bytes, mut hasher) = (bytes_of(table), Hasher::default());
+        let bytes = bytes_of(table);
+        let mut hasher = Hasher::default();
         if needs_digest {
             StreamWriter::try_new(&mut hasher, table.schema_ref())?.write(table)?;
         }
@@ -215,6 +216,8 @@ pub(crate) fn partition_rows(blocks: Vec<RecordBatch>, rule: Rule, count: usize)
         }
     };
     let mut rows = vec![Vec::new(); count];
-    parts.into_iter().zip(0_u32..).for_each(|(part, row)| rows[part].push(row));
+    for (part, row) in parts.into_iter().zip(0_u32..) {
+        rows[part].push(row);
+    }
     rows.into_iter().map(|rows| take_rows(&table, &rows.into()).map(Into::into)).collect()
 }

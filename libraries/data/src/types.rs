@@ -52,7 +52,8 @@ pub(crate) fn unpack(table: &Table) -> Result<Table> {
 /// The size of these rows. Arrow's own figure for a slice of lists includes the items of all other rows.
 pub(crate) fn used_bytes(values: &dyn Array) -> usize {
     fn of_lists<O: OffsetSizeTrait>(offsets: &[O], items: &dyn Array) -> usize {
-        let (first, end) = (offsets[0].as_usize(), offsets[offsets.len() - 1].as_usize());
+        let first = offsets[0].as_usize();
+        let end = offsets[offsets.len() - 1].as_usize();
         size_of_val(offsets) + used_bytes(&items.slice(first, end - first))
     }
     match values.data_type() {
@@ -97,7 +98,8 @@ pub(crate) fn wider(a: &DataType, b: &DataType) -> Option<DataType> {
             Struct(both.collect::<Option<Vec<_>>>()?.into())
         }
         (Map(a, false), Map(b, false)) => {
-            let ([key, a], [other_key, b]) = (key_and_value(a)?, key_and_value(b)?);
+            let [key, a] = key_and_value(a)?;
+            let [other_key, b] = key_and_value(b)?;
             map_of(wider(key, other_key)?, wider(a, b)?)
         }
         // Objects of JSON with ids as keys are structs in a small file, and maps in a large one.

@@ -48,7 +48,9 @@ mod tests {
         for (footprint, times, expected) in
             [(0, 0, 1), (1, 1, 8), (25, 1, 3), (1, 10, 3), (1_000, 1, 1), (1, REMEMBERED, 8)]
         {
-            (0..times).for_each(|_| window.on_block(footprint));
+            for _ in 0..times {
+                window.on_block(footprint);
+            }
             assert_eq!(size(&window), expected);
         }
     }

@@ -131,7 +131,8 @@ struct Appending {
 /// ```
 /// use actinic_data::{Compression, Dataset, Output};
 ///
-/// let (_rt, folder) = (actinic::Runtime::init()?, tempfile::tempdir()?);
+/// let _rt = actinic::Runtime::init()?;
+/// let folder = tempfile::tempdir()?;
 /// std::fs::write(folder.path().join("trips.csv"), "year,km\n2023,3\n2024,8\n")?;
 /// let output = Output::parquet(folder.path().join("trips")).partition_by(["year"]).compression(Compression::Zstd);
 /// Dataset::read_csv(folder.path().join("trips.csv")).write(output)?;

@@ -190,7 +190,9 @@ fn random_step(random: &mut fastrand::Rng, dataset: Dataset, rows: Vec<Row>) -> 
         }
         4 => {
             let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-            rows.into_iter().for_each(|[key, value]| groups.entry(key).or_default().push(value));
+            for [key, value] in rows {
+                groups.entry(key).or_default().push(value);
+            }
             type Model = fn(&[Option<i64>]) -> Option<i64>;
             let all: [(Aggregate, Model); 4] = [
                 (Aggregate::count(), |values| Some(values.len() as i64)),
@@ -367,7 +369,8 @@ fn a_shuffle_mixes_all_blocks_and_follows_its_seed() {
 
 #[test]
 fn errors_name_the_file_or_the_column() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
         fs::write(folder.path().join(name), text).unwrap();
         folder.path().join(name)
@@ -390,7 +393,8 @@ fn errors_name_the_file_or_the_column() {
 #[test]
 fn columns_of_other_tools_behave_alike() {
     use arrow::array::{DictionaryArray, Float64Array, LargeStringArray, TimestampSecondArray};
-    let (rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let block = |first: u32| {
         let names: Vec<String> = (first..first + 100).map(|number| number.to_string()).collect();
         let columns: [(&str, ArrayRef); 4] = [
@@ -429,7 +433,8 @@ fn a_sparse_column_has_the_type_of_its_first_values() {
         ("", |value| format!("{{\"key\":1,\"value\":{value}}}\n"), "null"),
     ];
     for ((header, row, null), nulls) in formats.into_iter().flat_map(|format| [(format, 1), (format, 90_000)]) {
-        let (folder, start) = (tempfile::tempdir().unwrap(), header.to_owned() + &row(null).repeat(nulls));
+        let folder = tempfile::tempdir().unwrap();
+        let start = header.to_owned() + &row(null).repeat(nulls);
         let read = if header.is_empty() { Dataset::read_json_lines(&folder) } else { Dataset::read_csv(&folder) };
         let greatest = read.clone().group_by(["key"], [Aggregate::max("value").named("value")]);
         fs::write(folder.path().join("a"), &start).unwrap();
@@ -443,7 +448,8 @@ fn a_sparse_column_has_the_type_of_its_first_values() {
 
 #[test]
 fn values_do_not_depend_on_the_borders_of_files_and_blocks() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     for (name, number) in [("a", "0"), ("b", "0.5")] {
         fs::write(folder.path().join(name), "text,x\n".to_owned() + &format!("\u{feff}a,{number}\n").repeat(500))
             .unwrap();
@@ -456,7 +462,8 @@ fn values_do_not_depend_on_the_borders_of_files_and_blocks() {
 
 #[test]
 fn rare_values_are_exact_or_an_error() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("in"), format!(r#"{{"text":"\\ud842\ud842\udfb7\u00e9","id":{},"x":0.1}}"#, i64::MAX))
         .unwrap();
     let row = Dataset::read_json_lines(folder.path().join("in"));
@@ -480,7 +487,8 @@ fn rare_values_are_exact_or_an_error() {
 
 #[test]
 fn a_shard_has_the_same_rows_within_a_join() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     Dataset::from_blocks([actinic::put(batch_of(&numbers(1_000))).unwrap()]).write_csv(&folder).unwrap();
     let all = Dataset::read_csv(&folder);
     let half = all.clone().shard(0, 2).block_bytes(1_024);
@@ -493,7 +501,8 @@ fn a_shard_has_the_same_rows_within_a_join() {
 fn the_year_9999_of_spark_does_not_wrap_around() {
     use parquet::{data_type::Int96Type, file::writer::SerializedFileWriter, schema::parser::parse_message_type};
     const LAST_JULIAN_DAY: u32 = 5_373_484;
-    let (_rt, file) = (Runtime::init().unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
     let schema = parse_message_type("message rows { required int96 at; }").unwrap();
     let mut writer = SerializedFileWriter::new(&file, schema.into(), Arc::default()).unwrap();
     let mut group = writer.next_row_group().unwrap();
@@ -507,7 +516,8 @@ fn the_year_9999_of_spark_does_not_wrap_around() {
 
 #[test]
 fn a_reader_gets_the_blocks_of_an_actor_on_a_lost_node() {
-    let (mut cluster, node) = (Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap(), [("model", 1.0), ("CPU", 2.0)]);
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
+    let node = [("model", 1.0), ("CPU", 2.0)];
     cluster.add_node_apart(&node).unwrap();
     let rt = Runtime::builder().address(cluster.address()).init().unwrap();
     let actor = Doubler::options().resource("model", 1).max_restarts(1).max_task_retries(1).remote();
@@ -528,7 +538,9 @@ fn later_rows_are_never_cut_to_the_inferred_types() {
     let _rt = Runtime::init().unwrap();
     let read = |files: fn(PathBuf) -> Files, texts: [&str; 2]| {
         let folder = tempfile::tempdir().unwrap();
-        texts.iter().zip(["a", "b"]).for_each(|(text, name)| fs::write(folder.path().join(name), text).unwrap());
+        for (text, name) in texts.iter().zip(["a", "b"]) {
+            fs::write(folder.path().join(name), text).unwrap();
+        }
         let greatest = Dataset::read(files(folder.path().to_owned()).sample_rows(10_000))
             .aggregate([Aggregate::max("x")])
             .collect();
@@ -568,7 +580,8 @@ fn a_write_resumes_after_each_kill() {
     if let Some(folder) = child_folder() {
         return drop(pipeline(&folder).write_csv(folder.join("out")));
     }
-    let (folder, rows) = (tempfile::tempdir().unwrap(), numbers(100_000));
+    let folder = tempfile::tempdir().unwrap();
+    let rows = numbers(100_000);
     Dataset::from_blocks([actinic::put(batch_of(&rows)).unwrap()]).write_csv(folder.path().join("in")).unwrap();
     let out = folder.path().join("out");
     for files in [20, 60, 100] {
@@ -610,7 +623,8 @@ fn memory_stays_bounded_while_operators_misbehave() {
         return assert!(child(Path::new(".")).env("MALLOC_MMAP_THRESHOLD_", "131072").status().unwrap().success());
     }
     let rt = Runtime::builder().num_cpus(8).object_store_memory((STORE_MIB << 20) as usize).init().unwrap();
-    let (small, before) = (rt.put(batch_of(&numbers(1_000))).unwrap(), status_mib("VmRSS:"));
+    let small = rt.put(batch_of(&numbers(1_000))).unwrap();
+    let before = status_mib("VmRSS:");
     // Each block grows from 16 kB to 4 MB, and all have 1 GB.
     let grown = Dataset::from_blocks(vec![small; 250])
         .map_batches(|block| repeat.remote(block, 250))
@@ -618,7 +632,8 @@ fn memory_stays_bounded_while_operators_misbehave() {
     let slow_reader = grown.batches(250_000).unwrap().map(|batch| dawdle.call(batch.unwrap()).num_rows());
     assert_eq!(slow_reader.sum::<usize>(), 62_500_000);
     assert_eq!(grown.map_batches(|block| dawdle.remote(block)).count().unwrap(), 62_500_000);
-    let (peak, spilled) = (status_mib("VmHWM:") - before, rt.store_stats().unwrap().spilled_bytes);
+    let peak = status_mib("VmHWM:") - before;
+    let spilled = rt.store_stats().unwrap().spilled_bytes;
     println!("1,000 MB have passed twice; the peak was {peak} MiB");
     // The pages of the object store stay resident once they were used.
     assert!(peak < LIMIT_MIB + STORE_MIB && spilled == 0, "{peak} MiB, and {spilled} bytes on disk");

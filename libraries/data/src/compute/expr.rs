@@ -162,7 +162,8 @@ fn call(name: &str, arguments: Vec<Operand>) -> Result<Operand> {
 
 /// The type for both sides of an operation. `None` leaves it to DataFusion.
 fn common_type(operator: Operator, left: &Operand, right: &Operand) -> Result<Option<DataType>> {
-    let (a, b) = (value_type(&left.of), value_type(&right.of));
+    let a = value_type(&left.of);
+    let b = value_type(&right.of);
     let compares = !matches!(operator, Operator::Add | Operator::Sub | Operator::Mul | Operator::Div);
     let is_number = |of: &DataType| of.is_numeric() || of.is_null();
     let is_exact = |of: &DataType| of.is_integer() || of.is_decimal();
@@ -242,7 +243,8 @@ fn binary(operator: Operator, mut left: Operand, mut right: Operand) -> Result<O
     };
     let compares = !sign.is_logic_operator() && !sign.is_numerical_operators();
     if sign.is_logic_operator() {
-        (left, right) = (left.condition()?, right.condition()?);
+        left = left.condition()?;
+        right = right.condition()?;
     }
     if compares {
         left = as_written(left, &right.of);
@@ -250,14 +252,17 @@ fn binary(operator: Operator, mut left: Operand, mut right: Operand) -> Result<O
     }
     warn_of_plain_time(&left, &right);
     warn_of_plain_time(&right, &left);
-    (left, right) = (left.in_utc()?, right.in_utc()?);
+    left = left.in_utc()?;
+    right = right.in_utc()?;
     let (a, b) = match common_type(operator, &left, &right)? {
         Some(both) => (both.clone(), both),
         None => computed(BinaryTypeCoercer::new(value_type(&left.of), &sign, value_type(&right.of)).get_input_types())?,
     };
-    (left, right) = (left.cast(&a)?, right.cast(&b)?);
+    left = left.cast(&a)?;
+    right = right.cast(&b)?;
     if compares {
-        (left, right) = (left.with_positive_nan()?, right.with_positive_nan()?);
+        left = left.with_positive_nan()?;
+        right = right.with_positive_nan()?;
     }
     Ok(Operand {
         of: computed(BinaryTypeCoercer::new(&a, &sign, &b).get_result_type())?,
@@ -281,7 +286,8 @@ fn translate(node: &Node, schema: &Schema, operands: &mut Vec<Operand>) -> Resul
         Node::Not => take(1).remove(0).condition()?.wrap(|inner| Arc::new(NotExpr::new(inner))),
         Node::IsNull => take(1).remove(0).wrap(|inner| Arc::new(IsNullExpr::new(inner))),
         Node::Cast(to) => {
-            let (operand, to) = (take(1).remove(0), to.parse()?);
+            let operand = take(1).remove(0);
+            let to = to.parse()?;
             let is_local =
                 matches!(to, DataType::Date32 | DataType::Date64 | DataType::Time32(_) | DataType::Time64(_));
             if is_local { operand } else { operand.in_utc()? }.cast(&to)?
@@ -315,7 +321,8 @@ fn translate_all(expr: &Expr, table: &Table) -> Result<(Operand, Table)> {
     for node in &expr.0 {
         let mut operand = translate(node, table.schema_ref(), &mut operands)?;
         if operand.depth > DEPTH_MAX {
-            let (at, mut columns) = (widened.num_columns(), columns_of(&widened));
+            let at = widened.num_columns();
+            let mut columns = columns_of(&widened);
             columns.push(named("", values(&operand, &widened)?));
             let (fields, columns): (Vec<_>, _) = columns.into_iter().unzip();
             widened = with_schema(Arc::new(Schema::new(fields)), columns, table.num_rows())?;

@@ -49,7 +49,8 @@ pub(crate) fn comparable_keys(table: &Table, keys: &[String]) -> Result<Vec<Arra
 /// One key of both sides, in one type.
 fn key_pair(left: &Table, right: &Table, name: &str) -> Result<[ArrayRef; 2]> {
     let keys = [column(left, name)?, column(right, name)?];
-    let (a, b) = (value_type(keys[0].data_type()), value_type(keys[1].data_type()));
+    let a = value_type(keys[0].data_type());
+    let b = value_type(keys[1].data_type());
     let is_alike = a == b || a.is_null() || b.is_null() || (a.is_integer() && b.is_integer());
     let Some(both) = wider(a, b).filter(|_| is_alike) else {
         return Err(Error::Invalid(format!(
@@ -81,7 +82,8 @@ fn pairs(keys: &[[ArrayRef; 2]], kind: JoinKind) -> Result<[UInt32Array; 2]> {
         JoinKind::Anti => (JoinType::RightAnti, vec![0]),
     };
     let on = (0..keys.len()).map(|at| (key(at), key(at))).collect();
-    let (mode, nulls) = (PartitionMode::CollectLeft, NullEquality::NullEqualsNothing);
+    let mode = PartitionMode::CollectLeft;
+    let nulls = NullEquality::NullEqualsNothing;
     let join = HashJoinExec::try_new(side(1)?, side(0)?, on, None, &swapped, Some(numbers), mode, nulls, false);
     let found = run(Arc::new(computed(join)?))?;
     let [left, right] = [0, found.num_columns() - 1].map(|at| found.column(at).as_primitive::<UInt32Type>());

@@ -56,7 +56,9 @@ fn row_bytes<'a>(columns: impl Iterator<Item = &'a ArrayRef>, rows: usize) -> Ve
         };
         let mean = used_bytes(values).div_ceil(rows.max(1));
         let length = |row: usize| offsets.map_or(mean, |offsets| 4 + (offsets[row + 1] - offsets[row]) as usize);
-        bytes.iter_mut().enumerate().for_each(|(row, bytes)| *bytes += length(row) as u64);
+        for (row, bytes) in bytes.iter_mut().enumerate() {
+            *bytes += length(row) as u64;
+        }
     }
     bytes
 }

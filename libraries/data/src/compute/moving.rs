@@ -31,7 +31,8 @@ impl Moments {
         if self.count == 0.0 || other.count == 0.0 {
             return if self.count == 0.0 { other } else { self };
         }
-        let (count, distance) = (self.count + other.count, self.sum / self.count - other.sum / other.count);
+        let count = self.count + other.count;
+        let distance = self.sum / self.count - other.sum / other.count;
         let between = distance * distance * self.count * other.count / count;
         Self { count, sum: self.sum + other.sum, squares: self.squares + other.squares + between }
     }

@@ -71,7 +71,9 @@ fn align(mut operands: Vec<&mut Expr>, schema: &DFSchema) -> Result<()> {
     times::align_zones(&mut operands, &types);
     let computed = operands.iter().zip(&types).filter(|(operand, _)| !matches!(operand, Expr::Literal(..)));
     if let Some(float) = float_among(computed.map(|(_, of)| of)) {
-        operands.into_iter().zip(&types).filter(|(_, of)| of.is_decimal()).for_each(|of| convert(of.0, &float));
+        for of in operands.into_iter().zip(&types).filter(|(_, of)| of.is_decimal()) {
+            convert(of.0, &float);
+        }
     }
     Ok(())
 }
@@ -114,7 +116,9 @@ fn align_with_query(value: &mut Expr, query: &mut Subquery, schema: &DFSchema) -
 fn align_binary(BinaryExpr { left, op, right }: &mut BinaryExpr, schema: &DFSchema) -> Result<()> {
     let types = [left.get_type(schema)?, right.get_type(schema)?];
     if *op == Operator::Divide && types.iter().any(DataType::is_decimal) && float_among(&types).is_none() {
-        [&mut **left, &mut **right].into_iter().for_each(|operand| convert(operand, &DataType::Float64));
+        for operand in [&mut **left, &mut **right] {
+            convert(operand, &DataType::Float64);
+        }
     }
     times::align_dates([left, right], &types);
     if COMPARISONS.contains(op) {

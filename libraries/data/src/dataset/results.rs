@@ -146,11 +146,13 @@ impl Dataset {
     /// use actinic_data::Dataset;
     ///
     /// fn main() -> Result<(), Box<dyn std::error::Error>> {
-    ///     let (_rt, file) = (Runtime::init()?, tempfile::NamedTempFile::new()?);
+    ///     let _rt = Runtime::init()?;
+    ///     let file = tempfile::NamedTempFile::new()?;
     ///     let rows: String = (0..100).map(|x| format!("{},{}\n", x as f32 / 100.0, x as f32 / 50.0)).collect();
     ///     std::fs::write(&file, format!("x,y\n{rows}"))?;
     ///
-    ///     let (samples, mut slope) = (Dataset::read_csv(&file).materialize()?, 0.0);
+    ///     let samples = Dataset::read_csv(&file).materialize()?;
+    ///     let mut slope = 0.0;
     ///     for epoch in 0..5 {
     ///         for batch in samples.clone().shuffle(epoch).tensors(["x", "y"], 10)? {
     ///             slope -= 0.1 * batch?.as_slice().chunks(2).map(|row| (slope * row[0] - row[1]) * row[0]).sum::<f32>();

@@ -103,7 +103,8 @@ impl Chain {
 
     /// Submits the task, and returns its block.
     fn submit(&mut self, Next { job, mut blocks, right, after }: Next, shared: &Shared) -> BlockRef {
-        let (read, write) = (job.split.as_ref().map(|_| "read"), job.part.as_ref().map(|_| "write"));
+        let read = job.split.as_ref().map(|_| "read");
+        let write = job.part.as_ref().map(|_| "write");
         let steps =
             after.as_deref().into_iter().chain(read).chain(job.ops.iter().filter_map(|op| op.label())).chain(write);
         let mut steps: Vec<&str> = steps.collect();
@@ -150,7 +151,8 @@ impl Chain {
                 }
             }
         }
-        (next.job.part, next.job.needs_digest) = (input.part.clone(), shared.needs_digest);
+        next.job.part = input.part.clone();
+        next.job.needs_digest = shared.needs_digest;
         self.state = State::Finishing(self.submit(next, shared));
     }
 

@@ -72,7 +72,9 @@ impl Pools {
     }
 
     pub(super) fn on_ready(&mut self, ready: &HashSet<ObjectId>) {
-        self.0.values_mut().flatten().for_each(|actor| actor.calls.retain(|call| !ready.contains(&call.id())));
+        for actor in self.0.values_mut().flatten() {
+            actor.calls.retain(|call| !ready.contains(&call.id()));
+        }
     }
 
     /// Submits the function for a batch, unless all its actors are busy. Returns the result, and what `measure` makes of it.

@@ -107,7 +107,9 @@ fn widened(earlier: &[Column], added: &[Column], is_typed: bool) -> Result<Vec<C
         };
         match wider(&own.data_type(), &column.data_type()) {
             None if is_typed => {
-                let (name, earlier, found) = (&own.name, &own.of, &column.of);
+                let name = &own.name;
+                let earlier = &own.of;
+                let found = &column.of;
                 return Err(format!(
                     "its column `{name}` has the type {earlier}, and not {found}; use `Files::column_type`, or `cast` it"
                 ));

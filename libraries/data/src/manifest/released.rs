@@ -48,7 +48,9 @@ impl Marks {
             let has_hash = last > 0 || !names().any(|(_, name)| name.prefix == Name::prefix(0, None));
             let prefix = Name::prefix(last, has_hash.then(|| u128::from_str_radix(hash, 16).unwrap_or(0) as u32));
             let abandoned = names().filter(|(_, name)| name.write == last && name.prefix != prefix);
-            abandoned.for_each(|(_, name)| manifest.discard(name.prefix));
+            for (_, name) in abandoned {
+                manifest.discard(name.prefix);
+            }
             let program = text_of(folder, PROGRAM)?.unwrap_or_default();
             manifest.open.push(OpenWrite {
                 token: TOKEN.to_owned(),

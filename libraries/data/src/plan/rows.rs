@@ -49,7 +49,8 @@ pub(super) fn slice(all: Prepared, range: Range<u64>, limits: Limits) -> Prepare
     Prepared::new(all.empty, move || {
         let plan = (all.start)()?;
         let signature = format!("{} blocks with the rows {range:?}", plan.signature);
-        let (has_functions, count) = (plan.has_functions, if range.end == u64::MAX { plan.blocks } else { Some(1) });
+        let has_functions = plan.has_functions;
+        let count = if range.end == u64::MAX { plan.blocks } else { Some(1) };
         let mut blocks = Some(Blocks::new(plan, limits, Order::OfInputs, false)?);
         let mut passed = 0;
         let mut has_given_rows = false;

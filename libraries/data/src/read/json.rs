@@ -136,7 +136,9 @@ impl<'a, 'f> Columns<'a, 'f> {
 
     /// Adds an object as one row. With `is_strict`, returns an error message if a field has a value but no column.
     pub(super) fn push(&mut self, object: Option<Object<'a>>, is_strict: bool) -> Option<String> {
-        self.values.iter_mut().for_each(|values| values.push(None));
+        for values in &mut self.values {
+            values.push(None);
+        }
         let mut unknown = None;
         for (name, value) in object?.0 {
             match self.positions.get(&*name).and_then(|at| self.values[*at].last_mut()) {
@@ -166,7 +168,9 @@ pub(super) fn convert(values: &[Raw<'_>], field: &Field, spelling: &Spelling) ->
                 Err(_) => (0..values.len()).filter(|row| by_arrow(&values[*row..=*row], field).is_err()).collect(),
             };
             let mut good = values.to_vec();
-            bad.iter().for_each(|row| good[*row] = None);
+            for row in &bad {
+                good[*row] = None;
+            }
             Ok((by_arrow(&good, field)?, bad.into_iter().map(misfit).collect()))
         }
         _ => {

@@ -42,7 +42,9 @@ impl<R: Read> Read for ArrayLines<R> {
         if count == 0 && !buffer.is_empty() && self.depth > 0 {
             return Err(io::Error::other("its array of JSON has no end; is the file cut off?"));
         }
-        buffer[..count].iter_mut().for_each(|byte| *byte = self.replace(*byte));
+        for byte in &mut buffer[..count] {
+            *byte = self.replace(*byte);
+        }
         Ok(count)
     }
 }

@@ -105,14 +105,18 @@ impl Shape {
                 *float = *float && (value.ends_with("E9999") || Spelling::default().float(value).is_some());
             }
             (Self::List(item), b'[') => {
-                json::items(value).into_iter().flatten().flatten().for_each(|of| item.add(of, level + 1, only_widens))
+                for of in json::items(value).into_iter().flatten().flatten() {
+                    item.add(of, level + 1, only_widens);
+                }
             }
             (Self::Object(keys), b'{') => {
                 keys.objects += 1;
                 for (name, value) in json::object(value).into_iter().flat_map(|object| object.0) {
                     keys.values += 1;
                     let field = keys.shapes.entry(name.into_owned());
-                    value.into_iter().for_each(|value| field.add(value, level + 1, only_widens));
+                    if let Some(value) = value {
+                        field.add(value, level + 1, only_widens);
+                    }
                 }
                 if keys.shapes.len() > RARE_KEYS_MAX && 10 * keys.values < keys.objects * keys.shapes.len() as u64 {
                     *self = Self::Map(Box::new(std::mem::take(keys).into_values()));
@@ -120,7 +124,9 @@ impl Shape {
             }
             (Self::Map(item), b'{') => {
                 let values = json::object(value).into_iter().flat_map(|object| object.0).filter_map(|of| of.1);
-                values.for_each(|value| item.add(value, level + 2, only_widens));
+                for value in values {
+                    item.add(value, level + 2, only_widens);
+                }
             }
             _ if only_widens => {}
             _ => *self = Self::Text,

@@ -60,7 +60,8 @@ impl<'a> Reading<'a> {
             };
             let is_blank = is_blank(text, &fields);
             rows.extend((!is_blank).then_some(Row { start, end, fields, follows_blank }));
-            (start, follows_blank) = (end, is_blank);
+            start = end;
+            follows_blank = is_blank;
         }
         Self { text, dialect, rows }
     }
@@ -291,7 +292,8 @@ impl<'a> Cells<'a> {
     }
 
     fn add(&self, fields: &[Span], start: usize, batch: &mut Batch<'a>) -> Result<(), String> {
-        let (width, found) = (self.layout.names.len(), fields.len());
+        let width = self.layout.names.len();
+        let found = fields.len();
         if found < width && !self.settings.pads_rows {
             return Err(format!("it has {found} of {width} fields; `Files::pad_short_rows` adds nulls"));
         }
@@ -304,7 +306,9 @@ impl<'a> Cells<'a> {
             let is_value = |of: &&Span| of.start < of.end || (of.is_quoted && self.layout.has_empty_texts);
             match fields.get(*position).filter(is_value).map(|field| self.text_of(*field)) {
                 Some(None) => {
-                    batch.columns[..at].iter_mut().for_each(|column| drop(column.pop()));
+                    for column in &mut batch.columns[..at] {
+                        column.pop();
+                    }
                     return Err(format!("the column `{}` {NOT_UTF8}", self.layout.names[*position]));
                 }
                 text => {

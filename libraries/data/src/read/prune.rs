@@ -49,7 +49,9 @@ impl Pruner {
     fn keeps(&self, statistics: &dyn PruningStatistics) -> Vec<bool> {
         let mut is_kept = vec![true; statistics.num_containers()];
         for may_match in self.predicates.iter().filter_map(|predicate| predicate.prune(statistics).ok()) {
-            is_kept.iter_mut().zip(may_match).for_each(|(is_kept, may_match)| *is_kept &= may_match);
+            for (is_kept, may_match) in is_kept.iter_mut().zip(may_match) {
+                *is_kept &= may_match;
+            }
         }
         is_kept
     }

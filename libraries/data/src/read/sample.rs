@@ -87,9 +87,12 @@ fn sample_csv(
         // Tasks report the bad rows.
         while let Some(batch) = cells.next(rows(progress), &mut Vec::new()) {
             for (texts, position) in batch.columns.iter().zip(&positions) {
-                let (column, texts) = (&mut columns[own[*position]], texts.iter().flatten());
+                let column = &mut columns[own[*position]];
+                let texts = texts.iter().flatten();
                 if column.is_open(progress) {
-                    texts.for_each(|text| column.guess.add(text));
+                    for text in texts {
+                        column.guess.add(text);
+                    }
                 } else if column.reads_on(progress) {
                     column.guess.widen(texts.map(|text| &**text));
                 }
@@ -129,7 +132,8 @@ pub(super) fn of_csv(
     let delimiter = delimiters.find(|delimiter| *delimiter != b',').unwrap_or(b',');
     // Other columns can raise a doubt, but never turn a point into a mark of thousands.
     let shows = |has_comma| columns.iter().any(|column| column.guess.shows_comma(delimiter) == Some(has_comma));
-    let (shows_comma, may_have_comma) = (shows(true), delimiter == b';' && !shows(false));
+    let shows_comma = shows(true);
+    let may_have_comma = delimiter == b';' && !shows(false);
     let reading = |Column { name, guess, is_needed }: &Column| {
         let read = |doubts_point| {
             guess.reading(Doubts { has_comma: options.hints.has_decimal_comma, delimiter, doubts_point })
@@ -208,7 +212,9 @@ pub(super) fn of_json(options: &Files, files: &[File], is_needed: &dyn Fn(&str) 
                     fields.bytes += (name.len() + value.map_or(0, str::len) + 4) as u64;
                     let value = value.filter(|_| is_needed(&name));
                     let shape = fields.shapes.entry(name.into_owned());
-                    value.into_iter().for_each(|value| shape.add(value, 0, only_widens));
+                    if let Some(value) = value {
+                        shape.add(value, 0, only_widens);
+                    }
                 }
                 if progress.rows_left == 1 {
                     open = fields.lacking(is_needed);
@@ -254,7 +260,11 @@ pub(super) fn of_partitions<'a>(
             (_, Some(recorded)) => *known = wider(known, recorded).unwrap_or(DataType::Utf8),
             // Null has a name of its own.
             (Some(value), None) if is_null_text(value) || value.trim() != value => *known = DataType::Utf8,
-            (value, None) => value.iter().for_each(|value| guess.add(value)),
+            (value, None) => {
+                if let Some(value) = value {
+                    guess.add(value);
+                }
+            }
         }
     }
     let reading = |(name, guess, known): (&String, Guess, DataType)| {

@@ -109,7 +109,11 @@ impl Files {
         for (name, (of, spelling)) in sample::of_partitions(self.hints.date_format.as_deref(), values.into_iter()) {
             match position(columns, &name).map(|at| &mut columns[at]) {
                 Some(stored) if stored.0.data_type().is_null() => *stored = named((name, (of, spelling))),
-                Some((stored, _)) => wider(stored.data_type(), &of).into_iter().for_each(|of| stored.set_data_type(of)),
+                Some((stored, _)) => {
+                    if let Some(of) = wider(stored.data_type(), &of) {
+                        stored.set_data_type(of);
+                    }
+                }
                 None => columns.push(named((name, (of, spelling)))),
             }
         }

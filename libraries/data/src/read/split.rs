@@ -111,7 +111,8 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn read(&mut self, portion: &Portion) -> Result<()> {
-        let (stamp, settings) = (&self.file.stamp, &self.columns.settings);
+        let stamp = &self.file.stamp;
+        let settings = &self.columns.settings;
         match portion {
             Portion::Rows(rows) => {
                 let (values, count) = parquet::read(stamp, rows, self.columns.fields())?;
@@ -187,7 +188,8 @@ impl Reader<'_> {
                 }
                 let (column, bad) = spelling.convert(texts, fields[at].data_type())?;
                 let text = |row: usize| texts[row].as_deref().unwrap_or_default();
-                let (name, to) = (fields[at].name(), fields[at].data_type());
+                let name = fields[at].name();
+                let to = fields[at].data_type();
                 faults.extend(bad.into_iter().map(|row| spelling.misfit(batch.starts[row], name, text(row), to)));
                 values[at] = Some(column);
             }

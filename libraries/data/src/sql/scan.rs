@@ -168,9 +168,11 @@ pub(super) fn move_into_tasks(plan: Operator) -> Result<Operator> {
         let aggregation = operator.downcast_ref::<AggregateExec>();
         let moved: Operator = match aggregation.map(|of| (of, of.mode())) {
             Some((whole, AggregateMode::Single)) => {
-                let (keys, functions, filters) =
-                    (whole.group_expr(), whole.aggr_expr().to_vec(), whole.filter_expr().to_vec());
-                let (input, columns) = (children[0].clone(), whole.input_schema());
+                let keys = whole.group_expr();
+                let functions = whole.aggr_expr().to_vec();
+                let filters = whole.filter_expr().to_vec();
+                let input = children[0].clone();
+                let columns = whole.input_schema();
                 let partial = AggregateExec::try_new(
                     AggregateMode::Partial,
                     keys.clone(),
@@ -179,7 +181,8 @@ pub(super) fn move_into_tasks(plan: Operator) -> Result<Operator> {
                     input,
                     columns.clone(),
                 )?;
-                let (functions, filters) = (partial.aggr_expr().to_vec(), vec![None; partial.aggr_expr().len()]);
+                let functions = partial.aggr_expr().to_vec();
+                let filters = vec![None; partial.aggr_expr().len()];
                 let partials = Arc::new(scan.with(Arc::new(partial))?);
                 Arc::new(AggregateExec::try_new(
                     AggregateMode::Final,
@@ -251,7 +254,8 @@ impl ExecutionPlan for Scan {
 
     /// The pipeline starts at the first poll, and each poll blocks.
     fn execute(&self, _: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let (dataset, schema) = (self.dataset()?, self.schema());
+        let dataset = self.dataset()?;
+        let schema = self.schema();
         let mut blocks = None;
         let tables = std::iter::from_fn(move || {
             match blocks.get_or_insert_with(|| dataset.blocks(Order::OfInputs).map_err(Some)) {

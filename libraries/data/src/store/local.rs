@@ -55,7 +55,8 @@ pub(super) fn list(root: &Path) -> Result<Vec<Entry>> {
         }
         for entry in entries {
             let entry = entry.map_err(Error::of_file(&folder))?;
-            let (path, name) = (entry.path(), entry.file_name());
+            let path = entry.path();
+            let name = entry.file_name();
             let name = name.to_string_lossy();
             let is_hidden = name.starts_with(['.', '_']);
             match fs::metadata(&path) {

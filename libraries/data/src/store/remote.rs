@@ -169,7 +169,8 @@ impl Object {
         if self.is_http() {
             return super::concurrently(ranges, |range| web::read(self, stamp, range));
         }
-        let (ranges, expected) = (ranges.to_vec(), stamp.clone());
+        let ranges = ranges.to_vec();
+        let expected = stamp.clone();
         let read = self.request(Traffic::Ordinary, |store, path| async move {
             let fetch = |range| fetch(store.clone(), path.clone(), expected.clone(), range);
             match object_store::coalesce_ranges(&ranges, fetch, object_store::OBJECT_STORE_COALESCE_DEFAULT).await {
@@ -265,7 +266,9 @@ fn version_of(meta: &ObjectMeta) -> String {
 /// Fails with `Precondition` if the object has changed.
 async fn fetch(store: Store, path: Path, expected: Stamp, range: Range<u64>) -> StoreResult<Bytes> {
     let get = |start: u64| {
-        let (store, path, expected) = (store.clone(), path.clone(), expected.clone());
+        let store = store.clone();
+        let path = path.clone();
+        let expected = expected.clone();
         let options = GetOptions::new().with_range(Some(start..range.end.min(start + REQUEST_BYTES_MAX)));
         async move {
             let found = store.get_opts(&path, options).await?;

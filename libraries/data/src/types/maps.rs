@@ -27,7 +27,8 @@ pub(super) fn as_maps(structs: &StructArray, entry: &FieldRef) -> Result<ArrayRe
     let (DataType::Struct(fields), Some([key, value])) = (entry.data_type(), key_and_value(entry)) else {
         return Err(Error::Invalid(format!("the entries of a map cannot have the type {}", entry.data_type())));
     };
-    let (mut cells, mut lengths) = (Vec::new(), Vec::new());
+    let mut cells = Vec::new();
+    let mut lengths = Vec::new();
     let nulls: Vec<_> = structs.columns().iter().map(|column| column.logical_nulls()).collect();
     for row in 0..structs.len() {
         let has_value = |at: &usize| structs.is_valid(row) && nulls[*at].as_ref().is_none_or(|of| of.is_valid(row));

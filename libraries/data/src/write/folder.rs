@@ -261,7 +261,8 @@ impl Folder {
         let ended = self.ended_runs()?;
         let token = &self.presence.token;
         let commit = Commit { token: token.clone(), files, is_empty };
-        let (earlier, is_typed) = (self.kept_columns(), self.format == Format::Parquet);
+        let earlier = self.kept_columns();
+        let is_typed = self.format == Format::Parquet;
         // The inner error ends the write for good.
         let refusal = self.update(|manifest| {
             if manifest.has_committed(token) {

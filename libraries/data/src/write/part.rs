@@ -116,7 +116,8 @@ impl Part {
         let mut paths = vec![String::new(); table.num_rows()];
         for name in &self.shape.partitions {
             let values = column(table, name)?;
-            let (texts, nulls) = (ArrayFormatter::try_new(&values, &FormatOptions::default())?, values.logical_nulls());
+            let texts = ArrayFormatter::try_new(&values, &FormatOptions::default())?;
+            let nulls = values.logical_nulls();
             for (row, path) in paths.iter_mut().enumerate() {
                 let is_null = nulls.as_ref().is_some_and(|nulls| nulls.is_null(row));
                 let value = if is_null { NULL_PARTITION.to_owned() } else { texts.value(row).try_to_string()? };
@@ -129,7 +130,9 @@ impl Part {
             }
         }
         let mut rows = BTreeMap::<String, Vec<u32>>::new();
-        paths.into_iter().zip(0..).for_each(|(path, row)| rows.entry(path).or_default().push(row));
+        for (path, row) in paths.into_iter().zip(0..) {
+            rows.entry(path).or_default().push(row);
+        }
         if rows.len() > PARTITIONS_MAX {
             let reason =
                 format!("a block has {} values of `partition_by`, and {PARTITIONS_MAX} are allowed", rows.len());

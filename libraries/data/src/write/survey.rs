@@ -81,7 +81,9 @@ impl Survey {
         let removed = manifest.missing(|path| made.contains(path)).0.into_iter().map(str::to_owned).collect();
         let garbage = made.difference(&listed).filter_map(|path| Name::parse(path));
         let mut swept = manifest.discarded().clone();
-        garbage.for_each(|name| _ = swept.remove(name.prefix));
+        for name in garbage {
+            swept.remove(name.prefix);
+        }
         Ok(Self { manifest, removed, swept, entries, is_stored })
     }
 

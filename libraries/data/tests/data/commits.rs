@@ -56,7 +56,8 @@ fn pause(block: RecordBatch, reached: PathBuf, gate: PathBuf) -> RecordBatch {
 }
 
 fn paused(number: i64, folder: &Path) -> Dataset {
-    let (reached, gate) = (folder.join(format!("reached {number}")), folder.join(format!("gate {number}")));
+    let reached = folder.join(format!("reached {number}"));
+    let gate = folder.join(format!("gate {number}"));
     write_of(number).map_batches(move |block| pause.remote(block, reached.clone(), gate.clone()))
 }
 
@@ -114,7 +115,8 @@ fn run_writer(writer: Writer, number: i64, delay: Duration, place: &Place, folde
 /// In each round, three writers and a reader run at once. `on_disk` has the files.
 fn interleave(place: &Place, on_disk: &Path, folder: &Path, rounds: i64) {
     let seed = std::env::var("ACTINIC_SIM_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    let (mut random, rt) = (fastrand::Rng::with_seed(seed), Runtime::current().unwrap());
+    let mut random = fastrand::Rng::with_seed(seed);
+    let rt = Runtime::current().unwrap();
     let append = |number| assert_eq!(run_writer(Writer::Appends, number, Duration::ZERO, place, folder), Some(true));
     append(0);
     let mut before = BTreeSet::from([0]);
@@ -125,7 +127,8 @@ fn interleave(place: &Place, on_disk: &Path, folder: &Path, rounds: i64) {
         let writers = [first, random.choice([Appends, FailsToAppend]).unwrap(), last];
         let (outcomes, seen) = std::thread::scope(|scope| {
             let start = |(writer, number): (Writer, i64)| {
-                let (delay, rt) = (Duration::from_millis(random.u64(..200)), &rt);
+                let delay = Duration::from_millis(random.u64(..200));
+                let rt = &rt;
                 // A child process runs the test with the name of its thread.
                 let thread = std::thread::Builder::new().name(std::thread::current().name().unwrap().to_owned());
                 let run = move || (rt.enter(), run_writer(writer, number, delay, place, folder)).1;
@@ -199,7 +202,9 @@ fn writers_readers_failures_and_kills_interleave_on_s3() {
 #[test]
 fn two_equal_appends_that_overlap_both_count() {
     let Some(server) = Minio::start("two_equal_appends_that_overlap_both_count") else { return };
-    let (rt, folder, place) = (Runtime::init().unwrap(), folder_of([("gate 1", "")]), Place::s3(&server.address));
+    let rt = Runtime::init().unwrap();
+    let folder = folder_of([("gate 1", "")]);
+    let place = Place::s3(&server.address);
     write_of(0).write(place.output()).unwrap();
     std::thread::scope(|scope| {
         let start = || {
@@ -222,7 +227,8 @@ fn two_equal_appends_that_overlap_both_count() {
 #[test]
 fn a_commit_with_a_lost_answer_counts_once() {
     let Some(server) = Minio::start("a_commit_with_a_lost_answer_counts_once") else { return };
-    let (_rt, target) = (Runtime::init().unwrap(), server.address.clone());
+    let _rt = Runtime::init().unwrap();
+    let target = server.address.clone();
     let place = Place::s3(&serve(move |head, body| {
         let answer = stores::forward(&target, head, body);
         if head.starts_with("PUT /test/table/_manifest") {
@@ -231,14 +237,17 @@ fn a_commit_with_a_lost_answer_counts_once() {
             answer
         }
     }));
-    (0..2).for_each(|number| assert_eq!(write_of(number).write(place.output().append()).unwrap().rows, 250));
+    for number in 0..2 {
+        assert_eq!(write_of(number).write(place.output().append()).unwrap().rows, 250);
+    }
     assert_eq!(place.writes().unwrap(), [0, 1].into());
 }
 
 #[test]
 fn a_store_without_conditional_puts_needs_a_sole_writer() {
     let Some(server) = Minio::start("a_store_without_conditional_puts_needs_a_sole_writer") else { return };
-    let (_rt, target) = (Runtime::init().unwrap(), server.address.clone());
+    let _rt = Runtime::init().unwrap();
+    let target = server.address.clone();
     let place = Place::s3(&serve(move |head, body| match head.contains("\r\nif-") && head.starts_with("PUT") {
         true => b"HTTP/1.1 200 OK\r\netag: \"0\"\r\ncontent-length: 0\r\nconnection: close\r\n\r\n".to_vec(),
         false => stores::forward(&target, head, body),
@@ -255,7 +264,8 @@ fn a_store_without_conditional_puts_needs_a_sole_writer() {
 
 #[test]
 fn a_partition_shows_the_last_complete_write() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let output = || Output::parquet(&folder).partition_by(["key"]);
     from_rows(&[[Some(1), Some(7)]]).write(output()).unwrap();
     for failed in [output().overwrite(), output().append()] {
@@ -268,10 +278,14 @@ fn a_partition_shows_the_last_complete_write() {
 
 #[test]
 fn changes_by_hand_lose_no_row_unseen() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
-    let (place, table) = (Place::local(folder.path()), folder.path().join("table"));
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let place = Place::local(folder.path());
+    let table = folder.path().join("table");
     let append = |number| write_of(number).write(place.output().partition_by(["key"]).append()).unwrap();
-    (0..2).for_each(|number| _ = append(number));
+    for number in 0..2 {
+        let _ = append(number);
+    }
     fs::remove_file(table.join("_SUCCESS")).unwrap();
     append(2);
     assert_eq!(place.writes().unwrap(), [0, 1, 2].into());

@@ -27,7 +27,8 @@ fn files_are_chosen_by_patterns_and_matched_by_their_columns() {
 
 #[test]
 fn parquet_files_can_gain_and_widen_columns() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, query: &str| {
         sql(query, [("none", from_rows(&[]))]).write_parquet(folder.path().join(name)).unwrap()
     };
@@ -46,7 +47,8 @@ fn parquet_files_can_gain_and_widen_columns() {
 
 #[test]
 fn a_filter_reads_only_the_row_groups_that_can_match() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     from_rows(&numbers(300)).write_parquet(&folder).unwrap();
     // The pages of the first file become invalid, and its footer stays.
     let first = folder.path().join("part-00000000.parquet");
@@ -65,7 +67,8 @@ fn a_filter_reads_only_the_row_groups_that_can_match() {
 
 #[test]
 fn small_files_share_a_block_and_empty_blocks_give_no_file() {
-    let (_rt, out) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let out = tempfile::tempdir().unwrap();
     let folder = folder_of((0..300).map(|n| (format!("{n:03}.csv"), format!("n\n{n}\n"))));
     let write = |name: &str, condition| {
         Dataset::read_csv(&folder).filter(condition).write_parquet(out.path().join(name)).unwrap().files
@@ -76,7 +79,8 @@ fn small_files_share_a_block_and_empty_blocks_give_no_file() {
 
 #[test]
 fn partitions_keep_any_text_and_resume_by_blocks() {
-    let (_rt, out) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let out = tempfile::tempdir().unwrap();
     let folder = folder_of([(
         "a.jsonl",
         "{\"k\":\"../a b%\",\"n\":1}\n{\"n\":2}\n{\"k\":\"\",\"n\":3}\n{\"k\":\"NA\",\"n\":4}\n",
@@ -101,8 +105,9 @@ fn partitions_keep_any_text_and_resume_by_blocks() {
 
 #[test]
 fn a_failed_append_or_overwrite_loses_no_earlier_row() {
-    let (_rt, out, fault) =
-        (Runtime::init().unwrap(), tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let out = tempfile::tempdir().unwrap();
+    let fault = tempfile::NamedTempFile::new().unwrap();
     let path = fault.path().to_owned();
     let failing = from_rows(&numbers(300)).map_batches(move |block| fail_at.remote(block, 299, path.clone()));
     let count = || Dataset::read_csv(&out).count().unwrap();
@@ -122,7 +127,8 @@ fn a_failed_append_or_overwrite_loses_no_earlier_row() {
 
 #[test]
 fn an_append_that_would_break_the_table_is_refused_before_it_writes() {
-    let (_rt, out) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let out = tempfile::tempdir().unwrap();
     let append = |text: &str, keys: &[&str]| {
         let folder = folder_of([("a.csv", format!("day,zip,price\n{text}"))]);
         Dataset::read_csv(&folder).write(Output::parquet(&out).partition_by(keys).append())

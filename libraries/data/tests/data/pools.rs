@@ -17,14 +17,18 @@ impl Model {
     }
 
     fn infer(&mut self, batch: RecordBatch) -> RecordBatch {
-        self.gate.iter().for_each(|gate| gate.get().unwrap());
+        if let Some(gate) = &self.gate {
+            gate.get().unwrap();
+        }
         batch_of(&vec![[Some(self.number), Some(batch.num_rows() as i64)]; batch.num_rows()])
     }
 
     /// Opens the gate for the other actor once it has seen this value.
     fn infer_and_open(&mut self, batch: RecordBatch, gate: Queue<()>, last: i64) -> RecordBatch {
         if rows_of(&batch).iter().any(|row| row[1] == Some(last)) {
-            (0..2).for_each(|_| gate.put(()).unwrap());
+            for _ in 0..2 {
+                gate.put(()).unwrap();
+            }
         }
         self.infer(batch)
     }
@@ -80,7 +84,8 @@ fn the_memory_limit_grows_with_the_cpus() {
         rt.put(RecordBatch::from(table)).unwrap()
     };
     // 24 of these blocks need more than 1 GiB. The first one runs alone.
-    let (arrivals, blocks) = (Queue::new(99), [block(0)].into_iter().chain(vec![block(1); 24]));
+    let arrivals = Queue::new(99);
+    let blocks = [block(0)].into_iter().chain(vec![block(1); 24]);
     let met = Dataset::from_blocks(blocks).map_batches(move |batch| meet.remote(batch, arrivals.clone(), 24));
     assert_eq!(met.count().unwrap(), 25);
 }

@@ -78,7 +78,8 @@ fn compare(seeds: std::ops::Range<u64>) {
     };
     let folder = tempfile::tempdir().unwrap();
     for seed in seeds {
-        let (mut random, own) = (fastrand::Rng::with_seed(seed), folder.path().join(seed.to_string()));
+        let mut random = fastrand::Rng::with_seed(seed);
+        let own = folder.path().join(seed.to_string());
         let tables = TABLES.map(|name| {
             let block = actinic::put(table(&mut random, name)).unwrap();
             Dataset::from_blocks([block]).write_parquet(own.join(name)).unwrap();

@@ -54,7 +54,8 @@ both! {
 fn a_resumed_write_also_widens_the_files_of_its_earlier_run() {
     let _rt = Runtime::builder().num_cpus(2).init().unwrap();
     let folder = folder_of([("failing", "200")]);
-    let (failing, output) = (folder.path().join("failing"), folder.path().join("output"));
+    let failing = folder.path().join("failing");
+    let output = folder.path().join("output");
     scored(&failing).parallelism(1).write_parquet(&output).unwrap_err();
     assert_eq!(types_in_files(&output), ["Int64"; 2]);
     fs::remove_file(&failing).unwrap();
@@ -91,7 +92,8 @@ fn limit_skip_and_split_agree_after_each_kind_of_join() {
         let joined = read("left.csv").join(read("right.csv"), ["id"], kind);
         for dataset in [joined.clone(), joined.sort(["x"])] {
             let (first, second) = dataset.split(0.5).unwrap();
-            let (first, second) = (ids(first), ids(second));
+            let first = ids(first);
+            let second = ids(second);
             let half = first.len() as u64;
             assert_eq!(ids(dataset.clone().limit(half).select(["id"])), first, "{kind:?}");
             assert_eq!(ids(dataset.clone().select(["id", "x"]).limit(half)), first, "{kind:?}");

@@ -88,8 +88,8 @@ fn aggregates_merge_across_blocks() {
 #[test]
 fn columns_are_renamed_joined_and_united_by_name() {
     let _rt = Runtime::init().unwrap();
-    let (orders, people) =
-        (table("SELECT 1 AS id, 7 AS buyer"), table("SELECT * FROM (VALUES (7, 'a'), (8, 'b')) AS t(id, name)"));
+    let orders = table("SELECT 1 AS id, 7 AS buyer");
+    let people = table("SELECT * FROM (VALUES (7, 'a'), (8, 'b')) AS t(id, name)");
     let joined = orders.clone().join_on(people.clone(), [("buyer", "id")], JoinKind::Full);
     assert_eq!(shown(&joined), "id:Int64 buyer:Int64 name:Utf8 | 1 7 a | null 8 b");
     assert_eq!(
@@ -114,7 +114,8 @@ fn shards_and_splits_divide_one_block() {
 
 #[test]
 fn a_wrong_name_fails_before_any_task() {
-    let (rt, folder) = (Runtime::init().unwrap(), folder_of([("a.csv", "city,km\nOslo,3\n")]));
+    let rt = Runtime::init().unwrap();
+    let folder = folder_of([("a.csv", "city,km\nOslo,3\n")]);
     let trips = Dataset::read_csv(&folder);
     assert_fails(
         &trips.clone().group_by(["City"], [Aggregate::count()]),
@@ -150,7 +151,8 @@ fn sql_has_the_guards_of_the_methods() {
         ("none.csv", "v\n"),
         ("late.jsonl", "{\"a\":1}\n{\"a\":2,\"b\":3}\n"),
     ];
-    let (_rt, folder) = (Runtime::init().unwrap(), folder_of(files));
+    let _rt = Runtime::init().unwrap();
+    let folder = folder_of(files);
     let csv = |name| (name, Dataset::read_csv(folder.path().join(format!("{name}.csv"))));
     let late = ("late", Dataset::read(Files::json_lines(folder.path().join("late.jsonl")).sample_rows(1)));
     let query =
@@ -190,7 +192,9 @@ fn sql_has_the_guards_of_the_methods() {
         ("SELECT * FROM prices TABLESAMPLE (10 PERCENT)", "`Dataset::shuffle`"),
         ("SELECT * FROM orders NATURAL FULL JOIN customers", "`ON`"),
     ];
-    refusals.into_iter().for_each(|(text, reason)| assert_fails(&query(text), &[reason]));
+    for (text, reason) in refusals {
+        assert_fails(&query(text), &[reason]);
+    }
 }
 
 #[test]

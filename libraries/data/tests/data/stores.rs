@@ -20,7 +20,8 @@ pub(super) fn at(output: Output, address: &str) -> Output {
 
 /// Serves one request on each connection. `answer` gets its head without the last line, and its body. Returns the address.
 pub(super) fn serve(answer: impl Fn(&str, &[u8]) -> Vec<u8> + Send + Sync + 'static) -> String {
-    let (listener, answer) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(answer));
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let answer = Arc::new(answer);
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
         for socket in listener.incoming().flatten() {
@@ -41,7 +42,8 @@ pub(super) fn serve(answer: impl Fn(&str, &[u8]) -> Vec<u8> + Send + Sync + 'sta
 }
 
 pub(super) fn forward(target: &str, head: &str, body: &[u8]) -> Vec<u8> {
-    let (mut socket, mut response) = (TcpStream::connect(target).unwrap(), Vec::new());
+    let mut socket = TcpStream::connect(target).unwrap();
+    let mut response = Vec::new();
     socket.write_all(&[head.as_bytes(), b"\r\nconnection: close\r\n\r\n", body].concat()).unwrap();
     socket.read_to_end(&mut response).unwrap();
     response
@@ -52,8 +54,10 @@ type Faults = Arc<[AtomicU64; 2]>;
 
 /// Throttles each seventh request and cuts each eleventh response. It also cuts the first long listing.
 fn unreliable(server: &Minio) -> (String, Faults) {
-    let (target, faults, requests, listings) =
-        (server.address.clone(), Faults::default(), AtomicU64::new(0), AtomicU64::new(0));
+    let target = server.address.clone();
+    let faults = Faults::default();
+    let requests = AtomicU64::new(0);
+    let listings = AtomicU64::new(0);
     let counted = faults.clone();
     let address = serve(move |head, body| {
         let number = requests.fetch_add(1, SeqCst);
@@ -75,7 +79,8 @@ fn unreliable(server: &Minio) -> (String, Faults) {
 #[test]
 fn more_than_a_page_of_keys_survives_throttling_and_cuts() {
     let Some(server) = Minio::start("more_than_a_page_of_keys_survives_throttling_and_cuts") else { return };
-    let (_rt, (proxy, faults)) = (Runtime::init().unwrap(), unreliable(&server));
+    let _rt = Runtime::init().unwrap();
+    let (proxy, faults) = unreliable(&server);
     let output = Output::json_lines("s3://test/many keys").file_rows(1);
     assert_eq!(from_rows(&numbers(1_050)).write(at(output, &proxy)).unwrap().files, 1_050);
     let all = read(Files::json_lines("s3://test/many keys/*.jsonl").sample_rows(5), &proxy)
@@ -120,7 +125,8 @@ fn errors_of_a_store_name_the_object_and_no_secret() {
 
 #[test]
 fn a_web_server_needs_no_ranges() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     from_rows(&numbers(50)).write_parquet(&folder).unwrap();
     let file = fs::read(folder.path().join("part-00000000.parquet")).unwrap();
     let address = serve(move |head, _| {
@@ -139,7 +145,9 @@ fn a_web_server_needs_no_ranges() {
 #[test]
 fn a_large_file_goes_in_parts_and_repeats_only_one() {
     let Some(server) = Minio::start("a_large_file_goes_in_parts_and_repeats_only_one") else { return };
-    let (_rt, target, parts) = (Runtime::init().unwrap(), server.address.clone(), Arc::new(AtomicU64::new(0)));
+    let _rt = Runtime::init().unwrap();
+    let target = server.address.clone();
+    let parts = Arc::new(AtomicU64::new(0));
     let counted = parts.clone();
     let proxy = serve(move |head, body| match head.contains("partNumber=").then(|| counted.fetch_add(1, SeqCst)) {
         Some(0) => b"HTTP/1.1 503 Slow Down\r\ncontent-length: 0\r\nconnection: close\r\n\r\n".to_vec(),
@@ -195,9 +203,12 @@ fn a_profile_and_plain_http_need_no_variables_and_no_certificates() {
         (".aws/config", "[profile work]\nregion = us-east-1\n"),
         ("roots/none", ""),
     ]);
-    let (endpoint, roots) = (format!("http://{}", server.address), home.path().join("roots"));
+    let endpoint = format!("http://{}", server.address);
+    let roots = home.path().join("roots");
     let mut command = child(home.path());
-    std::env::vars().filter(|(name, _)| name.starts_with("AWS_")).for_each(|(name, _)| _ = command.env_remove(name));
+    for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("AWS_")) {
+        command.env_remove(name);
+    }
     command
         .env("HOME", home.path())
         .env("AWS_PROFILE", "work")

@@ -129,7 +129,8 @@ fn ordinary_files_need_no_option() {
 
 #[test]
 fn ids_as_keys_become_a_map() {
-    let (_rt, out) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let out = tempfile::tempdir().unwrap();
     let text: String =
         (0..3_000).map(|id| format!("{{\"id\":{id},\"scores\":{{\"u{id}\":{}}}}}\n", id as f64 / 2.0)).collect();
     let (rows, _folder) = read("a.jsonl", text, |files| files);
@@ -197,7 +198,8 @@ fn json_keeps_each_value_and_ignores_unused_fields() {
 
 #[test]
 fn written_texts_come_back_unchanged() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let texts = ["", " ", "=1+1", "a\"b,\n", "01234"].map(|text| Some(text.to_owned()));
     let rows: Vec<(Option<String>, i64)> = texts.into_iter().chain([None]).cycle().zip(-3..900).collect();
     #[derive(serde::Serialize)]

@@ -62,8 +62,9 @@ impl Terms<'_> {
     }
 
     fn case(&mut self, depth: u32, value: fn(&mut Self, u32) -> Term) -> Term {
-        let (Term(a, condition), Term(b, then), Term(c, other)) =
-            (self.condition(depth), value(self, depth), value(self, depth));
+        let Term(a, condition) = self.condition(depth);
+        let Term(b, then) = value(self, depth);
+        let Term(c, other) = value(self, depth);
         Term(format!("(CASE WHEN {a} THEN {b} ELSE {c} END)"), when(condition, then, other))
     }
 
@@ -78,7 +79,8 @@ impl Terms<'_> {
             6..=9 => binary(self.number(inner), self.pick(&["+", "-", "*"]), self.number(inner)),
             // The methods divide integers as floats.
             10 | 11 if self.is_for_methods => {
-                let (Term(a, left), Term(b, right)) = (self.number(inner), self.number(inner));
+                let Term(a, left) = self.number(inner);
+                let Term(b, right) = self.number(inner);
                 Term(format!("(CAST({a} AS DOUBLE) / {b})"), left / right)
             }
             10 | 11 => binary(self.number(inner), "/", self.number(inner)),
@@ -181,7 +183,8 @@ impl Terms<'_> {
 
     /// A call of an aggregate function with a number as its result.
     pub(super) fn aggregate(&mut self) -> String {
-        let (number, plain) = (self.number(1).0, self.column("inf").0);
+        let number = self.number(1).0;
+        let plain = self.column("inf").0;
         let all = [
             "count(*)".to_owned(),
             format!("count({number})"),

@@ -14,10 +14,12 @@ pub(super) struct Case {
 const JOINS: [&str; 4] = ["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"];
 
 fn join(terms: &mut Terms<'_>) -> String {
-    let (kind, next) = (terms.pick(&JOINS), terms.pick(&JOINS));
+    let kind = terms.pick(&JOINS);
+    let next = terms.pick(&JOINS);
     let (left, right) = terms.pick(&[("orders", "customers"), ("customers", "orders")]);
     terms.tables = "oc";
-    let (filter, value) = (terms.condition(1).0, terms.value().0);
+    let filter = terms.condition(1).0;
+    let value = terms.value().0;
     let on = terms.pick(&["o.k = c.k", "o_f = c_d", "o_s = c_s", "o_f = c_f", "o_n = c_i", "o_t < c_t"]);
     let using = format!("FROM {left} {kind} {right} USING (k)");
     let all = [
@@ -36,9 +38,12 @@ fn join(terms: &mut Terms<'_>) -> String {
 }
 
 fn subquery(terms: &mut Terms<'_>) -> String {
-    let (own, sign, not) = (terms.column("ifd").0, terms.comparison(), terms.pick(&["", "NOT"]));
+    let own = terms.column("ifd").0;
+    let sign = terms.comparison();
+    let not = terms.pick(&["", "NOT"]);
     terms.tables = "c";
-    let (other, filter) = (terms.column("ifd").0, terms.condition(1).0);
+    let other = terms.column("ifd").0;
+    let filter = terms.condition(1).0;
     let extreme = format!("{}({other})", terms.pick(&["min", "max", "count"]));
     let aggregate = terms.aggregate();
     let all = [
@@ -58,7 +63,9 @@ fn subquery(terms: &mut Terms<'_>) -> String {
 }
 
 fn window(terms: &mut Terms<'_>) -> String {
-    let (number, key, by) = (terms.column("infd").0, terms.column("sbt").0, terms.column("ifdst").0);
+    let number = terms.column("infd").0;
+    let key = terms.column("sbt").0;
+    let by = terms.column("ifdst").0;
     let direction = terms.pick(&["", "DESC"]);
     let all = [
         format!("{}() OVER (PARTITION BY {key} ORDER BY {by} {direction})", terms.pick(&["rank", "dense_rank"])),
@@ -71,7 +78,9 @@ fn window(terms: &mut Terms<'_>) -> String {
 }
 
 fn of_sql(terms: &mut Terms<'_>) -> (String, bool) {
-    let (filter, value, key) = (terms.condition(2).0, terms.value().0, terms.column("ifdstb").0);
+    let filter = terms.condition(2).0;
+    let value = terms.value().0;
+    let key = terms.column("ifdstb").0;
     let text = match terms.random.u8(..14) {
         0..=2 => format!("SELECT o_id, {value} AS v FROM orders WHERE {filter}"),
         3 => format!("SELECT {} AS v, {} AS w FROM orders WHERE {filter}", terms.aggregate(), terms.aggregate()),
@@ -85,14 +94,16 @@ fn of_sql(terms: &mut Terms<'_>) -> (String, bool) {
             format!("SELECT o_b, {rare} AS v, sum(o_n) AS w FROM orders GROUP BY {keys}")
         }
         6 => {
-            let (direction, skipped) = (terms.pick(&["", "DESC", "DESC NULLS FIRST"]), terms.pick(&[0, 2]));
+            let direction = terms.pick(&["", "DESC", "DESC NULLS FIRST"]);
+            let skipped = terms.pick(&[0, 2]);
             return (
                 format!("SELECT o_id FROM orders ORDER BY {key} {direction}, o_id LIMIT 5 OFFSET {skipped}"),
                 true,
             );
         }
         7 => {
-            let (operator, own) = (terms.pick(&["UNION", "UNION ALL", "EXCEPT", "INTERSECT"]), terms.column("ifd").0);
+            let operator = terms.pick(&["UNION", "UNION ALL", "EXCEPT", "INTERSECT"]);
+            let own = terms.column("ifd").0;
             terms.tables = "c";
             format!("SELECT {own} AS v FROM orders {operator} SELECT {} FROM customers", terms.number(0).0)
         }
@@ -104,8 +115,9 @@ fn of_sql(terms: &mut Terms<'_>) -> (String, bool) {
 }
 
 fn of_methods(terms: &mut Terms<'_>, [orders, customers, _]: [Dataset; 3]) -> (String, bool, Dataset) {
-    let (Term(filter, condition), Term(value, expr), key) =
-        (terms.condition(2), terms.value(), terms.column("ifdstb").0);
+    let Term(filter, condition) = terms.condition(2);
+    let Term(value, expr) = terms.value();
+    let key = terms.column("ifdstb").0;
     match terms.random.u8(..7) {
         0..=2 => (
             format!("SELECT o_id, {value} AS v FROM orders WHERE {filter} ORDER BY o_id"),
@@ -145,7 +157,8 @@ fn of_methods(terms: &mut Terms<'_>, [orders, customers, _]: [Dataset; 3]) -> (S
                 "k" => (table, "k".to_owned()),
                 _ => (table.with_column("k", col(&format!("{letter}{by}"))), format!("{letter}{by}")),
             };
-            let ((orders, left), (customers, right)) = (keyed(orders, "o"), keyed(customers, "c"));
+            let (orders, left) = keyed(orders, "o");
+            let (customers, right) = keyed(customers, "c");
             let sides = format!(
                 "(SELECT {left} AS k, o_id FROM orders) {word} JOIN (SELECT {right} AS k, c_id FROM customers)"
             );
