@@ -33,7 +33,8 @@ impl Node {
             self.children.iter().map(|child| child.gradient(policy.clone(), rng.u64(..))).collect();
 
         let len = policy.parameters.len();
-        let (mut directions, mut returns) = (Vec::new(), Vec::new());
+        let mut directions = Vec::new();
+        let mut returns = Vec::new();
         for _ in 0..PAIRS {
             let direction = Tensor::from(self.noise.as_slice()[rng.usize(..NOISE_LEN - len)..][..len].to_vec());
             let episode = rng.u64(..);

@@ -176,7 +176,8 @@ impl Algorithm for Dqn {
     type State = Learner;
 
     fn iterate(&mut self) -> Result<Iteration> {
-        let (settings, policy) = (&self.settings, self.learner.policy());
+        let settings = &self.settings;
+        let policy = self.learner.policy();
         let epsilon = self.learner.epsilon(settings);
         let returns = self.collectors.take(1, |actor| actor.collect(policy.clone(), epsilon, self.seeds.u64(..)))?;
         let next = self.replay.sample(settings.updates * settings.minibatch, self.seeds.u64(..));

@@ -44,7 +44,9 @@
 //! register_env!(EnvSpec::of::<Corridor>("Corridor-v0", &[(0.0, 3.0)], ActionSpace::Discrete(2), 50));
 //!
 //! let mut envs = VectorEnv::new("Corridor-v0", 2, 0)?;
-//! (0..3).for_each(|_| envs.step(&[1.0, 0.0]));
+//! for _ in 0..3 {
+//!     envs.step(&[1.0, 0.0]);
+//! }
 //! assert_eq!(envs.terminated(), [true, false]);
 //! assert_eq!(envs.episodes()[0].total_reward, -3.0);
 //! # Ok::<(), actinic_rl::Error>(())
@@ -137,7 +139,9 @@ struct StepResults<'a> {
 }
 
 fn write_observation(observations: &mut [f32], instances: usize, index: usize, observation: &[f32]) {
-    observation.iter().enumerate().for_each(|(feature, value)| observations[feature * instances + index] = *value);
+    for (feature, value) in observation.iter().enumerate() {
+        observations[feature * instances + index] = *value;
+    }
 }
 
 struct Instances<E> {

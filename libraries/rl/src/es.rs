@@ -48,7 +48,8 @@ impl EsSettings {
     /// local optimum.
     #[must_use]
     pub fn for_env(env: &str) -> Self {
-        let (env, hidden) = (env.to_owned(), vec![16]);
+        let env = env.to_owned();
+        let hidden = vec![16];
         let settings = Self {
             env,
             seed: 0,
@@ -108,7 +109,8 @@ impl EsNode {
                     changed.evaluate_in(envs)
                 })
             };
-            let (plus, minus) = (play(1.0)?, play(-1.0)?);
+            let plus = play(1.0)?;
+            let minus = play(-1.0)?;
             all.push(([plus.0, minus.0], plus.1 + minus.1));
         }
         all.extend(actinic::get(&delegated)?.concat());
@@ -119,8 +121,12 @@ impl EsNode {
     fn combine(&self, len: usize, weights: Vec<(usize, f32)>) -> Result<Vec<f32>> {
         let (own, delegated) = self.delegate(&weights, |child, share| child.combine(len, share));
         let mut sum = vec![0.0; len];
-        own.iter().for_each(|(offset, weight)| add_scaled(&mut sum, *weight, &self.noise.as_slice()[*offset..]));
-        actinic::get(&delegated)?.iter().for_each(|part| add_scaled(&mut sum, 1.0, part));
+        for (offset, weight) in own {
+            add_scaled(&mut sum, *weight, &self.noise.as_slice()[*offset..]);
+        }
+        for part in &actinic::get(&delegated)? {
+            add_scaled(&mut sum, 1.0, part);
+        }
         Ok(sum)
     }
 
@@ -139,7 +145,9 @@ impl EsNode {
 }
 
 fn add_scaled(sum: &mut [f32], factor: f32, values: &[f32]) {
-    sum.iter_mut().zip(values).for_each(|(sum, value)| *sum += factor * value);
+    for (sum, value) in sum.iter_mut().zip(values) {
+        *sum += factor * value;
+    }
 }
 
 /// The rank of each value, from −0.5 to 0.5. Equal values get the mean of their ranks.

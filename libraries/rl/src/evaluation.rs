@@ -43,7 +43,8 @@ pub(crate) fn play(
     cut_after: Option<u32>,
     goes_on: impl Fn(&Score) -> bool,
 ) -> Result<Score> {
-    let (mut score, mut ended) = (Score::default(), vec![VecDeque::<Episode>::new(); envs.count()]);
+    let mut score = Score::default();
+    let mut ended = vec![VecDeque::<Episode>::new(); envs.count()];
     let empty = |index| Episode { index, total_reward: 0.0, steps: 0 };
     let mut open: Vec<Episode> = (0..envs.count()).map(empty).collect();
     loop {
@@ -54,12 +55,15 @@ pub(crate) fn play(
                 let endless =
                     || format!("an episode of {} has not ended in {ROUND_STEPS_MAX} steps; truncate it", policy.env());
                 cut_after.ok_or_else(|| Error::Invalid(endless()))?;
-                ended.iter_mut().zip(&open).for_each(|(ended, open)| ended.push_back(*open));
+                for (ended, open) in ended.iter_mut().zip(&open) {
+                    ended.push_back(*open);
+                }
                 score.is_cut = true;
                 break;
             }
             for (episode, reward) in open.iter_mut().zip(&envs.step(&policy.act_in(envs)?)?.rewards) {
-                (episode.total_reward, episode.steps) = (episode.total_reward + reward, episode.steps + 1);
+                episode.total_reward += reward;
+                episode.steps += 1;
             }
             score.simulated_steps += ended.len() as u64;
             for episode in envs.episodes() {

@@ -154,7 +154,8 @@ impl NamedNetwork {
 
 impl Network for NamedNetwork {
     fn create(request: &NetworkRequest) -> Result<Self, Failure> {
-        let (all, name) = (|| BUILT_IN.iter().chain(inventory::iter::<NetworkKind>), name::split(&request.name).0);
+        let all = || BUILT_IN.iter().chain(inventory::iter::<NetworkKind>);
+        let name = name::split(&request.name).0;
         let network = match all().filter(|kind| kind.name == name).collect::<Vec<_>>()[..] {
             [kind] => (kind.create)(request).map_err(|error| format!("cannot create `{name}`: {error}"))?,
             [] => {
@@ -191,7 +192,8 @@ impl Network for NamedNetwork {
         features: ArrayView2<'_, f32>,
         loss: &mut dyn FnMut(&mut [f32]),
     ) -> Result<Vec<f32>, Failure> {
-        let (wanted, mut found) = (features.nrows() * self.request.outputs, 0);
+        let wanted = features.nrows() * self.request.outputs;
+        let mut found = 0;
         let gradient = self.network.gradient(parameters, features, &mut |outputs| {
             found += outputs.len();
             if found == wanted {

@@ -72,7 +72,9 @@ fn first_ranges(spaces: &Spaces) -> Vec<(f32, f32)> {
 /// Makes the outputs of the actions that a mask forbids the lowest.
 pub(crate) fn apply_masks(outputs: &mut [f32], masks: &[bool]) {
     let forbidden = outputs.iter_mut().zip(masks).filter(|(_, is_allowed)| !**is_allowed);
-    forbidden.for_each(|(output, _)| *output = f32::NEG_INFINITY);
+    for (output, _) in forbidden {
+        *output = f32::NEG_INFINITY;
+    }
 }
 
 impl Policy {
@@ -179,7 +181,8 @@ impl Policy {
 
     /// The features of whole observations in row-major order.
     pub(crate) fn scale(&self, mut values: Vec<f32>) -> Array2<f32> {
-        let (width, limit) = (self.ranges.len(), self.extension.feature_max.unwrap_or(f32::INFINITY));
+        let width = self.ranges.len();
+        let limit = self.extension.feature_max.unwrap_or(f32::INFINITY);
         for row in values.chunks_exact_mut(width) {
             for (value, (low, high)) in row.iter_mut().zip(&self.ranges) {
                 *value = ((2.0 * *value - low - high) / (high - low)).clamp(-limit, limit);
@@ -190,14 +193,16 @@ impl Policy {
 
     /// The outputs of the network for the current observations, with their masks applied.
     pub(crate) fn outputs_in(&self, envs: &Envs) -> Result<Vec<f32>> {
-        let (spaces, mut values) = (envs.spaces(), Vec::new());
+        let spaces = envs.spaces();
+        let mut values = Vec::new();
         let has_same_actions = match (&spaces.actions, self.actions) {
             (Actions::Discrete(theirs), ActionSpace::Discrete(ours)) => *theirs == ours,
             (Actions::Continuous(bounds), ActionSpace::Continuous { width, .. }) => bounds.len() == width,
             _ => false,
         };
         if !has_same_actions || spaces.width() != self.ranges.len() {
-            let (ours, theirs) = (&self.env, envs.name());
+            let ours = &self.env;
+            let theirs = envs.name();
             return Err(Error::Invalid(format!("a policy for {ours} does not fit the spaces of {theirs}")));
         }
         envs.observations().read(0..envs.observations().len(), &mut values);
@@ -221,7 +226,9 @@ impl Policy {
     pub(crate) fn bound(&self, mut actions: Vec<f32>) -> Vec<f32> {
         let ActionSpace::Continuous { limit, .. } = self.actions else { return actions };
         if self.extension.bounds.is_empty() {
-            actions.iter_mut().for_each(|action| *action = limit * action.clamp(-1.0, 1.0));
+            for action in &mut actions {
+                *action = limit * action.clamp(-1.0, 1.0);
+            }
         }
         for (action, &(low, high)) in actions.iter_mut().zip(self.extension.bounds.iter().cycle()) {
             let scaled = if is_bounded((low, high)) { 0.5 * (low + high + *action * (high - low)) } else { *action };
@@ -267,7 +274,8 @@ impl Policy {
     }
 
     fn act_on(&self, observation: &[f32], mask: Option<&[bool]>) -> Result<Vec<f32>> {
-        let (width, found) = (self.ranges.len(), observation.len());
+        let width = self.ranges.len();
+        let found = observation.len();
         if found != width {
             return Err(Error::Invalid(format!("an observation of {} has {width} numbers, not {found}", self.env)));
         }

@@ -179,7 +179,8 @@ impl Algorithm for Ppo {
     type State = Learner;
 
     fn iterate(&mut self) -> Result<Iteration> {
-        let (model, mut seeds) = (self.learner.model(), Rng::with_seed(!self.learner.seed()));
+        let model = self.learner.model();
+        let mut seeds = Rng::with_seed(!self.learner.seed());
         let rollouts =
             self.simulators.take(self.settings.rollouts, |actor| actor.rollout(model.clone(), seeds.u64(..)))?;
         let (mut iteration, metrics) = self.learner.try_update(&self.settings, &self.options, &rollouts.fresh)?;

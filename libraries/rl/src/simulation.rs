@@ -19,7 +19,8 @@ pub enum Schedule {
 /// Steps `instances` instances with random actions. Returns the number of steps of all.
 #[remote]
 fn random_rollout(env: String, instances: usize, steps: u64, seed: u64) -> Result<u64> {
-    let (mut envs, mut rng) = (VectorEnv::new(&env, instances, seed)?, Rng::with_seed(!seed));
+    let mut envs = VectorEnv::new(&env, instances, seed)?;
+    let mut rng = Rng::with_seed(!seed);
     let space = envs.spec().actions;
     let mut actions = vec![0.0; instances * space.width()];
     for _ in 0..steps {
@@ -39,7 +40,9 @@ pub fn steps_per_second(env: &str, instances: usize, rounds: usize, schedule: Sc
     let runtime = Runtime::current()?;
     let cpus = (runtime.cluster_resources().of("CPU").units() as usize).max(1);
     let (barriers, rollouts) = if schedule == Schedule::BulkSynchronous { (rounds, cpus) } else { (1, rounds * cpus) };
-    let (mut rng, mut steps, began) = (Rng::with_seed(1), 0, Instant::now());
+    let mut rng = Rng::with_seed(1);
+    let mut steps = 0;
+    let began = Instant::now();
     for _ in 0..barriers {
         let start = |_| random_rollout.remote(env, instances, rng.u64(10..=1_000), rng.u64(..));
         steps += runtime.get(&(0..rollouts).map(start).collect::<Vec<_>>())?.iter().sum::<u64>();

@@ -241,7 +241,9 @@ impl Training {
         check_positive(&[("episodes", self.episodes), ("streak", self.streak)], &[])?;
         let _lock = self.folder.as_deref().map(lock).transpose()?;
         let mut record = self.resume(algorithm)?;
-        let (began, mut saved, mut evaluator) = (Instant::now(), Instant::now(), Evaluator::default());
+        let began = Instant::now();
+        let mut saved = Instant::now();
+        let mut evaluator = Evaluator::default();
         let seconds_before = record.curve.points.last().map_or(0.0, |point| point.seconds);
         let is_over = |curve: &Curve| {
             self.streak_of(curve) >= self.streak || curve.points.last().is_some_and(|last| last.steps >= self.steps_max)
@@ -274,11 +276,13 @@ impl Training {
     fn advance(&self, algorithm: &mut impl Algorithm, record: &Record) -> Result<Point> {
         let mut steps = record.curve.points.last().map_or(0, |point| point.steps);
         let until = steps.saturating_add(self.evaluate_every);
-        let (mut sum, mut episodes) = (0.0, 0);
+        let mut sum = 0.0;
+        let mut episodes = 0;
         loop {
             let iteration = algorithm.iterate()?;
             steps += iteration.steps.max(1);
-            (sum, episodes) = (sum + iteration.returns.iter().sum::<f32>(), episodes + iteration.returns.len());
+            sum += iteration.returns.iter().sum::<f32>();
+            episodes += iteration.returns.len();
             if !algorithm.policy().parameters.as_slice().iter().chain(&iteration.returns).all(|x| x.is_finite()) {
                 return Err(Error::Diverged(steps));
             }
@@ -314,7 +318,8 @@ impl Training {
             record.ledger.evaluation_steps += score.simulated_steps;
         }
         if record.ledger.best_return.is_none_or(|best| mean >= best) {
-            (record.best, record.ledger.best_return) = (policy.clone(), Some(mean));
+            record.best = policy.clone();
+            record.ledger.best_return = Some(mean);
         }
         Ok(mean)
     }
@@ -336,7 +341,8 @@ impl Training {
         })?;
         let saved: Checkpoint = rmp_serde::from_slice(bytes).map_err(unreadable)?;
         let describe = |name: &str, policy: &Policy| format!("{name} on {}", policy.describe());
-        let (found, wanted) = (describe(&saved.algorithm, &saved.policy), describe(A::NAME, algorithm.policy()));
+        let found = describe(&saved.algorithm, &saved.policy);
+        let wanted = describe(A::NAME, algorithm.policy());
         if found != wanted {
             return Err(file_error(&path, format_args!("it has {found}, not {wanted}; choose another folder")));
         }

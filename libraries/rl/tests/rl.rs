@@ -69,10 +69,14 @@ fn environments_follow_gymnasium_step_by_step() {
 
 #[test]
 fn ended_episodes_are_reported_and_restart_at_once() {
-    let (mut envs, mut rng, mut steps) = (VectorEnv::new("CartPole-v1", 150, 3).unwrap(), Rng::with_seed(1), [0; 150]);
+    let mut envs = VectorEnv::new("CartPole-v1", 150, 3).unwrap();
+    let mut rng = Rng::with_seed(1);
+    let mut steps = [0; 150];
     for _ in 0..200 {
         envs.step(&[0.0; 150].map(|_| envs.spec().actions.sample(&mut rng)));
-        steps.iter_mut().for_each(|steps| *steps += 1);
+        for steps in &mut steps {
+            *steps += 1;
+        }
         let ended: Vec<usize> = (0..150).filter(|index| envs.terminated()[*index]).collect();
         assert_eq!(ended, envs.episodes().iter().map(|episode| episode.index).collect::<Vec<_>>());
         for episode in envs.episodes() {
@@ -142,14 +146,16 @@ fn ppo_and_dqn_go_on_after_a_lost_node() {
 
 #[test]
 fn a_resumed_training_ends_as_an_unbroken_one() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let run = |steps_max: u64, folder: Option<&tempfile::TempDir>| {
         let folder = folder.map(|folder| folder.path().to_owned());
         let training = Training { steps_max, folder, evaluate_every: 1, ..Training::until(0.0) };
         training.run(&mut Es::new(EsSettings::for_env("Pendulum-v1")).unwrap(), |_| ()).unwrap()
     };
     run(100_000, Some(&folder));
-    let (resumed, unbroken) = (run(250_000, Some(&folder)), run(250_000, None));
+    let resumed = run(250_000, Some(&folder));
+    let unbroken = run(250_000, None);
     assert_eq!((resumed.policy, resumed.curve.points.len()), (unbroken.policy, unbroken.curve.points.len()));
     assert_eq!(std::fs::read_to_string(folder.path().join("curve.csv")).unwrap(), resumed.curve.csv());
     assert!(std::fs::read_to_string(folder.path().join("curve.svg")).unwrap().contains("ES on Pendulum-v1"));
@@ -187,8 +193,12 @@ fn broken_environments_and_settings_are_errors() {
             training.run(&mut Dqn::new(DqnSettings::for_env(env)).unwrap(), |_| ()).unwrap_err(),
         ]
     };
-    errors("Panics").iter().for_each(|error| assert!(error.to_string().contains("is broken"), "{error}"));
-    errors("NaN").iter().for_each(|error| assert!(matches!(error, Error::Diverged(_)), "{error}"));
+    for error in &errors("Panics") {
+        assert!(error.to_string().contains("is broken"), "{error}");
+    }
+    for error in &errors("NaN") {
+        assert!(matches!(error, Error::Diverged(_)), "{error}");
+    }
     assert!(matches!(Ppo::new(PpoSettings::for_env("CartPole")), Err(Error::UnknownEnv { .. })));
     assert!(matches!(Dqn::new(DqnSettings::for_env("Pendulum-v1")), Err(Error::Invalid(_))));
     assert!(matches!(Es::new(EsSettings { pairs: 0, ..EsSettings::for_env("NaN") }), Err(Error::Invalid(_))));

@@ -72,14 +72,18 @@ impl Learner {
     }
 
     fn gradient(&self, settings: &DqnSettings, batch: ArrayView2<'_, f32>) -> Vec<f32> {
-        let (network, parameters) = (self.policy.network(), self.policy.parameters.as_slice());
+        let network = self.policy.network();
+        let parameters = self.policy.parameters.as_slice();
         let (before, rest) = batch.split_at(Axis(1), self.policy.observation_width());
         let (after, steps) = rest.split_at(Axis(1), self.policy.observation_width());
-        let (choices, targets) = (network.forward(parameters, after), network.forward(self.target.as_slice(), after));
+        let choices = network.forward(parameters, after);
+        let targets = network.forward(self.target.as_slice(), after);
         let forward = network.forward(parameters, before);
         let mut slopes = Array2::zeros(forward.output().raw_dim());
         for (row, step) in steps.rows().into_iter().enumerate() {
-            let (action, reward, continues) = (step[0] as usize, step[1], step[2]);
+            let action = step[0] as usize;
+            let reward = step[1];
+            let continues = step[2];
             let future = targets.output()[(row, argmax(choices.output().row(row)))];
             let target = settings.reward_scale * reward + settings.discount * continues * future;
             slopes[(row, action)] = (forward.output()[(row, action)] - target).clamp(-1.0, 1.0) / batch.nrows() as f32;

@@ -73,7 +73,8 @@ impl ReplayBuffer {
     /// Draws `count` transitions uniformly, with repetition. An empty buffer returns none.
     #[must_use]
     pub fn sample(&self, count: usize, seed: u64) -> Transitions {
-        let (mut rng, len) = (Rng::with_seed(seed), self.kept.len());
+        let mut rng = Rng::with_seed(seed);
+        let len = self.kept.len();
         let rows: Vec<&[f32]> =
             (0..if len == 0 { 0 } else { count }).map(|_| self.kept.row(rng.usize(..len))).collect();
         Transitions { row_len: self.kept.row_len, rows: rows.concat() }
@@ -113,7 +114,9 @@ impl Collector {
     /// # Errors
     /// If the environment fails, or has action masks. Create another collector then.
     pub fn try_collect(&mut self, policy: &Policy, epsilon: f32) -> Result<(Transitions, Vec<f32>)> {
-        let (mut rows, mut returns, width) = (Vec::new(), Vec::new(), policy.observation_width());
+        let mut rows = Vec::new();
+        let mut returns = Vec::new();
+        let width = policy.observation_width();
         for _ in 0..self.horizon {
             check_actions(&self.envs)?;
             let mut actions = policy.act_in(&self.envs)?;

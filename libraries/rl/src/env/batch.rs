@@ -203,7 +203,8 @@ impl Spaces {
     }
 
     pub(super) fn check(&self) -> Result<(), Failure> {
-        let (width, ranges) = (self.width(), self.ranges.len());
+        let width = self.width();
+        let ranges = self.ranges.len();
         if !(1..=1 << 24).contains(&width) {
             return Err(format!("an observation has the shape {:?}; it needs 1 to 2^24 numbers", self.shape).into());
         }
@@ -269,7 +270,8 @@ impl Observations {
     /// If `width` is 0.
     #[must_use]
     pub fn to_array(&self, width: usize) -> Array2<f32> {
-        let (rows, mut values) = (self.len() / width, Vec::new());
+        let rows = self.len() / width;
+        let mut values = Vec::new();
         self.read(0..rows * width, &mut values);
         Array2::from_shape_vec((rows, width), values).expect("invariant: all rows are complete")
     }

@@ -71,21 +71,30 @@ impl<D: Dynamics<S, O>, const S: usize, const O: usize> Columns<D, S, O> {
 
     #[inline(always)]
     fn set(&mut self, index: usize, state: [f32; S], observations: &mut [f32]) {
-        self.blocks[index / LANES].iter_mut().zip(state).for_each(|(column, value)| column[index % LANES] = value);
+        for (column, value) in self.blocks[index / LANES].iter_mut().zip(state) {
+            column[index % LANES] = value;
+        }
         write_observation(observations, self.count, index, &D::observe(state));
     }
 
     /// Steps the instances from `start` on, one for each action.
     #[inline(always)]
     fn step_block(&mut self, start: usize, actions: &[f32], results: &mut StepResults<'_>) {
-        let (block, lanes) = (&mut self.blocks[start / LANES], actions.len().min(LANES));
-        let (mut observed, mut rewards, mut terminated) = ([[0.0; LANES]; O], [0.0; LANES], [false; LANES]);
+        let block = &mut self.blocks[start / LANES];
+        let lanes = actions.len().min(LANES);
+        let mut observed = [[0.0; LANES]; O];
+        let mut rewards = [0.0; LANES];
+        let mut terminated = [false; LANES];
         for lane in 0..lanes {
             let state;
             (state, rewards[lane], terminated[lane]) = D::step(array::from_fn(|at| block[at][lane]), actions[lane]);
             let observation = D::observe(state);
-            (0..S).for_each(|at| block[at][lane] = state[at]);
-            (0..O).for_each(|at| observed[at][lane] = observation[at]);
+            for at in 0..S {
+                block[at][lane] = state[at];
+            }
+            for at in 0..O {
+                observed[at][lane] = observation[at];
+            }
         }
         for (feature, values) in observed.iter().enumerate() {
             results.observations[feature * self.count + start..][..lanes].copy_from_slice(&values[..lanes]);
@@ -158,7 +167,8 @@ impl Dynamics<4, 4> for CartPole {
         const HALF_LENGTH: f32 = 0.5;
         const SECONDS: f32 = 0.02;
         // An episode ends at 12°, so the angle is within the range of the series.
-        let (sin, cos) = (sine_series(angle), sine_series(FRAC_PI_2 - angle.abs()));
+        let sin = sine_series(angle);
+        let cos = sine_series(FRAC_PI_2 - angle.abs());
         let force = if action > 0.5 { 10.0 / 1.1 } else { -10.0 / 1.1 };
         let push = force + POLE_SHARE * HALF_LENGTH * spin * spin * sin;
         let turn = (9.8 * sin - cos * push) / (HALF_LENGTH * (4.0 / 3.0 - POLE_SHARE * cos * cos));
@@ -182,7 +192,8 @@ impl Dynamics<2, 3> for Pendulum {
     #[inline(always)]
     fn step([angle, spin]: [f32; 2], action: f32) -> ([f32; 2], f32, bool) {
         const SECONDS: f32 = 0.05;
-        let (angle, torque) = (wrap(angle), action.clamp(-2.0, 2.0));
+        let angle = wrap(angle);
+        let torque = action.clamp(-2.0, 2.0);
         let cost = angle * angle + 0.1 * spin * spin + 0.001 * torque * torque;
         let spin = (spin + (15.0 * sin(angle) + 3.0 * torque) * SECONDS).clamp(-8.0, 8.0);
         ([angle + spin * SECONDS, spin], -cost, false)
@@ -200,8 +211,10 @@ impl Acrobot {
     /// The derivative of the state (Sutton and Barto, 1998, section 11.3), for links with mass, length and inertia 1.
     #[inline(always)]
     fn derivative([upper, lower, upper_spin, lower_spin]: [f32; 4], torque: f32) -> [f32; 4] {
-        let (sin_lower, cos_lower) = (sin(lower), cos(lower));
-        let (d1, d2) = (3.5 + cos_lower, 1.25 + 0.5 * cos_lower);
+        let sin_lower = sin(lower);
+        let cos_lower = cos(lower);
+        let d1 = 3.5 + cos_lower;
+        let d2 = 1.25 + 0.5 * cos_lower;
         let phi2 = 4.9 * sin(upper + lower);
         let phi1 = -(0.5 * lower_spin + upper_spin) * lower_spin * sin_lower + 14.7 * sin(upper) + phi2;
         let lower_turn =

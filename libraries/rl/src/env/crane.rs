@@ -38,7 +38,9 @@ impl Crane {
     fn substep(&mut self, acceleration: f64) {
         let before = self.positions;
         self.velocities[0][0] += acceleration * SUBSTEP_SECONDS;
-        self.velocities[1..].iter_mut().for_each(|velocity| velocity[1] -= 9.8 * SUBSTEP_SECONDS);
+        for velocity in &mut self.velocities[1..] {
+            velocity[1] -= 9.8 * SUBSTEP_SECONDS;
+        }
         for (position, velocity) in self.positions.as_flattened_mut().iter_mut().zip(self.velocities.as_flattened()) {
             *position += velocity * SUBSTEP_SECONDS;
         }
@@ -65,7 +67,9 @@ impl Env for Crane {
     }
 
     fn step(&mut self, action: &[f32], _: &mut Rng) -> (f32, bool) {
-        (0..SUBSTEPS).for_each(|_| self.substep(4.0 * f64::from(action[0].clamp(-1.0, 1.0))));
+        for _ in 0..SUBSTEPS {
+            self.substep(4.0 * f64::from(action[0].clamp(-1.0, 1.0)));
+        }
         let has_left_rail = self.positions[0][0].abs() > RAIL;
         let cost = if has_left_rail { f64::from(STEPS_MAX) * RAIL } else { self.positions[MASSES - 1][0].abs() };
         (-cost as f32, has_left_rail)

@@ -82,7 +82,10 @@ impl Envs {
         let observations = self.batch.reset(seed).map_err(failed(&self.name))?;
         self.check_state(&observations).map_err(failed(&self.name))?;
         self.last = Step { observations, ..Step::default() };
-        self.running.iter_mut().for_each(|episode| (episode.total_reward, episode.steps) = (0.0, 0));
+        for episode in &mut self.running {
+            episode.total_reward = 0.0;
+            episode.steps = 0;
+        }
         self.ended.clear();
         Ok(())
     }
@@ -92,7 +95,8 @@ impl Envs {
     /// # Errors
     /// [`Error::Env`], or [`Error::Invalid`] if `actions` has another length.
     pub fn step(&mut self, actions: &[f32]) -> Result<&Step> {
-        let (wanted, found) = (self.count() * self.spaces.actions.width(), actions.len());
+        let wanted = self.count() * self.spaces.actions.width();
+        let found = actions.len();
         if found != wanted {
             return Err(Error::Invalid(format!("a step of {} needs {wanted} numbers, not {found}", self.name)));
         }
@@ -111,7 +115,8 @@ impl Envs {
     }
 
     fn check_step(&self, step: &Step) -> Result<(), Failure> {
-        let (count, found) = (self.count(), [step.rewards.len(), step.terminated.len(), step.truncated.len()]);
+        let count = self.count();
+        let found = [step.rewards.len(), step.terminated.len(), step.truncated.len()];
         if found != [count; 3] {
             return Err(format!("rewards, terminated and truncated have the lengths {found:?}, not {count}").into());
         }
@@ -134,7 +139,8 @@ impl Envs {
     }
 
     fn check_observations(&self, what: &str, observations: &Observations, rows: usize) -> Result<(), Failure> {
-        let (wanted, found) = (rows * self.spaces.width(), observations.len());
+        let wanted = rows * self.spaces.width();
+        let found = observations.len();
         if found != wanted {
             return Err(format!("its {what} have {found} numbers, not {wanted}").into());
         }

@@ -71,13 +71,18 @@ impl VectorEnv {
         self.rng.seed(seed);
         self.returns.fill(0.0);
         self.steps.fill(0);
-        (0..self.count()).for_each(|index| self.batch.reset(index, &mut self.rng, &mut self.observations));
+        for index in 0..self.count() {
+            self.batch.reset(index, &mut self.rng, &mut self.observations);
+        }
     }
 
     fn rows(&self) -> Observations {
-        let (count, width) = (self.count(), self.spec.observation_ranges.len());
+        let count = self.count();
+        let width = self.spec.observation_ranges.len();
         let mut rows = Vec::with_capacity(count * width);
-        (0..count).for_each(|index| rows.extend(self.observations[index..].iter().step_by(count)));
+        for index in 0..count {
+            rows.extend(self.observations[index..].iter().step_by(count));
+        }
         Observations::Floats(rows)
     }
 
@@ -102,7 +107,9 @@ impl VectorEnv {
         assert_eq!(actions.len(), count * self.spec.actions.width(), "each instance needs one action");
         let Self { observations, rewards, terminated, .. } = self;
         self.batch.step(actions, &mut self.rng, StepResults { observations, rewards, terminated });
-        self.returns.iter_mut().zip(&self.rewards).for_each(|(sum, reward)| *sum += reward);
+        for (sum, reward) in self.returns.iter_mut().zip(&self.rewards) {
+            *sum += reward;
+        }
         let steps_max = self.spec.steps_max;
         for (steps, truncated) in self.steps.iter_mut().zip(&mut self.truncated) {
             *steps += 1;
@@ -121,7 +128,8 @@ impl VectorEnv {
     }
 
     fn restart(&mut self, index: usize) {
-        let (total_reward, steps) = (std::mem::take(&mut self.returns[index]), std::mem::take(&mut self.steps[index]));
+        let total_reward = std::mem::take(&mut self.returns[index]);
+        let steps = std::mem::take(&mut self.steps[index]);
         self.episodes.push(Episode { index, total_reward, steps });
         for feature in 0..self.spec.observation_ranges.len() {
             self.final_observations.push(self.observations[feature * self.rewards.len() + index]);

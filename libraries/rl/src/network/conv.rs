@@ -74,10 +74,12 @@ impl Layer {
 
     /// Visits each line of each patch in `len` numbers of images, in the order of the matrix of patches.
     fn for_each_line(self, len: usize, mut visit: impl FnMut(Range<usize>)) {
-        let ([_, width, channels], [rows, columns, _]) = (self.input, self.output());
+        let [_, width, channels] = self.input;
+        let [rows, columns, _] = self.output();
         for image in (0..len).step_by(size(&self.input)) {
             for patch in 0..rows * columns {
-                let (top, left) = (patch / columns * self.stride, patch % columns * self.stride);
+                let top = patch / columns * self.stride;
+                let left = patch % columns * self.stride;
                 for row in top..top + self.kernel[0] {
                     let start = image + (row * width + left) * channels;
                     visit(start..start + self.kernel[1] * channels);
@@ -190,9 +192,13 @@ impl Network for Conv {
             let mut by_patches = row_major(&by_result.dot(&layer.matrix(parameters).t())).into_iter();
             slopes = vec![0.0; input.len()];
             layer.for_each_line(input.len(), |line| {
-                slopes[line].iter_mut().zip(&mut by_patches).for_each(|(sum, slope)| *sum += slope);
+                for (sum, slope) in slopes[line].iter_mut().zip(&mut by_patches) {
+                    *sum += slope;
+                }
             });
-            slopes.iter_mut().zip(input).filter(|(_, value)| *value <= 0.0).for_each(|(slope, _)| *slope = 0.0);
+            for (slope, _) in slopes.iter_mut().zip(input).filter(|(_, value)| *value <= 0.0) {
+                *slope = 0.0;
+            }
         }
         Ok(gradient)
     }

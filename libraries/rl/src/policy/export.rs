@@ -85,7 +85,8 @@ impl Policy {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, Failure> {
-        let (tensors, (_, header)) = (SafeTensors::deserialize(bytes)?, SafeTensors::read_metadata(bytes)?);
+        let tensors = SafeTensors::deserialize(bytes)?;
+        let (_, header) = SafeTensors::read_metadata(bytes)?;
         let json = header.metadata().as_ref().and_then(|all| all.get(METADATA_KEY)).ok_or("it has no policy")?;
         let Mark { format } = serde_json::from_str(json)?;
         if format > FORMAT {

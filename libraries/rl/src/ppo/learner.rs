@@ -90,7 +90,8 @@ impl Learner {
     pub fn with_options(settings: &PpoSettings, options: &PpoOptions) -> Result<Self> {
         settings.check()?;
         options.check()?;
-        let (spaces, mut rng) = (Spaces::of(&settings.env)?, Rng::with_seed(settings.seed));
+        let spaces = Spaces::of(&settings.env)?;
+        let mut rng = Rng::with_seed(settings.seed);
         let model = Model::new(settings, options, &spaces, &mut rng)?;
         let statistics = Statistics {
             steps: 0,
@@ -158,8 +159,10 @@ impl Learner {
         let mut samples = Vec::new();
         rollouts.iter().try_for_each(|rollout| self.estimate_advantages(settings, rollout, &mut samples))?;
         let explained_variance = standardize_advantages(&mut samples);
-        let (count, mut rng) = (samples.len() as f32, Rng::with_seed(self.seed));
-        let (mut losses, mut epochs) = (Losses::default(), 0);
+        let count = samples.len() as f32;
+        let mut rng = Rng::with_seed(self.seed);
+        let mut losses = Losses::default();
+        let mut epochs = 0;
         while epochs < settings.epochs && options.kl_max.is_none_or(|kl_max| losses.kl / count <= kl_max) {
             rng.shuffle(&mut samples);
             losses = self.run_epoch(samples.chunks(settings.minibatch), rates)?;
@@ -182,7 +185,8 @@ impl Learner {
     }
 
     fn measure(&mut self, rollouts: &[Rollout]) {
-        let (statistics, width) = (&mut self.statistics, self.model.policy.observation_width());
+        let statistics = &mut self.statistics;
+        let width = self.model.policy.observation_width();
         for rollout in rollouts {
             statistics.steps += rollout.rewards.len() as u64;
             if let (Some(moments), Observations::Floats(all)) = (&mut statistics.observations, &rollout.observations) {
@@ -199,7 +203,8 @@ impl Learner {
 
     /// The value of each observation. The network gets at most `batch` at a time.
     fn values(&self, observations: &Observations, batch: usize) -> Result<Vec<f32>> {
-        let (model, mut values) = (&self.model, Vec::new());
+        let model = &self.model;
+        let mut values = Vec::new();
         let len = batch.saturating_mul(model.policy.observation_width());
         for start in (0..observations.len()).step_by(len) {
             let mut rows = Vec::new();
@@ -224,7 +229,8 @@ impl Learner {
         };
         let values = self.values(&rollout.observations, minibatch)?;
         let final_values = self.values(&rollout.final_observations, minibatch)?;
-        let (mut advantages, mut ends) = (vec![0.0; values.len()], rollout.ends.iter().rev().peekable());
+        let mut advantages = vec![0.0; values.len()];
+        let mut ends = rollout.ends.iter().rev().peekable();
         for (at, reward) in rollout.rewards.iter().enumerate().rev() {
             let future = match ends.next_if(|(sample, _)| *sample == at) {
                 None => values[at + rollout.instances] + lambda * advantages[at + rollout.instances],
@@ -240,7 +246,8 @@ impl Learner {
     }
 
     fn run_epoch<'a>(&mut self, batches: impl Iterator<Item = &'a [Sample<'a>]>, rates: Rates) -> Result<Losses> {
-        let (width, mut losses) = (self.model.policy.observation_width(), Losses::default());
+        let width = self.model.policy.observation_width();
+        let mut losses = Losses::default();
         for batch in batches {
             let mut rows = Vec::with_capacity(batch.len() * width);
             for Sample { rollout, at, .. } in batch {
@@ -260,8 +267,11 @@ impl Learner {
         rates: Rates,
         losses: &mut Losses,
     ) -> Result<()> {
-        let (distribution, Model { policy, log_deviations, .. }) = (self.model.distribution(), &mut self.model);
-        let (choices, width, share) = (policy.actions().outputs(), policy.actions().width(), 1.0 / batch.len() as f32);
+        let distribution = self.model.distribution();
+        let Model { policy, log_deviations, .. } = &mut self.model;
+        let choices = policy.actions().outputs();
+        let width = policy.actions().width();
+        let share = 1.0 / batch.len() as f32;
         let mut by_deviations = vec![0.0; log_deviations.len()];
         let mut loss = |outputs: &mut [f32]| {
             for (row, &Sample { rollout, at, advantage, .. }) in outputs.chunks_exact_mut(choices).zip(batch) {
@@ -314,7 +324,10 @@ impl Learner {
 fn standardize_advantages(samples: &mut [Sample<'_>]) -> f32 {
     let advantages: Array1<f32> = samples.iter().map(|sample| sample.advantage).collect();
     let targets: Array1<f32> = samples.iter().map(|sample| sample.target).collect();
-    let (mean, deviation) = (advantages.mean().unwrap_or(0.0), advantages.std(0.0));
-    samples.iter_mut().for_each(|sample| sample.advantage = (sample.advantage - mean) / (deviation + 1e-8));
+    let mean = advantages.mean().unwrap_or(0.0);
+    let deviation = advantages.std(0.0);
+    for sample in samples.iter_mut() {
+        sample.advantage = (sample.advantage - mean) / (deviation + 1e-8);
+    }
     1.0 - deviation * deviation / (targets.var(0.0) + 1e-8)
 }

@@ -115,7 +115,9 @@ impl Distribution {
         match self {
             Self::Categorical => {
                 let entropy = -row.iter().map(|probability| probability * log(*probability)).sum::<f32>();
-                row.iter_mut().for_each(|probability| *probability *= bonus * (log(*probability) + entropy) - weight);
+                for probability in row.iter_mut() {
+                    *probability *= bonus * (log(*probability) + entropy) - weight;
+                }
                 row[action[0] as usize] += weight;
                 entropy
             }

@@ -59,7 +59,8 @@ impl Sampler {
     /// If a setting is invalid, or the environment fails.
     pub fn new(settings: &PpoSettings, seed: u64) -> Result<Self> {
         settings.check()?;
-        let (PpoSettings { horizon, discount, envs: count, .. }, mut rng) = (settings.clone(), Rng::with_seed(seed));
+        let PpoSettings { horizon, discount, envs: count, .. } = settings.clone();
+        let mut rng = Rng::with_seed(seed);
         let envs = Envs::new(&settings.env, count, rng.u64(..))?;
         Ok(Self { horizon, discount, envs, discounted: vec![0.0; count], rng })
     }
@@ -95,7 +96,8 @@ impl Sampler {
 
     /// Draws an action for each instance, and records them.
     fn draw(&mut self, model: &Model, distribution: &Distribution, rollout: &mut Rollout) -> Result<Vec<f32>> {
-        let (mut outputs, first) = (model.policy.outputs_in(&self.envs)?, rollout.actions.len());
+        let mut outputs = model.policy.outputs_in(&self.envs)?;
+        let first = rollout.actions.len();
         let choices = model.policy.actions().outputs();
         if let Some(masks) = self.envs.action_masks() {
             rollout.masks.resize(rollout.rewards.len() * choices, true);
@@ -110,8 +112,12 @@ impl Sampler {
     }
 
     fn record_step(&mut self, rollout: &mut Rollout) {
-        let (step, width, first) = (self.envs.last(), self.envs.spaces().width(), rollout.rewards.len());
-        self.discounted.iter_mut().zip(&step.rewards).for_each(|(sum, reward)| *sum = self.discount * *sum + reward);
+        let step = self.envs.last();
+        let width = self.envs.spaces().width();
+        let first = rollout.rewards.len();
+        for (sum, reward) in self.discounted.iter_mut().zip(&step.rewards) {
+            *sum = self.discount * *sum + reward;
+        }
         rollout.rewards.extend(&step.rewards);
         rollout.discounted.extend(&self.discounted);
         for (row, episode) in self.envs.episodes().iter().enumerate() {

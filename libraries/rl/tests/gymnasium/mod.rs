@@ -38,7 +38,8 @@ fn compare(id: &str, settings: Value) -> (usize, usize) {
     let reference = Python::module(PROBES, "Reference").args((id.to_owned(), 3, settings));
     let mut reference = PythonProcess::start(&reference).unwrap();
     assert_eq!(*envs.observations(), floats(&reference.call::<Vec<f32>>("reset", (7,)).unwrap()), "{id}");
-    let (mut rng, mut ends) = (Rng::with_seed(1), (0, 0));
+    let mut rng = Rng::with_seed(1);
+    let mut ends = (0, 0);
     for at in 0..100 {
         let actions: Vec<f32> = match &envs.spaces().actions {
             Actions::Discrete(choices) => (0..3).map(|_| rng.usize(..choices) as f32).collect(),
@@ -179,8 +180,10 @@ fn numpy_chooses_the_actions_of_an_exported_policy() {
     let _rt = actinic::Runtime::init().unwrap();
     let bounds = format!("gymnasium:{PROBES}:Mirror-v0{}", json!({"space": "bounds", "max_episode_steps": 5}));
     for env in ["gymnasium:FrozenLake8x8-v1", "Pendulum-v1", &bounds] {
-        let (folder, mut rng) = (tempfile::tempdir().unwrap(), Rng::with_seed(1));
-        let (mut policy, file) = (train(env, folder.path()).policy, folder.path().join("policy.safetensors"));
+        let folder = tempfile::tempdir().unwrap();
+        let mut rng = Rng::with_seed(1);
+        let mut policy = train(env, folder.path()).policy;
+        let file = folder.path().join("policy.safetensors");
         // The outputs of a young policy are all near zero.
         policy.parameters = policy.parameters.map(|_| rng.f32() - 0.5);
         policy.save(&file).unwrap();
@@ -203,7 +206,8 @@ fn an_evaluation_cuts_episodes_that_never_end() {
     if !is_installed("an_evaluation_cuts_episodes_that_never_end") {
         return;
     }
-    let (_rt, folder) = (actinic::Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = actinic::Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let outcome = train("gymnasium:CliffWalking-v1", folder.path());
     assert!(outcome.curve.points[0].mean_return <= -30_000.0 && folder.path().join("checkpoint.msgpack").exists());
 }

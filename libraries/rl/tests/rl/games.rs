@@ -42,7 +42,9 @@ impl Game {
                 let mut pictures: Vec<u8> = (0..self.secrets.len() * SIDE * SIDE).map(|_| self.rng.u8(..32)).collect();
                 for (picture, secret) in pictures.chunks_mut(SIDE * SIDE).zip(&self.secrets) {
                     let corner = (secret / 2 * 4 + self.rng.usize(..3)) * SIDE + secret % 2 * 4 + self.rng.usize(..3);
-                    [0, 1, SIDE, SIDE + 1].into_iter().for_each(|offset| picture[corner + offset] = 255);
+                    for offset in [0, 1, SIDE, SIDE + 1] {
+                        picture[corner + offset] = 255;
+                    }
                 }
                 pictures.into()
             }
@@ -71,7 +73,8 @@ impl Game {
 
 impl BatchEnv for Game {
     fn create(request: &EnvRequest<'_>) -> Result<Self, Failure> {
-        let (id, goal) = (request.id().to_owned(), request.settings::<Settings>()?.goal);
+        let id = request.id().to_owned();
+        let goal = request.settings::<Settings>()?.goal;
         Ok(Self { id, goal, secrets: vec![0; request.instances()], masks: Vec::new(), rng: Rng::with_seed(0) })
     }
 
@@ -98,7 +101,8 @@ impl BatchEnv for Game {
         let rewards = self.secrets.iter().zip(rows()).map(|(secret, action)| self.reward(*secret, action));
         let rewards = rewards.collect::<Result<_, _>>()?;
         let truncated: Vec<bool> = rows().map(|action| self.id == "truncated" && action[0] > 0.0).collect();
-        let (terminated, observations) = (truncated.iter().map(|is_cut| !is_cut).collect(), self.deal());
+        let terminated = truncated.iter().map(|is_cut| !is_cut).collect();
+        let observations = self.deal();
         let final_observations = if self.id == "forgetful" { Observations::default() } else { observations.clone() };
         Ok(Step { observations, rewards, terminated, truncated, final_observations })
     }
@@ -121,7 +125,9 @@ pub(crate) fn learn(env: &str, options: PpoOptions, target: f32, steps_max: u64)
 
 fn after_updates(env: &str, options: PpoOptions, updates: usize) -> Ppo {
     let mut ppo = Ppo::with_options(PpoSettings::for_env(env), options.age_max(0).repeatable(true)).unwrap();
-    (0..updates).for_each(|_| drop(ppo.iterate().unwrap()));
+    for _ in 0..updates {
+        drop(ppo.iterate().unwrap());
+    }
     ppo
 }
 
@@ -174,7 +180,8 @@ fn entropy_and_limits_restrain_an_update() {
     let metrics = |env, options| after_updates(env, options, 2).metrics();
     let plain = PpoOptions::default;
     for env in ["game:plain", "game:aim"] {
-        let (free, exploring) = (metrics(env, plain()), metrics(env, plain().entropy(3.0, Decay::None)));
+        let free = metrics(env, plain());
+        let exploring = metrics(env, plain().entropy(3.0, Decay::None));
         assert!(exploring["entropy"] > free["entropy"] + 0.02, "{exploring:?} {free:?}");
         assert!(free["kl"] > 1e-3 && free["clip_fraction"] > 0.0 && free["epochs"] == 8.0, "{free:?}");
     }

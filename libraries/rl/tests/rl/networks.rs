@@ -36,7 +36,8 @@ fn a_convolution_has_the_outputs_of_its_definition() {
 #[test]
 fn the_gradient_of_a_convolution_matches_differences() {
     let request = NetworkRequest::new(r#"conv{"layers":[[3,3,2],[4,2,1]],"hidden":[5]}"#, &[8, 9, 2], 2);
-    let (conv, mut rng) = (Conv::create(&request).unwrap(), Rng::with_seed(2));
+    let conv = Conv::create(&request).unwrap();
+    let mut rng = Rng::with_seed(2);
     let parameters: Vec<f32> = conv.initialize(1.0, &mut rng).iter().map(|x| x + 0.1 * normal(&mut rng)).collect();
     let images = Array2::from_shape_simple_fn((3, 144), || normal(&mut rng));
     // The loss is half the sum of the squared outputs, so the slopes are the outputs.
@@ -56,7 +57,8 @@ fn the_gradient_of_a_convolution_matches_differences() {
 
 #[test]
 fn a_convolution_learns_from_bytes_and_is_exported() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let policy = learn("game:picture", PpoOptions::default().network(SMALL_CONV), 0.95, 40_000).policy;
     let path = folder.path().join("policy.safetensors");
     policy.save(&path).unwrap();

@@ -136,7 +136,8 @@ fn an_evaluation_survives_a_panic_of_its_simulator() {
 // Guarantee: The best policy is kept.
 #[test]
 fn the_best_policy_is_kept_also_through_a_resume() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     for (steps_max, best) in [(12_000, 0.5), (16_000, 0.5), (24_000, 0.75)] {
         let training = Training { steps_max, folder: Some(folder.path().to_owned()), ..Training::until(8.0) };
         let outcome = training.run(&mut scripted("Stroll", &[0.0, 0.5, -1.0, 0.25, 0.75, 0.0]), |_| ()).unwrap();
@@ -148,7 +149,8 @@ fn the_best_policy_is_kept_also_through_a_resume() {
 
 #[test]
 fn ppo_resumes_with_its_normalisation_and_metrics() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let run = |steps_max: u64, network: &str| {
         let options = PpoOptions::for_control(4_096).network(network);
         let mut ppo = Ppo::with_options(PpoSettings::for_env("game:unscaled"), options).unwrap();
@@ -205,10 +207,13 @@ fn a_late_rollout_delays_no_update_and_is_dropped() {
     let _rt = Runtime::builder().num_cpus(4).init().unwrap();
     let closed = GATE.lock().unwrap();
     let mut ppo = Ppo::new(PpoSettings { envs: 1, horizon: 4, ..PpoSettings::for_env("Stuck") }).unwrap();
-    (0..6).for_each(|_| drop(ppo.iterate().unwrap()));
+    for _ in 0..6 {
+        drop(ppo.iterate().unwrap());
+    }
     drop(closed);
     let is_dropped = (0..100_000).any(|_| {
-        let (steps, metrics) = (ppo.iterate().unwrap().steps, ppo.metrics());
+        let steps = ppo.iterate().unwrap().steps;
+        let metrics = ppo.metrics();
         assert!(metrics["rollout_age"] <= 4.0 && steps as f32 == 4.0 * (2.0 + metrics["dropped_rollouts"]));
         metrics["dropped_rollouts"] > 0.0
     });
