@@ -72,8 +72,11 @@ impl<M> ModelCache<M> {
         if let Some(model) = slot.model.lock().clone() {
             return Ok(model);
         }
-        let (own, (sender, loaded)) = (slot.clone(), oneshot::channel());
-        let (rt, executor, gpus) = (Runtime::current(), tokio::runtime::Handle::try_current(), gpu_ids());
+        let own = slot.clone();
+        let (sender, loaded) = oneshot::channel();
+        let rt = Runtime::current();
+        let executor = tokio::runtime::Handle::try_current();
+        let gpus = gpu_ids();
         std::thread::spawn(move || {
             let _entered = (rt.as_ref().map(Runtime::enter), executor.as_ref().map(tokio::runtime::Handle::enter));
             let load = || with_gpus(gpus, || wait_for(load)).map(Arc::new);

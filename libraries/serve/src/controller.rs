@@ -47,7 +47,8 @@ pub(crate) enum Command<Q, R> {
 
 /// Runs until the deployment has ended with all its replicas.
 pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>, mut commands: UnboundedReceiver<Command<Q, R>>) {
-    let (mut ticks, mut stops) = (interval(TICK), BTreeMap::new());
+    let mut ticks = interval(TICK);
+    let mut stops = BTreeMap::new();
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let metrics = DeploymentMetrics::new(&router.settings.name);
     tokio::spawn(poll_calls(router.clone()));
@@ -176,7 +177,8 @@ async fn end<Q: Data, R: Data>(replica: &Arc<dyn Replica<Q, R>>, has_failed: boo
     if has_failed {
         return kill().await;
     }
-    let (is_starting, dropped) = (!replica.is_alive(), replica.stop());
+    let is_starting = !replica.is_alive();
+    let dropped = replica.stop();
     if is_starting {
         kill().await;
     }
@@ -193,7 +195,8 @@ async fn serve<Q: Data, R: Data>(
 ) -> String {
     let mut wait = START_CHECK;
     loop {
-        let (is_alive, placement) = (replica.is_alive(), replica.placement());
+        let is_alive = replica.is_alive();
+        let placement = replica.placement();
         router.decide(|state, now, _| state.core.on_placement(now, id, placement));
         if is_alive {
             break;
@@ -230,7 +233,8 @@ async fn check<Q: Data, R: Data>(
     while router.is_drained() {
         sleep(TICK).await;
     }
-    let (own, checked) = (router.clone(), replica.clone());
+    let own = router.clone();
+    let checked = replica.clone();
     let Ok(check) = spawn_blocking(move || own.entered(|| checked.check())).await else {
         return Some("the closure of the health check has panicked".to_owned());
     };
@@ -264,7 +268,8 @@ async fn silence<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, id: ReplicaId, re
 async fn follow_moves<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, id: ReplicaId, replica: &dyn Replica<Q, R>) {
     let mut waited_ticks = 0;
     while waited_ticks < MOVE_TICKS_MAX {
-        let (is_moving, placement) = (replica.is_moving(), replica.placement());
+        let is_moving = replica.is_moving();
+        let placement = replica.placement();
         let has_calls = router.decide(|state, now, effects| {
             state.core.on_placement(now, id, placement);
             match is_moving {

@@ -348,7 +348,8 @@ impl<T> RouterCore<T> {
         let Some(replica) = self.replicas.get_mut(&id) else { return false };
         let Some(loaded) = replica.models.iter_mut().find(|model| model.load == Some(load)) else { return false };
         loaded.load = None;
-        let (name, began) = (loaded.name.clone(), loaded.loaded_at);
+        let name = loaded.name.clone();
+        let began = loaded.loaded_at;
         let has_waited = |other: &LoadedModel| {
             let head = self.queue.head_of(&Lane { is_canary: false, model: Some(other.name.clone()) });
             other.name != name && head.is_some_and(|head| now >= head.since.max(began) + MODEL_LEAD_MAX)
@@ -359,10 +360,13 @@ impl<T> RouterCore<T> {
     /// A running call shows that the replicas of its version run so many at a time.
     pub(crate) fn on_concurrency(&mut self, now: Duration, id: ReplicaId, calls: usize, effects: &mut Vec<Effect<T>>) {
         let Some(replica) = self.replicas.get(&id).filter(|replica| calls > replica.intake.concurrency) else { return };
-        let (version, intake) = (replica.version, Intake { concurrency: calls, ..replica.intake });
+        let version = replica.version;
+        let intake = Intake { concurrency: calls, ..replica.intake };
         self.rollout.set_intake(version, intake);
         let siblings = self.replicas.values_mut().filter(|replica| replica.version == version);
-        siblings.for_each(|replica| replica.intake = intake);
+        for replica in siblings {
+            replica.intake = intake;
+        }
         self.update_all(effects);
         self.dispatch(now, effects);
     }
@@ -400,7 +404,9 @@ impl<T> RouterCore<T> {
             self.update_all(effects);
         }
         let slowed = self.replicas.iter_mut().filter_map(|(id, replica)| replica.pace.on_time(now).then_some(*id));
-        slowed.collect::<Vec<_>>().into_iter().for_each(|id| self.update(id, effects));
+        for id in slowed.collect::<Vec<_>>() {
+            self.update(id, effects);
+        }
         self.autoscaler.on_time(now, self.is_cold_start());
         self.rollout.is_stuck = self.is_unable_to_start(now);
         self.reconcile(now, effects);
@@ -421,8 +427,11 @@ impl<T> RouterCore<T> {
 
     /// Makes calls while requests wait and replicas have room, the oldest request first.
     pub(crate) fn dispatch(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
-        self.overload.late_before(now).into_iter().for_each(|before| self.queue.postpone(before));
-        let (mut from, mut skipped) = (0, 0);
+        if let Some(before) = self.overload.late_before(now) {
+            self.queue.postpone(before);
+        }
+        let mut from = 0;
+        let mut skipped = 0;
         while skipped < SKIPPED_MAX && self.queue.len() > 0 && self.open.iter().any(|open| !open.is_empty()) {
             let canary_since = self.queue.head_from(from, [false, true]).map_or(now, |head| head.since);
             let pools = [false, true].map(|is_canary| self.pool_for(is_canary, now.saturating_sub(canary_since)));
@@ -432,7 +441,8 @@ impl<T> RouterCore<T> {
             let chosen = self.choose(now, &head.ticket.lane, head.since);
             let chosen = chosen.map(|id| (id, self.replicas[&id].intake, self.own_head(id, &head).unwrap_or(head)));
             let Some((id, intake, head)) = chosen.filter(|(_, intake, head)| self.is_due(now, intake, head)) else {
-                (from, skipped) = (next, skipped + 1);
+                from = next;
+                skipped += 1;
                 continue;
             };
             let requests = self.queue.take(&head.ticket.lane, intake.batch_max);
@@ -451,7 +461,8 @@ impl<T> RouterCore<T> {
     /// If no replica has the model of `head`, a request goes first only if it was queued when its own model began to load. So one load
     /// serves all requests that waited for it.
     fn own_head(&self, id: ReplicaId, head: &Head) -> Option<Head> {
-        let (Lane { is_canary, model }, replica) = (&head.ticket.lane, &self.replicas[&id]);
+        let Lane { is_canary, model } = &head.ticket.lane;
+        let replica = &self.replicas[&id];
         let model = model.as_ref().filter(|model| !replica.has_model(model))?;
         let has_holder = self.holders(self.rollout.pool_of(replica.version), model).next().is_some();
         let own_models = replica.models.iter().filter(|model| replica.has_room_for(&model.name, &self.overload));
@@ -477,7 +488,8 @@ impl<T> RouterCore<T> {
             let place = replica.models.iter().position(|other| other.name == *name);
             let model = place.and_then(|at| replica.models.remove(at)).unwrap_or_else(|| {
                 self.loads += 1;
-                (replica.last_load, load) = (self.loads, Some(Load(self.loads)));
+                replica.last_load = self.loads;
+                load = Some(Load(self.loads));
                 LoadedModel { name: name.clone(), loaded_at: now, used_at: now, load }
             });
             replica.models.push_front(LoadedModel { used_at: now, ..model });
@@ -502,7 +514,8 @@ impl<T> RouterCore<T> {
     fn choose(&self, now: Duration, lane: &Lane, since: Duration) -> Option<ReplicaId> {
         let waited = now.saturating_sub(since);
         let pool = self.pool_for(lane.is_canary, waited);
-        let (least_busy, replicas) = (self.open[pool].first()?.2, &self.replicas);
+        let least_busy = self.open[pool].first()?.2;
+        let replicas = &self.replicas;
         let Some(model) = &lane.model else { return Some(least_busy) };
         let holders = || self.holders(pool, model);
         let with_room = holders().filter(|(_, replica)| replica.has_room_for(model, &self.overload));
@@ -538,7 +551,9 @@ impl<T> RouterCore<T> {
     }
 
     fn update_all(&mut self, effects: &mut Vec<Effect<T>>) {
-        self.replicas.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.update(id, effects));
+        for id in self.replicas.keys().copied().collect::<Vec<_>>() {
+            self.update(id, effects);
+        }
     }
 
     /// A replica has changed. Stops it if it is drained, and corrects [`RouterCore::open`].

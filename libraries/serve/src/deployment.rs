@@ -107,7 +107,8 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     /// after its first item is no sign of an overload. To refuse early instead, choose this limit so that all queued work fits into the
     /// `timeout`.
     pub fn max_queued_requests(mut self, requests: usize) -> Self {
-        (self.limits.queued_max, self.settings.queued_max) = (requests, requests);
+        self.limits.queued_max = requests;
+        self.settings.queued_max = requests;
         self
     }
 
@@ -151,7 +152,8 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     /// The defaults are 10 s, and the `timeout` of the deployment, within 30 s and the `start_timeout`. The silence doubles as the time
     /// for a [hung call](DeploymentBuilder::timeout) does.
     pub fn health_check_times(mut self, period: Duration, timeout: Duration) -> Self {
-        (self.settings.check_period, self.check_timeout) = (period, Some(timeout));
+        self.settings.check_period = period;
+        self.check_timeout = Some(timeout);
         self
     }
 
@@ -201,7 +203,9 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
 
     /// Starts the deployment without waiting for its replicas.
     pub(crate) fn spawn(self) -> Result<(Deployment<Q, R>, Settled)> {
-        let (first, rt, (on_settled, settled)) = (self.check()?, Runtime::current()?, oneshot::channel());
+        let first = self.check()?;
+        let rt = Runtime::current()?;
+        let (on_settled, settled) = oneshot::channel();
         let Self { mut settings, limits, model_of, check_timeout, first: (_, factory), .. } = self;
         // A check can wait behind a call that takes the whole timeout.
         settings.check_timeout =
@@ -214,7 +218,8 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
             ended: Default::default(),
         });
         let executor = tokio::runtime::Builder::new_current_thread().thread_name(THREAD_NAME).enable_time().build()?;
-        let ((controller, commands), (on_end, ended)) = (tokio::sync::mpsc::unbounded_channel(), oneshot::channel());
+        let (controller, commands) = tokio::sync::mpsc::unbounded_channel();
+        let (on_end, ended) = oneshot::channel();
         let timers = executor.handle().clone();
         let router = Arc::new(Router {
             settings,
@@ -316,7 +321,8 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     ///
     /// The name appears in errors, metrics and the OpenAPI description.
     pub fn builder<H: Handle>(name: &str, version: Version<H, Q, R>) -> DeploymentBuilder<Q, R> {
-        let (seconds, queued_max) = (Duration::from_secs, 10_000);
+        let seconds = Duration::from_secs;
+        let queued_max = 10_000;
         DeploymentBuilder {
             settings: Settings {
                 name: name.to_owned(),
@@ -454,7 +460,8 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         mut new: Option<((VersionId, Intake), Factory<Q, R>)>,
         event: impl FnOnce(&mut RouterCore<crate::router::Waiter<Q, R>>, Duration, &mut Effects<Q, R>),
     ) -> Result<()> {
-        let ((on_settled, settled), total) = (oneshot::channel(), self.router().rt.cluster_resources());
+        let (on_settled, settled) = oneshot::channel();
+        let total = self.router().rt.cluster_resources();
         self.router().decide(|state, now, effects| {
             let conflict = |reason| Err(Error::Conflict { deployment: self.name().to_owned(), reason });
             match (new.is_some(), state.core.has_canary()) {

@@ -62,7 +62,8 @@ impl Link {
     }
 
     fn ended(&self) -> TaskError {
-        let (actor, method) = (self.name.clone(), "a request".to_owned());
+        let actor = self.name.clone();
+        let method = "a request".to_owned();
         TaskErrorKind::ActorDied { actor, method, reason: "its deployment has ended".to_owned() }.into()
     }
 
@@ -101,7 +102,8 @@ impl Link {
         }
         let unreachable =
             |error: &dyn std::error::Error| TaskError::from(TaskErrorKind::NoRuntime { hint: error.to_string() });
-        let (link, (sender, hosts)) = (self.clone(), oneshot::channel());
+        let link = self.clone();
+        let (sender, hosts) = oneshot::channel();
         // The lookup blocks.
         std::thread::Builder::new()
             .spawn(move || drop(sender.send(link.hosts())))
@@ -345,7 +347,8 @@ impl<Q: Data, T: Data> StreamingDetached<Q, T> {
         let opened = async move {
             let request = encode(&request)?;
             let open = |found: &Found| {
-                let (mut items, timeout) = (found.host.stream(request.clone()), found.timeout);
+                let mut items = found.host.stream(request.clone());
+                let timeout = found.timeout;
                 async move {
                     Ok(match next_item(&mut items, timeout).await? {
                         Some(None) => None,

@@ -102,8 +102,16 @@ fn absolute(path: &str) -> String {
 fn prefix_references(schema: &mut Value, prefix: &str) {
     match schema {
         Value::String(text) if text.starts_with(SCHEMAS) => text.insert_str(SCHEMAS.len(), prefix),
-        Value::Array(all) => all.iter_mut().for_each(|inner| prefix_references(inner, prefix)),
-        Value::Object(all) => all.values_mut().for_each(|inner| prefix_references(inner, prefix)),
+        Value::Array(all) => {
+            for inner in all.iter_mut() {
+                prefix_references(inner, prefix);
+            }
+        }
+        Value::Object(all) => {
+            for inner in all.values_mut() {
+                prefix_references(inner, prefix);
+            }
+        }
         _ => {}
     }
 }

@@ -144,7 +144,8 @@ impl Autoscaling {
     /// Scales between these numbers of replicas. It aims at 4 requests for each replica, with delays of 1 s up and 30 s down.
     #[must_use]
     pub fn between(min_replicas: usize, max_replicas: usize) -> Self {
-        let (upscale_delay, downscale_delay) = (Duration::from_secs(1), Duration::from_secs(30));
+        let upscale_delay = Duration::from_secs(1);
+        let downscale_delay = Duration::from_secs(30);
         Self { min_replicas, max_replicas, target_requests: 4.0, upscale_delay, downscale_delay }
     }
 

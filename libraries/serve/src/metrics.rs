@@ -60,16 +60,22 @@ impl DeploymentMetrics {
 
     pub(crate) fn on_status(&self, status: &Status) {
         let levels = [status.running_replicas, status.target_replicas, status.ongoing_requests, status.queued_requests];
-        self.levels.iter().zip(levels).for_each(|(gauge, level)| gauge.set(level as f64));
+        for (gauge, level) in self.levels.iter().zip(levels) {
+            gauge.set(level as f64);
+        }
     }
 
     pub(crate) fn on_requests(&self, EndedRequests { latencies, errors }: EndedRequests) {
-        latencies.iter().for_each(|latency| self.latency.observe(latency.as_secs_f64()));
+        for latency in &latencies {
+            self.latency.observe(latency.as_secs_f64());
+        }
         self.errors.add(errors as f64);
         self.requests.add(latencies.len() as f64 + errors as f64);
     }
 
     pub(crate) fn on_end(&self) {
-        self.levels.iter().for_each(|gauge| gauge.set(0.0));
+        for gauge in &self.levels {
+            gauge.set(0.0);
+        }
     }
 }

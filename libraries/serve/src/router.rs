@@ -184,7 +184,9 @@ impl<Q: Data, R: Data> Router<Q, R> {
         self: &Arc<Self>,
         event: impl FnOnce(&mut State<Q, R>, Duration, &mut Effects<Q, R>) -> V,
     ) -> V {
-        let (mut effects, mut calls, mut refused) = (Vec::new(), Vec::new(), Vec::new());
+        let mut effects = Vec::new();
+        let mut calls = Vec::new();
+        let mut refused = Vec::new();
         let mut state = self.state.lock();
         let value = event(&mut state, self.began.elapsed(), &mut effects);
         for effect in effects {
@@ -192,17 +194,23 @@ impl<Q: Data, R: Data> Router<Q, R> {
                 Effect::Call(id, requests, load) => calls.push((id, state.replicas.get(&id).cloned(), requests, load)),
                 Effect::Start(id, version) => {
                     let start = state.factories.get(&version).map(|factory| Command::Start(id, factory.clone()));
-                    start.into_iter().for_each(|start| drop(self.controller.send(start)));
+                    if let Some(start) = start {
+                        drop(self.controller.send(start));
+                    }
                 }
                 Effect::Stop(id) => drop(self.controller.send(Command::Stop(id))),
                 Effect::Settled(result) => {
-                    state.on_settled.take().into_iter().for_each(|sender| drop(sender.send(result.clone())))
+                    if let Some(sender) = state.on_settled.take() {
+                        drop(sender.send(result.clone()));
+                    }
                 }
                 Effect::Refuse(requests) => refused.push(requests),
             }
         }
         drop(state);
-        calls.into_iter().for_each(|(id, replica, requests, load)| self.seat(id, replica, requests, load));
+        for (id, replica, requests, load) in calls {
+            self.seat(id, replica, requests, load);
+        }
         value
     }
 
@@ -279,7 +287,9 @@ impl<Q: Data, R: Data> Router<Q, R> {
         examined_at: Instant,
     ) -> Answers<R> {
         let (answer, ongoing) = unanswered.0.as_ref().expect("invariant: only this function takes the call");
-        let (mut answers, id, count) = (answer.get(), ongoing.replica, ongoing.requests);
+        let mut answers = answer.get();
+        let id = ongoing.replica;
+        let count = ongoing.requests;
         // A killed replica that hangs, or is on a silent node, does not answer. The polls of the controller notice that.
         let answers = poll_fn(|cx| match answers.poll_unpin(cx) {
             Poll::Pending if replica.killed_at().is_some_and(|at| at.elapsed() > KILLED_WAIT_MAX) => {
@@ -293,7 +303,9 @@ impl<Q: Data, R: Data> Router<Q, R> {
         });
         let answers = AssertUnwindSafe(answers).catch_unwind().await;
         let mut ended = unanswered.0.take();
-        ended.iter_mut().for_each(|(_, ongoing)| ongoing.has_answer = answers.as_ref().is_ok_and(has_returned));
+        if let Some((_, ongoing)) = &mut ended {
+            ongoing.has_answer = answers.as_ref().is_ok_and(has_returned);
+        }
         let error = match answers {
             Ok(Ok(answers)) if answers.len() == count => {
                 return Ok(Arc::new(Mutex::new(answers.into_iter().map(Some).collect())))
@@ -344,7 +356,8 @@ impl<Q: Data, R: Data> Router<Q, R> {
     }
 
     fn fault(&self, message: String) -> TaskError {
-        let (task, node) = (self.settings.name.clone(), self.rt.node_id().short());
+        let task = self.settings.name.clone();
+        let node = self.rt.node_id().short();
         TaskErrorKind::Panicked { task, node, message, location: "its deployment".to_owned() }.into()
     }
 
@@ -352,17 +365,21 @@ impl<Q: Data, R: Data> Router<Q, R> {
         if is_closed {
             return self.ended();
         }
-        let (actor, method, limit) = (self.settings.name.clone(), "a request".to_owned(), self.settings.queued_max);
+        let actor = self.settings.name.clone();
+        let method = "a request".to_owned();
+        let limit = self.settings.queued_max;
         TaskErrorKind::PendingCallsLimitExceeded { actor, method, limit }.into()
     }
 
     pub(crate) fn interrupted(&self, reason: &str) -> TaskError {
-        let (actor, method) = (self.settings.name.clone(), "a request".to_owned());
+        let actor = self.settings.name.clone();
+        let method = "a request".to_owned();
         TaskErrorKind::ActorUnavailable { actor, method, reason: reason.to_owned() }.into()
     }
 
     pub(crate) fn ended(&self) -> TaskError {
-        let (actor, method) = (self.settings.name.clone(), "a request".to_owned());
+        let actor = self.settings.name.clone();
+        let method = "a request".to_owned();
         TaskErrorKind::ActorDied { actor, method, reason: "its deployment has ended".to_owned() }.into()
     }
 

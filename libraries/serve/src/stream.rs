@@ -54,7 +54,8 @@ impl Pipe {
 
     /// Answers with no item at the end.
     fn pull(&mut self, reply: Reply<Vec<Bytes>>) {
-        (self.reader, self.read_at) = (Some(reply), Instant::now());
+        self.reader = Some(reply);
+        self.read_at = Instant::now();
         self.pass_on();
     }
 
@@ -94,7 +95,9 @@ impl Pipe {
         }
         if self.items.len() < BUFFERED_MAX && !self.senders.is_empty() {
             self.sent_at = Some(Instant::now());
-            self.senders.drain(..).for_each(|sender| sender.send(()));
+            for sender in self.senders.drain(..) {
+                sender.send(());
+            }
         }
     }
 }
@@ -202,7 +205,8 @@ impl<T: Data> Sink<T> {
     /// If the reader has left, or reads nothing for the timeout of the deployment; return from the method then.
     /// If the item contains a reference or a handle.
     pub fn send(&self, item: T) -> Result<(), TaskError> {
-        let (pushed, mut wait) = (self.push(&item)?, self.timeout);
+        let pushed = self.push(&item)?;
+        let mut wait = self.timeout;
         loop {
             match pushed.get_timeout(wait) {
                 Err(error) if error.is_timeout() => {
@@ -226,7 +230,8 @@ impl<T: Data> Sink<T> {
     /// # Errors
     /// As [`Sink::send`].
     pub async fn send_async(&self, item: T) -> Result<(), TaskError> {
-        let (pushed, mut wait) = (self.push(&item)?, self.timeout);
+        let pushed = self.push(&item)?;
+        let mut wait = self.timeout;
         loop {
             match pushed.clone().timeout(wait).await {
                 Err(error) if error.is_timeout() => {
@@ -396,7 +401,8 @@ impl<Q: Data, T: Data> Reader<Q, T> {
         let router = self.deployment.router();
         let attempt = self.attempt.as_mut().ok_or_else(|| router.ended())?;
         // A drain would refuse these calls on the reader's thread.
-        let (pipe, closed) = (attempt.pipe.clone(), attempt.pipe.clone());
+        let pipe = attempt.pipe.clone();
+        let closed = attempt.pipe.clone();
         // The error of the pipe would say that nothing has run.
         let lost = || {
             router.interrupted(match router.rt.is_draining() {
@@ -449,9 +455,12 @@ impl<Q: Data, T: Data> Reader<Q, T> {
                 None => self.pull().map_err(after_items).boxed(),
             };
             let items = router.within(waited, pull).await;
-            began.into_iter().for_each(|began| router.count(began, matches!(items, Some(Ok(_)))));
+            if let Some(began) = began {
+                router.count(began, matches!(items, Some(Ok(_))));
+            }
             let items = items.ok_or(TaskErrorKind::TimedOut { waited })??;
-            (self.items, self.pulled_at) = (items.into(), Instant::now());
+            self.items = items.into();
+            self.pulled_at = Instant::now();
         }
         Ok(self.items.pop_front())
     }

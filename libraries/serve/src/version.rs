@@ -30,7 +30,9 @@ impl<T: Data, R: Data, F: FnOnce(T) -> Vec<R> + Copy + Send + Sync + 'static> An
     }
 
     fn cancel(&self, rt: &Runtime) {
-        self.call().iter().for_each(library::Call::mark_caller_left);
+        if let Some(call) = &self.call() {
+            call.mark_caller_left();
+        }
         rt.cancel(&self.0);
     }
 

@@ -152,7 +152,8 @@ struct Server(String, actix_web::dev::ServerHandle, ureq::Agent);
 impl Server {
     fn start(api: Api, rt: &Runtime) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (address, server) = (listener.local_addr().unwrap().to_string(), api.server(rt, listener).unwrap());
+        let address = listener.local_addr().unwrap().to_string();
+        let server = api.server(rt, listener).unwrap();
         let handle = server.handle();
         std::thread::spawn(|| actix_web::rt::System::new().block_on(server));
         Self(address, handle, ureq::Agent::config_builder().proxy(None).http_status_as_error(false).build().into())
@@ -180,7 +181,9 @@ fn under_load(deployment: &Deployment<Request, u32>, rt: &Runtime, changes: impl
         }
     }
     let server = Server::start(Api::new("test", "1").post("/", deployment), rt);
-    let (is_over, answers, failures) = (AtomicBool::new(false), AtomicU64::new(0), Mutex::new(Vec::new()));
+    let is_over = AtomicBool::new(false);
+    let answers = AtomicU64::new(0);
+    let failures = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..8 {
             scope.spawn(|| {
@@ -309,7 +312,8 @@ fn a_canary_answers_its_share_until_it_is_decided() {
 
 #[test]
 fn replicas_follow_the_queue_down_to_zero() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let delay = Duration::from_millis(100);
     let scaling = Autoscaling {
         target_requests: 1.0,
@@ -353,7 +357,8 @@ fn a_caller_that_stops_polling_keeps_no_replica() {
 
 #[test]
 fn a_request_ends_although_its_caller_stops_polling() {
-    let (rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let model = Deployment::builder("model", version(1).max_ongoing_calls(1)).start().unwrap();
     let hang =
         |timeout_ms| model.call_within(Request::Hang(folder.path().join("hangs")), Duration::from_millis(timeout_ms));
@@ -369,9 +374,12 @@ fn a_request_ends_although_its_caller_stops_polling() {
 
 #[test]
 fn a_lone_call_times_out_and_frees_its_replica() {
-    let (rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let model = Deployment::builder("lone", version(1).max_ongoing_calls(1)).start().unwrap();
-    let (file, timeout, began) = (folder.path().join("hangs"), Duration::from_secs(1), Instant::now());
+    let file = folder.path().join("hangs");
+    let timeout = Duration::from_secs(1);
+    let began = Instant::now();
     assert!(block_on(model.call_within(Request::Hang(file.clone()), timeout)).unwrap_err().is_timeout());
     assert!(began.elapsed() >= timeout);
     assert_eq!(model.call_blocking(Request::Answer), Ok(1));
@@ -409,10 +417,11 @@ fn a_panic_before_a_lone_call_frees_its_replica() {
 
 #[test]
 fn a_replica_is_busy_until_its_abandoned_call_returns() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let version = Version::new(|| Model::remote(1), |replica, file: PathBuf| replica.block(file));
-    let (model, gate) =
-        (Deployment::builder("model", version).replicas(2).start().unwrap(), folder.path().join("gate"));
+    let model = Deployment::builder("model", version).replicas(2).start().unwrap();
+    let gate = folder.path().join("gate");
     std::fs::write(&gate, "").unwrap();
     let mut abandoned = Box::pin(model.call(gate.clone()));
     assert!(futures::FutureExt::now_or_never(&mut abandoned).is_none());
@@ -456,13 +465,16 @@ fn a_drain_waits_for_an_open_stream() {
 
 #[test]
 fn a_drain_completes_the_queued_requests_and_refuses_new_ones() {
-    let (rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let gate = tempfile::NamedTempFile::new_in(&folder).unwrap();
     let version = Version::new(|| Model::remote(1), |replica, file: PathBuf| replica.block(file));
-    let (model, file) =
-        (Deployment::builder("model", version.max_ongoing_calls(1)).start().unwrap(), gate.path().to_owned());
+    let model = Deployment::builder("model", version.max_ongoing_calls(1)).start().unwrap();
+    let file = gate.path().to_owned();
     std::thread::scope(|scope| {
-        (0..5).for_each(|_| drop(scope.spawn(|| model.call_blocking(file.clone()).unwrap())));
+        for _ in 0..5 {
+            drop(scope.spawn(|| model.call_blocking(file.clone()).unwrap()));
+        }
         wait_until("requests wait", || model.status().queued_requests == 4);
         scope.spawn(|| assert!(rt.clone().drain(Duration::from_secs(100))));
         wait_until("the drain begins", || rt.is_draining());
@@ -473,7 +485,8 @@ fn a_drain_completes_the_queued_requests_and_refuses_new_ones() {
 
 #[test]
 fn a_slow_and_steady_reader_keeps_its_stream() {
-    let (_rt, timeout) = (Runtime::init().unwrap(), Duration::from_secs(2));
+    let _rt = Runtime::init().unwrap();
+    let timeout = Duration::from_secs(2);
     let streaming = Version::streaming(|| Model::remote(1), |replica, end: u32, sink| replica.count(end, sink));
     let items = block_on_stream(Deployment::builder("model", streaming).timeout(timeout).start().unwrap().stream(70));
     let work = |number: &u32| std::thread::sleep(timeout / 10 * u32::from(*number < 20));
@@ -550,7 +563,8 @@ fn each_model_is_loaded_by_one_replica() {
 
 #[test]
 fn a_replica_that_fails_its_health_check_is_replaced() {
-    let (_rt, next) = (Runtime::init().unwrap(), AtomicU64::new(12));
+    let _rt = Runtime::init().unwrap();
+    let next = AtomicU64::new(12);
     let version = Version::new(
         move || Model::remote(next.fetch_add(1, SeqCst) as u32),
         |replica, request: Request| replica.answer(request),
@@ -584,7 +598,8 @@ fn the_api_describes_its_types_and_statuses() {
     let api = Api::new("test", "1")
         .max_body_bytes(100)
         .post("/model", &Deployment::builder("model", version(1)).start().unwrap());
-    let (description, server) = (api.openapi(), Server::start(api, &rt));
+    let description = api.openapi();
+    let server = Server::start(api, &rt);
     let operation = &description["paths"]["/model"]["post"];
     assert_eq!(
         operation["requestBody"]["content"]["application/json"]["schema"]["$ref"],
@@ -680,10 +695,8 @@ fn send_event(event: Event, sink: Sink<Event>) -> Result<(), TaskError> {
 fn items_and_schemas_follow_the_attributes_of_serde() {
     let _rt = Runtime::init().unwrap();
     let streaming = Version::streaming(Helper::remote, |_, event: Event, sink| send_event.remote(event, sink));
-    let (events, event) = (
-        Deployment::builder("events", streaming).start().unwrap(),
-        Event::Visit { from: [1; 4].into(), page: "/".into() },
-    );
+    let events = Deployment::builder("events", streaming).start().unwrap();
+    let event = Event::Visit { from: [1; 4].into(), page: "/".into() };
     assert_eq!(block_on_stream(events.stream(event.clone())).collect::<Vec<_>>(), [Ok(event)]);
     let description = Api::new("test", "1").stream("/", &events).openapi();
     let required = |name| description["components"]["schemas"][name]["oneOf"][0]["required"].as_array().unwrap().len();
@@ -743,7 +756,8 @@ fn a_wrong_path_method_or_type_gets_a_json_error() {
     let rt = Runtime::init().unwrap();
     let model = Deployment::builder("model", version(1)).start().unwrap();
     let server = Server::start(Api::new("test", "1").post("model", &model), &rt);
-    let (agent, url) = (&server.2, |path| format!("http://{}/{path}", server.0));
+    let agent = &server.2;
+    let url = |path| format!("http://{}/{path}", server.0);
     let as_text = agent.post(url("model")).content_type("text/plain").send_empty();
     for (response, status) in
         [(agent.get(url("other")).call(), 404), (agent.get(url("model")).call(), 405), (as_text, 415)]
@@ -756,7 +770,8 @@ fn a_wrong_path_method_or_type_gets_a_json_error() {
 
 #[test]
 fn concurrent_sends_wait_for_a_steady_reader() {
-    let (_rt, timeout) = (Runtime::init().unwrap(), Duration::from_secs(2));
+    let _rt = Runtime::init().unwrap();
+    let timeout = Duration::from_secs(2);
     let streaming = Version::streaming(|| Model::remote(1), |replica, end: u32, sink| replica.count_at_once(end, sink));
     let items = block_on_stream(Deployment::builder("model", streaming).timeout(timeout).start().unwrap().stream(100));
     assert_eq!(items.map(Result::unwrap).inspect(|_| std::thread::sleep(timeout / 50)).count(), 100);

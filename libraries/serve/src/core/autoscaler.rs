@@ -39,14 +39,16 @@ impl Autoscaler {
 
     pub(super) fn set(&mut self, settings: Autoscaling) {
         self.target = self.target.clamp(settings.min_replicas, settings.max_replicas);
-        (self.settings, self.trend) = (settings, None);
+        self.settings = settings;
+        self.trend = None;
     }
 
     /// Returns whether the request raises the target from zero.
     pub(super) fn on_request(&mut self) -> bool {
         let is_first = self.target == 0;
         if is_first {
-            (self.target, self.trend) = (1, None);
+            self.target = 1;
+            self.trend = None;
         }
         is_first
     }

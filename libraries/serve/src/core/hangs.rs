@@ -70,7 +70,8 @@ impl<T> RouterCore<T> {
 
     /// Raises the patience to twice `silence`, up to `start_timeout`: a replica was silent for so long, and may only have been slow.
     fn allow_for(&mut self, now: Duration, silence: Duration) {
-        let (needed, present) = (silence.saturating_mul(2).min(self.limits.start_timeout), self.patience.at(now));
+        let needed = silence.saturating_mul(2).min(self.limits.start_timeout);
+        let present = self.patience.at(now);
         if needed >= present / 2 {
             self.patience = Patience { raised: needed.max(present), until: now + MEMORY };
         }
@@ -88,7 +89,9 @@ impl<T> RouterCore<T> {
         is_load: bool,
         effects: &mut Vec<Effect<T>>,
     ) -> Straggler {
-        self.replicas.get_mut(&id).into_iter().for_each(|replica| replica.health.stragglers += 1);
+        if let Some(replica) = self.replicas.get_mut(&id) {
+            replica.health.stragglers += 1;
+        }
         self.update(id, effects);
         Straggler { vigil: self.straggler_vigil(now, id), is_spared: is_load }
     }
@@ -135,7 +138,9 @@ impl<T> RouterCore<T> {
         if has_answer && !straggler.is_spared {
             self.overload.on_late_answer();
         }
-        self.replicas.get_mut(&id).into_iter().for_each(|replica| replica.health.stragglers -= 1);
+        if let Some(replica) = self.replicas.get_mut(&id) {
+            replica.health.stragglers -= 1;
+        }
     }
 
     /// A health check still has no answer. `silence` is the time since the last item of the replica's streams. Returns why it has failed.

@@ -50,7 +50,9 @@ impl Overload {
     }
 
     pub(super) fn on_late_answer(&mut self) {
-        self.relief.iter_mut().for_each(|relief| relief.has_late_answer = true);
+        if let Some(relief) = &mut self.relief {
+            relief.has_late_answer = true;
+        }
     }
 
     /// `waited` is the wait of the next request in the queue. Returns whether the measures have changed.
@@ -80,7 +82,8 @@ impl Overload {
         if let Some(relief) =
             self.relief.as_mut().filter(|relief| relief.throttle > 0 && relief.answered >= ANSWERED_MAX)
         {
-            (relief.throttle, relief.answered) = (relief.throttle - 1, 0);
+            relief.throttle -= 1;
+            relief.answered = 0;
             return true;
         }
         self.relief.take_if(|relief| now >= relief.end.min(relief.calm.0 + relief.calm.1)).is_some()
@@ -88,7 +91,9 @@ impl Overload {
 
     /// A request was refused, or its caller has left.
     pub(super) fn on_unanswered(&mut self, now: Duration) {
-        self.relief.iter_mut().for_each(|relief| relief.calm.0 = now);
+        if let Some(relief) = &mut self.relief {
+            relief.calm.0 = now;
+        }
     }
 
     /// Requests from before this time go behind the others.

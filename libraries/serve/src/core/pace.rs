@@ -48,7 +48,8 @@ impl Pace {
 
     /// Returns whether the replica has just stopped being quick.
     pub(super) fn on_time(&mut self, now: Duration) -> bool {
-        let (was_quick, has_paused) = (self.is_quick(), now > self.since + QUICK);
+        let was_quick = self.is_quick();
+        let has_paused = now > self.since + QUICK;
         if has_paused {
             self.debt = self.debt.max(QUICK);
         }

@@ -61,7 +61,8 @@ impl<T> Queue<T> {
 
     fn change<R>(&mut self, lane: &Lane, change: impl FnOnce(&mut BTreeMap<u64, Queued<T>>) -> R) -> R {
         let requests = self.lanes.entry(lane.clone()).or_default();
-        let (len, head) = (requests.len(), requests.keys().next().copied());
+        let len = requests.len();
+        let head = requests.keys().next().copied();
         let result = change(requests);
         self.len = self.len + requests.len() - len;
         let next = requests.keys().next().copied();

@@ -56,7 +56,8 @@ impl Retries {
         match error.kind() {
             Kind::ActorDied { .. } if is_replica_gone && self.refusals < REFUSALS_MAX => self.refusals += 1,
             _ if is_loss(&error) && self.losses < self.losses_max => {
-                (self.may_have_run, self.losses) = (Some(error), self.losses + 1);
+                self.may_have_run = Some(error);
+                self.losses += 1;
                 // Most losses have another cause than a request, and single calls are slow.
                 self.part = (self.is_suspect() || self.losses + 1 >= self.losses_max).then_some(1).or(self.part);
             }
@@ -65,8 +66,14 @@ impl Retries {
             _ if error.is_safe_to_retry() => self.part = Some(1),
             // Halving the batch finds the bad request in fewer calls. It is not used after a panic, since each failing half would end a
             // replica.
-            Kind::Failed { .. } => (self.may_have_run, self.part) = (Some(error), Some(requests.div_ceil(2))),
-            _ => (self.may_have_run, self.part) = (Some(error), Some(1)),
+            Kind::Failed { .. } => {
+                self.may_have_run = Some(error);
+                self.part = Some(requests.div_ceil(2));
+            }
+            _ => {
+                self.may_have_run = Some(error);
+                self.part = Some(1);
+            }
         }
         Ok(())
     }
@@ -96,7 +103,8 @@ mod tests {
 
     #[test]
     fn a_batch_is_split_after_its_second_loss() {
-        let (mut retries, lost) = (Retries::new(3), Kind::OwnerDied { object: String::new(), reason: String::new() });
+        let mut retries = Retries::new(3);
+        let lost = Kind::OwnerDied { object: String::new(), reason: String::new() };
         for is_alone in [false, true] {
             assert_eq!((retries.on_failed(failed(lost.clone(), true)), retries.part == Some(1)), (Ok(()), is_alone));
         }
@@ -116,7 +124,9 @@ mod tests {
         assert!(Retries::new(0).on_failed(failed(lost.clone(), true)).is_err());
         let mut retries = Retries::new(1);
         retries.on_failed(failed(lost.clone(), false)).unwrap();
-        (0..REFUSALS_MAX).for_each(|_| retries.on_failed(failed(refused.clone(), false)).unwrap());
+        for _ in 0..REFUSALS_MAX {
+            retries.on_failed(failed(refused.clone(), false)).unwrap();
+        }
         assert_eq!(retries.on_failed(failed(refused, false)), Err(lost.into()));
     }
 }

@@ -71,7 +71,8 @@ pub(super) struct Rollout {
 
 impl Rollout {
     pub(super) fn new(first: (VersionId, Intake)) -> Self {
-        let (versions, change) = (BTreeMap::new(), Some(Change::Start));
+        let versions = BTreeMap::new();
+        let change = Some(Change::Start);
         let mut rollout = Self {
             versions,
             main: first.0,
@@ -96,12 +97,17 @@ impl Rollout {
     }
 
     pub(super) fn set_intake(&mut self, version: VersionId, intake: Intake) {
-        self.versions.get_mut(&version).into_iter().for_each(|version| version.intake = intake);
+        if let Some(version) = self.versions.get_mut(&version) {
+            version.intake = intake;
+        }
     }
 
     /// Earlier failures do not count against a change.
     fn forget_failures(&mut self) {
-        self.versions.values_mut().for_each(|version| (version.failures, version.losses) = (0, 0));
+        for version in self.versions.values_mut() {
+            version.failures = 0;
+            version.losses = 0;
+        }
     }
 
     /// Whether another start of the main version is worth a try.
@@ -198,7 +204,9 @@ impl<T> RouterCore<T> {
         version: Option<(VersionId, Intake)>,
         effects: &mut Vec<Effect<T>>,
     ) {
-        version.into_iter().for_each(|version| self.rollout.add(version));
+        if let Some(version) = version {
+            self.rollout.add(version);
+        }
         let replicas_max = self.size_in_change();
         let Some(main) = version.map(|(id, _)| id).or_else(|| self.rollout.canary.take().map(|(id, _)| id)) else {
             return;
@@ -210,7 +218,8 @@ impl<T> RouterCore<T> {
 
     /// The total resources before a change.
     pub(crate) fn on_cluster_resources(&mut self, total: ResourceSet) {
-        (self.rollout.cluster, self.rollout.shrinks) = (total, 0);
+        self.rollout.cluster = total;
+        self.rollout.shrinks = 0;
     }
 
     /// The present change goes on with at most so many main replicas. Returns whether they are fewer than before.
@@ -255,11 +264,14 @@ impl<T> RouterCore<T> {
         if !self.limit_change(self.placed(0).count().saturating_sub(usize::from(self.has_surge())).max(least)) {
             return;
         }
-        (self.rollout.cluster, self.rollout.shrinks) = (total, self.rollout.shrinks + 1);
+        self.rollout.cluster = total;
+        self.rollout.shrinks += 1;
         // An old replica makes room only while no new one waits.
         let mut waiting = self.live(|_| true);
         waiting.retain(|id| self.replicas[id].waits_since.is_some());
-        waiting.into_iter().for_each(|id| self.drain(id, effects));
+        for id in waiting {
+            self.drain(id, effects);
+        }
         self.reconcile(now, effects);
     }
 
@@ -271,7 +283,9 @@ impl<T> RouterCore<T> {
         share: f64,
         effects: &mut Vec<Effect<T>>,
     ) {
-        version.into_iter().for_each(|version| self.rollout.add(version));
+        if let Some(version) = version {
+            self.rollout.add(version);
+        }
         let canary = version.map(|(id, _)| id).or(self.rollout.canary.map(|(id, _)| id));
         match version.is_none() && share <= self.rollout.canary_share() {
             true => effects.push(Effect::Settled(Ok(()))),
@@ -283,7 +297,9 @@ impl<T> RouterCore<T> {
 
     pub(crate) fn on_canary_removed(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
         let Some((canary, _)) = self.rollout.canary else { return };
-        self.live(|version| version == canary).into_iter().for_each(|id| self.drain(id, effects));
+        for id in self.live(|version| version == canary) {
+            self.drain(id, effects);
+        }
         self.rollout.canary = None;
         self.on_pools_changed(now, effects);
     }
@@ -294,7 +310,9 @@ impl<T> RouterCore<T> {
     }
 
     fn on_pools_changed(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
-        self.replicas.values_mut().for_each(|replica| replica.is_leaving = false);
+        for replica in self.replicas.values_mut() {
+            replica.is_leaving = false;
+        }
         self.rollout.forget_failures();
         self.rollout.is_main_lost &= !self.has_running(0);
         self.update_all(effects);
@@ -306,10 +324,13 @@ impl<T> RouterCore<T> {
     pub(crate) fn on_running(&mut self, now: Duration, id: ReplicaId, effects: &mut Vec<Effect<T>>) {
         let is_starting = |replica: &&mut Replica| matches!(replica.phase, Phase::Starting { .. });
         let Some(replica) = self.replicas.get_mut(&id).filter(is_starting) else { return };
-        (replica.phase, replica.waits_since) = (Phase::Running, None);
+        replica.phase = Phase::Running;
+        replica.waits_since = None;
         self.rollout.shrinks = 0;
         self.rollout.is_main_lost &= self.rollout.pool_of(replica.version) != 0;
-        self.rollout.versions.get_mut(&replica.version).into_iter().for_each(|version| version.failures = 0);
+        if let Some(version) = self.rollout.versions.get_mut(&replica.version) {
+            version.failures = 0;
+        }
         self.update(id, effects);
         self.reconcile(now, effects);
         self.dispatch(now, effects);
@@ -355,7 +376,10 @@ impl<T> RouterCore<T> {
                 version.failures += 1;
             }
             // Earlier starts may have lacked the resources that are free now.
-            Some(version) if self.rollout.change.is_none() => (version.failures, version.next_start) = (0, now),
+            Some(version) if self.rollout.change.is_none() => {
+                version.failures = 0;
+                version.next_start = now;
+            }
             Some(version) => version.losses += 1,
             None => {}
         }
@@ -385,7 +409,9 @@ impl<T> RouterCore<T> {
     }
 
     pub(super) fn drain(&mut self, id: ReplicaId, effects: &mut Vec<Effect<T>>) {
-        self.replicas.get_mut(&id).into_iter().for_each(|replica| replica.phase = Phase::Draining);
+        if let Some(replica) = self.replicas.get_mut(&id) {
+            replica.phase = Phase::Draining;
+        }
         self.update(id, effects);
     }
 
@@ -405,7 +431,9 @@ impl<T> RouterCore<T> {
         }
         let missing = count.saturating_sub(in_phase(Phase::Running).count());
         for id in in_phase(Phase::Draining).map(|(id, _)| *id).take(missing).collect::<Vec<_>>() {
-            self.replicas.get_mut(&id).into_iter().for_each(|replica| replica.phase = Phase::Running);
+            if let Some(replica) = self.replicas.get_mut(&id) {
+                replica.phase = Phase::Running;
+            }
             self.rollout.is_main_lost &= self.rollout.pool_of(version) != 0;
             self.update(id, effects);
         }
@@ -424,12 +452,17 @@ impl<T> RouterCore<T> {
         let needed =
             count.min(placed.max(self.guaranteed(self.rollout.pool_of(id)))).saturating_sub(self.running(&live));
         let ends = if live.len() < count { 0 } else { leaving.len().saturating_sub(needed) };
-        leaving.iter().take(ends).for_each(|replica| self.drain(*replica, effects));
-        live.iter().take(live.len().saturating_sub(count)).for_each(|replica| self.drain(*replica, effects));
+        for replica in leaving.iter().take(ends) {
+            self.drain(*replica, effects);
+        }
+        for replica in live.iter().take(live.len().saturating_sub(count)) {
+            self.drain(*replica, effects);
+        }
         let Some(version) = self.rollout.versions.get(&id).filter(|version| now >= version.next_start) else { return };
         for _ in live.len()..count {
             self.rollout.next_replica += 1;
-            let (replica, phase) = (ReplicaId(self.rollout.next_replica), Phase::Starting { since: now });
+            let replica = ReplicaId(self.rollout.next_replica);
+            let phase = Phase::Starting { since: now };
             let new = Replica {
                 version: id,
                 intake: version.intake,
@@ -460,7 +493,9 @@ impl<T> RouterCore<T> {
             .any(|replica| replica.calls > 0 && matches!(replica.phase, Phase::Draining | Phase::Starting { .. }))
         {
             let starting = self.replicas.values_mut().filter(|replica| matches!(replica.phase, Phase::Starting { .. }));
-            starting.for_each(|replica| replica.phase = Phase::Starting { since: now });
+            for replica in starting {
+                replica.phase = Phase::Starting { since: now };
+            }
         }
         let timeout = self.limits.start_timeout;
         let is_late = |replica: &Replica| matches!(replica.phase, Phase::Starting { since } if now.saturating_sub(since) > timeout);
@@ -475,7 +510,8 @@ impl<T> RouterCore<T> {
             let reason = format!("a replica has not started within {timeout:?}; check that a node has its resources beside the other replicas{hint}");
             self.fail(now, id, &reason, effects);
             if let Some(version) = self.rollout.versions.get_mut(&version) {
-                (version.failures, version.next_start) = (FAILURES_MAX, now);
+                version.failures = FAILURES_MAX;
+                version.next_start = now;
             }
         }
     }
@@ -487,7 +523,8 @@ impl<T> RouterCore<T> {
         if self.is_closed && !(self.is_replacing() && self.has_requests()) {
             return self.wind_down(now, effects);
         }
-        let (main, canary) = (self.rollout.main, self.rollout.canary);
+        let main = self.rollout.main;
+        let canary = self.rollout.canary;
         let target = match self.rollout.change {
             None => self.autoscaler.target().min(self.ceiling(0)),
             Some(
@@ -551,7 +588,9 @@ impl<T> RouterCore<T> {
         // Without a surge, an old replica makes room for each new one.
         let makes_room = surge == 0 && running == new.len() && ending == 0;
         let kept = target.saturating_sub(running + usize::from(makes_room)).min(kept_max);
-        old.iter().take(old.len() - kept).for_each(|id| self.drain(*id, effects));
+        for id in old.iter().take(old.len() - kept) {
+            self.drain(*id, effects);
+        }
         let room = match surge {
             0 => target.saturating_sub(old.len() + ending).max(new.len()),
             _ => target.saturating_add(surge) - kept,
@@ -581,12 +620,15 @@ impl<T> RouterCore<T> {
         match rollout.change.take() {
             Some(Change::Update { former, .. }) => {
                 rollout.forget_failures();
-                (rollout.main, rollout.change) = (former, Some(Change::Rollback { failed: tried, replicas_max }));
+                rollout.main = former;
+                rollout.change = Some(Change::Rollback { failed: tried, replicas_max });
                 return;
             }
             Some(Change::Rollback { .. }) => {}
             Some(Change::Canary { .. }) => {
-                self.live(|version| version == tried).into_iter().for_each(|id| self.drain(id, effects));
+                for id in self.live(|version| version == tried) {
+                    self.drain(id, effects);
+                }
                 self.rollout.canary = None;
             }
             _ => self.is_closed = true,
@@ -600,7 +642,9 @@ impl<T> RouterCore<T> {
         }
         // The request of a lost replica needs another one.
         if !self.has_requests() {
-            self.live(|_| true).into_iter().for_each(|id| self.drain(id, effects));
+            for id in self.live(|_| true) {
+                self.drain(id, effects);
+            }
         } else if self.live(|version| self.rollout.pool_of(version) == 0).is_empty() {
             match self.rollout.can_start() {
                 true => self.scale(now, self.rollout.main, 1, effects),

@@ -126,7 +126,9 @@ impl<T> RouterCore<T> {
         replica.waits_since = since(replica.waits_since, placement.is_waiting);
         replica.delays_drain_since = since(replica.delays_drain_since, placement.delays_drain && is_steady);
         replica.is_leaving = replica.delays_drain_since.is_some_and(|since| now >= since + LEAVE_DELAY);
-        (replica.demand, replica.node, replica.gpus) = (placement.demand, placement.node, placement.gpus);
+        replica.demand = placement.demand;
+        replica.node = placement.node;
+        replica.gpus = placement.gpus;
     }
 
     pub(super) fn pool(&self, pool: usize) -> impl Iterator<Item = (&ReplicaId, &Replica)> {
@@ -213,10 +215,12 @@ impl<T> RouterCore<T> {
         let has_spare = self.overdue(now) < OVERDUE_MAX;
         let holding = |(id, replica): (&ReplicaId, &Replica)| {
             let Replica { version, gpus, demand, calls, .. } = replica;
-            let (id, tenure, calls) = (*id, self.tenure(now, *id), *calls);
+            let id = *id;
+            let tenure = self.tenure(now, id);
+            let calls = *calls;
             let is_needed_by_change = !may_shrink || self.rollout.tried() == Some(*version);
-            let (pool, node) =
-                (self.rollout.pool_of(*version), replica.node.filter(|_| replica.waits_since.is_none())?);
+            let pool = self.rollout.pool_of(*version);
+            let node = replica.node.filter(|_| replica.waits_since.is_none())?;
             Some(Holding {
                 id,
                 pool,
@@ -266,8 +270,11 @@ impl<T> RouterCore<T> {
         if is_due && part.iter().any(|id| !self.replicas[id].is_ending()) {
             let is_new = self.overdue(now) == 0;
             let (attempts, due) = self.concessions.attempts.entry(claim.id).or_default();
-            (*attempts, *due) = (*attempts + u32::from(is_new), now + claim.waited * RETRY_FACTOR);
-            part.iter().for_each(|id| self.drain(*id, effects));
+            *attempts += u32::from(is_new);
+            *due = now + claim.waited * RETRY_FACTOR;
+            for id in &part {
+                self.drain(*id, effects);
+            }
             self.limit_change(self.size_after_concession(own.claims.iter().any(|own| own.id == claim.id)));
         }
         if part.iter().any(|id| self.tenure(now, *id) == Tenure::Ending) {

@@ -134,7 +134,9 @@ impl Kit {
     }
 
     fn settle(&mut self, works: impl Fn(u64) -> bool) {
-        (0..200).for_each(|_| self.step(&works));
+        for _ in 0..200 {
+            self.step(&works);
+        }
     }
 
     fn live_versions(&self) -> Vec<u64> {
@@ -155,7 +157,9 @@ fn a_busy_replica_loses_against_any_other() {
 #[test]
 fn a_batch_takes_the_requests_that_have_waited() {
     let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(1, 3));
-    (0..6).for_each(|n| _ = kit.request(n, None));
+    for n in 0..6 {
+        let _ = kit.request(n, None);
+    }
     let batches: Vec<_> = std::iter::from_fn(|| kit.end_call()).map(|(_, batch)| batch).collect();
     assert_eq!(batches, [vec![0], vec![1, 2, 3], vec![4, 5]]);
 }
@@ -163,7 +167,9 @@ fn a_batch_takes_the_requests_that_have_waited() {
 #[test]
 fn a_batch_waits_until_it_is_full_or_due() {
     let mut kit = Kit::new(limits(Autoscaling::fixed(1)), Intake { batch_wait: TICK, ..intake(9, 3) });
-    (0..4).for_each(|n| _ = kit.request(n, None));
+    for n in 0..4 {
+        let _ = kit.request(n, None);
+    }
     assert_eq!((kit.end_call().unwrap().1, kit.end_call()), (vec![0, 1, 2], None));
     kit.tick();
     assert_eq!(kit.end_call().unwrap().1, [3]);
@@ -185,7 +191,9 @@ fn each_model_stays_on_one_replica_until_that_is_busy() {
     }
     assert_eq!(homes.len(), 4);
     kit.now += MODEL_IN_USE;
-    (0..2).for_each(|n| _ = kit.request(n, Some("a")));
+    for n in 0..2 {
+        let _ = kit.request(n, Some("a"));
+    }
     assert_eq!(kit.calls.len(), 1);
     kit.tick();
     assert_eq!(kit.calls.len(), 2);
@@ -195,8 +203,12 @@ fn each_model_stays_on_one_replica_until_that_is_busy() {
 fn replicas_follow_the_load_after_their_delays() {
     let scaling = Autoscaling { target_requests: 2.0, ..Autoscaling::between(0, 4) };
     let mut kit = Kit::new(limits(scaling), intake(2, 1));
-    (0..6).for_each(|n| _ = kit.request(n, None));
-    (0..5).for_each(|_| kit.tick());
+    for n in 0..6 {
+        let _ = kit.request(n, None);
+    }
+    for _ in 0..5 {
+        kit.tick();
+    }
     assert_eq!(kit.core.status().target_replicas, 1);
     kit.settle(|_| true);
     assert_eq!(kit.core.status().running_replicas, 3);
@@ -254,7 +266,9 @@ fn a_canary_keeps_its_share_after_a_time_without_load() {
     let mut kit = Kit::new(limits(scaling), intake(100, 1));
     kit.event(|core, now, effects| core.on_canary(now, Some((VersionId(1), intake(100, 1))), 0.25, effects));
     kit.settle(|_| true);
-    (0..100).for_each(|n| _ = kit.request(n, None));
+    for n in 0..100 {
+        let _ = kit.request(n, None);
+    }
     kit.settle(|_| true);
     assert_eq!((kit.calls.len(), kit.calls.iter().map(|(replica, _)| kit.versions[replica]).sum()), (100, 25));
 }
@@ -268,7 +282,9 @@ fn a_failed_update_ends_when_its_replicas_get_no_more_requests() {
             let is_first = kit.versions.values().sum::<u64>() == 1;
             kit.step(|version| version == 0 || is_first);
         }
-        (0..3).for_each(|n| _ = kit.request(n, None));
+        for n in 0..3 {
+            let _ = kit.request(n, None);
+        }
         assert_eq!(kit.settled, [Err("no weights".to_owned())]);
         assert!(kit.calls.iter().all(|(replica, _)| kit.versions[replica] == 0));
     }
@@ -300,12 +316,16 @@ fn an_update_without_a_surge_needs_no_more_replicas_than_ran_before() {
 fn one_version_remains_after_an_update_with_few_resources() {
     for seed in 0..300 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let (count, surge_max) = (random.usize(1..4), random.usize(..3));
-        let (seats, mut good_starts) = (count + random.usize(..2), random.usize(..5));
+        let count = random.usize(1..4);
+        let surge_max = random.usize(..3);
+        let seats = count + random.usize(..2);
+        let mut good_starts = random.usize(..5);
         let can_succeed = good_starts >= count && (surge_max == 0 || seats > count);
         let limits = Limits { surge_max, start_timeout: 20 * TICK, ..limits(Autoscaling::fixed(count)) };
         let mut kit = Kit::new(limits, intake(1, 1));
-        (0..random.u32(..=count as u32)).for_each(|n| _ = kit.request(n, None));
+        for n in 0..random.u32(..=count as u32) {
+            let _ = kit.request(n, None);
+        }
         kit.event(|core, now, effects| core.on_update(now, Some((VersionId(1), intake(1, 1))), effects));
         kit.event(|core, now, effects| core.on_scaling(now, Autoscaling::fixed(count + random.usize(..3)), effects));
         for round in 1..1_000 {
@@ -332,7 +352,9 @@ fn one_version_remains_after_an_update_with_few_resources() {
 fn a_shutdown_replaces_the_last_replica_for_its_accepted_requests() {
     for can_start in [true, false] {
         let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(1, 1));
-        (0..2).for_each(|n| _ = kit.request(n, None));
+        for n in 0..2 {
+            let _ = kit.request(n, None);
+        }
         kit.event(RouterCore::on_close);
         kit.event(|core, now, effects| core.on_broken(now, ReplicaId(1), "lost", effects));
         kit.end_call();
@@ -387,13 +409,14 @@ fn random_events_lose_no_request_and_leave_no_replica() {
     for seed in 0..200 {
         let mut random = fastrand::Rng::with_seed(seed);
         let limits = Limits { surge_max: random.usize(..3), ..limits(Autoscaling::between(random.usize(..3), 4)) };
-        let (mut kit, mut open, mut lost) = (Kit::new(limits, intake(2, 3)), BTreeSet::new(), BTreeSet::new());
+        let mut kit = Kit::new(limits, intake(2, 3));
+        let mut open = BTreeSet::new();
+        let mut lost = BTreeSet::new();
         let works = |version| version % 3 != 1;
         let end_call = |kit: &mut Kit, open: &mut BTreeSet<u32>| {
-            kit.end_call()
-                .into_iter()
-                .flat_map(|(_, batch)| batch)
-                .for_each(|n| assert!(open.remove(&n), "seed {seed}"));
+            for n in kit.end_call().into_iter().flat_map(|(_, batch)| batch) {
+                assert!(open.remove(&n), "seed {seed}");
+            }
         };
         for n in 1..500 {
             let version = Some((VersionId(n.into()), intake(random.usize(1..4), random.usize(1..4))));
@@ -458,7 +481,9 @@ fn lasting_refusals_add_replicas_and_one_burst_does_not() {
     for (bursts, expected) in [(1, 1), (60, 3)] {
         let mut kit = Kit::new(Limits { queued_max: 1, ..limits(Autoscaling::between(1, 9)) }, intake(1, 1));
         for round in 0..60 {
-            (0..4).filter(|_| round < bursts).for_each(|n| _ = kit.request(n, None));
+            for n in (0..4).filter(|_| round < bursts) {
+                let _ = kit.request(n, None);
+            }
             kit.step(|_| true);
             while kit.end_call().is_some() {}
         }
@@ -469,7 +494,9 @@ fn lasting_refusals_add_replicas_and_one_burst_does_not() {
 #[test]
 fn a_draining_replica_serves_again_when_it_is_needed() {
     let mut kit = Kit::new(limits(Autoscaling::fixed(2)), intake(1, 1));
-    (0..2).for_each(|n| _ = kit.request(n, None));
+    for n in 0..2 {
+        let _ = kit.request(n, None);
+    }
     for count in [1, 2] {
         kit.event(|core, now, effects| core.on_scaling(now, Autoscaling::fixed(count), effects));
         assert_eq!((kit.core.status().running_replicas, kit.starting.len()), (count, 0));
@@ -484,7 +511,9 @@ fn a_cold_start_outlasts_its_request() {
         core.on_request(now, &ticket, Queued { request: 0, since: now, part: None }, effects);
         core.on_withdrawn(now, &ticket, effects);
     });
-    (0..50).for_each(|_| kit.tick());
+    for _ in 0..50 {
+        kit.tick();
+    }
     assert_eq!(kit.starting.len(), 1);
     kit.settle(|_| true);
     assert_eq!(kit.live_versions(), [0; 0]);
@@ -494,7 +523,9 @@ fn a_cold_start_outlasts_its_request() {
 fn replicas_that_fail_together_count_as_one_attempt() {
     let mut kit = Kit::new(Limits { surge_max: 5, ..limits(Autoscaling::fixed(5)) }, intake(1, 1));
     kit.event(|core, now, effects| core.on_update(now, Some((VersionId(1), intake(1, 1))), effects));
-    (0..5).for_each(|_| kit.step(|_| false));
+    for _ in 0..5 {
+        kit.step(|_| false);
+    }
     kit.settle(|_| true);
     assert_eq!(kit.settled, [Ok(())]);
 }
@@ -513,8 +544,11 @@ fn a_shutdown_keeps_its_replicas_for_a_failed_call() {
 
 #[test]
 fn models_stay_on_their_replicas_under_a_backlog() {
-    let (mut kit, mut random) = (Kit::new(limits(Autoscaling::fixed(4)), intake(1, 1)), fastrand::Rng::with_seed(1));
-    (0..800).for_each(|n| _ = kit.request(n, Some(&random.u8(..8).to_string())));
+    let mut kit = Kit::new(limits(Autoscaling::fixed(4)), intake(1, 1));
+    let mut random = fastrand::Rng::with_seed(1);
+    for n in 0..800 {
+        let _ = kit.request(n, Some(&random.u8(..8).to_string()));
+    }
     while kit.end_call().is_some() {
         kit.tick();
     }
@@ -527,8 +561,12 @@ fn a_canary_is_promoted_although_the_target_is_out_of_reach() {
     let mut kit = Kit::new(limits(scaling), intake(1, 1));
     kit.event(|core, now, effects| core.on_canary(now, Some((VersionId(1), intake(1, 1))), 0.05, effects));
     kit.settle(|_| true);
-    (0..500).for_each(|n| _ = kit.request(n, None));
-    (0..20).for_each(|_| kit.tick());
+    for n in 0..500 {
+        let _ = kit.request(n, None);
+    }
+    for _ in 0..20 {
+        kit.tick();
+    }
     kit.event(|core, now, effects| core.on_update(now, None, effects));
     while kit.core.is_changing() {
         kit.end_call();
@@ -555,7 +593,9 @@ fn a_shutdown_rolls_an_update_back_for_its_requests() {
 #[test]
 fn a_busy_replica_causes_no_early_eviction_at_another() {
     let mut kit = Kit::new(Limits { models_max: 1, ..limits(Autoscaling::fixed(2)) }, intake(1, 1));
-    ["a", "b", "b"].into_iter().for_each(|model| _ = kit.request(0, Some(model)));
+    for model in ["a", "b", "b"] {
+        let _ = kit.request(0, Some(model));
+    }
     kit.end_call();
     for loads in [2, 3] {
         kit.now += MODEL_IN_USE / 2;
@@ -567,7 +607,9 @@ fn a_busy_replica_causes_no_early_eviction_at_another() {
 #[test]
 fn a_model_in_steady_use_is_evicted_only_after_a_long_wait() {
     let mut kit = Kit::new(Limits { models_max: 1, ..limits(Autoscaling::fixed(2)) }, intake(1, 1));
-    ["a", "b", "b"].into_iter().for_each(|model| _ = kit.request(0, Some(model)));
+    for model in ["a", "b", "b"] {
+        let _ = kit.request(0, Some(model));
+    }
     let began = kit.now;
     kit.end_call();
     while kit.core.loads == 2 {
@@ -581,12 +623,16 @@ fn a_model_in_steady_use_is_evicted_only_after_a_long_wait() {
 
 #[test]
 fn a_lasting_overload_leaves_most_of_the_capacity_for_answers() {
-    let (work, timeout) = (5 * TICK, 100 * TICK);
-    let (mut kit, mut arrivals) = (Kit::new(limits(Autoscaling::fixed(1)), intake(1, 1)), Vec::new());
-    let (mut began, mut answers) = (kit.now, 0);
+    let work = 5 * TICK;
+    let timeout = 100 * TICK;
+    let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(1, 1));
+    let mut arrivals = Vec::new();
+    let mut began = kit.now;
+    let mut answers = 0;
     for _ in 0..5_000 {
         if (kit.now.as_millis() / TICK.as_millis()).is_multiple_of(3) {
-            let (request, ticket) = (arrivals.len() as u32, kit.core.ticket(kit.now, None).unwrap());
+            let request = arrivals.len() as u32;
+            let ticket = kit.core.ticket(kit.now, None).unwrap();
             kit.event(|core, now, effects| {
                 core.on_request(now, &ticket, Queued { request, since: now, part: None }, effects)
             });
@@ -612,9 +658,13 @@ fn an_idle_replica_takes_the_late_requests_of_a_canary() {
     let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(1, 1));
     kit.event(|core, now, effects| core.on_canary(now, Some((VersionId(1), intake(1, 1))), 1.0, effects));
     kit.settle(|_| true);
-    (0..2).for_each(|n| _ = kit.request(n, None));
+    for n in 0..2 {
+        let _ = kit.request(n, None);
+    }
     for calls in [1, 2] {
-        (0..6).for_each(|_| kit.tick());
+        for _ in 0..6 {
+            kit.tick();
+        }
         assert_eq!(kit.calls.len(), calls);
     }
 }
@@ -632,17 +682,23 @@ fn failed_surplus_replicas_delay_no_replacement() {
 fn only_synchronous_replicas_get_fewer_calls_in_an_overload() {
     for (is_synchronous, calls) in [(true, 1), (false, 8)] {
         let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(8, 1));
-        (0..300).for_each(|n| _ = kit.request(n, None));
+        for n in 0..300 {
+            let _ = kit.request(n, None);
+        }
         for _ in 0..150 {
             kit.event(RouterCore::on_abandoned);
             is_synchronous.then(|| kit.core.overload.on_late_answer());
             kit.end_call();
         }
         assert_eq!(kit.calls.len(), calls);
-        (0..100).for_each(|_| _ = kit.end_call());
+        for _ in 0..100 {
+            let _ = kit.end_call();
+        }
         kit.tick();
         assert_eq!(kit.calls.len(), calls.max(2));
-        (0..300).for_each(|_| kit.tick());
+        for _ in 0..300 {
+            kit.tick();
+        }
         assert_eq!(kit.calls.len(), 8);
     }
 }
@@ -651,7 +707,9 @@ fn only_synchronous_replicas_get_fewer_calls_in_an_overload() {
 fn a_rollback_keeps_the_last_replica_until_another_runs() {
     let mut kit = Kit::new(Limits { surge_max: 0, ..limits(Autoscaling::fixed(2)) }, intake(1, 1));
     kit.event(|core, now, effects| core.on_update(now, Some((VersionId(1), intake(1, 1))), effects));
-    (0..2).for_each(|_| kit.step(|_| true));
+    for _ in 0..2 {
+        kit.step(|_| true);
+    }
     kit.settle(|_| false);
     assert_eq!((kit.core.status().running_replicas, kit.settled.len()), (1, 1));
     kit.settle(|_| true);
@@ -680,6 +738,8 @@ fn a_request_wakes_the_former_version_during_an_update() {
 #[test]
 fn one_load_serves_the_requests_that_wait_for_its_model() {
     let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(1, 1));
-    (0..100).for_each(|n| _ = kit.request(n, Some(&(n % 10).to_string())));
+    for n in 0..100 {
+        let _ = kit.request(n, Some(&(n % 10).to_string()));
+    }
     assert_eq!((std::iter::from_fn(|| kit.end_call()).count(), kit.core.loads), (100, 10));
 }

@@ -56,7 +56,8 @@ pub(super) fn named(rt: &Runtime, name: &str) -> actinic::Result<Option<HostHand
 }
 
 pub(super) fn interrupted(reason: &str) -> TaskError {
-    let (actor, method) = ("the host of a deployment".to_owned(), "a request".to_owned());
+    let actor = "the host of a deployment".to_owned();
+    let method = "a request".to_owned();
     TaskErrorKind::ActorUnavailable { actor, method, reason: reason.to_owned() }.into()
 }
 
@@ -134,7 +135,8 @@ impl Host {
     /// Completes the accepted requests, and ends the replicas and then the host.
     #[remote(max_task_retries = 10)]
     pub(super) async fn retire(&self) {
-        let (me, timeout) = (HostHandle::current(), self.timeout);
+        let me = HostHandle::current();
+        let timeout = self.timeout;
         *self.role.lock() = Role::Retiring;
         // Each open request has a handle of its own.
         let deployment = self.deployment.lock().take();

@@ -93,6 +93,7 @@ pub fn start<S: Data, Q: Data, R: Data>(
     let builder = recipe(decode(settings)?);
     let streaming = builder.streaming;
     let (deployment, settled) = builder.spawn()?;
-    let (ended, timeout) = (deployment.ended(), deployment.router().settings.timeout);
+    let ended = deployment.ended();
+    let timeout = deployment.router().settings.timeout;
     Ok(Started { deployment: Arc::new((deployment, streaming)), settled, ended, timeout })
 }

@@ -74,7 +74,8 @@ impl<T> Attended<T> {
         if let Some(Poll::Ready(value)) =
             future.as_mut().map(|future| future.poll_unpin(&mut Context::from_waker(&waker)))
         {
-            (*future, *output) = (None, Some(value));
+            *future = None;
+            *output = Some(value);
         }
     }
 }

@@ -19,7 +19,9 @@ type OpenCall<Q, R> = (Box<dyn Answer<R>>, Ongoing<Q, R>);
 impl<Q: Data, R: Data> Drop for Unanswered<Q, R> {
     fn drop(&mut self) {
         let Some((answer, mut ongoing)) = self.0.take() else { return };
-        let (router, id, is_load) = (ongoing.router.clone(), ongoing.replica, ongoing.load.is_some());
+        let router = ongoing.router.clone();
+        let id = ongoing.replica;
+        let is_load = ongoing.load.is_some();
         let (mut straggler, replica) = router.decide(|state, now, effects| {
             (state.core.on_straggler(now, id, is_load, effects), state.replicas.get(&id).cloned())
         });
@@ -32,7 +34,9 @@ impl<Q: Data, R: Data> Drop for Unanswered<Q, R> {
                 if let Ok(result) = timeout(TICK, &mut ended).await {
                     break has_returned(&result);
                 }
-                replica.iter().for_each(|replica| router.examine(id, &**replica, &*answer));
+                if let Some(replica) = &replica {
+                    router.examine(id, &**replica, &*answer);
+                }
                 let was_spared = straggler.is_spared();
                 if !router.decide(|state, now, effects| state.core.on_straggler_runs(now, &mut straggler, effects)) {
                     break false;

@@ -85,7 +85,8 @@ fn has_ended(process: u32) -> bool {
 // Also tested by `no_request_fails_during_a_detached_update`.
 #[test]
 fn later_programs_call_update_and_delete_a_deployment() {
-    let (cluster, this) = (Cluster::local(2).unwrap(), std::env::current_exe().unwrap());
+    let cluster = Cluster::local(2).unwrap();
+    let this = std::env::current_exe().unwrap();
     assert!(program(&this, &cluster, 1, PathBuf::new()).wait().unwrap().success());
     let rt = Runtime::builder().address(cluster.address()).init().unwrap();
     let found = Detached::<(), Report>::find("witness").unwrap();
@@ -93,7 +94,8 @@ fn later_programs_call_update_and_delete_a_deployment() {
     assert_eq!((first.version, found.status().unwrap().running_replicas), (1, 1));
 
     // Another build updates it, and is killed before its replica runs.
-    let (folder, gate) = (tempfile::tempdir().unwrap(), Gate::new());
+    let folder = tempfile::tempdir().unwrap();
+    let gate = Gate::new();
     let other = folder.path().join("build");
     let copy = Command::new("sh").args(["-c", r#"cp "$0" "$1" && echo >>"$1""#]).args([&this, &other]).status();
     assert!(copy.unwrap().success());

@@ -8,7 +8,8 @@ fn status_of_ready(server: &Server) -> u16 {
 
 #[test]
 fn a_service_is_not_ready_while_its_replicas_fail_to_start() {
-    let (rt, number) = (Runtime::init().unwrap(), Arc::new(AtomicU64::new(1)));
+    let rt = Runtime::init().unwrap();
+    let number = Arc::new(AtomicU64::new(1));
     let next = number.clone();
     let version = Version::new(
         move || Model::remote(next.load(SeqCst) as u32),

@@ -123,7 +123,9 @@ impl Slow {
             }
         }
         streams.retain(|((count, _), _)| *count == 0);
-        streams.iter().for_each(|((_, gate), _)| pass(gate));
+        for ((_, gate), _) in &streams {
+            pass(gate);
+        }
         streams.is_empty().then_some(()).ok_or("on purpose".to_owned())
     }
 }
@@ -141,7 +143,9 @@ impl Collector {
     fn join(&mut self, reply: Reply<usize>) {
         self.0.push(reply);
         if self.0.len() == 3 {
-            self.0.drain(..).for_each(|reply| reply.send(3));
+            for reply in self.0.drain(..) {
+                reply.send(3);
+            }
         }
     }
 }

@@ -93,7 +93,9 @@ impl Plan<'_> {
         }
         loop {
             let mut sum = free.sum.clone();
-            self.ending.iter().for_each(|(_, holding)| sum.add(&holding.demand));
+            for (_, holding) in &self.ending {
+                sum.add(&holding.demand);
+            }
             let Some((name, needed)) = demand.iter().find(|(name, needed)| sum.of(name) < *needed) else {
                 return Some(self);
             };
@@ -110,10 +112,13 @@ pub(super) struct Part {
 
 /// The part of the first deployment in the cheapest plan. `None` if the demand fits already, or no plan makes it fit.
 pub(super) fn own_part(claim: &Claim, room: &Room, all: &[&Usage]) -> Option<Part> {
-    let (demand, is_for_minimum) = (&claim.demand, claim.is_for_minimum);
+    let demand = &claim.demand;
+    let is_for_minimum = claim.is_for_minimum;
     let mut by_node = BTreeMap::<NodeId, Vec<_>>::new();
     for (of, usage) in all.iter().enumerate().filter(|_| !super::fits(demand, room)) {
-        usage.holdings.iter().for_each(|holding| by_node.entry(holding.node).or_default().push((of, holding)));
+        for holding in &usage.holdings {
+            by_node.entry(holding.node).or_default().push((of, holding));
+        }
     }
     let plans = by_node.into_iter().filter_map(|(node, staying)| {
         Plan { all, is_for_minimum, staying, ending: Vec::new() }.complete(demand, room.get(&node)?)

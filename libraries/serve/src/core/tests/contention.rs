@@ -21,7 +21,11 @@ fn disturb(tenants: &mut Tenants, random: &mut fastrand::Rng) {
     let demand = (!kit.core.has_canary()).then_some(demand);
     match random.u8(..10) {
         0 | 1 => tenants.scale(at, scaling(random)),
-        2 => random.choice(tenants.replicas(at)).into_iter().for_each(|id| tenants.lose((at, id))),
+        2 => {
+            if let Some(id) = random.choice(tenants.replicas(at)) {
+                tenants.lose((at, id));
+            }
+        }
         3 => {
             let node = random.usize(..tenants.nodes.len());
             tenants.lose_node(node);
@@ -50,7 +54,8 @@ fn could_fit(tenants: &mut Tenants, demand: usize, candidates: &[Tenant]) -> boo
 }
 
 fn check_minimum(tenants: &mut Tenants, at: usize, version: VersionId) {
-    let (core, demand) = (&tenants.all[at].0.core, tenants.all[at].1[version.0 as usize]);
+    let core = &tenants.all[at].0.core;
+    let demand = tenants.all[at].1[version.0 as usize];
     let pool = core.rollout.pool_of(version);
     if core.placed(pool).count() >= core.guaranteed(pool) {
         return;
@@ -72,14 +77,17 @@ fn check_after_a_calm(tenants: &mut Tenants) {
     for at in 0..tenants.all.len() {
         let rollout = &tenants.all[at].0.core.rollout;
         let versions = [Some(rollout.main), rollout.canary.map(|(version, _)| version)];
-        versions.into_iter().flatten().for_each(|version| check_minimum(tenants, at, version));
+        for version in versions.into_iter().flatten() {
+            check_minimum(tenants, at, version);
+        }
     }
 }
 
 /// An update to the same demand has room if one replica may end first.
 fn check_update(tenants: &mut Tenants) {
     let (kit, demands) = &tenants.all[0];
-    let (core, main) = (&kit.core, kit.core.rollout.main);
+    let core = &kit.core;
+    let main = kit.core.rollout.main;
     let running = core.placed(0).filter(|replica| replica.version == main).count();
     if !core.has_canary() && running > core.guaranteed(0) {
         tenants.update(0, Some(demands[main.0 as usize]));

@@ -13,7 +13,8 @@ fn deployment(replicas: usize, intake: Intake) -> Kit {
 impl Kit {
     /// The caller of the first call leaves.
     fn abandon(&mut self, is_load: bool) -> Straggler {
-        let (id, mut straggler) = (self.calls[0].0, None);
+        let id = self.calls[0].0;
+        let mut straggler = None;
         self.event(|core, now, effects| straggler = Some(core.on_straggler(now, id, is_load, effects)));
         straggler.unwrap()
     }
@@ -46,7 +47,8 @@ impl Kit {
 
     /// The time until a health check without an answer fails, if that is within a minute.
     fn check(&mut self, mut each_tick: impl FnMut(&mut Self) -> Option<Duration>) -> Option<Duration> {
-        let (began, id) = (self.now, *self.core.replicas.keys().next().unwrap());
+        let began = self.now;
+        let id = *self.core.replicas.keys().next().unwrap();
         let vigil = self.core.vigil(began, id, TIMEOUT);
         (0..600).find_map(|_| {
             self.tick();
@@ -61,8 +63,11 @@ fn a_hung_replica_gets_no_call_and_is_replaced() {
     for intake in [default_intake(), Intake { concurrency: 1, ..intake(8, 1) }] {
         let mut kit = deployment(2, intake);
         kit.request(0, None);
-        let (hung, straggler) = (kit.calls[0].0, kit.abandon(false));
-        (1..20).for_each(|n| _ = kit.request(n, None));
+        let hung = kit.calls[0].0;
+        let straggler = kit.abandon(false);
+        for n in 1..20 {
+            let _ = kit.request(n, None);
+        }
         assert!(kit.calls.iter().skip(1).all(|(id, _)| *id != hung));
         assert_eq!(kit.run_on(straggler, FOR_EVER), TIMEOUT);
         assert!(kit.core.is_hung(hung) && kit.stopping == [hung] && kit.starting.len() == 1);
@@ -87,7 +92,9 @@ fn a_hung_replica_completes_the_calls_beside_its_straggler() {
 #[test]
 fn a_call_within_the_timeout_costs_no_replica() {
     let mut kit = deployment(1, default_intake());
-    (0..20).for_each(|_| _ = kit.straggle(TIMEOUT - TICK));
+    for _ in 0..20 {
+        let _ = kit.straggle(TIMEOUT - TICK);
+    }
     assert_eq!((kit.versions.len(), kit.core.status().last_failure), (1, None));
 }
 
@@ -114,7 +121,9 @@ fn the_patience_with_hangs_is_bounded_and_forgotten() {
 #[test]
 fn replicas_that_hang_together_are_replaced_together() {
     let mut kit = deployment(4, default_intake());
-    (0..4).for_each(|n| _ = kit.request(n, None));
+    for n in 0..4 {
+        let _ = kit.request(n, None);
+    }
     let abandon_next = |kit: &mut Kit| (kit.abandon(false), kit.calls.rotate_left(1)).0;
     let stragglers = [(); 4].map(|()| abandon_next(&mut kit));
     assert_eq!(stragglers.map(|straggler| kit.run_on(straggler, FOR_EVER).as_secs()), [2, 0, 0, 0]);
@@ -124,7 +133,8 @@ fn replicas_that_hang_together_are_replaced_together() {
 fn a_load_is_cancelled_only_after_the_start_timeout() {
     let mut kit = deployment(1, default_intake());
     kit.request(0, Some("a"));
-    let (began, mut straggler) = (kit.now, kit.abandon(true));
+    let began = kit.now;
+    let mut straggler = kit.abandon(true);
     while kit.keeps(&mut straggler) && straggler.is_spared() {
         kit.tick();
     }
@@ -144,7 +154,8 @@ fn a_shutdown_cancels_a_load() {
 fn a_replica_with_a_straggler_is_the_first_to_end() {
     let mut kit = deployment(2, default_intake());
     kit.request(0, None);
-    let (id, straggler) = (kit.calls[0].0, kit.abandon(false));
+    let id = kit.calls[0].0;
+    let straggler = kit.abandon(false);
     kit.event(|core, now, effects| core.on_scaling(now, Autoscaling::fixed(1), effects));
     assert_eq!(kit.run_on(straggler, FOR_EVER), TIMEOUT);
     assert_eq!((kit.stopping, kit.core.status().last_failure), ([id].into(), None));

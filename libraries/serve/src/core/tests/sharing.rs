@@ -29,7 +29,9 @@ fn spare_replicas_give_way_after_a_loss_and_for_an_update() {
 fn no_replica_ends_for_a_claim_that_cannot_be_served() {
     let mut tenants = Tenants::new(&[6], &[greedy(WHOLE), single(3 * WHOLE)], 1);
     tenants.update(1, Some(3 * WHOLE));
-    (0..100).for_each(|_| assert_eq!(tenants.run(1), [3, 1]));
+    for _ in 0..100 {
+        assert_eq!(tenants.run(1), [3, 1]);
+    }
 }
 
 #[test]

@@ -39,7 +39,8 @@ impl Farm {
                 kit.end_call();
             }
             None => {
-                (kit.now, self.next_tick) = (self.next_tick, self.next_tick + TICK);
+                kit.now = self.next_tick;
+                self.next_tick += TICK;
                 kit.event(RouterCore::on_time);
             }
         }
@@ -47,11 +48,14 @@ impl Farm {
 
     /// Answers requests of so many clients. Returns the time that this takes.
     fn serve(&mut self, clients: usize, model: Option<&str>, requests: impl IntoIterator<Item = u32>) -> Duration {
-        let (began, mut requests) = (self.kit.now, requests.into_iter());
+        let began = self.kit.now;
+        let mut requests = requests.into_iter();
         self.depth_max = 0;
         loop {
             let open = self.kit.core.ongoing + self.kit.core.queue.len();
-            requests.by_ref().take(clients - open).for_each(|request| assert!(self.kit.request(request, model)));
+            for request in requests.by_ref().take(clients - open) {
+                assert!(self.kit.request(request, model));
+            }
             if self.kit.core.ongoing + self.kit.core.queue.len() == 0 {
                 return self.kit.now - began;
             }
@@ -88,7 +92,9 @@ fn no_replica_is_idle_while_a_slow_request_waits() {
         let mut farm = Farm::new(Autoscaling::fixed(random.usize(2..9)));
         for _ in 0..300 {
             let us = if random.bool() { 100 } else { random.u32(20_000..3 * SECOND_US) };
-            (0..random.u8(..3)).for_each(|_| _ = farm.kit.request(us, None));
+            for _ in 0..random.u8(..3) {
+                let _ = farm.kit.request(us, None);
+            }
             farm.step();
             let has_idle = farm.kit.core.replicas.values().any(|replica| replica.calls == 0);
             assert!(farm.depth_max <= 1 && !(has_idle && farm.kit.core.queue.len() > 0), "seed {seed}");
@@ -133,7 +139,9 @@ fn concurrent_replicas_get_more_calls_and_share_them_evenly() {
         kit.event(|core, now, effects| core.on_scaling(now, Autoscaling::fixed(9), effects));
         kit.settle(|_| true);
         for round in 1..=10 {
-            (0..9).for_each(|n| _ = kit.request(n, None));
+            for n in 0..9 {
+                let _ = kit.request(n, None);
+            }
             assert!(kit.core.replicas.values().all(|replica| replica.calls == round.min(calls)));
         }
     }
@@ -144,7 +152,9 @@ fn calls_that_wait_for_a_load_leave_room_for_other_models() {
     let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(8, 1));
     kit.request(0, Some("loaded"));
     kit.end_call();
-    (1..20).for_each(|n| _ = kit.request(n, Some("loading")));
+    for n in 1..20 {
+        let _ = kit.request(n, Some("loading"));
+    }
     kit.settle(|_| true);
     kit.request(20, Some("loaded"));
     assert_eq!(kit.calls.iter().map(|(_, requests)| requests[0]).collect::<Vec<_>>(), [1, 2, 3, 4, 20]);

@@ -42,7 +42,9 @@ impl Tenants {
             }
         }
         let now = tenants.all.iter().map(|(kit, _)| kit.now).max().unwrap();
-        tenants.all.iter_mut().for_each(|(kit, _)| kit.now = now);
+        for (kit, _) in &mut tenants.all {
+            kit.now = now;
+        }
         tenants.run(100);
         tenants
     }
@@ -59,7 +61,9 @@ impl Tenants {
     fn free_on(&self, node: usize) -> Vec<usize> {
         let mut free = vec![WHOLE; self.nodes[node] as usize];
         for (tenant, (_, gpus)) in self.grants.iter().filter(|(_, (on, _))| *on == node) {
-            gpus.iter().for_each(|gpu| free[*gpu as usize] -= self.demand(*tenant).min(WHOLE));
+            for gpu in gpus {
+                free[*gpu as usize] -= self.demand(*tenant).min(WHOLE);
+            }
         }
         free
     }
@@ -98,14 +102,18 @@ impl Tenants {
 
     /// Returns the running replicas of each deployment at the end.
     pub(super) fn run(&mut self, ticks: usize) -> Vec<usize> {
-        (0..self.all.len()).cycle().take(ticks * self.all.len()).for_each(|at| self.tick(at));
+        for at in (0..self.all.len()).cycle().take(ticks * self.all.len()) {
+            self.tick(at);
+        }
         self.all.iter().map(|(kit, _)| kit.core.status().running_replicas).collect()
     }
 
     fn tick(&mut self, at: usize) {
         let mut others: Vec<_> = self.all.iter().map(|(kit, _)| kit.core.usage(kit.now)).collect();
         others.remove(at);
-        let (total, room, kit) = (self.total(), self.room(), &mut self.all[at].0);
+        let total = self.total();
+        let room = self.room();
+        let kit = &mut self.all[at].0;
         kit.event(|core, now, effects| core.on_neighbours(now, &Vec::from_iter(&others), &room, effects));
         kit.event(|core, now, effects| core.on_shortage(now, total, &room, effects));
         let tick = kit.now.as_millis() / TICK.as_millis();
@@ -124,11 +132,15 @@ impl Tenants {
             self.all[at].0.starting.retain(|other| *other != id);
             self.all[at].0.event(|core, now, effects| core.on_running(now, id, effects));
         }
-        self.all[at].0.stopping.clone().into_iter().for_each(|id| self.lose((at, id)));
+        for id in self.all[at].0.stopping.clone() {
+            self.lose((at, id));
+        }
         for id in self.replicas(at) {
             let (node, gpus) = self.grants.get(&(at, id)).cloned().unzip();
-            let (node, gpus) = (node.map(|node| NodeId(node as u128)), gpus.unwrap_or_default());
-            let (demand, kit) = (quarters(self.demand((at, id))), &mut self.all[at].0);
+            let node = node.map(|node| NodeId(node as u128));
+            let gpus = gpus.unwrap_or_default();
+            let demand = quarters(self.demand((at, id)));
+            let kit = &mut self.all[at].0;
             kit.core.on_placement(
                 kit.now,
                 id,
@@ -144,13 +156,16 @@ impl Tenants {
     }
 
     pub(super) fn lose_node(&mut self, node: usize) {
-        self.grants.clone().into_iter().filter(|(_, (on, _))| *on == node).for_each(|(tenant, _)| self.lose(tenant));
+        for (tenant, _) in self.grants.clone().into_iter().filter(|(_, (on, _))| *on == node) {
+            self.lose(tenant);
+        }
         self.nodes[node] = 0;
     }
 
     /// Prepares a change, with a new version if it has a `demand`.
     fn version(&mut self, at: usize, demand: Option<usize>) -> Option<(VersionId, Intake)> {
-        let (total, (kit, demands)) = (self.total(), &mut self.all[at]);
+        let total = self.total();
+        let (kit, demands) = &mut self.all[at];
         kit.core.on_cluster_resources(total);
         demands.push(demand?);
         Some((VersionId(demands.len() as u64 - 1), intake(1, 1)))

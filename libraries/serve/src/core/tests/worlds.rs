@@ -21,7 +21,9 @@ struct World {
 impl World {
     fn new(seed: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
-        let (seats, surge_max, queued_max) = (random.usize(1..7), random.usize(..3), 1 << random.u32(..9));
+        let seats = random.usize(1..7);
+        let surge_max = random.usize(..3);
+        let queued_max = 1 << random.u32(..9);
         let limits = Limits { surge_max, queued_max, start_timeout: 30 * TICK, ..limits(Autoscaling::fixed(1)) };
         let kit = Kit::new(limits, intake(2, 2));
         Self { changing_since: kit.now, kit, random, seats, open: BTreeMap::new(), next: 0, has_crashes: true }
@@ -46,12 +48,17 @@ impl World {
         self.next += 1;
         let intake = Intake { batch_wait: random.u32(..2) * TICK, ..intake(random.usize(1..4), random.usize(1..4)) };
         let version = (!kit.core.has_canary()).then_some((VersionId(self.next.into()), intake));
-        let (share, least) = (f64::from(random.u8(..=4)) / 4.0, random.usize(..4));
+        let share = f64::from(random.u8(..=4)) / 4.0;
+        let least = random.usize(..4);
         let scaling =
             Autoscaling { downscale_delay: 5 * TICK, ..Autoscaling::between(least, least + random.usize(1..3)) };
         match random.u8(..5) {
             0 => kit.event(|core, now, effects| core.on_scaling(now, scaling, effects)),
-            1 => random.choice(kit.core.replicas.keys().copied()).into_iter().for_each(|id| self.lose(id)),
+            1 => {
+                if let Some(id) = random.choice(kit.core.replicas.keys().copied()) {
+                    self.lose(id);
+                }
+            }
             _ if kit.core.is_changing() => {}
             2 => kit.event(|core, now, effects| core.on_update(now, version, effects)),
             3 => kit.event(|core, now, effects| core.on_canary(now, version, share, effects)),
@@ -66,7 +73,9 @@ impl World {
                 self.lose(id);
             }
             if self.kit.core.is_gone(id) || requests.iter().all(|request| self.open[request] <= self.kit.now) {
-                requests.iter().for_each(|request| assert!(self.open.remove(request).is_some()));
+                for request in &requests {
+                    assert!(self.open.remove(request).is_some());
+                }
                 self.kit.end_call();
             } else {
                 self.kit.calls.rotate_left(1);
@@ -141,7 +150,9 @@ fn each_change_ends_and_each_request_gets_a_replica() {
                     if tick >= ticks && !(is_patient && world.kit.core.is_changing()) {
                         break;
                     }
-                    (0..load).for_each(|_| world.request());
+                    for _ in 0..load {
+                        world.request();
+                    }
                     world.tick();
                 }
             }
