@@ -58,7 +58,8 @@ impl Replica {
 fn main() -> actinic::Result<()> {
     let rt = Runtime::init()?;
     let (train, test) = Dataset::digits().split(360);
-    let (train, test) = (rt.put(train)?, rt.put(test)?);
+    let train = rt.put(train)?;
+    let test = rt.put(test)?;
     let group = Group::new(WORKERS);
     let replicas: Vec<_> = (0..WORKERS).map(|rank| Replica::remote(group.clone(), rank, &train)).collect();
     for round in 1..=5 {

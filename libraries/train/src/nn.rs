@@ -158,7 +158,9 @@ impl Mlp {
             let mut weights = ArrayViewMut2::from_shape((layer.inputs, layer.outputs), &mut gradient[layer.weights()])
                 .expect("invariant: the range has the size of the matrix");
             general_mat_mul(1.0, &before.map_or(input.view(), |before| before.view()).t(), &slopes, 0.0, &mut weights);
-            gradient[layer.biases()].iter_mut().zip(slopes.sum_axis(Axis(0))).for_each(|(bias, sum)| *bias = sum);
+            for (bias, sum) in gradient[layer.biases()].iter_mut().zip(slopes.sum_axis(Axis(0))) {
+                *bias = sum;
+            }
             if let Some(before) = before {
                 let mut earlier = Array2::zeros(before.raw_dim());
                 general_mat_mul(1.0, &slopes, &layer.matrix(parameters).t(), 0.0, &mut earlier);
@@ -233,16 +235,22 @@ pub fn clip_norm(gradient: &mut [f32], norm_max: f32) {
     let vector = ndarray::aview1(gradient);
     let norm = vector.dot(&vector).sqrt();
     if norm > norm_max {
-        gradient.iter_mut().for_each(|slope| *slope *= norm_max / norm);
+        for slope in gradient.iter_mut() {
+            *slope *= norm_max / norm;
+        }
     }
 }
 
 /// Replaces logits by their probabilities.
 pub fn softmax(logits: &mut [f32]) {
     let largest = logits.iter().copied().fold(f32::NEG_INFINITY, f32::max);
-    logits.iter_mut().for_each(|logit| *logit = (*logit - largest).exp());
+    for logit in logits.iter_mut() {
+        *logit = (*logit - largest).exp();
+    }
     let sum: f32 = logits.iter().sum();
-    logits.iter_mut().for_each(|weight| *weight /= sum);
+    for weight in logits.iter_mut() {
+        *weight /= sum;
+    }
 }
 
 /// The index of the first largest value.

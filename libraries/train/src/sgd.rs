@@ -150,7 +150,8 @@ pub fn accuracy(network: &Mlp, parameters: &[f32], data: &Dataset) -> f64 {
 /// If the network does not fit the batch.
 pub fn cross_entropy(network: &Mlp, parameters: &[f32], batch: &Dataset, gradient: &mut [f32]) -> f32 {
     let forward = network.forward(parameters, batch.features());
-    let (mut slopes, mut loss): (Array2<f32>, _) = (forward.output().clone(), 0.0);
+    let mut slopes: Array2<f32> = forward.output().clone();
+    let mut loss = 0.0;
     for (mut row, label) in slopes.rows_mut().into_iter().zip(batch.labels()) {
         let row = row.as_slice_mut().expect("invariant: outputs are in row-major order");
         softmax(row);
@@ -176,7 +177,9 @@ struct Summary {
 #[remote]
 fn summarize(data: Dataset) -> Summary {
     let mut counts = vec![0_usize; data.classes()];
-    data.labels().iter().for_each(|label| counts[usize::from(*label)] += 1);
+    for label in data.labels() {
+        counts[usize::from(*label)] += 1;
+    }
     let shares = counts.iter().filter(|count| **count > 0).map(|count| *count as f32 / data.len() as f32);
     Summary {
         samples: data.len(),

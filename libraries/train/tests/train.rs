@@ -54,7 +54,9 @@ fn all_strategies_learn_the_same_embedded_and_on_a_cluster() {
             Strategy::AsyncParameterServer { shards: 2 },
         ];
         let all = strategies.map(|strategy| Sgd { strategy, epochs: 15, ..Sgd::default() }.train(&data).unwrap());
-        all.iter().for_each(|trained| assert!(trained.accuracy(&test) > 0.87, "{}", trained.accuracy(&test)));
+        for trained in &all {
+            assert!(trained.accuracy(&test) > 0.87, "{}", trained.accuracy(&test));
+        }
         assert!(all[0].parameters == all[1].parameters, "two workers compute the same sums with both strategies");
         all[0].parameters.to_vec()
     };

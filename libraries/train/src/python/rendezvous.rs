@@ -41,7 +41,8 @@ fn shared_gpus(neighbours: &[&Member]) -> Option<String> {
 
 /// A collective operation.
 pub(super) fn meet(worker: &mut Worker, mut python: Python) -> Result<Python, Failure> {
-    let (runtime, rank) = (Runtime::current()?, worker.rank());
+    let runtime = Runtime::current()?;
+    let rank = worker.rank();
     let master = (rank == 0).then(|| master_address(&runtime)).transpose()?;
     let own = Member { node: runtime.node_id(), gpus: visible_gpus(), master };
     let all = worker.all_gather(&Tensor::from(codec::to_vec(&own)?))?;

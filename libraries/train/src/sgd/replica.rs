@@ -64,7 +64,9 @@ impl TrainLoop for Replica {
             for own in worker.batches(data.len(), batch * workers, seed.wrapping_add(epoch as u64 + 1)).take(self.steps)
             {
                 let mut samples = data.select(&own.samples);
-                self.scaling.iter().for_each(|scaling| scaling.apply(&mut samples));
+                if let Some(scaling) = &self.scaling {
+                    scaling.apply(&mut samples);
+                }
                 loss += cross_entropy(&self.network, state.parameters.as_slice(), &samples, gradient.make_mut());
                 if let Some(server) = &server {
                     server.push(worker.rank(), gradient.as_slice(), rate, state.parameters.make_mut())?;

@@ -62,11 +62,9 @@ impl Scaling {
 
     pub(super) fn apply(&self, batch: &mut Dataset) {
         let columns = self.means.iter().zip(&self.scales).cycle();
-        batch
-            .features_mut()
-            .iter_mut()
-            .zip(columns)
-            .for_each(|(value, (mean, scale))| *value = (*value - mean) / scale);
+        for (value, (mean, scale)) in batch.features_mut().iter_mut().zip(columns) {
+            *value = (*value - mean) / scale;
+        }
     }
 
     /// Turns parameters for scaled features into those for the given ones. `outputs` is the width of the first layer.

@@ -54,6 +54,8 @@ impl State {
         if let Some(sum) = gradients.into_iter().reduce(|sum, gradient| &sum + &gradient) {
             self.optimizer.step(self.parameters.make_mut(), sum.as_slice(), rate);
         }
-        senders.into_iter().for_each(|sender| drop(sender.send(self.parameters.clone())));
+        for sender in senders {
+            drop(sender.send(self.parameters.clone()));
+        }
     }
 }

@@ -44,7 +44,8 @@ impl Folder {
             return Err(error(path, "another training is running in it"));
         }
         let file = path.join(CHECKPOINT);
-        let (checkpoint, finite) = (read(&file)?, read(&path.join(FINITE_CHECKPOINT))?);
+        let checkpoint = read(&file)?;
+        let finite = read(&path.join(FINITE_CHECKPOINT))?;
         if let Some(step) = checkpoint.as_ref().map(Checkpoint::step) {
             // The loop may have other settings now, so the user must see this without a subscriber.
             let text = "to start again, choose another folder";
@@ -81,7 +82,8 @@ impl Folder {
     }
 
     pub(super) fn write(&self, name: &str, content: &[u8]) -> Result<(), TrainError> {
-        let (file, temporary) = (self.path.join(name), self.path.join("checkpoint.tmp"));
+        let file = self.path.join(name);
+        let temporary = self.path.join("checkpoint.tmp");
         // A killed run may have left it.
         let _ = fs::remove_file(&temporary);
         files::replace(&file, &temporary, content).map_err(|cause| error(&file, cause))

@@ -292,7 +292,9 @@ impl<'a> Run<'a> {
 
     /// A rank with connections of its own has failed. That is only an effect if another rank was lost, or has failed before it.
     fn find_cause<O: Data>(&self, team: &Team<O>, failure: TrainError) -> Result<End<O>, TrainError> {
-        team.ranks.iter().for_each(|rank| _ = self.runtime.cancel(&rank.ended));
+        for rank in &team.ranks {
+            let _ = self.runtime.cancel(&rank.ended);
+        }
         for (number, rank) in team.ranks.iter().enumerate() {
             // The cancel can hide the loss from the first of these calls.
             let errors = [rank.ended.get().err(), (rank.pulse)().get().err()];

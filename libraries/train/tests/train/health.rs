@@ -146,7 +146,8 @@ register!(Losses);
 
 #[test]
 fn the_last_finite_checkpoint_stays_until_the_training_recovers() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let losses = [3.0, 2.0, f64::NAN, f64::INFINITY, f64::NAN, 1.0];
     for (steps, finite) in [(4, Some(2)), (5, Some(2)), (6, None)] {
         let finished = Trainer::new(1).folder(folder.path()).run(&Losses(losses[..steps].to_vec())).unwrap();

@@ -87,5 +87,7 @@ fn a_model_and_a_resumed_curve_are_exchanged_as_files() {
     for (name, weights) in [("types", all_types()), ("perceptron", trained.weights()), ("answers", answers)] {
         weights.save(own.join(format!("{name}.safetensors"))).unwrap();
     }
-    std::fs::read_dir(folder).unwrap().for_each(|writer| check(&writer.unwrap().path()));
+    for writer in std::fs::read_dir(folder).unwrap() {
+        check(&writer.unwrap().path());
+    }
 }

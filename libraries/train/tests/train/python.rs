@@ -40,7 +40,8 @@ fn a_killed_rank_is_replaced_and_an_error_names_its_cause() {
         return;
     }
     embedded_and_on_a_cluster(|_| {
-        let (folder, mut steps) = (tempfile::tempdir().unwrap(), Vec::new());
+        let folder = tempfile::tempdir().unwrap();
+        let mut steps = Vec::new();
         let finished = Trainer::new(3).run_with(&fit("kill", Some(&folder.path().join("mark"))), |report| {
             steps.push(report.step);
             ControlFlow::Continue(())

@@ -52,10 +52,14 @@ impl TrainLoop for Count {
             // The last step has one sample.
             for batch in worker.batches(SAMPLES, 8, epoch) {
                 let mut seen = Tensor::<u64>::zeros([SAMPLES]);
-                batch.samples.iter().filter(|_| batch.weight > 0.0).for_each(|at| seen.make_mut()[*at] += epoch);
+                for at in batch.samples.iter().filter(|_| batch.weight > 0.0) {
+                    seen.make_mut()[*at] += epoch;
+                }
                 // A panic that follows from the failure of another rank is not the error of the run.
                 worker.allreduce(&mut seen, ReduceOp::Sum).unwrap();
-                counts.iter_mut().zip(seen.as_slice()).for_each(|(count, seen)| *count += seen);
+                for (count, seen) in counts.iter_mut().zip(seen.as_slice()) {
+                    *count += seen;
+                }
                 assert!((worker.sum(batch.weight.into())? - 1.0).abs() < 1e-6 && !batch.samples.is_empty());
             }
             let shards = worker.sum(worker.shard(SAMPLES).map(|at| f64::from(1 << at)).sum())?;
