@@ -162,7 +162,8 @@ impl Folder {
     }
 
     fn replace(&self, name: &str, content: &[u8]) -> Result<()> {
-        let (new, path) = (self.path.join("new.tmp"), self.path.join(name));
+        let new = self.path.join("new.tmp");
+        let path = self.path.join(name);
         let _ = fs::remove_file(&new);
         let written = File::create_new(&new).and_then(|mut file| file.write_all(content));
         written.and_then(|()| fs::rename(&new, &path)).map_err(|failure| error(&path, failure))

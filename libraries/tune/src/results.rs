@@ -195,7 +195,9 @@ impl Results {
                     }
                 }
                 results.last_metrics.insert(id, last);
-                metrics.iter_mut().for_each(|step| step.retain(|_, value| value.is_finite()));
+                for step in &mut metrics {
+                    step.retain(|_, value| value.is_finite());
+                }
                 results.metrics.insert(id, metrics);
             }
         }

@@ -86,11 +86,13 @@ pub(crate) fn run(tuner: &Tuner, trainable: impl Trainable) -> Result<Results> {
         queues: Queues { unstarted: 0..trials, ..Queues::default() },
     };
     run.resume(checkpoints);
-    let (mut concurrency, mut counted_until) = (1, Instant::now());
+    let mut concurrency = 1;
+    let mut counted_until = Instant::now();
     while deadline.is_none_or(|deadline| Instant::now() < deadline) {
         if Instant::now() >= counted_until {
             let cpus = || (run.runtime.cluster_resources().of("CPU").units() as usize).max(1);
-            (concurrency, counted_until) = (tuner.concurrency.unwrap_or_else(cpus), Instant::now() + CPUS_INTERVAL);
+            concurrency = tuner.concurrency.unwrap_or_else(cpus);
+            counted_until = Instant::now() + CPUS_INTERVAL;
         }
         if !run.fill(concurrency)? {
             break;
@@ -219,13 +221,16 @@ impl<T: Trainable> Run<'_, T> {
             .collect();
         if waits.contains(&false) {
             let waiting = self.active.values_mut().zip(waits).filter(|(_, waits)| *waits);
-            waiting.for_each(|(active, _)| active.began += since.max(active.began).elapsed());
+            for (active, _) in waiting {
+                active.began += since.max(active.began).elapsed();
+            }
         }
     }
 
     /// Handles the events that come first, up to the deadline. Then ends the trials that have reached their time limit.
     fn advance(&mut self, deadline: Instant) -> Result<()> {
-        let (limit, began) = (self.tuner.trial_time_limit, Instant::now());
+        let limit = self.tuner.trial_time_limit;
+        let began = Instant::now();
         let deadline = limit.map_or(deadline, |_| deadline.min(began + WAITS_INTERVAL));
         let events = next_events(&self.runtime, &self.active, deadline)?;
         if limit.is_some() {

@@ -134,7 +134,8 @@ fn tpe_finds_lower_losses_than_random_search() {
         let tuner = |seed| Tuner::minimize(bowl_space()).search(search).seed(seed).concurrency(1);
         (0..20).map(|seed| best(&tuner(seed).run(function(|config| bowl.remote(config))).unwrap())).sum()
     };
-    let (tpe, random) = (sum(Search::Tpe), sum(Search::Random));
+    let tpe = sum(Search::Tpe);
+    let random = sum(Search::Random);
     assert!(tpe < random / 5.0, "{tpe}, {random}");
 }
 
@@ -173,7 +174,8 @@ fn a_population_beats_fixed_settings_as_tasks_and_actors() {
 #[test]
 fn a_lost_actor_continues_from_its_checkpoint() {
     let _rt = Runtime::init().unwrap();
-    let (tuner, mut steps) = (climbing(Scheduler::Fifo, 3).checkpoint_every(5), 0);
+    let tuner = climbing(Scheduler::Fifo, 3).checkpoint_every(5);
+    let mut steps = 0;
     let step = |climber: &ClimberHandle| {
         steps += 1;
         if steps % 31 == 0 {
@@ -254,7 +256,8 @@ fn a_search_resumes_after_its_process_is_killed() {
 #[test]
 fn trials_that_are_lost_beside_others_run_again_alone() {
     let _rt = Runtime::init().unwrap();
-    let (tuner, mut steps) = (climbing(Scheduler::Fifo, 2).concurrency(2), 0);
+    let tuner = climbing(Scheduler::Fifo, 2).concurrency(2);
+    let mut steps = 0;
     // Both are lost four times, as if they had shared a process with a trial that aborts.
     let step = |climber: &ClimberHandle| {
         steps += 1;
@@ -268,8 +271,10 @@ fn trials_that_are_lost_beside_others_run_again_alone() {
 
 #[test]
 fn the_loss_of_the_drivers_node_fails_no_trial() {
-    let (mut cluster, folder) = (Cluster::local(1).unwrap(), tempfile::tempdir().unwrap());
-    let (_rt, mut started) = (Runtime::builder().address(cluster.address()).init().unwrap(), 0);
+    let mut cluster = Cluster::local(1).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let _rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    let mut started = 0;
     let trial = |config| {
         started += 1;
         if started == 5 {

@@ -36,7 +36,9 @@ impl SearchGauges {
         let trials = gauge("tune_trials", "The trials of a search by state.");
         let best_score = gauge("tune_best_score", "The score of the best ended trial, or NaN.");
         best_score.set(f64::NAN);
-        ["finished", "stopped", "failed"].iter().for_each(|state| trials.with("state", state).set(0.0));
+        for state in &["finished", "stopped", "failed"] {
+            trials.with("state", state).set(0.0);
+        }
         let [waiting, running] = ["waiting", "running"].map(|state| trials.with("state", state));
         waiting.set(open as f64);
         Self { number, open, best: None, trials, waiting, running, best_score }
@@ -52,8 +54,8 @@ impl SearchGauges {
         let trial = &record.trial;
         self.open = self.open.saturating_sub(1);
         self.trials.with("state", trial.status.name()).add(1.0);
-        let (rank, score) =
-            (record.rank(study), trial.counted_score(study).filter(|_| !matches!(trial.status, Status::Failed(_))));
+        let rank = record.rank(study);
+        let score = trial.counted_score(study).filter(|_| !matches!(trial.status, Status::Failed(_)));
         if let Some(score) = score.filter(|_| self.best.is_none_or(|best| rank < best)) {
             self.best = Some(rank);
             self.best_score.set(score);

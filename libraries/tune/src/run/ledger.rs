@@ -118,7 +118,9 @@ impl<'a> Ledger<'a> {
         let former = self.compete(&record, state)?;
         if let Some(folder) = &mut self.folder {
             folder.append(&record)?;
-            former.iter().for_each(|former| folder.remove_state(former.rank.trial));
+            if let Some(former) = &former {
+                folder.remove_state(former.rank.trial);
+            }
             if has_checkpoint {
                 folder.remove_checkpoint(record.trial.id);
             }

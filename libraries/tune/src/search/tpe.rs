@@ -93,7 +93,9 @@ fn deviations(centers: &[f64], least: f64) -> Vec<f64> {
     let mut deviations = vec![least; centers.len()];
     for pair in order.windows(2) {
         let gap = centers[pair[1]] - centers[pair[0]];
-        pair.iter().for_each(|at| deviations[*at] = deviations[*at].max(gap));
+        for at in pair {
+            deviations[*at] = deviations[*at].max(gap);
+        }
     }
     deviations
 }
@@ -115,7 +117,9 @@ impl Mixture {
             let least = (DEVIATION_SCALE / observed as f64).max(0.01).max(count.map_or(0.0, |count| 0.4 / count));
             let inverses: Vec<f64> = deviations(&centers, least).into_iter().map(f64::recip).collect();
             let scale = std::f64::consts::TAU.sqrt().recip();
-            log_factors.iter_mut().zip(&inverses).for_each(|(factor, inverse)| *factor += (scale * inverse).ln());
+            for (factor, inverse) in log_factors.iter_mut().zip(&inverses) {
+                *factor += (scale * inverse).ln();
+            }
             Axis { centers, kind: Kernel::Normal(inverses), count }
         };
         Self { axes: space.dimensions().enumerate().map(axis).collect(), weights, log_factors }
@@ -146,12 +150,17 @@ impl Mixture {
         for (axis, unit) in self.axes.iter().zip(point) {
             let kernels = logs.iter_mut().zip(&axis.centers);
             match &axis.kind {
-                Kernel::Normal(inverses) => kernels.zip(inverses).for_each(|((log, center), inverse)| {
-                    *log -= 0.5 * ((unit - center) * inverse).powi(2);
-                }),
+                Kernel::Normal(inverses) => {
+                    for ((log, center), inverse) in kernels.zip(inverses) {
+                        *log -= 0.5 * ((unit - center) * inverse).powi(2);
+                    }
+                }
                 Kernel::Choice(change) => {
-                    let (same, other) = (((1.0 - change) * axis.count.unwrap_or(1.0) + change).ln(), change.ln());
-                    kernels.for_each(|(log, center)| *log += if center == unit { same } else { other });
+                    let same = ((1.0 - change) * axis.count.unwrap_or(1.0) + change).ln();
+                    let other = change.ln();
+                    for (log, center) in kernels {
+                        *log += if center == unit { same } else { other };
+                    }
                 }
             }
         }

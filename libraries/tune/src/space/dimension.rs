@@ -60,7 +60,8 @@ impl Dimension {
 
     /// A discrete value is in the middle of its interval.
     pub(super) fn unit(&self, value: &Value) -> f64 {
-        let (number, count) = (value.number().unwrap_or(0.0), self.count().unwrap_or(1) as f64);
+        let number = value.number().unwrap_or(0.0);
+        let count = self.count().unwrap_or(1) as f64;
         match self {
             Self::Uniform(low, high) => (number - low) / (high - low),
             Self::LogUniform(low, high) => (number.ln() - low.ln()) / (high.ln() - low.ln()),

@@ -32,7 +32,9 @@ impl Relay {
             search.send(self.unread.take().unwrap_or_default());
         }
         if self.search.is_some() {
-            self.held.drain(..).for_each(|call| call.send(()));
+            for call in self.held.drain(..) {
+                call.send(());
+            }
         }
     }
 }
@@ -48,7 +50,9 @@ impl Relay {
     }
 
     fn on_reservation(&mut self, has_workers: bool) {
-        self.reservation[usize::from(has_workers)].take().into_iter().for_each(|reply| reply.send(()));
+        if let Some(reply) = self.reservation[usize::from(has_workers)].take() {
+            reply.send(());
+        }
     }
 
     /// A loop that starts again from an earlier step repeats reports. These are dropped.
@@ -260,7 +264,9 @@ impl Drop for Loop {
     fn drop(&mut self) {
         if let Ok(runtime) = Runtime::current() {
             runtime.force_cancel(&self.task);
-            self.reservation.iter().for_each(|call| _ = runtime.force_cancel(call));
+            for call in &self.reservation {
+                let _ = runtime.force_cancel(call);
+            }
         }
         // Otherwise the errors of the kill would be logged as unread.
         self.cancel_step();

@@ -95,7 +95,8 @@ fn a_trial_that_wins_at_its_time_limit_has_its_state() {
 
 #[test]
 fn a_search_ends_at_its_time_limit_and_resumes() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let tuner = three_climbers().concurrency(2).folder(folder.path());
     let (cut, steps_before) = climb_up_to(&tuner.clone().time_limit(LIMIT), 3.0);
     assert_eq!(cut.trials.iter().map(|trial| &trial.status).collect::<Vec<_>>(), [&Status::Running; 2]);
@@ -130,7 +131,8 @@ fn the_wait_for_the_gpu_of_another_trial_does_not_count() {
 
 #[test]
 fn a_trial_at_its_time_limit_beats_a_worse_finished_one_also_after_a_resume() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let tuner = Tuner::maximize(Space::new().choice("gain", [0.5, 0.9])).search(Search::Grid).steps(27);
     for _ in 0..2 {
         let step = |config: Config, state: ObjectRef<Bytes>| match height_in(&state.get().unwrap())

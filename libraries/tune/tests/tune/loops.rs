@@ -61,7 +61,8 @@ fn loops_give_the_results_of_steps_with_each_scheduler() {
 
 #[test]
 fn a_loop_that_loses_its_process_reports_each_step_once() {
-    let (cluster, folder) = (Cluster::local(1).unwrap(), tempfile::tempdir().unwrap());
+    let cluster = Cluster::local(1).unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let _rt = Runtime::builder().address(cluster.address()).init().unwrap();
     let tuner = unbounded(Scheduler::Fifo, 1).checkpoint_every(3);
     let expected = as_tasks(&tuner.clone().steps(EPOCHS)).trials;
@@ -81,7 +82,8 @@ fn a_loop_that_loses_its_process_reports_each_step_once() {
 
 #[test]
 fn metrics_survive_a_resume_within_a_loop() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let tuner = unbounded(Scheduler::Pbt { interval: 3 }, 4).steps(7).concurrency(1);
     let saved = tuner.clone().folder(folder.path());
     // It ends in the last round, after one trial.

@@ -11,7 +11,8 @@ fn score_if(config: Config, works_below: f64) -> Result<f64, String> {
 
 #[test]
 fn failed_trials_run_again_if_all_have_failed_or_on_request() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let tuner = Tuner::minimize(Space::new().choice("x", [1.0, 2.0, 3.0])).search(Search::Grid).folder(folder.path());
     let run = |tuner: &Tuner, works_below: f64| {
         let mut starts = 0;
@@ -42,7 +43,8 @@ fn diverge(mut reporter: Reporter) -> Result<(), TaskError> {
 
 #[test]
 fn the_sheet_shows_a_metric_that_has_become_nan() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let tuner = Tuner::minimize(Space::new().choice("x", [0])).trials(1).folder(folder.path());
     for _ in 0..2 {
         let results = tuner.run(reporting("loss", |_, reporter| diverge.remote(reporter))).unwrap();
@@ -65,7 +67,8 @@ fn meet(folder: std::path::PathBuf, trials: usize) -> f64 {
 #[test]
 fn a_search_uses_a_node_that_joins() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
-    let (_rt, folder) = (Runtime::builder().address(cluster.address()).init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let mut has_joined = false;
     let submit = |_| {
         if !std::mem::replace(&mut has_joined, true) {

@@ -34,7 +34,8 @@ fn tpe_finds_the_model_family_that_needs_most_tuning() {
         let wins = all.iter().filter(|results| results.best().unwrap().config.int("family") == 2).count();
         (wins, all.iter().map(best).sum::<f64>())
     };
-    let (tpe, random) = (run(Search::Tpe), run(Search::Random));
+    let tpe = run(Search::Tpe);
+    let random = run(Search::Random);
     assert!(tpe.0 >= 19 && tpe.0 >= random.0 && tpe.1 < random.1 / 3.0, "{tpe:?}, {random:?}");
 }
 

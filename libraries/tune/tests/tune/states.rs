@@ -66,7 +66,8 @@ fn a_population_takes_turns_within_its_concurrency() {
     }
 
     let _rt = Runtime::builder().num_cpus(16).init().unwrap();
-    let (living, mut most) = (Cell::new(0), 0);
+    let living = Cell::new(0);
+    let mut most = 0;
     let create = |config, state| {
         living.set(living.get() + 1);
         most = living.get().max(most);

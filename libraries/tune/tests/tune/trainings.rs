@@ -39,7 +39,9 @@ impl TrainLoop for Fit {
             let sums = errors.fold([0.0; 2], |sums, (x, error)| [sums[0] + error * x, sums[1] + error]);
             let mut slope = Tensor::from(sums.to_vec());
             worker.allreduce(&mut slope, ReduceOp::Sum)?;
-            line.iter_mut().zip(slope.as_slice()).for_each(|(value, sum)| *value -= self.rate * sum / POINTS as f32);
+            for (value, sum) in line.iter_mut().zip(slope.as_slice()) {
+                *value -= self.rate * sum / POINTS as f32;
+            }
             let mut weights = Weights::new();
             weights.insert("line", &Tensor::from(line.clone()));
             worker.report(epoch, &[("not a step", 0.0)])?;
@@ -95,8 +97,10 @@ fn fit_in(folder: std::path::PathBuf, mut reporter: Reporter) -> Result<(), Trai
 
 #[test]
 fn trials_do_not_resume_from_the_folder_of_a_trainer() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
-    let (tuner, path) = (Tuner::minimize(Space::new().choice("rate", [0.1])).trials(1), folder.path().to_owned());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let tuner = Tuner::minimize(Space::new().choice("rate", [0.1])).trials(1);
+    let path = folder.path().to_owned();
     let results = tuner.run(reporting("loss", |_, reporter| fit_in.remote(path.clone(), reporter))).unwrap();
     assert!(matches!(&results.trials[0].status, Status::Failed(why) if why.contains("to the `Tuner`")), "{results}");
 }
@@ -124,7 +128,8 @@ fn fit_in_python(config: Config, mut reporter: Reporter, mark: String) -> Result
 
 #[test]
 fn a_search_over_a_python_loop_passes_lists_and_outlasts_a_killed_process() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let mark = folder.path().join("mark");
     let tuner =
         Tuner::minimize(Space::new().choice("rate", [0.1, 0.5]).choice("hidden", [vec![64, 32]])).search(Search::Grid);
