@@ -83,7 +83,8 @@ impl Plot<'_> {
         {
             let area = SVGBackend::with_string(&mut text, (900, 420)).into_drawing_area();
             area.fill(&WHITE)?;
-            let ((left, right), (bottom, top)) = (self.range(|point| point.0), self.range(|point| point.1));
+            let (left, right) = self.range(|point| point.0);
+            let (bottom, top) = self.range(|point| point.1);
             let mut builder = ChartBuilder::on(&area);
             builder.caption(self.title, ("sans-serif", 18)).margin(14).x_label_area_size(42).y_label_area_size(84);
             let from_zero = |least: f64, most: f64| least.min(0.0) * 1.05..(most * 1.08).max(1e-9);

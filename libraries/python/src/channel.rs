@@ -76,7 +76,9 @@ impl Channel {
     pub(crate) fn store(&self, message: &Encoded) -> io::Result<u64> {
         let mut head = Vec::with_capacity(8 * (1 + message.buffers.len()) + message.meta.len());
         head.extend_from_slice(&(message.buffers.len() as u64).to_ne_bytes());
-        message.buffers.iter().for_each(|buffer| head.extend_from_slice(&(buffer.len() as u64).to_ne_bytes()));
+        for buffer in &message.buffers {
+            head.extend_from_slice(&(buffer.len() as u64).to_ne_bytes());
+        }
         head.extend_from_slice(&message.meta);
         self.memory.write_all_at(&head, 0)?;
         let mut offset = head.len() as u64;

@@ -85,7 +85,8 @@ impl Child {
             .process_group(0)
             .spawn()?;
         let child = Self { pid: Pid::from_child(&process), life: Arc::default(), _lifeline: lifeline };
-        let (pid, life) = (child.pid, child.life.clone());
+        let pid = child.pid;
+        let life = child.life.clone();
         std::thread::Builder::new().name("python-child".to_owned()).spawn(move || {
             let status = process.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
             // The id of a group with members is not reused.

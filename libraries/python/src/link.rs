@@ -77,7 +77,8 @@ struct Turn<'a> {
 
 impl Turn<'_> {
     fn error(&self, Raised { class, message, traceback, missing }: Raised) -> Error {
-        let (call, traceback) = (self.call.to_owned(), Traceback(traceback));
+        let call = self.call.to_owned();
+        let traceback = Traceback(traceback);
         match (self.interrupted, missing) {
             (Some((cause, _)), _) => cause.error(&call, Some(traceback)),
             (None, Some((module, interpreter))) => Error::MissingModule { call, module, interpreter, traceback },

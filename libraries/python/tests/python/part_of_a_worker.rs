@@ -39,7 +39,8 @@ fn deploy() -> Deployment<String, i32> {
 #[test]
 fn a_client_that_leaves_or_times_out_does_not_interrupt_python() {
     in_both_modes(|gate| {
-        let (model, fill) = (deploy(), format!("self.fill({gate:?})"));
+        let model = deploy();
+        let fill = format!("self.fill({gate:?})");
         for has_deadline in [false, true] {
             let pid = model.call_blocking("self.kept.clear() or os.getpid()".to_owned()).unwrap();
             let timeout = if has_deadline { Duration::from_secs(2) } else { DEADLINE };
@@ -55,7 +56,9 @@ fn a_client_that_leaves_or_times_out_does_not_interrupt_python() {
             fs::write(gate.join("open"), "").unwrap();
             assert_eq!(model.call_blocking(fill.clone()).unwrap(), 3);
             assert_eq!(model.call_blocking("os.getpid()".to_owned()).unwrap(), pid);
-            ["began", "open"].iter().for_each(|name| fs::remove_file(gate.join(name)).unwrap());
+            for name in &["began", "open"] {
+                fs::remove_file(gate.join(name)).unwrap();
+            }
         }
     });
 }
@@ -86,7 +89,8 @@ fn a_killed_process_is_a_lost_worker() {
         assert!(matches!(lost.kind(), TaskErrorKind::WorkerLost { .. }), "{lost}");
     });
     let cluster = Cluster::local(1).unwrap();
-    let (_rt, folder) = (Runtime::builder().address(cluster.address()).init().unwrap(), tempfile::tempdir().unwrap());
+    let _rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     assert!(crash_once.remote(folder.path().join("task")).get().unwrap() > 0);
 }
 
@@ -144,7 +148,8 @@ fn the_memory_of_python_counts_for_its_worker() {
                 .parse::<f64>()
                 .unwrap()
     };
-    let (total, available) = (bytes("MemTotal:"), bytes("MemAvailable:"));
+    let total = bytes("MemTotal:");
+    let available = bytes("MemAvailable:");
     let cluster = Cluster::builder().memory_threshold(1.0 - (available - 1.5e9).max(available / 2.0) / total);
     let cluster = cluster.start(&[&[("CPU", 2.0)]]).unwrap();
     let _rt = Runtime::builder().address(cluster.address()).init().unwrap();
