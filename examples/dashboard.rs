@@ -93,7 +93,8 @@ fn main() -> actinic::Result<()> {
     let replicas = service.child().strategy(Strategy::RestForOne).start()?;
     let mailer = Mailer::options().max_restarts(3).name("mailer").supervisor(&service).max_pending_calls(200).remote();
     let indices = ["eu", "us"].map(|name| Index::options().name(name).supervisor(&replicas).max_restarts(-1).remote());
-    let (began, mut rounds) = (Instant::now(), VecDeque::new());
+    let began = Instant::now();
+    let mut rounds = VecDeque::new();
     for round in (0..).take_while(|_| began.elapsed().as_secs() < seconds) {
         let shards = round * SHARDS..(round + 1) * SHARDS;
         let features: Vec<_> = shards.map(|shard| extract.remote(shard, load.remote(shard), &weights)).collect();

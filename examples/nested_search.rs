@@ -22,8 +22,10 @@ static STOPPED: AtomicUsize = AtomicUsize::new(0);
 #[remote]
 fn simulate(angle_deg: f64, wind: u64) -> Result<f64, String> {
     let step_s = if wind % 10 == 7 { 1e-6 } else { 1e-4 };
-    let (mut x, mut y) = (0.0, 0.0);
-    let (mut vx, mut vy) = (30.0 * angle_deg.to_radians().cos(), 30.0 * angle_deg.to_radians().sin());
+    let mut x = 0.0;
+    let mut y = 0.0;
+    let mut vx = 30.0 * angle_deg.to_radians().cos();
+    let mut vy = 30.0 * angle_deg.to_radians().sin();
     let gust = (wind as f64 * 2.4).sin() * 6.0;
     for step in 0_u64.. {
         if step % 65_536 == 0 && actinic::is_cancelled() {
@@ -61,7 +63,8 @@ fn main() -> actinic::Result<()> {
     println!("{} experiments of {SIMULATIONS} simulations each, the first {ENOUGH} count", angles.len());
 
     let experiments: Vec<_> = angles.iter().map(|&angle| experiment.remote(angle)).collect();
-    let (mut best, mut cancelled) = ((0.0, 0.0), 0);
+    let mut best = (0.0, 0.0);
+    let mut cancelled = 0;
     for (angle, (mean, _)) in angles.iter().zip(&experiments) {
         let distance = rt.get(mean)?;
         if distance > best.1 {

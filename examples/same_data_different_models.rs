@@ -35,7 +35,9 @@ fn fit(points: Tensor<f64>, degree: usize) -> (usize, f64, bool) {
     for point in points.as_slice().as_chunks::<4>().0 {
         let powers: Vec<f64> = (0..terms).map(|power| point[0].powi(power as i32)).collect();
         for (row, &left) in sums.iter_mut().zip(&powers) {
-            row.iter_mut().zip(&powers).for_each(|(sum, right)| *sum += left * right);
+            for (sum, right) in row.iter_mut().zip(&powers) {
+                *sum += left * right;
+            }
             row[terms] += left * point[1];
         }
     }
@@ -54,7 +56,9 @@ fn solve(mut rows: Vec<Vec<f64>>) -> Vec<f64> {
         let scaled: Vec<f64> = rows[at].iter().map(|value| value / rows[at][at]).collect();
         for (_, row) in rows.iter_mut().enumerate().filter(|(other, _)| *other != at) {
             let factor = row[at];
-            row.iter_mut().zip(&scaled).for_each(|(value, subtracted)| *value -= factor * subtracted);
+            for (value, subtracted) in row.iter_mut().zip(&scaled) {
+                *value -= factor * subtracted;
+            }
         }
         rows[at] = scaled;
     }

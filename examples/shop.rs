@@ -127,7 +127,9 @@ impl Order {
             Order::of(self.id).remind("expiry", Duration::from_millis(self.wish.pay_within_ms)).expire();
         }
         self.change(if is_reserved { Status::Reserved } else { Status::SoldOut });
-        self.waiting.0.drain(..).for_each(|reply| reply.send(self.status));
+        for reply in self.waiting.0.drain(..) {
+            reply.send(self.status);
+        }
     }
 
     fn pay(&mut self) -> Result<Status, String> {
@@ -196,7 +198,8 @@ impl Service {
     fn start(folder: &std::path::Path) -> std::io::Result<(Self, String)> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["--serve", "0"]).env("ACTINIC_STORAGE", format!("folder:{}", folder.display()));
-        let (mut service, mut url) = (Self(command.stdout(Stdio::piped()).spawn()?), String::new());
+        let mut service = Self(command.stdout(Stdio::piped()).spawn()?);
+        let mut url = String::new();
         service.0.stdout.as_mut().map(|output| BufReader::new(output).read_line(&mut url)).transpose()?;
         url.starts_with("http")
             .then(|| (service, url.trim().to_owned()))
@@ -231,8 +234,9 @@ impl Client {
 
     /// Places an order, and pays two of three. Returns the number of items that it has bought.
     fn buy(&self, id: u64) -> u32 {
-        let (product, count, pays) =
-            (PRODUCTS[id as usize / 3 % 3].to_owned(), 1 + id as u32 % 5, !id.is_multiple_of(3));
+        let product = PRODUCTS[id as usize / 3 % 3].to_owned();
+        let count = 1 + id as u32 % 5;
+        let pays = !id.is_multiple_of(3);
         let wish = serde_json::json!(Wish { product, count, pay_within_ms: if pays { 60_000 } else { 200 } });
         self.ask::<Status>("PUT", &format!("/orders/{id}"), &wish.to_string());
         let payment = pays.then(|| self.ask::<Status>("POST", &format!("/orders/{id}/payment"), "")).flatten();
@@ -250,7 +254,9 @@ fn test() -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
     let (mut service, url) = Service::start(folder.path())?;
     let agent = ureq::Agent::config_builder().proxy(None).max_idle_connections(32).max_idle_connections_per_host(32);
-    let (client, next, began) = (Client(agent.build().into(), url.into()), AtomicU64::new(0), Instant::now());
+    let client = Client(agent.build().into(), url.into());
+    let next = AtomicU64::new(0);
+    let began = Instant::now();
     let orders = || std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|id| *id < ORDERS);
     let (bought, _service) = std::thread::scope(|scope| {
         let clients: Vec<_> =
@@ -262,7 +268,8 @@ fn test() -> Result<(), Box<dyn Error>> {
             println!("kill -9 after {} orders", next.load(Ordering::Relaxed));
             drop(service);
             let (restarted, url) = Service::start(folder.path())?;
-            (service, *client.1.write()) = (restarted, url);
+            service = restarted;
+            *client.1.write() = url;
         }
         let bought: u32 = clients.into_iter().map(|client| client.join().expect("a client does not panic")).sum();
         std::io::Result::Ok((bought, service))

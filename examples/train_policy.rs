@@ -86,8 +86,10 @@ fn balance(policy: Policy, seed: u64) -> u32 {
         let turned =
             (9.8 * angle.sin() - angle.cos() * push) / (0.5 * (4.0 / 3.0 - 0.1 * angle.cos() * angle.cos() / 1.1));
         let pushed = push - 0.05 * turned * angle.cos() / 1.1;
-        (x, speed) = (x + 0.02 * speed, speed + 0.02 * pushed);
-        (angle, turn) = (angle + 0.02 * turn, turn + 0.02 * turned);
+        x += 0.02 * speed;
+        speed += 0.02 * pushed;
+        angle += 0.02 * turn;
+        turn += 0.02 * turned;
         if x.abs() > 2.4 || angle.abs() > 12_f64.to_radians() {
             return step;
         }

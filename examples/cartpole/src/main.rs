@@ -38,7 +38,9 @@ const STREAK: usize = 3;
 /// The returns of episodes with random actions, and the node that has played them. The result is large, so it stays on that node.
 #[remote(num_returns = 1)]
 fn baseline() -> actinic_rl::Result<(String, Tensor<f32>)> {
-    let (mut envs, mut rng, mut returns) = (VectorEnv::new(ENV, 256, 0)?, Rng::with_seed(0), Vec::new());
+    let mut envs = VectorEnv::new(ENV, 256, 0)?;
+    let mut rng = Rng::with_seed(0);
+    let mut returns = Vec::new();
     while returns.len() < 50_000 {
         envs.step(&[(); 256].map(|()| envs.spec().actions.sample(&mut rng)));
         returns.extend(envs.episodes().iter().map(|episode| episode.total_reward));
@@ -84,7 +86,9 @@ fn main() -> Result<(), Box<dyn Error>> {
 fn train(rt: &Runtime, cluster: &mut Cluster) -> Result<Policy, Box<dyn Error>> {
     let settings = PpoSettings { actors: SIMULATORS, envs: 8, ..PpoSettings::for_env(ENV) };
     let training = Training { evaluate_every: 2_000, streak: STREAK, ..Training::until(TARGET_RETURN) };
-    let (mut ppo, mut evaluations, mut killed) = (Ppo::new(settings)?, 0, None);
+    let mut ppo = Ppo::new(settings)?;
+    let mut evaluations = 0;
+    let mut killed = None;
     let outcome = training.run(&mut ppo, |point| {
         println!("{point}  {}", show::bar(point.mean_return / 500.0));
         evaluations += 1;
@@ -103,10 +107,12 @@ fn train(rt: &Runtime, cluster: &mut Cluster) -> Result<Policy, Box<dyn Error>> 
 
 fn play(url: &str) -> Result<(), Box<dyn Error>> {
     let client: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
-    let (mut env, mut screen) = (VectorEnv::new(ENV, 1, 0)?, Screen::default());
+    let mut env = VectorEnv::new(ENV, 1, 0)?;
+    let mut screen = Screen::default();
     let mut waited = Duration::ZERO;
     while env.episodes().is_empty() {
-        let (observation, began) = (env.observations().row(0).to_vec(), Instant::now());
+        let observation = env.observations().row(0).to_vec();
+        let began = Instant::now();
         let answer = client.post(url).send(serde_json::to_vec(&observation)?)?.body_mut().read_to_vec()?;
         waited += began.elapsed();
         let action: Vec<f32> = serde_json::from_slice(&answer)?;

@@ -30,7 +30,8 @@ impl Screen {
         if !is_live && self.steps != STEP_SHOWN {
             return;
         }
-        let (position, angle) = (observation[0], observation[2]);
+        let position = observation[0];
+        let angle = observation[2];
         let cart = (WIDTH / 2) as f32 * (1.0 + position / 2.4);
         let at = |column: f32, text: &str| {
             format!("{}{text}", " ".repeat(3 + column.round().clamp(0.0, WIDTH as f32) as usize))

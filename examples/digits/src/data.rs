@@ -29,7 +29,8 @@ impl Digits {
     pub(crate) fn load() -> std::io::Result<Self> {
         let mut csv = String::new();
         flate2::read::GzDecoder::new(DIGITS_CSV_GZ).read_to_string(&mut csv)?;
-        let (mut pixels, mut labels) = (Vec::new(), Vec::new());
+        let mut pixels = Vec::new();
+        let mut labels = Vec::new();
         for line in csv.lines() {
             let numbers: Vec<u8> = line.split(',').filter_map(|number| number.parse().ok()).collect();
             let (image, label) = numbers.split_at(PIXELS);
@@ -49,7 +50,8 @@ impl Digits {
     }
 
     pub(crate) fn select(&self, rows: impl IntoIterator<Item = usize>) -> Self {
-        let (mut pixels, mut labels) = (Vec::new(), Vec::new());
+        let mut pixels = Vec::new();
+        let mut labels = Vec::new();
         for row in rows {
             pixels.extend_from_slice(self.images.row(row));
             labels.push(self.labels.as_slice()[row]);
@@ -66,13 +68,16 @@ impl Digits {
 
     /// Returns each image and its copies shifted by one pixel in the eight directions, in random order.
     pub(crate) fn shifted(&self, random: &mut Random) -> Self {
-        let (mut pixels, mut labels) = (Vec::new(), Vec::new());
+        let mut pixels = Vec::new();
+        let mut labels = Vec::new();
         for at in random.shuffled(self.len() * 9) {
-            let (row, shift) = (at / 9, at % 9);
+            let row = at / 9;
+            let shift = at % 9;
             let image = self.images.row(row);
             for pixel in 0..PIXELS {
                 // The pixel that moves to this position, if it is within the image.
-                let (y, x) = (pixel / SIDE + shift / 3, pixel % SIDE + shift % 3);
+                let y = pixel / SIDE + shift / 3;
+                let x = pixel % SIDE + shift % 3;
                 let inside = (1..=SIDE).contains(&y) && (1..=SIDE).contains(&x);
                 pixels.push(if inside { image[(y - 1) * SIDE + x - 1] } else { 0.0 });
             }

@@ -196,7 +196,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!();
 
     let steps = EPOCHS * (train.len() * 9 / BATCH);
-    let (train, test) = (rt.put(train)?, rt.put(test)?); // stored in the object store once
+    let train = rt.put(train)?;
+    let test = rt.put(test)?; // stored in the object store once
     let nodes: Vec<String> = cluster.iter_mut().flat_map(Cluster::nodes).map(|node| node.card.node.clone()).collect();
     let mut options =
         ParameterServer::options().max_restarts(3).max_task_retries(CALL_RETRIES).checkpoint_every(CHECKPOINT_EVERY);
@@ -205,7 +206,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         options = options.scheduling_strategy(SchedulingStrategy::NodeAffinity { node: last.parse()?, soft: true });
     }
     let here = SchedulingStrategy::NodeAffinity { node: rt.node_id(), soft: false };
-    let (server, register) = (options.remote(first, steps), Register::options().scheduling_strategy(here).remote());
+    let server = options.remote(first, steps);
+    let register = Register::options().scheduling_strategy(here).remote();
     // Each node has some of the shards, without other copies. Those of the killed node are computed again.
     let shard = |shard: usize| -> Result<ObjectRef<Digits>, Box<dyn Error>> {
         let mut options = shift.options();
@@ -317,13 +319,19 @@ impl Training<'_> {
         steps: usize,
         mut cluster: Option<&mut Cluster>,
     ) -> Result<Vec<f32>, Box<dyn Error>> {
-        let (rt, of_epoch) = (self.rt, steps / EPOCHS);
+        let rt = self.rt;
+        let of_epoch = steps / EPOCHS;
         let labels = rt.get(test)?.labels;
-        let (mut running, mut submitted, mut finished) = (Vec::new(), 0, 0);
-        let (mut losses, mut sum, mut back) = (Vec::new(), 0.0, None);
+        let mut running = Vec::new();
+        let mut submitted = 0;
+        let mut finished = 0;
+        let mut losses = Vec::new();
+        let mut sum = 0.0;
+        let mut back = None;
         while finished < steps {
             while running.len() < IN_FLIGHT && submitted < steps {
-                let (server, register) = (self.server.clone(), self.register.clone());
+                let server = self.server.clone();
+                let register = self.register.clone();
                 // Spreads the steps over all nodes. By default each would run on the driver's node, where the images are.
                 let spread = learn.options().scheduling_strategy(SchedulingStrategy::Spread);
                 running.push(spread.remote(server, register, &shards[submitted % SHARDS], submitted));
@@ -342,7 +350,8 @@ impl Training<'_> {
                 let done = self.done.entry(node.clone()).or_default();
                 *(if self.loss.is_some() { &mut done.after } else { &mut done.before }) += 1;
                 self.progress.step(&node);
-                (sum, finished) = (sum + loss, finished + 1);
+                sum += loss;
+                finished += 1;
                 if finished % of_epoch == 0 {
                     losses.push(sum / of_epoch as f32);
                     sum = 0.0;
@@ -366,14 +375,16 @@ impl Training<'_> {
         let server_before = self.rt.get(&self.server.place())?;
         let node = cluster.nodes().last_mut().ok_or("a cluster has nodes")?;
         node.kill()?;
-        let (node, pid) = (node.card.node.clone(), node.pid());
+        let pid = node.pid();
+        let node = node.card.node.clone();
         let name = self.progress.name(&node);
         self.progress.say(&format!(
             "   killed {name}, process {pid}, with the parameter server after {} pushes",
             server_before.pushes
         ));
         self.progress.note(&node, "killed");
-        let (server_after, server_back) = (None, Duration::ZERO);
+        let server_after = None;
+        let server_back = Duration::ZERO;
         self.loss = Some(Loss { node, pid, server_before, server_after, server_back, under_way });
         Ok(self.server.place())
     }
@@ -384,7 +395,8 @@ impl Training<'_> {
         if place.node == loss.node {
             return Some((self.server.place(), since));
         }
-        (loss.server_after, loss.server_back) = (Some(place.clone()), since.elapsed());
+        loss.server_after = Some(place.clone());
+        loss.server_back = since.elapsed();
         let name = self.progress.name(&place.node);
         let after = since.elapsed().as_millis();
         self.progress
@@ -394,7 +406,9 @@ impl Training<'_> {
 }
 
 fn summary(rt: &Runtime, accuracy: f64, started: Instant) {
-    let (stats, graph, elapsed) = (rt.stats(), rt.graph(), started.elapsed());
+    let stats = rt.stats();
+    let graph = rt.graph();
+    let elapsed = started.elapsed();
     let good = report::paint(format!("{:.1} %", accuracy * 100.0), Style::new().green().bold());
     report::heading("Summary");
     println!("   reads      {good} of the {HELD_OUT} digits it has never seen");

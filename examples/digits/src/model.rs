@@ -68,9 +68,13 @@ impl Model {
         let mut scores = active.dot(&self.output) + &self.output_bias;
         for row in scores.make_mut().as_chunks_mut::<CLASSES>().0 {
             let largest = row.iter().copied().fold(f32::MIN, f32::max);
-            row.iter_mut().for_each(|score| *score = (*score - largest).exp());
+            for score in row.iter_mut() {
+                *score = (*score - largest).exp();
+            }
             let sum: f32 = row.iter().sum();
-            row.iter_mut().for_each(|score| *score /= sum);
+            for score in row.iter_mut() {
+                *score /= sum;
+            }
         }
         (active, scores)
     }

@@ -42,7 +42,8 @@ fn main() -> Outcome {
     println!("2. PyTorch trains on both.");
     let script = Python::script(include_str!("train.py")).with_module("topics", TOPICS).args((epochs,));
     let trainer = folder.into_iter().fold(Trainer::new(2).min_workers(1).num_cpus(1), Trainer::folder);
-    let (mut has_saved, mut killed) = (false, None);
+    let mut has_saved = false;
+    let mut killed = None;
     let finished = trainer.run_with(&PythonLoop::new(script), |report| {
         let saved = if report.checkpoint.is_some() { ", saved" } else { "" };
         println!(

@@ -49,7 +49,8 @@ fn ask(address: SocketAddr, text: &str) -> Outcome<Answer> {
 
 /// Sends a request, and closes its connection after this time.
 fn leave(address: SocketAddr, text: &str, after: Duration) -> Outcome {
-    let (mut stream, body) = (TcpStream::connect(address)?, serde_json::to_string(text)?);
+    let mut stream = TcpStream::connect(address)?;
+    let body = serde_json::to_string(text)?;
     let headers = format!("host: {address}\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
     stream.write_all(format!("POST /classify HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes())?;
     std::thread::sleep(after);
@@ -80,7 +81,8 @@ pub(crate) fn run(rt: &Runtime, checkpoint: Bytes) -> Outcome {
     }
 
     let request = |number: usize| -> Outcome {
-        let (text, expected) = (&texts[number % texts.len()].0, &expected[number % texts.len()]);
+        let text = &texts[number % texts.len()].0;
+        let expected = &expected[number % texts.len()];
         if number.is_multiple_of(3) {
             // So some leave in the queue, and others during their call.
             return leave(address, text, Duration::from_millis(1 + number as u64 % 20));

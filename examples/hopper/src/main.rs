@@ -81,7 +81,8 @@ fn main() -> Outcome {
     let settings = search::best_settings(settings, arguments.quick, &folder.join("search"))?;
 
     println!("\n3. PPO trains for {} steps, with a simulation actor on each node.", arguments.steps);
-    let (settings, mut killed) = (PpoSettings { actors: NODES, rollouts: NODES, envs: 6, ..settings }, None);
+    let settings = PpoSettings { actors: NODES, rollouts: NODES, envs: 6, ..settings };
+    let mut killed = None;
     train(settings, arguments.steps, &folder, |point| {
         if killed.is_none() && (arguments.steps / 4..arguments.steps).contains(&point.steps) {
             let node = &mut cluster.nodes()[NODES - 1];

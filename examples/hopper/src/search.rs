@@ -39,7 +39,8 @@ impl PpoTrial {
 
     /// The score is the mean return with exploration, so it costs no further simulation.
     fn step(&mut self) -> actinic_rl::Result<f64> {
-        let (mut returns, mut updates) = (Vec::new(), 0);
+        let mut returns = Vec::new();
+        let mut updates = 0;
         while updates < self.updates || returns.is_empty() {
             returns.extend(self.ppo.iterate()?.returns);
             updates += 1;

@@ -39,7 +39,8 @@ pub(crate) fn start(rt: &Runtime, policy: Policy) -> Outcome<String> {
 /// Plays one episode, with a request for each action.
 pub(crate) fn play(url: &str, env: &str, seed: u64) -> Outcome {
     let client: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
-    let (mut envs, mut waited) = (Envs::new(env, 1, seed)?, Duration::ZERO);
+    let mut envs = Envs::new(env, 1, seed)?;
+    let mut waited = Duration::ZERO;
     while envs.episodes().is_empty() {
         let observation = serde_json::to_vec(&envs.observations().to_array(envs.spaces().width()).row(0).to_vec())?;
         let began = Instant::now();
@@ -47,7 +48,8 @@ pub(crate) fn play(url: &str, env: &str, seed: u64) -> Outcome {
         waited += began.elapsed();
         envs.step(&serde_json::from_slice::<Vec<f32>>(&answer)?)?;
     }
-    let (steps, total) = (envs.episodes()[0].steps, envs.episodes()[0].total_reward);
+    let steps = envs.episodes()[0].steps;
+    let total = envs.episodes()[0].total_reward;
     println!(
         "   An episode over HTTP has {steps} steps and the return {total:.1}. A request took {:.2?}.",
         waited / steps

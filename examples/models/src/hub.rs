@@ -179,7 +179,8 @@ impl Hub {
         make_parent(path)?;
         let unfinished = path.with_extension("incomplete");
         let mut file = File::options().append(true).create(true).open(&unfinished)?;
-        let (mut len_max, mut failures) = (0, 0);
+        let mut len_max = 0;
+        let mut failures = 0;
         while let Err(error) = self.fetch_rest(url, &mut file) {
             let len = file.metadata()?.len();
             (len_max, failures) = if len > len_max { (len, 0) } else { (len_max, failures + 1) };

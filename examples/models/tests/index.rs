@@ -36,7 +36,8 @@ struct Row {
 #[test]
 fn a_killed_index_resumes_and_has_each_row_once() {
     let Some(server) = Minio::start(TEST) else { return };
-    let (_rt, options) = (actinic::Runtime::init().unwrap(), minio::options(&server.address));
+    let _rt = actinic::Runtime::init().unwrap();
+    let options = minio::options(&server.address);
     // Spaces fill the blocks, and cost the model nothing.
     let line = |number: usize| Line { notes: format!("{} {number}{:200}", ["cat", "car"][number % 2], "") };
     let lines: Vec<Line> = (0..90).map(line).collect();

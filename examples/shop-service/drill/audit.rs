@@ -197,7 +197,9 @@ fn same_by_order<T: Debug + PartialEq>(
     expected: &BTreeMap<String, Vec<T>>,
 ) -> Outcome {
     let mut found = BTreeMap::<_, Vec<T>>::new();
-    entries.for_each(|(order, value)| found.entry(order).or_default().push(value));
+    for (order, value) in entries {
+        found.entry(order).or_default().push(value);
+    }
     let none = Vec::new();
     found.keys().chain(expected.keys()).try_for_each(|id| {
         same(
