@@ -195,7 +195,8 @@ fn invalid(expected: &str, word: &str) -> clap::Error {
 
 /// Without `*` the pattern must be part of the name. With `*` it must match the whole name, ignoring case.
 fn matches(pattern: &str, name: &str) -> bool {
-    let (pattern, name) = (pattern.to_lowercase(), name.to_lowercase());
+    let pattern = pattern.to_lowercase();
+    let name = name.to_lowercase();
     let Some((head, rest)) = pattern.split_once('*') else { return name.contains(&pattern) };
     let Some(mut left) = name.strip_prefix(head) else { return false };
     let mut parts = rest.split('*').peekable();

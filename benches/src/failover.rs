@@ -137,7 +137,8 @@ pub(crate) fn cut(name: &str, folder: &Path, quick: bool) -> Outcome<()> {
 fn measure(trouble: Trouble, quick: bool, processes: &mut Processes, keeper: Option<&Keeper>) -> Outcome<Measured> {
     processes.leader()?;
     let client = RemoteGcs::connect(processes.membership(), vec![processes.addresses().values().cloned().collect()])?;
-    let (start, over) = (Instant::now(), AtomicBool::new(false));
+    let start = Instant::now();
+    let over = AtomicBool::new(false);
     let (waits, episodes) = thread::scope(|scope| {
         let writer = scope.spawn(|| write_until(&client, &over, start));
         let episodes = go_through(trouble, quick, processes, keeper, start);

@@ -64,7 +64,8 @@ impl Group {
             let shard =
                 ShardSpec { index: 0, replica, bootstrap: Bootstrap::Found(addresses.clone()), store: store(id) };
             let listen = listener.local_addr()?;
-            let (membership, limits) = (membership.clone(), NetLimits::default());
+            let membership = membership.clone();
+            let limits = NetLimits::default();
             servers
                 .push(GcsServer::start_on(listener, ServerConfig { listen, membership, shards: vec![shard], limits })?);
         }
@@ -76,7 +77,9 @@ impl Group {
     }
 
     fn wait_for_writes(&self) -> Outcome<()> {
-        let (namespace, key, value) = ("bench".into(), "first".into(), bytes::Bytes::new());
+        let namespace = "bench".into();
+        let key = "first".into();
+        let value = bytes::Bytes::new();
         let first = KeyValueWrite::Put { namespace, key, value, overwrite: true };
         let start = Instant::now();
         while self.client.write(first.clone()).is_err() {

@@ -35,7 +35,8 @@ impl Plot<'_> {
         );
         for step in 0..=4 {
             let part = f64::from(step) / 4.0;
-            let (x, y) = (x_of(x_max * part), y_of(y_max * part));
+            let x = x_of(x_max * part);
+            let y = y_of(y_max * part);
             let _ = write!(text, "<line x1='{LEFT}' x2='{}' y1='{y}' y2='{y}' stroke='#ddd'/>", WIDTH - RIGHT);
             let _ = write!(text, "<text x='8' y='{}'>{}</text>", y + 4.0, (self.y_tick)(y_max * part));
             let tick = (self.x_tick)(x_max * part);

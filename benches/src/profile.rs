@@ -29,7 +29,8 @@ pub(crate) fn sample(is_on: bool) -> Outcome<()> {
 
 /// Warms a row up, repeats it under `perf`, and prints its median. `folder` has the pipes.
 pub(crate) fn run(row: &Row, folder: &Path) -> Outcome<()> {
-    let (mut ctx, mut figures) = (Ctx::new(false), Vec::new());
+    let mut ctx = Ctx::new(false);
+    let mut figures = Vec::new();
     run::caught(row.measure, &mut ctx)?;
     let commands = File::options().write(true).open(folder.join("commands"))?;
     let replies = BufReader::new(File::open(folder.join("replies"))?);

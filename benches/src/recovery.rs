@@ -84,7 +84,9 @@ impl ExecutionLog {
     fn read(&self) -> Outcome<Vec<Execution>> {
         let parse = |line: &str| {
             let mut numbers = line.split(' ').map(|number| number.parse::<u64>().ok());
-            let (id, node, ended_us) = (numbers.next()??, numbers.next()??, numbers.next()??);
+            let id = numbers.next()??;
+            let node = numbers.next()??;
+            let ended_us = numbers.next()??;
             Some(Execution { id, node: node.try_into().ok()?, ended: Duration::from_micros(ended_us) })
         };
         Ok(fs::read_to_string(self.0.path())?.lines().filter_map(parse).collect())

@@ -53,10 +53,12 @@ impl Link {
     /// That of the system.
     pub(crate) fn open(to: SocketAddr, bytes_a_second: f64) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let (address, over) = (listener.local_addr()?, Arc::new(AtomicBool::new(false)));
+        let address = listener.local_addr()?;
+        let over = Arc::new(AtomicBool::new(false));
         let ended = over.clone();
         thread::spawn(move || {
-            let (there, back) = (Lane::new(bytes_a_second), Lane::new(bytes_a_second));
+            let there = Lane::new(bytes_a_second);
+            let back = Lane::new(bytes_a_second);
             for caller in listener.incoming().map_while(Result::ok) {
                 if ended.load(Ordering::Acquire) {
                     return;
@@ -86,9 +88,12 @@ fn connect(caller: TcpStream, to: SocketAddr, there: &Arc<Lane>, back: &Arc<Lane
     let called = TcpStream::connect(to)?;
     caller.set_nodelay(true)?;
     called.set_nodelay(true)?;
-    let (from_caller, to_caller) = (caller.try_clone()?, caller);
-    let (from_called, to_called) = (called.try_clone()?, called);
-    let (there, back) = (there.clone(), back.clone());
+    let from_caller = caller.try_clone()?;
+    let to_caller = caller;
+    let from_called = called.try_clone()?;
+    let to_called = called;
+    let there = there.clone();
+    let back = back.clone();
     thread::spawn(move || carry(from_caller, to_called, &there));
     thread::spawn(move || carry(from_called, to_caller, &back));
     Ok(())

@@ -81,7 +81,9 @@ impl Graph {
                 let is_read =
                     |from: &usize| shape.pattern.has_edge((row, shape.width), from - before.start, column, &mut random);
                 let inputs: Vec<usize> = before.clone().filter(is_read).collect();
-                inputs.iter().for_each(|input| tasks[*input].readers.push(before.end + column));
+                for input in &inputs {
+                    tasks[*input].readers.push(before.end + column);
+                }
                 let rounds = if shape.is_uneven { random.u64(..=2 * rounds) } else { rounds };
                 tasks.push(Vertex { place: column as f64 / count as f64, rounds, inputs, readers: Vec::new() });
             }
@@ -97,7 +99,9 @@ impl Graph {
             let output = make(number, task, &mut task.inputs.iter().filter_map(|input| outputs[*input].as_ref()));
             outputs.push(Some(output));
             let spent = task.inputs.iter().filter(|input| self.tasks[**input].readers.last() == Some(&number));
-            spent.for_each(|input| outputs[*input] = None);
+            for input in spent {
+                outputs[*input] = None;
+            }
         }
         outputs.into_iter().flatten().collect()
     }

@@ -124,7 +124,9 @@ fn measure(
             seconds * 1e6 / sample.graph.tasks.len() as f64,
             100.0 * seconds / (cpus as f64 * sorted(runs)[count / 2].0),
         );
-        curves.iter_mut().filter(|curve| curve.shape == sample.shape).for_each(|curve| curve.points.push(point));
+        for curve in curves.iter_mut().filter(|curve| curve.shape == sample.shape) {
+            curve.points.push(point);
+        }
     }
     for curve in &curves {
         let points: Vec<String> =

@@ -142,9 +142,13 @@ fn with_rayon(graph: &Graph) -> u64 {
             let inputs = task.inputs.iter().map(|input| Input(all[*input].output.read().expect(NO_PANIC)));
             *all[number].output.write().expect(NO_PANIC) = work(number, task.rounds, graph.bytes, inputs);
             let spent = task.inputs.iter().filter(|input| all[**input].readers.fetch_sub(1, AcqRel) == 1);
-            spent.for_each(|input| *all[*input].output.write().expect(NO_PANIC) = Vec::new());
+            for input in spent {
+                *all[*input].output.write().expect(NO_PANIC) = Vec::new();
+            }
             let ready = task.readers.iter().filter(|reader| all[**reader].missing.fetch_sub(1, AcqRel) == 1);
-            ready.for_each(|reader| spawn(scope, graph, all, *reader));
+            for reader in ready {
+                spawn(scope, graph, all, *reader);
+            }
         });
     }
     let all: Vec<Counted> = graph
@@ -157,7 +161,11 @@ fn with_rayon(graph: &Graph) -> u64 {
         })
         .collect();
     let sources = (0..all.len()).filter(|number| graph.tasks[*number].inputs.is_empty());
-    rayon::scope(|scope| sources.for_each(|number| spawn(scope, graph, &all, number)));
+    rayon::scope(|scope| {
+        for number in sources {
+            spawn(scope, graph, &all, number);
+        }
+    });
     result_of(all.into_iter().map(|task| task.output.into_inner().expect(NO_PANIC)))
 }
 

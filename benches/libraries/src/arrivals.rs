@@ -57,8 +57,10 @@ pub(crate) fn p99_ms(url: &str, rate: f64, connections: u32, duration: Duration)
         "POST /{path} HTTP/1.1\r\nHost: {address}\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n21"
     );
     let mut idle = (0..connections).map(|_| Connection::open(address)).collect::<Outcome<Vec<_>>>()?;
-    let (mut busy, mut latencies) = (VecDeque::new(), Vec::new());
-    let (began, mut next) = (Instant::now(), Duration::ZERO);
+    let mut busy = VecDeque::new();
+    let mut latencies = Vec::new();
+    let began = Instant::now();
+    let mut next = Duration::ZERO;
     while next < duration || !busy.is_empty() {
         while next < duration && next <= began.elapsed() {
             let Some(mut connection) = idle.pop() else { break };

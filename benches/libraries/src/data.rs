@@ -15,8 +15,8 @@ fn pipeline(number: usize, folder: &Path) -> Outcome<u64> {
         let counts = groups.tensors(["count"], 10_000)?.next().ok_or("no groups")??;
         Ok(counts.as_slice().iter().map(|count| *count as u64).sum())
     };
-    let (flights, by) =
-        (Dataset::read_parquet(folder.join("flights.parquet")), [Aggregate::count(), Aggregate::mean("arr_delay")]);
+    let flights = Dataset::read_parquet(folder.join("flights.parquet"));
+    let by = [Aggregate::count(), Aggregate::mean("arr_delay")];
     match number {
         0 => total(
             Dataset::read_csv(folder.join("flights.csv"))
@@ -50,7 +50,8 @@ fn write_synthetic(folder: &Path, rows: u64) -> Outcome {
 }
 
 pub(crate) fn run(options: &Options) -> Outcome {
-    let (rt, synthetic) = (Runtime::init()?, tempfile::tempdir()?);
+    let rt = Runtime::init()?;
+    let synthetic = tempfile::tempdir()?;
     let folder = match &options.peers {
         Some(peers) => peers.join("flights"),
         None => write_synthetic(synthetic.path(), if options.is_quick { 10_000 } else { 5_000_000 })

@@ -50,7 +50,9 @@ fn script(peers: &Path, name: &str) -> Command {
 }
 
 fn main() -> Outcome {
-    let (mut options, mut only, mut arguments) = (Options::default(), None, std::env::args().skip(1));
+    let mut options = Options::default();
+    let mut only = None;
+    let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         match &*argument {
             "--quick" => options.is_quick = true,

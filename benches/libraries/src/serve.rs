@@ -127,7 +127,8 @@ macro_rules! serve {
 }
 
 fn through_handle(row: &str, deployment: &Deployment<u64, u64>, options: &Options) -> Outcome {
-    let (began, count) = (Instant::now(), if options.is_quick { 1_000 } else { 200_000 });
+    let began = Instant::now();
+    let count = if options.is_quick { 1_000 } else { 200_000 };
     let answers = stream::iter(0..count).map(|number| deployment.call(number)).buffer_unordered(CONNECTIONS as usize);
     let sum = block_on(answers.try_fold(0, |sum, answer| async move { Ok(sum + answer) }))?;
     (sum == count * (count - 1)).then_some(()).ok_or("the answers are wrong")?;
@@ -137,10 +138,8 @@ fn through_handle(row: &str, deployment: &Deployment<u64, u64>, options: &Option
 }
 
 fn measure(place: &str, rt: &Runtime, options: &Options) -> Outcome {
-    let (single_calls, batches) = (
-        Deployment::builder("single", single()).replicas(2).start()?,
-        Deployment::builder("batched", batched()).replicas(2).start()?,
-    );
+    let single_calls = Deployment::builder("single", single()).replicas(2).start()?;
+    let batches = Deployment::builder("batched", batched()).replicas(2).start()?;
     through_handle(&format!("{place}, handle, 64 at a time"), &single_calls, options)?;
     through_handle(&format!("{place}, handle, in batches"), &batches, options)?;
     if Command::new("wrk").arg("--version").output().is_err() {
@@ -149,7 +148,8 @@ fn measure(place: &str, rt: &Runtime, options: &Options) -> Outcome {
     }
     // Each row has its own server, since a later route costs more than the first.
     let with_api = |deployment: &Deployment<u64, u64>| {
-        let (api, requests) = (Api::new("bench", "1").post("/double", deployment), Requests::new(rt));
+        let api = Api::new("bench", "1").post("/double", deployment);
+        let requests = Requests::new(rt);
         serve!(App::new().wrap(requests.clone()).configure(|config| api.configure(config)))
     };
     let double = |Json(number): Json<u64>| async move { Json(2 * number) };
@@ -170,7 +170,9 @@ fn measure(place: &str, rt: &Runtime, options: &Options) -> Outcome {
         println!("{:<44} {rate:>9.0}/s   none has failed", format!("  during {updates} updates and scalings"));
         record(&format!("{place}, HTTP, during updates"), rate, "1/s")
     })?;
-    servers.iter().for_each(|(_, server)| block_on(server.stop(false)));
+    for (_, server) in &servers {
+        block_on(server.stop(false));
+    }
     Ok(())
 }
 
@@ -187,11 +189,9 @@ pub(crate) fn run(options: &Options) -> Outcome {
         .stdout(Stdio::piped())
         .spawn()?;
     let mut lines = BufReader::new(ray.stdout.take().ok_or("no output")?).lines().map_while(Result::ok);
-    lines
-        .by_ref()
-        .take_while(|line| line != "READY")
-        .filter(|line| line.starts_with("Ray Serve"))
-        .for_each(|line| println!("{line}"));
+    for line in lines.by_ref().take_while(|line| line != "READY").filter(|line| line.starts_with("Ray Serve")) {
+        println!("{line}");
+    }
     let rows = [("Ray Serve, HTTP", "single"), ("Ray Serve, HTTP, in batches", "batched")];
     over_http(&rows.map(|(row, path)| (row.to_owned(), format!("http://{address}/{path}"))), (3, 3), options)?;
     // It ends when its input closes.

@@ -142,7 +142,8 @@ pub(crate) fn run(options: &Options) -> Outcome {
         for (number, seconds) in &theirs {
             println!("query {number:<3} Actinic {:>6.2} s   {tool:<11} {seconds:>6.2} s", own[number]);
         }
-        let (ours, seconds): (f64, f64) = (theirs.keys().map(|number| own[number]).sum(), theirs.values().sum());
+        let ours: f64 = theirs.keys().map(|number| own[number]).sum();
+        let seconds: f64 = theirs.values().sum();
         println!(
             "{} queries: Actinic {ours:.2} s, {tool} {seconds:.2} s; Actinic takes {:.2} × its time",
             theirs.len(),

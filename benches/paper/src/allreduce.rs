@@ -42,7 +42,8 @@ impl Rank {
 
     /// The median time in milliseconds of the slowest rank, as in `peers/allreduce.c`. The first run does not count.
     fn time(&mut self, bytes: usize, repetitions: usize) -> Result<f64, CollectiveError> {
-        let (mut tensor, mut times) = (Tensor::<f32>::ones([bytes / 4]), Vec::new());
+        let mut tensor = Tensor::<f32>::ones([bytes / 4]);
+        let mut times = Vec::new();
         self.communicator.allreduce(&mut tensor, ReduceOp::Sum)?;
         assert!(tensor.as_slice().iter().all(|sum| *sum == self.communicator.size() as f32), "the sum is wrong");
         for _ in 0..repetitions {
@@ -64,7 +65,8 @@ fn actinic(ranks: usize, is_tcp: bool, sizes: &[usize], repetitions: impl Fn(usi
         cluster.add_node_apart(&[])?;
     }
     let rt = Runtime::builder().address(cluster.address()).init()?;
-    let (group, mut all) = (Group::new(ranks), Vec::new());
+    let group = Group::new(ranks);
+    let mut all = Vec::new();
     for (rank, node) in cluster.nodes().iter().enumerate() {
         let node = SchedulingStrategy::NodeAffinity { node: node.card.node.parse()?, soft: false };
         all.push(Rank::options().scheduling_strategy(node).remote(group.clone(), rank));
@@ -108,7 +110,8 @@ fn time_text(ms: f64) -> String {
 pub(crate) fn figure(options: &Options) -> Outcome {
     let bytes_max = options.size(1 << 20, options.allreduce_bytes_max);
     let sizes: Vec<usize> = SIZES.iter().map(|(bytes, _)| *bytes).filter(|bytes| *bytes <= bytes_max).collect();
-    let (mut rows, mut lines) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut lines = Vec::new();
     for (ranks, is_tcp) in [(2, false), (2, true), (4, false), (4, true)] {
         let way = if is_tcp { "TCP" } else { "shared memory" };
         let ours = actinic(ranks, is_tcp, &sizes, |bytes| options.size(3, repetitions(bytes)))?;

@@ -33,11 +33,15 @@ pub(crate) fn environments(options: &Options) -> Outcome {
     let mut rows = Vec::new();
     for (at, name) in ENVS.into_iter().enumerate() {
         let count = if at < 4 { 1_024 } else { 4 };
-        let (mut envs, mut rng) = (VectorEnv::new(name, count, 0)?, Rng::with_seed(1));
+        let mut envs = VectorEnv::new(name, count, 0)?;
+        let mut rng = Rng::with_seed(1);
         let actions: Vec<f32> = (0..64 * count).map(|_| envs.spec().actions.sample(&mut rng)).collect();
-        let (began, mut steps) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut steps = 0;
         while began.elapsed() < Duration::from_millis(options.size(1, 1_000)) {
-            actions.chunks(count).for_each(|actions| envs.step(actions));
+            for actions in actions.chunks(count) {
+                envs.step(actions);
+            }
             steps += actions.len();
         }
         let peer = peers
@@ -64,7 +68,8 @@ pub(crate) fn simulation(options: &Options) -> Outcome {
                     (0..3).map(|_| steps_per_second("Pendulum-v1", instances, options.size(2, rounds), schedule));
                 Ok(median(runs.collect::<Result<_, _>>()?))
             };
-            let (barriers, tasks) = (rate(Schedule::BulkSynchronous)?, rate(Schedule::Asynchronous)?);
+            let barriers = rate(Schedule::BulkSynchronous)?;
+            let tasks = rate(Schedule::Asynchronous)?;
             rows.push(vec![
                 instances.to_string(),
                 cpus.to_string(),
@@ -96,9 +101,12 @@ fn curves<A: Algorithm>(
 ) -> Outcome<Vec<Curve>> {
     let curve = |seed| {
         let began = Instant::now();
-        let (mut algorithm, setup) = (create(seed)?, began.elapsed());
+        let mut algorithm = create(seed)?;
+        let setup = began.elapsed();
         let mut curve = training.run(&mut algorithm, |_| ())?.curve;
-        curve.points.iter_mut().for_each(|point| point.seconds += setup.as_secs_f64());
+        for point in &mut curve.points {
+            point.seconds += setup.as_secs_f64();
+        }
         Ok(curve)
     };
     (1..=options.size(1, 5)).map(curve).collect()
@@ -120,7 +128,8 @@ fn line(name: String, curve: &Curve) -> Line {
 
 pub(crate) fn ppo(options: &Options) -> Outcome {
     let _rt = Runtime::builder().init()?;
-    let (mut rows, mut plots) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut plots = Vec::new();
     for (env, name) in ENVS.into_iter().enumerate().take(2) {
         let curves = curves(options, &training(options, env), |seed| {
             Ppo::new(PpoSettings { seed, ..PpoSettings::for_env(name) })
@@ -146,7 +155,8 @@ pub(crate) fn ppo(options: &Options) -> Outcome {
 
 /// The seconds until the last 100 episodes with exploration have the target of CartPole as their mean.
 fn seconds_with_exploration(options: &Options, seed: u64) -> Outcome<f64> {
-    let (began, mut returns) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut returns = Vec::new();
     let mut ppo = Ppo::new(PpoSettings { seed, ..PpoSettings::for_env(ENVS[0]) })?;
     while began.elapsed() < Duration::from_secs(options.size(0, 60)) {
         returns.extend(ppo.iterate()?.returns);
@@ -186,7 +196,8 @@ pub(crate) fn ppo_on_humanoid(options: &Options) -> Outcome {
     on_humanoid(options, steps, |cpus| {
         let standard = PpoSettings::for_control(HUMANOID);
         // The samples of an update stay the same up to 16 CPUs.
-        let (envs, horizon) = ((standard.rollouts * standard.envs / cpus).max(1), options.size(4, standard.horizon));
+        let envs = (standard.rollouts * standard.envs / cpus).max(1);
+        let horizon = options.size(4, standard.horizon);
         let settings = PpoSettings { seed: 1, actors: cpus, rollouts: cpus, envs, horizon, ..standard };
         Ppo::with_options(settings, PpoOptions::for_control(steps))
     })
@@ -205,9 +216,12 @@ fn on_humanoid<A: Algorithm>(
             reason.lines().next().unwrap_or_default()
         ))]);
     }
-    let (evaluate_every, episodes) = (steps / 10, options.size(1, 8));
+    let evaluate_every = steps / 10;
+    let episodes = options.size(1, 8);
     let training = Training { steps_max: steps, evaluate_every, episodes, ..Training::until(f32::INFINITY) };
-    let (mut rows, mut lines, mut first_rate) = (Vec::new(), Vec::new(), None);
+    let mut rows = Vec::new();
+    let mut lines = Vec::new();
+    let mut first_rate = None;
     for cpus in cpu_counts().take(options.size(1, usize::MAX)) {
         let _rt = Runtime::builder().num_cpus(cpus).init()?;
         let curve = training.run(&mut create(cpus)?, |_| ())?.curve;
@@ -235,7 +249,8 @@ pub(crate) fn algorithms(options: &Options) -> Outcome {
     for (algorithm, env) in
         [("PPO", 2), ("PPO", 4), ("ES", 0), ("ES", 2), ("ES", 3), ("DQN", 0), ("DQN", 2), ("DQN", 3)]
     {
-        let (name, mut training) = (ENVS[env], training(options, env));
+        let name = ENVS[env];
+        let mut training = training(options, env);
         if algorithm != "ES" {
             training.steps_max = training.steps_max.min(500_000);
         }
@@ -257,7 +272,8 @@ fn on_cluster(training: &Training, seed: u64, loses_node: bool) -> Outcome<Curve
     let mut cluster = Cluster::local(3)?;
     let _rt = Runtime::builder().address(cluster.address()).init()?;
     let mut ppo = Ppo::new(PpoSettings { seed, actors: 3, rollouts: 3, ..PpoSettings::for_env(ENVS[1]) })?;
-    let (mut evaluations, mut killed) = (0, Ok(()));
+    let mut evaluations = 0;
+    let mut killed = Ok(());
     let outcome = training.run(&mut ppo, |_| {
         evaluations += 1;
         if loses_node && evaluations == 4 {
@@ -270,7 +286,8 @@ fn on_cluster(training: &Training, seed: u64, loses_node: bool) -> Outcome<Curve
 
 pub(crate) fn node_loss(options: &Options) -> Outcome {
     let training = Training { steps_max: options.size(30_000, 2_000_000), ..training(options, 1) };
-    let (mut rows, mut lines) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut lines = Vec::new();
     for (name, loses_node) in [("no loss", false), ("a node is killed after 24,576 steps", true)] {
         let curves = (1..=options.size(1, 5))
             .map(|seed| on_cluster(&training, seed, loses_node))

@@ -148,7 +148,8 @@ fn median(mut values: Vec<f64>) -> f64 {
 fn main() -> Outcome<ExitCode> {
     let options = Options::parse();
     std::fs::create_dir_all(&options.out)?;
-    let (mut made, mut failures) = (Vec::new(), 0);
+    let mut made = Vec::new();
+    let mut failures = 0;
     let page = options.out.join("index.html");
     let machine = page::machine(options.quick);
     for section in
@@ -161,7 +162,9 @@ fn main() -> Outcome<ExitCode> {
                 failures += 1;
                 vec![Block::Failure(error.to_string())]
             });
-            blocks.iter().for_each(Block::print);
+            for block in &blocks {
+                block.print();
+            }
             parts.push((*source, blocks));
         }
         made.push((section, parts));

@@ -46,8 +46,10 @@ async fn respond(
 
 /// The states for each second of one client: directly, with bytes over HTTP, and with JSON over HTTP.
 fn rates(width: usize, duration: Duration) -> Outcome<Vec<f64>> {
-    let (server, listener) = (web::Data::new(Server::remote(width)), TcpListener::bind("127.0.0.1:0")?);
-    let (address, shared) = (listener.local_addr()?, server.clone());
+    let server = web::Data::new(Server::remote(width));
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let address = listener.local_addr()?;
+    let shared = server.clone();
     let app = move || {
         App::new()
             .app_data(shared.clone())
@@ -72,7 +74,8 @@ fn rates(width: usize, duration: Duration) -> Outcome<Vec<f64>> {
         }];
     let expected = ways[0]()?;
     let rates = ways.iter().map(|way| {
-        let (began, mut batches) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut batches = 0;
         while began.elapsed() < duration {
             batches += (way()? == expected).then_some(1).ok_or("the answers differ")?;
         }

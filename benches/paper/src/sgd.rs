@@ -33,7 +33,8 @@ fn ddp(options: &Options, settings: &Sgd, (train, test): &(Dataset, Dataset)) ->
 fn table(options: &Options, name: &str, settings: &Sgd, data: &(Dataset, Dataset)) -> Outcome {
     let cluster = Cluster::local(2)?;
     let rt = Runtime::builder().address(cluster.address()).init()?;
-    let (train, mut rows) = (rt.put(data.0.clone())?, Vec::new());
+    let train = rt.put(data.0.clone())?;
+    let mut rows = Vec::new();
     for workers in [1, 2] {
         // The samples in a step stay the same, so the accuracy should, too.
         let settings = Sgd { workers, batch: settings.batch / workers, ..settings.clone() };

@@ -62,7 +62,8 @@ fn lowest(problem: usize, settings: impl FnOnce(Tuner) -> Tuner) -> Outcome<f64>
 /// Trials for each second, with random search and with TPE.
 fn rates(options: &Options, concurrency: usize) -> Outcome<Vec<String>> {
     let rate = |(search, trials): (Search, usize)| {
-        let (began, trials) = (Instant::now(), options.size(50, trials));
+        let began = Instant::now();
+        let trials = options.size(50, trials);
         lowest(0, |tuner| tuner.search(search).trials(trials).concurrency(concurrency))?;
         Ok(short(trials as f64 / began.elapsed().as_secs_f64()))
     };
@@ -75,7 +76,8 @@ pub(crate) fn table(options: &Options) -> Outcome {
     let peer: Option<(String, [f64; 2], Vec<f64>)> =
         options.python(include_str!("../peers/optuna_side.py"), &arguments)?;
     let row = |name: &str, cells: Vec<String>| [name.to_owned()].into_iter().chain(cells).collect::<Vec<_>>();
-    let (mut speed, mut quality) = (Vec::new(), Vec::new());
+    let mut speed = Vec::new();
+    let mut quality = Vec::new();
     {
         let _rt = Runtime::builder().init()?;
         speed.push(row("embedded, 2 trials at a time", rates(options, 2)?));

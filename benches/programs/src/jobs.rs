@@ -55,7 +55,8 @@ pub(crate) fn run(count: u32) -> Outcome<()> {
         }
         if job.is_multiple_of(count.div_ceil(ROWS)) {
             let [exe, store] = ["exe", "shard-0"].map(|part| megabytes_in(&gcs.join("node-0").join(part)));
-            let (history, memory) = (megabytes_in(&history), resident_megabytes(node)?);
+            let history = megabytes_in(&history);
+            let memory = resident_megabytes(node)?;
             let files = fs::read_dir(format!("/proc/{node}/fd"))?.count();
             let rows =
                 Runtime::builder().address(cluster.address()).init()?.state().list::<JobRow>(&StateQuery::new())?.total;

@@ -19,7 +19,8 @@ fn replicas(rt: &Runtime) -> Outcome<Vec<ShardRow>> {
 
 /// Waits until no replica has changed its role for a while.
 fn settle(rt: &Runtime) -> Outcome<()> {
-    let (mut roles, mut since) = (Vec::new(), Instant::now());
+    let mut roles = Vec::new();
+    let mut since = Instant::now();
     while since.elapsed() < REST {
         let now: Vec<_> = replicas(rt)?.into_iter().map(|row| (row.shard, row.address, row.role)).collect();
         if now != roles {

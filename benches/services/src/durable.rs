@@ -39,14 +39,17 @@ impl Account {
     }
 
     fn ring(&self, due: SystemTime) {
-        LATENESS.lock().iter_mut().for_each(|all| all.push(due.elapsed().unwrap_or_default()));
+        if let Ok(all) = &mut LATENESS.lock() {
+            all.push(due.elapsed().unwrap_or_default());
+        }
     }
 }
 
 /// Keeps `clients` calls in flight. Returns their rate and their latencies.
 fn load(count: u64, clients: usize, mut call: impl FnMut(u64) -> ObjectRef<()>) -> Outcome<(f64, Vec<Duration>)> {
     let timed = |number| {
-        let (began, answer) = (Instant::now(), call(number));
+        let began = Instant::now();
+        let answer = call(number);
         async move { answer.await.map(|()| began.elapsed()) }
     };
     let began = Instant::now();
@@ -56,7 +59,8 @@ fn load(count: u64, clients: usize, mut call: impl FnMut(u64) -> ObjectRef<()>) 
 
 /// Records of 32 bytes per second in a file that is synced after each `batch` of them.
 fn synced_appends(folder: &std::path::Path, batch: usize, syncs: u64) -> Outcome<f64> {
-    let (mut file, began) = (std::fs::File::create(folder.join("floor"))?, Instant::now());
+    let mut file = std::fs::File::create(folder.join("floor"))?;
+    let began = Instant::now();
     for _ in 0..syncs {
         file.write_all(&vec![1; 32 * batch])?;
         file.sync_data()?;
@@ -94,7 +98,9 @@ pub(crate) fn calls(scale: Scale) -> Outcome {
 pub(crate) fn reminders(scale: Scale) -> Outcome {
     let folder = tempfile::tempdir()?;
     let builder = Runtime::builder().storage(format!("folder:{}", folder.path().display()));
-    let (rt, count, before) = (builder.clone().init()?, scale.of(1_000_000), resident_bytes());
+    let rt = builder.clone().init()?;
+    let count = scale.of(1_000_000);
+    let before = resident_bytes();
     let (rate, _) =
         load(count, 4_096, |number| Account::of(number).remind("yearly", Duration::from_secs(31_536_000)).deposit(1))?;
     let bytes = resident_bytes().saturating_sub(before) / count;

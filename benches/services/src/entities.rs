@@ -53,7 +53,8 @@ impl Counter {
 
 /// Calls per second, with `window` calls at a time.
 fn rate(count: u64, window: u64, mut call: impl FnMut() -> ObjectRef<u64>) -> Outcome<f64> {
-    let (began, rounds) = (Instant::now(), count.div_ceil(window));
+    let began = Instant::now();
+    let rounds = count.div_ceil(window);
     for _ in 0..rounds {
         match window {
             1 => drop(call().get()?),
@@ -64,8 +65,11 @@ fn rate(count: u64, window: u64, mut call: impl FnMut() -> ObjectRef<u64>) -> Ou
 }
 
 pub(crate) fn activations(scale: Scale) -> Outcome {
-    let (_rt, count, mut ids) = (Runtime::builder().storage("control-store").init()?, scale.of(100_000), 0..);
-    let (before, mut actors) = (resident_bytes(), Vec::new());
+    let _rt = Runtime::builder().storage("control-store").init()?;
+    let count = scale.of(100_000);
+    let mut ids = 0..;
+    let before = resident_bytes();
+    let mut actors = Vec::new();
     let entities = rate(count, 500, || Device::of(ids.next().unwrap_or_default()).add())?;
     let bytes = resident_bytes().saturating_sub(before) / count;
     let floor = rate(count, 500, || {
@@ -90,7 +94,8 @@ pub(crate) fn remote_crowd(scale: Scale) -> Outcome {
 
 fn crowd_in(builder: RuntimeBuilder, place: &str, count: u64, scale: Scale) -> Outcome {
     let _rt = builder.storage("control-store").init()?;
-    let (mut devices, mut counters) = (Vec::new(), Vec::new());
+    let mut devices = Vec::new();
+    let mut counters = Vec::new();
     for id in 0..count {
         // Each starts right after its handle is made, so both kinds are equally far from their handles in memory.
         let device = Device::of(id);

@@ -69,7 +69,8 @@ impl Scale {
         let blocks: Vec<Block> = (0..self.blocks(BLOCKS)?).map(|_| block()).collect::<Outcome<_>>()?;
         let of = |figure: fn(&Block) -> f64| median(blocks.iter().map(figure).collect());
         let [low, ratio, high] = of(|block| block.ratio);
-        let (rate, floor_rate) = (of(|block| block.rate)[1], of(|block| block.floor_rate)[1]);
+        let rate = of(|block| block.rate)[1];
+        let floor_rate = of(|block| block.floor_rate)[1];
         println!("{row:<52} {rate:>10.0}/s   {ratio:.3} × {floor} ({floor_rate:.0}/s); 95 %: {low:.3} to {high:.3}");
         record_rates(row, rate, floor_rate)?;
         record(&format!("{row} / ratio"), ratio, "")
@@ -86,7 +87,8 @@ struct Block {
 /// The median, between the ends of its 95 % confidence interval.
 fn median(mut figures: Vec<f64>) -> [f64; 3] {
     figures.sort_by(f64::total_cmp);
-    let (middle, ranks) = (figures.len() / 2, (0.98 * (figures.len() as f64).sqrt()).ceil() as usize);
+    let middle = figures.len() / 2;
+    let ranks = (0.98 * (figures.len() as f64).sqrt()).ceil() as usize;
     [middle.saturating_sub(ranks), middle, (middle + ranks).min(figures.len() - 1)].map(|at| figures[at])
 }
 

@@ -110,7 +110,8 @@ impl Turn {
     /// The requests per second.
     async fn measure(&self) -> Result<f64, TaskError> {
         sleep(WARM_UP).await;
-        let (before, began) = ((self.count)()?, Instant::now());
+        let before = (self.count)()?;
+        let began = Instant::now();
         sleep(TURN - WARM_UP).await;
         Ok(((self.count)()? - before) as f64 / began.elapsed().as_secs_f64())
     }
@@ -183,14 +184,17 @@ pub(crate) fn handlers(scale: Scale) -> Outcome {
         return Ok(());
     }
     let rt = Runtime::builder().storage("control-store").init()?;
-    let (hits, requests) = (Hits::options().name("hits").remote(), Requests::new(&rt).timeout(Duration::from_secs(10)));
+    let hits = Hits::options().name("hits").remote();
+    let requests = Requests::new(&rt).timeout(Duration::from_secs(10));
     let mutex = Data::new(Mutex::new(0_u64));
     // A turn lasts a little longer than its timer.
     let seconds = (TURN * 2 * scale.of(PAIRS) as u32).mul_f64(1.1).as_secs() + 1;
     let with_actor = |route: fn() -> Route| {
-        let (hits, requests) = (&hits, &requests);
+        let hits = &hits;
+        let requests = &requests;
         move |Shape { path, threads }| {
-            let (hits, requests) = (hits.clone(), requests.clone());
+            let hits = hits.clone();
+            let requests = requests.clone();
             serve!(seconds, threads, App::new().app_data(hits.clone()).wrap(requests.clone()).route(path, route()))
         }
     };
@@ -204,7 +208,8 @@ pub(crate) fn handlers(scale: Scale) -> Outcome {
     let count: Count = Arc::new(move || Ok(counters.0.inline().get()? + *lock(&counters.1)));
     let compare = |row: &str, shape: Shape, start: &dyn Fn(Shape) -> std::io::Result<Loaded>| {
         scale.compare_blocks(row, "a Mutex", || {
-            let (server, floor) = (start(shape)?, with_mutex(shape)?);
+            let server = start(shape)?;
+            let floor = with_mutex(shape)?;
             let block = scale.block([&|| server.turn(&count), &|| floor.turn(&count)])?;
             [server, floor].into_iter().try_for_each(Loaded::finish).map(|()| block)
         })

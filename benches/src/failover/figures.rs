@@ -57,7 +57,8 @@ pub(super) fn report(trouble: Trouble, measured: &Measured) {
     let each = |moment: fn(&Episode) -> f64| -> Vec<f64> {
         measured.episodes.iter().map(|episode| measured.after(moment(episode)) * 1e3).collect()
     };
-    let (lost, back) = (each(|episode| episode.began), each(|episode| episode.ended));
+    let lost = each(|episode| episode.began);
+    let back = each(|episode| episode.ended);
     println!("  longest wait each time: {}{}", listed(&lost), judged(trouble, &lost));
     println!(
         "  longest wait each time it came back: {}; any other: {:.1} ms",

@@ -101,7 +101,9 @@ pub(crate) fn keep(network: Option<&str>) -> Outcome<()> {
             run_command(&line, &mut paused);
         }
     }
-    paused.iter().for_each(|pid| signal("-CONT", pid));
+    for pid in &paused {
+        signal("-CONT", pid);
+    }
     if let Some(network) = &network {
         network.remove();
     }

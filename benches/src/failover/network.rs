@@ -60,7 +60,9 @@ impl Network {
         let hub = self.hub();
         ip(&["netns", "add", &hub])?;
         for place in 1..=CLIENT {
-            let (end, link, gate) = (self.end(place), format!("r{place}"), format!("10.0.{place}.1"));
+            let end = self.end(place);
+            let link = format!("r{place}");
+            let gate = format!("10.0.{place}.1");
             ip(&["netns", "add", &end])?;
             ip(&["-n", &hub, "link", "add", &link, "type", "veth", "peer", "name", "eth0", "netns", &end])?;
             ip(&["-n", &hub, "address", "add", &format!("{gate}/24"), "dev", &link])?;

@@ -43,7 +43,8 @@ fn panel(text: &mut String, trouble: Trouble, measured: &Measured) {
     let edge = WIDTH - RIGHT;
     let _ = write!(text, "<text x='{LEFT}' y='18' font-weight='bold'>{}: wait of each write</text>", trouble.name());
     for episode in &measured.episodes {
-        let (from, to) = (x_of(episode.began), x_of(episode.ended));
+        let from = x_of(episode.began);
+        let to = x_of(episode.ended);
         let height = BOTTOM - TOP;
         let _ = write!(
             text,
@@ -68,7 +69,8 @@ fn panel(text: &mut String, trouble: Trouble, measured: &Measured) {
     }
     for episode in &measured.episodes {
         let longest = measured.after(episode.began);
-        let (x, y) = (x_of(episode.began), y_of(longest));
+        let x = x_of(episode.began);
+        let y = y_of(longest);
         let _ = write!(text, "<circle cx='{x:.1}' cy='{y:.1}' r='3.5' fill='none' stroke='#c33'/>");
         let _ = write!(text, "<text x='{:.1}' y='{:.1}'>{:.0}</text>", x + 5.0, y - 5.0, longest * 1e3);
     }

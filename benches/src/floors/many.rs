@@ -29,14 +29,18 @@ fn read_all(all: &[Arc<usize>]) {
 fn read(ctx: &mut Ctx) -> Outcome<f64> {
     let all = created(ctx.size(VALUES));
     rate(REPEATS, || {
-        (0..REPEATS).for_each(|_| read_all(&all));
+        for _ in 0..REPEATS {
+            read_all(&all);
+        }
         Ok(())
     })
 }
 
 fn create_and_read(ctx: &mut Ctx) -> Outcome<f64> {
     rate(REPEATS, || {
-        (0..REPEATS).for_each(|_| read_all(&created(ctx.size(VALUES))));
+        for _ in 0..REPEATS {
+            read_all(&created(ctx.size(VALUES)));
+        }
         Ok(())
     })
 }

@@ -78,7 +78,8 @@ impl Redis {
 
     /// Sends commands with a limited number of pending ones, and reads every answer.
     fn pipeline(&mut self, count: usize, window: usize, command: impl Fn(usize, &mut Vec<u8>)) -> Outcome<()> {
-        let (mut sent, mut answered) = (0, 0);
+        let mut sent = 0;
+        let mut answered = 0;
         let mut buffer = Vec::new();
         while answered < count {
             buffer.clear();

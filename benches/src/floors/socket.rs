@@ -159,7 +159,8 @@ fn read_frame<T: serde::de::DeserializeOwned>(from: &mut impl Read, scratch: &mu
 fn calls<S: Read + Write + Send + 'static>(count: usize, ends: (S, S, S, S)) -> Outcome<f64> {
     let (calls, answers, called, answering) = ends;
     let answerer = thread::spawn(move || -> Outcome<()> {
-        let (mut from, mut to) = (BufReader::with_capacity(BATCH_BYTES, called), Vec::with_capacity(2 * BATCH_BYTES));
+        let mut from = BufReader::with_capacity(BATCH_BYTES, called);
+        let mut to = Vec::with_capacity(2 * BATCH_BYTES);
         let (mut answering, mut scratch) = (answering, Vec::new());
         for _ in 0..count {
             let call: Call = read_frame(&mut from, &mut scratch)?;
@@ -174,14 +175,16 @@ fn calls<S: Read + Write + Send + 'static>(count: usize, ends: (S, S, S, S)) -> 
     });
     rate(count, || {
         let caller = thread::spawn(move || -> Outcome<()> {
-            let (mut to, mut scratch) = (BufWriter::with_capacity(BATCH_BYTES, calls), Vec::new());
+            let mut to = BufWriter::with_capacity(BATCH_BYTES, calls);
+            let mut scratch = Vec::new();
             for at in 0..count as u64 {
                 let call = Call { id: (at, 7), function: (1, 2), lease: 3, args: Vec::new() };
                 write_frame(&mut to, &call, &mut scratch)?;
             }
             Ok(to.flush()?)
         });
-        let (mut from, mut scratch) = (BufReader::with_capacity(BATCH_BYTES, answers), Vec::new());
+        let mut from = BufReader::with_capacity(BATCH_BYTES, answers);
+        let mut scratch = Vec::new();
         for at in 0..count as u64 {
             let answer: Answer = read_frame(&mut from, &mut scratch)?;
             if answer.id.0 != at || answer.result.is_err() {

@@ -79,7 +79,11 @@ fn rayon_scope(ctx: &mut Ctx) -> Outcome<f64> {
     let tasks = ctx.size(TASKS);
     let pool = ctx.kept(|_| Ok(rayon::ThreadPoolBuilder::new().num_threads(WORKERS).build()?))?;
     rate(tasks, || {
-        pool.scope(|scope| (0..tasks).for_each(|_| scope.spawn(|_| {})));
+        pool.scope(|scope| {
+            for _ in 0..tasks {
+                scope.spawn(|_| {});
+            }
+        });
         Ok(())
     })
 }

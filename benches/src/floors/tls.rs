@@ -90,7 +90,8 @@ fn stream(ctx: &mut Ctx) -> Outcome<f64> {
         there.write_all(&[1])?;
         there.flush()
     });
-    let (chunk, mut received) = (vec![7; CHUNK_BYTES], [0]);
+    let chunk = vec![7; CHUNK_BYTES];
+    let mut received = [0];
     here.write_all(&chunk)?;
     here.flush()?;
     let bytes = rate(chunks * CHUNK_BYTES, || {

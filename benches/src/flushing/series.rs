@@ -83,7 +83,8 @@ struct Load<'a> {
 impl<'a> Load<'a> {
     fn new(group: &'a Group, series: &'a Series) -> Self {
         let now = Instant::now();
-        let (under_way, lineage) = (VecDeque::new(), VecDeque::new());
+        let under_way = VecDeque::new();
+        let lineage = VecDeque::new();
         Self { group, series, began: now, looked: now, under_way, chain: Chain::new(), lineage, deleted: 0 }
     }
 
@@ -220,7 +221,8 @@ struct Chain {
 impl Chain {
     fn new() -> Self {
         let demand = Arc::new(ResourceSet::new().with("CPU", 1.0));
-        let (parent, function) = (TaskId::driver(JobId(1)), FunctionId::of("no_op", "()"));
+        let parent = TaskId::driver(JobId(1));
+        let function = FunctionId::of("no_op", "()");
         Self { parent, next: 0, before: None, function, name: "no_op".into(), demand }
     }
 

@@ -52,7 +52,8 @@ pub(super) fn run(quick: bool) -> Outcome<()> {
 
 /// Returns the restarted actors, the seconds until all have answered again, the repeated calls, and the lost ones.
 fn lose_nodes(count: u64, nodes: usize, every: u64, replays: bool) -> Outcome<(usize, f64, u64, u64)> {
-    let ((mut cluster, rt), log) = (cluster_of(nodes, 1.0)?, ExecutionLog::new()?);
+    let (mut cluster, rt) = cluster_of(nodes, 1.0)?;
+    let log = ExecutionLog::new()?;
     let mut ids: Vec<_> = actinic::library::node_records(&rt)?
         .into_iter()
         .filter(|node| !node.spec.head)
@@ -71,7 +72,8 @@ fn lose_nodes(count: u64, nodes: usize, every: u64, replays: bool) -> Outcome<(u
     }
     let hosts = rt.get(&actors.iter().map(|actor| actor.node()).collect::<Vec<_>>())?;
     let killed = cluster.pids()[1..=KILLED].to_vec();
-    let (under_way, began) = (round(), Instant::now());
+    let under_way = round();
+    let began = Instant::now();
     cluster.nodes()[1..=KILLED].iter_mut().try_for_each(|node| node.kill())?;
     rt.get(&under_way)?;
     let mut steps = rt.get(&round())?;

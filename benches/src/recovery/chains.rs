@@ -49,8 +49,11 @@ fn chain(log: &ExecutionLog, first: u64, links: u64, duration_ms: u64, len: usiz
 /// Figure 11a in eight phases: nodes are killed after the first, second and fourth, and added after the sixth.
 pub(super) fn while_nodes_change(quick: bool) -> Outcome<()> {
     let phase = Duration::from_millis(if quick { 600 } else { 5_000 });
-    let ((mut cluster, _rt), log) = (cluster_of(NODES, CPUS as f64)?, ExecutionLog::new()?);
-    let (began, began_at, next) = (Instant::now(), since_epoch(), AtomicU64::new(0));
+    let (mut cluster, _rt) = cluster_of(NODES, CPUS as f64)?;
+    let log = ExecutionLog::new()?;
+    let began = Instant::now();
+    let began_at = since_epoch();
+    let next = AtomicU64::new(0);
     let submit = || -> Outcome<()> {
         while began.elapsed() < 8 * phase {
             chain(&log, next.fetch_add(LINKS, Ordering::Relaxed), LINKS, 100, LARGE)?;
@@ -82,11 +85,14 @@ fn change_nodes(cluster: &mut Cluster, phase: u32, alive: usize) -> Outcome<usiz
 fn report(log: &ExecutionLog, began_at: Duration, phase: Duration, alive: &[usize]) -> Outcome<()> {
     const SLICES: usize = 5;
     let slice_s = phase.as_secs_f64() / SLICES as f64;
-    let (mut seen, mut counts) = (BTreeSet::new(), vec![[0.0; 2]; alive.len() * SLICES]);
+    let mut seen = BTreeSet::new();
+    let mut counts = vec![[0.0; 2]; alive.len() * SLICES];
     for execution in log.read()? {
         let is_repeated = !seen.insert(execution.id);
         let slice = (execution.ended.saturating_sub(began_at).as_secs_f64() / slice_s) as usize;
-        counts.get_mut(slice).into_iter().for_each(|count| count[usize::from(is_repeated)] += 1.0);
+        if let Some(count) = counts.get_mut(slice) {
+            count[usize::from(is_repeated)] += 1.0;
+        }
     }
     println!(
         "Figure 11a: chains of {LINKS} tasks of 100 ms with results of 1 MB; a node can run {} tasks/s",
@@ -95,7 +101,8 @@ fn report(log: &ExecutionLog, began_at: Duration, phase: Duration, alive: &[usiz
     println!("  from s  nodes  tasks/s  per node  run again");
     for (at, (slices, nodes)) in counts.chunks(SLICES).zip(alive).enumerate() {
         let [first, again] = [0, 1].map(|kind| slices.iter().map(|count| count[kind]).sum::<f64>());
-        let (from, rate) = (at as f64 * phase.as_secs_f64(), (first + again) / phase.as_secs_f64());
+        let from = at as f64 * phase.as_secs_f64();
+        let rate = (first + again) / phase.as_secs_f64();
         println!("  {from:6.1}  {nodes:5}  {rate:7.1}  {:8.1}  {again:9}", rate / *nodes as f64);
     }
     println!("  the paper: throughput per node stays stable, and the original throughput returns with the nodes\n");
@@ -124,7 +131,8 @@ pub(super) fn one_job(quick: bool) -> Outcome<()> {
         "A job of {links} tasks of 10 ms in a chain loses its node half-way (goal: under 1 s more; Ownership: 3 s)"
     );
     for (size, len) in [("8 B", SMALL), ("1 MB", LARGE)] {
-        let ((calm, _), (struck, again)) = (job(links, len, false)?, job(links, len, true)?);
+        let (calm, _) = job(links, len, false)?;
+        let (struck, again) = job(links, len, true)?;
         let more = struck - calm;
         println!(
             "  results of {size:4}: {calm:5.2} s, with the loss {struck:5.2} s ({more:+.2} s); {again} tasks ran again"
@@ -136,7 +144,8 @@ pub(super) fn one_job(quick: bool) -> Outcome<()> {
 
 /// Returns the duration in seconds, and the number of repeated executions.
 fn job(links: u64, len: usize, loses_node: bool) -> Outcome<(f64, u64)> {
-    let ((mut cluster, _rt), log) = (cluster_of(2, 1.0)?, ExecutionLog::new()?);
+    let (mut cluster, _rt) = cluster_of(2, 1.0)?;
+    let log = ExecutionLog::new()?;
     let began = Instant::now();
     thread::scope(|scope| -> Outcome<()> {
         let running = scope.spawn(|| chain(&log, 0, links, 10, len));

@@ -96,8 +96,11 @@ pub(crate) fn task_events(quick: bool) -> Outcome<()> {
             }
             costs.sort_by(f64::total_cmp);
             // The rank of the median is binomial: its standard deviation is half the root of the number of values.
-            let (middle, ranks) = (costs.len() / 2, (0.98 * (costs.len() as f64).sqrt()).ceil() as usize);
-            let (median, low, high) = (costs[middle], costs[middle - ranks], costs[middle + ranks]);
+            let middle = costs.len() / 2;
+            let ranks = (0.98 * (costs.len() as f64).sqrt()).ceil() as usize;
+            let median = costs[middle];
+            let low = costs[middle - ranks];
+            let high = costs[middle + ranks];
             println!(
                 "  empty tasks {place:10}, {budget:18} {median:+5.1} % ({low:+.1} to {high:+.1} %, {} pairs)",
                 costs.len()
@@ -119,7 +122,8 @@ fn costs_of_events(
     let start = |at: usize| builders[at].clone().task_events(if at == recording { events } else { 0 }).init();
     let runtimes = [start(0)?, start(1)?];
     let seconds = |at: usize, count: usize| {
-        let (_entered, began) = (runtimes[at].enter(), Instant::now());
+        let _entered = runtimes[at].enter();
+        let began = Instant::now();
         empty_tasks(&runtimes[at], count, false).map(|()| began.elapsed().as_secs_f64())
     };
     // This starts the workers, and uses up the first budget of each.
@@ -142,12 +146,15 @@ fn compare(name: &str, load: Load, count: usize, runtimes: &[Runtime; 2], runs: 
     let mut rates = [Vec::new(), Vec::new()];
     // The first run starts the workers.
     for turn in 0..2 * (runs + 1) {
-        let (rt, began) = (&runtimes[turn % 2], Instant::now());
+        let rt = &runtimes[turn % 2];
+        let began = Instant::now();
         let _entered = rt.enter();
         load(rt, count, turn % 2 == 1)?;
         rates[turn % 2].extend((turn >= 2).then(|| count as f64 / began.elapsed().as_secs_f64() / 1e3));
     }
-    rates.iter_mut().for_each(|rates| rates.sort_by(f64::total_cmp));
+    for rates in &mut rates {
+        rates.sort_by(f64::total_cmp);
+    }
     let [without, with] = rates.each_ref().map(|rates| rates[runs / 2]);
     let spread = 100.0 * (rates[0][runs - 1] - rates[0][0]) / without;
     let cost = 100.0 * (1.0 - with / without);

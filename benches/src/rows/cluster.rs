@@ -104,7 +104,8 @@ fn at(ctx: &mut Ctx, on: Where) -> Outcome<&Runtime> {
     let kept = ctx.kept(|_| Ok(Kept::default()))?;
     if kept.on != Some(on) {
         kept.running = None;
-        (kept.running, kept.on) = (Some(Running::start(on)?), Some(on));
+        kept.running = Some(Running::start(on)?);
+        kept.on = Some(on);
     }
     Ok(&kept.running.as_ref().ok_or("no cluster")?.runtime)
 }

@@ -49,7 +49,9 @@ fn groups(ctx: &mut Ctx) -> Outcome<f64> {
         for group in &all {
             runtime.get(&group.ready())?;
         }
-        all.iter().for_each(|group| runtime.remove_placement_group(group));
+        for group in &all {
+            runtime.remove_placement_group(group);
+        }
         let whole = runtime.placement_group(bundles(WORKERS as f64), PlacementStrategy::StrictSpread)?;
         runtime.get(&whole.ready())?;
         runtime.remove_placement_group(&whole);
@@ -105,14 +107,17 @@ fn made(
     hosts: RangeInclusive<usize>,
     make: impl Fn() -> Result<PlacedHandle, actinic::Error>,
 ) -> Outcome<f64> {
-    let (mut alive, mut hosted_by) = (Vec::new(), BTreeSet::new());
+    let mut alive = Vec::new();
+    let mut hosted_by = BTreeSet::new();
     let made = rate(actors, || {
         alive = (0..actors).map(|_| make()).collect::<Result<Vec<_>, _>>()?;
         let refs: Vec<ObjectRef<u32>> = alive.iter().map(PlacedHandle::host).collect();
         hosted_by = runtime.get(&refs)?.into_iter().collect();
         Ok(())
     });
-    alive.iter().for_each(|actor| actor.kill());
+    for actor in &alive {
+        actor.kill();
+    }
     match hosted_by.len() {
         processes if hosts.contains(&processes) => made,
         processes => Err(format!("{processes} processes hosted the actors, not {hosts:?} as the row says").into()),

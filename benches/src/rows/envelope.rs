@@ -61,7 +61,8 @@ fn row(name: &'static str, measure: Measure) -> Row {
 
 /// Waits for a thousand tasks, one reference at a time.
 pub(super) fn wait_thousand<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
-    let (waited, repeats) = (TIMES * ctx.size(WAITED), ctx.size(REPEATS));
+    let waited = TIMES * ctx.size(WAITED);
+    let repeats = ctx.size(REPEATS);
     let runtime = runtime(ctx)?;
     rate(TIMES * repeats, || {
         repeat(repeats, || {
@@ -72,7 +73,8 @@ pub(super) fn wait_thousand<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
 }
 
 fn as_completed<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
-    let (waited, repeats) = (TIMES * ctx.size(WAITED), ctx.size(REPEATS));
+    let waited = TIMES * ctx.size(WAITED);
+    let repeats = ctx.size(REPEATS);
     let runtime = runtime(ctx)?;
     rate(TIMES * repeats, || {
         repeat(repeats, || {
@@ -84,7 +86,8 @@ fn as_completed<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
 
 /// Reads an object with ten thousand references, repeatedly.
 pub(super) fn get_object_of_refs(ctx: &mut Ctx) -> Outcome<f64> {
-    let (objects, repeats) = (ctx.size(OBJECTS), ctx.size(REPEATS));
+    let objects = ctx.size(OBJECTS);
+    let repeats = ctx.size(REPEATS);
     let runtime = runtime(ctx)?;
     let object = create_object_containing_ref.remote(objects as u64);
     same(runtime.get(&object)?.len(), objects)?;
@@ -92,7 +95,8 @@ pub(super) fn get_object_of_refs(ctx: &mut Ctx) -> Outcome<f64> {
 }
 
 fn arguments<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
-    let (arguments, repeats) = (TIMES * ctx.size(ARGUMENTS), ctx.size(REPEATS));
+    let arguments = TIMES * ctx.size(ARGUMENTS);
+    let repeats = ctx.size(REPEATS);
     let runtime = runtime(ctx)?;
     rate(TIMES * repeats, || {
         for _ in 0..repeats {
@@ -104,7 +108,8 @@ fn arguments<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
 }
 
 fn returns(ctx: &mut Ctx) -> Outcome<f64> {
-    let (returns, repeats) = (ctx.size(RETURNS), ctx.size(REPEATS));
+    let returns = ctx.size(RETURNS);
+    let repeats = ctx.size(REPEATS);
     let runtime = runtime(ctx)?;
     rate(repeats, || {
         for _ in 0..repeats {
@@ -116,14 +121,16 @@ fn returns(ctx: &mut Ctx) -> Outcome<f64> {
 }
 
 fn get_objects<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
-    let (objects, repeats) = (TIMES * ctx.size(OBJECTS), ctx.size(REPEATS));
+    let objects = TIMES * ctx.size(OBJECTS);
+    let repeats = ctx.size(REPEATS);
     let runtime = runtime(ctx)?;
     let refs = (0..objects as u64).map(|value| runtime.put(value)).collect::<Result<Vec<_>, TaskError>>()?;
     rate(TIMES * repeats, || repeat(repeats, || same(get_all(runtime, &refs)?.len(), objects)))
 }
 
 fn create_actors(ctx: &mut Ctx) -> Outcome<f64> {
-    let (created, repeats) = (ctx.size(CREATED), ctx.size(REPEATS));
+    let created = ctx.size(CREATED);
+    let repeats = ctx.size(REPEATS);
     let runtime = runtime(ctx)?;
     rate(created * repeats, || {
         for _ in 0..repeats {
@@ -136,7 +143,8 @@ fn create_actors(ctx: &mut Ctx) -> Outcome<f64> {
 }
 
 fn queued(ctx: &mut Ctx) -> Outcome<f64> {
-    let (queued, repeats) = (ctx.size(QUEUED), ctx.size(REPEATS));
+    let queued = ctx.size(QUEUED);
+    let repeats = ctx.size(REPEATS);
     let runtime = runtime(ctx)?;
     rate(queued * repeats, || {
         repeat(repeats, || {

@@ -99,7 +99,8 @@ fn small_task(ctx: &mut Ctx) -> Outcome<f64> {
 }
 
 fn small_task_async(ctx: &mut Ctx) -> Outcome<f64> {
-    let (batches, batch) = (ctx.size(BATCHES), ctx.size(BATCH));
+    let batches = ctx.size(BATCHES);
+    let batch = ctx.size(BATCH);
     let runtime = runtime(ctx)?;
     rate(batches * batch, || {
         repeat(batches, || {
@@ -132,7 +133,9 @@ fn placement_groups(ctx: &mut Ctx) -> Outcome<f64> {
                 return Err("a placement group was not placed".into());
             }
         }
-        made.iter().for_each(|group| runtime.remove_placement_group(group));
+        for group in &made {
+            runtime.remove_placement_group(group);
+        }
         Ok(())
     })
 }

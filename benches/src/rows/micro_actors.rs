@@ -53,7 +53,8 @@ fn sync<A>(ctx: &mut Ctx, make: impl FnOnce() -> A, call: impl Fn(&A) -> ObjectR
 
 /// A thousand calls, then their answers.
 fn batches<A>(ctx: &mut Ctx, make: impl FnOnce() -> A, call: impl Fn(&A, usize) -> ObjectRef<Small>) -> Outcome<f64> {
-    let (batches, batch) = (ctx.size(BATCHES), ctx.size(BATCH));
+    let batches = ctx.size(BATCHES);
+    let batch = ctx.size(BATCH);
     let runtime = runtime(ctx)?;
     let actor = make();
     rate(batches * batch, || {
@@ -94,7 +95,8 @@ fn async_one_to_n(ctx: &mut Ctx) -> Outcome<f64> {
 
 /// Four tasks that make calls at the same time.
 fn callers(ctx: &mut Ctx, call: impl Fn(usize) -> ObjectRef<()>) -> Outcome<f64> {
-    let (calls, repeats) = (ctx.size(CALLS_A_CLIENT), ctx.size(REPEATS));
+    let calls = ctx.size(CALLS_A_CLIENT);
+    let repeats = ctx.size(REPEATS);
     let runtime = runtime(ctx)?;
     rate(CALLERS * calls * repeats, || {
         repeat(repeats, || {

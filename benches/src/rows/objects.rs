@@ -79,7 +79,8 @@ fn put_large_rate(ctx: &mut Ctx) -> Outcome<f64> {
 }
 
 fn get_large(ctx: &mut Ctx) -> Outcome<f64> {
-    let (gets, numbers) = (ctx.size(GETS_LARGE), ctx.size(LARGE_BYTES / 8));
+    let gets = ctx.size(GETS_LARGE);
+    let numbers = ctx.size(LARGE_BYTES / 8);
     let runtime = runtime(ctx)?;
     let object = runtime.put(array(numbers))?;
     each(gets, || {

@@ -64,7 +64,13 @@ fn ring(size: u32, hops: u32) -> Program {
 
 fn fan_in(each: u32) -> Program {
     const SENDERS: u32 = 8;
-    let sender = |me| actor(move |_, post| (0..each).for_each(|value| post.send(SENDERS, note(REQUEST, me, value))));
+    let sender = |me| {
+        actor(move |_, post| {
+            for value in 0..each {
+                post.send(SENDERS, note(REQUEST, me, value));
+            }
+        })
+    };
     let actors = (0..SENDERS).map(sender).chain([sink(SENDERS * each)]).collect();
     Program { actors, started: SENDERS, reports: 1, sum: u64::from(SENDERS) * sum_below(each) }
 }
@@ -138,7 +144,11 @@ fn bounded_buffer(each: u32) -> Program {
     const CAPACITY: usize = 10;
     let producer = |me| {
         let mut items = 0..each;
-        actor(move |_, post| items.next().into_iter().for_each(|item| post.send(BUFFER, note(ANSWER, me, item))))
+        actor(move |_, post| {
+            if let Some(item) = items.next() {
+                post.send(BUFFER, note(ANSWER, me, item));
+            }
+        })
     };
     let consumer = |me| {
         let mut requests = 0..each;
@@ -161,10 +171,9 @@ fn bounded_buffer(each: u32) -> Program {
             post.send(offer.actor, note(REQUEST, BUFFER, 0));
         }
         let served = items.len().min(consumers.len());
-        items
-            .drain(..served)
-            .zip(consumers.drain(..served))
-            .for_each(|(item, to)| post.send(to.actor, note(ANSWER, BUFFER, item)));
+        for (item, to) in items.drain(..served).zip(consumers.drain(..served)) {
+            post.send(to.actor, note(ANSWER, BUFFER, item));
+        }
     });
     let actors = (0..PAIRS).map(producer).chain((PAIRS..BUFFER).map(consumer)).chain([buffer]).collect();
     Program { actors, started: BUFFER, reports: PAIRS, sum: u64::from(PAIRS) * sum_below(each) }
@@ -214,12 +223,17 @@ fn bank(transfers: u32) -> Program {
     let teller = actor(move |got, post| {
         let account = |seed| 1 + random_below(ACCOUNTS, seed);
         match got.kind {
-            START => (0..transfers)
-                .for_each(|amount| post.send(account(2 * amount), note(REQUEST, account(2 * amount + 1), amount))),
+            START => {
+                for amount in 0..transfers {
+                    post.send(account(2 * amount), note(REQUEST, account(2 * amount + 1), amount));
+                }
+            }
             _ => open -= 1,
         }
         if open == 0 {
-            (1..=ACCOUNTS).for_each(|account| post.send(account, note(END, 0, 0)));
+            for account in 1..=ACCOUNTS {
+                post.send(account, note(END, 0, 0));
+            }
         }
     });
     let account = |me| {

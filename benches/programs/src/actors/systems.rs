@@ -79,7 +79,9 @@ fn timed(program: Program, spawn: impl FnOnce(Vec<Player>) -> Outcome<Deliver>) 
     let began = Instant::now();
     let deliver = spawn(players)?;
     network.deliver.get_or_init(|| deliver);
-    (0..program.started).for_each(|actor| network.send(actor, Note::default()));
+    for actor in 0..program.started {
+        network.send(actor, Note::default());
+    }
     ended.recv_timeout(PATIENCE)?;
     match network.sum.load(SeqCst) {
         sum if sum == program.sum => Ok(began.elapsed()),
