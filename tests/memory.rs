@@ -104,7 +104,8 @@ fn reminders_that_are_due_in_a_year_take_no_memory() {
     let (_serial, folder) = (SERIAL.lock(), tempfile::tempdir().unwrap());
     let builder =
         || Runtime::builder().num_cpus(2).task_events(0).storage(format!("folder:{}", folder.path().display()));
-    let (rt, at_start) = (builder().init().unwrap(), allocated_bytes());
+    let rt = builder().init().unwrap();
+    let at_start = allocated_bytes();
     for first in (0..COUNT).step_by(BATCH) {
         let remind = |customer| Subscription::of(customer).remind("renew", Duration::from_secs(365 * 86_400)).renew();
         rt.get((first..first + BATCH).map(remind).collect::<Vec<_>>()).unwrap();

@@ -111,7 +111,9 @@ fn replicas_share_their_entities_and_topics() {
     let _entered = replicas[1].enter();
     topic().publish("tea".to_owned()).get().unwrap();
     assert_eq!(subscription.recv_timeout(PATIENCE).unwrap(), "tea");
-    (1..KEYS).for_each(|key| Counter::of(key).pass(Counter::of(0_u32)).get().unwrap());
+    for key in 1..KEYS {
+        Counter::of(key).pass(Counter::of(0_u32)).get().unwrap();
+    }
     wait_until("the messages arrive", || Counter::of(0_u32).add(0).get() == Ok(3 * u64::from(KEYS)));
     let large = vec![7; 5 << 20];
     assert!((0..4_u32).all(|key| Counter::of(key).echo(large.clone()).get().unwrap() == large));
@@ -135,12 +137,15 @@ fn the_last_replica_serves_all_entities() {
 
 #[test]
 fn a_rolling_restart_fails_no_call() {
-    let (folder, is_over) = (tempfile::tempdir().unwrap(), AtomicBool::new(false));
+    let folder = tempfile::tempdir().unwrap();
+    let is_over = AtomicBool::new(false);
     let [client, one, other] = start(folder.path(), ["v1"; 3]);
     std::thread::scope(|scope| {
         let load = scope.spawn(|| {
             let rounds = (1..).take_while(|_| !is_over.load(Ordering::Relaxed));
-            rounds.for_each(|round| assert_eq!(add_to_all(&client, 1), [round; KEYS as usize]));
+            for round in rounds {
+                assert_eq!(add_to_all(&client, 1), [round; KEYS as usize]);
+            }
         });
         let replaced = [one, other].map(|old| (settings(folder.path(), "v2").init().unwrap(), old.drain(PATIENCE)));
         let shares = settled(&Service::of(&client));
@@ -196,7 +201,8 @@ fn the_command_selects_a_build_on_a_cluster() {
     let cluster = Cluster::local(1).unwrap();
     let job =
         |release| Runtime::builder().address(cluster.address()).namespace("shop").release(release).init().unwrap();
-    let (old, new) = (job("v1"), job("v2"));
+    let old = job("v1");
+    let new = job("v2");
     add_to_all(&new, 1);
     let address = cluster.address().to_string();
     actinic(&["--address", &address, "--namespace", "shop", "select", "v2", "--percent", "25"]).unwrap();

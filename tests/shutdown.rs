@@ -36,7 +36,9 @@ fn check_failed_references() {
     let parts = count_to.options().num_returns(3).remote(3);
     assert_eq!(parts.len(), 3);
     assert!(parts[0] != parts[1] && parts[1] != parts[2] && parts[2] == parts[2].clone());
-    parts.iter().for_each(|part| is_no_runtime(part.get()));
+    for part in &parts {
+        is_no_runtime(part.get());
+    }
 }
 
 #[remote]
@@ -135,10 +137,12 @@ fn after_a_shutdown_every_get_ends_with_no_runtime() {
 /// A running task ends with its dependencies, and returns its value.
 fn what_runs_ends(rt: Runtime) {
     let gate = Gate::new();
-    let (payer, fetcher) = (Payer::remote(), Fetcher::remote());
+    let payer = Payer::remote();
+    let fetcher = Fetcher::remote();
     let running = [pass_and_add.remote(gate), payer.pay(gate), fetcher.fetch(gate)];
     gate.wait_for(3);
-    let (queued, call) = (add.remote(&running[0], 1), payer.pay(gate));
+    let queued = add.remote(&running[0], 1);
+    let call = payer.pay(gate);
     let opener = std::thread::spawn(move || {
         // The shutdown has begun.
         is_no_runtime(queued.get_timeout(PATIENCE));
@@ -155,7 +159,8 @@ fn what_runs_ends(rt: Runtime) {
 /// Requests to ended system actors are answered.
 fn nothing_hangs_that_is_asked_late() {
     let rt = Runtime::builder().num_cpus(1).init().unwrap();
-    let (clone, counter) = (rt.clone(), Counter::remote());
+    let clone = rt.clone();
+    let counter = Counter::remote();
     assert_eq!(rt.get(&counter.increment()).unwrap(), 1);
     let exit = counter.watch();
     let watcher = std::thread::spawn(move || exit.get());
@@ -175,7 +180,8 @@ fn numbers() -> impl Iterator<Item = u64> {
 fn a_stream_that_was_read_has_run() {
     for _ in 0..5 {
         let rt = Runtime::builder().num_cpus(1).init().unwrap();
-        let (mut items, (begun, begins)) = (numbers.remote(), std::sync::mpsc::channel());
+        let mut items = numbers.remote();
+        let (begun, begins) = std::sync::mpsc::channel();
         let reader = std::thread::spawn(move || {
             items.next().unwrap().get().unwrap();
             begun.send(()).unwrap();

@@ -124,7 +124,9 @@ fn round(rt: &Runtime, actors: &[FragileHandle], mut seed: u64) -> usize {
     while !refs.is_empty() {
         let (ready, pending) = rt.wait(&refs, 5, Duration::from_secs(30)).unwrap();
         assert!(!ready.is_empty(), "nothing is answered: {}", rt.explain(&pending[0]));
-        ready.iter().for_each(|object| known(object.try_get().unwrap()));
+        for object in &ready {
+            known(object.try_get().unwrap());
+        }
         refs = pending;
     }
     answered
@@ -144,12 +146,14 @@ fn everything_at_once_is_answered_and_nothing_is_left() {
             })
             .collect();
         let until = Instant::now() + Duration::from_secs(seconds);
-        let (mut answered, mut seed) = (0, 1);
+        let mut answered = 0;
+        let mut seed = 1;
         while Instant::now() < until {
             answered += round(&rt, &actors, seed);
             seed = next(seed);
         }
-        let (stats, restarts) = (rt.stats(), rt.actor_restarts());
+        let stats = rt.stats();
+        let restarts = rt.actor_restarts();
         println!("{answered} answered, {restarts} restarts, {stats:?}");
         assert!(answered > 40 && restarts > 0);
         drop(actors);

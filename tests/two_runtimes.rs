@@ -60,7 +60,8 @@ fn an_actor_answers_a_thread_of_another_runtime() {
             assert_eq!(rt.get_timeout(&pushed, PATIENCE).unwrap(), n as usize + 1);
             assert_eq!(rt.get_timeout(&task, PATIENCE).unwrap(), n, "a task in the thread's LIFO slot is not lost");
             let again = runtime();
-            let (first, second) = (log.entries(), again.get_timeout(&same.remote(n), PATIENCE).unwrap());
+            let first = log.entries();
+            let second = again.get_timeout(&same.remote(n), PATIENCE).unwrap();
             assert_eq!((again.get(&first).unwrap().len(), second), (n as usize + 1, n));
         }
         assert!(rt.get(&same.remote(1)).is_ok(), "this thread uses the first runtime again");
@@ -82,7 +83,8 @@ fn starts_a_runtime(value: i64) -> Vec<i64> {
 fn a_thread_enters_a_runtime_and_leaves_it() {
     test(|| {
         let _serial = SERIAL.lock();
-        let (first, second) = (runtime(), runtime());
+        let first = runtime();
+        let second = runtime();
         let ids = || Runtime::current().unwrap().node_id();
         assert_eq!(ids(), second.node_id());
         {
@@ -145,7 +147,8 @@ async fn runtime_of_a_spawned_future() -> String {
 fn a_spawned_future_uses_the_runtime_of_its_task() {
     test(|| {
         let _serial = SERIAL.lock();
-        let (first, _second) = (runtime(), runtime());
+        let first = runtime();
+        let _second = runtime();
         let _entered = first.enter();
         assert_eq!(runtime_of_a_spawned_future.remote().get().unwrap(), first.node_id().to_string());
     });
@@ -163,7 +166,9 @@ fn finds_no_runtime_after(gate: Gate) {
 fn a_task_that_outlasts_its_runtime_joins_no_other() {
     test(|| {
         let _serial = SERIAL.lock();
-        let (_other, own, gate) = (runtime(), runtime(), Gate::new());
+        let _other = runtime();
+        let own = runtime();
+        let gate = Gate::new();
         kit::wait_for_start(&own, finds_no_runtime_after.remote(gate), gate, 1);
         own.shutdown();
         gate.open();
@@ -211,7 +216,8 @@ impl Drop for Heir {
 #[test]
 fn an_actor_that_is_created_during_a_shutdown_ends_too() {
     let _serial = SERIAL.lock();
-    let (rt, value) = (runtime(), std::sync::Arc::new(()));
+    let rt = runtime();
+    let value = std::sync::Arc::new(());
     let first = Heir::remote(actinic::Local::<()>::from(value.clone()), true);
     first.ping().get().unwrap();
     rt.shutdown();
@@ -222,7 +228,9 @@ fn an_actor_that_is_created_during_a_shutdown_ends_too() {
 #[test]
 fn a_named_timer_belongs_to_the_runtime_of_its_actor() {
     let _serial = SERIAL.lock();
-    let (_rt, log, other) = (runtime(), Log::remote(), runtime());
+    let _rt = runtime();
+    let log = Log::remote();
+    let other = runtime();
     log.start_timer("late", PATIENCE, |log| log.push(1));
     drop(other);
     assert!(log.cancel_timer("late"));
@@ -242,7 +250,9 @@ fn append_runtime(mut ids: Vec<String>) -> Vec<String> {
 #[test]
 fn a_waiting_thread_runs_no_work_of_another_runtime() {
     let _serial = SERIAL.lock();
-    let (first, log, second) = (runtime(), Log::remote(), runtime());
+    let first = runtime();
+    let log = Log::remote();
+    let second = runtime();
     let ids = [&first, &second].map(|rt| rt.node_id().to_string());
     let of_first = || {
         let _entered = first.enter();
@@ -259,7 +269,8 @@ fn a_waiting_thread_runs_no_work_of_another_runtime() {
 #[test]
 fn the_supervisor_of_another_runtime_is_refused() {
     let _serial = SERIAL.lock();
-    let (first, second) = (runtime(), runtime());
+    let first = runtime();
+    let second = runtime();
     let [foreign, own] = [&first, &second].map(|rt| rt.supervisor().start().unwrap());
     assert_ne!(foreign.id(), own.id());
     let log = Log::options().supervisor(&foreign).remote();

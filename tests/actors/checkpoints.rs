@@ -84,7 +84,8 @@ impl Shelf {
 #[test]
 fn a_checkpoint_keeps_objects_and_actors_until_the_next_one() {
     on_both(|rt, _| {
-        let (shelf, clerk) = (Shelf::remote(), Clerk::remote());
+        let shelf = Shelf::remote();
+        let clerk = Clerk::remote();
         let end = clerk.raw().watch();
         drop((shelf.keep(vec![rt.put(vec![1; NUMBERS]).unwrap()], Some(clerk)), shelf.put_own(2)));
         for count in 1..=2 {
@@ -114,14 +115,17 @@ fn references_in_a_checkpoint_survive_the_loss_of_the_worker() {
     }
     drop(shelf);
     end.get_timeout(PATIENCE).unwrap();
-    cluster.nodes().iter().for_each(|node| nothing_is_left(&node.card));
+    for node in cluster.nodes().iter() {
+        nothing_is_left(&node.card);
+    }
 }
 
 #[test]
 fn references_in_a_checkpoint_outlast_a_late_restart() {
     let far = [("CPU", 2.0), ("far", 1.0)];
     let mut cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &far]).unwrap();
-    let (rt, head) = (connect(cluster.address()), cluster.nodes()[0].card.clone());
+    let rt = connect(cluster.address());
+    let head = cluster.nodes()[0].card.clone();
     let shelf = Shelf::options().resource("far", 1.0).max_task_retries(-1).remote();
     rt.get(shelf.keep(vec![rt.put(vec![1; NUMBERS]).unwrap()], None)).unwrap();
     rt.get(shelf.hold(vec![rt.put(vec![2; NUMBERS]).unwrap()])).unwrap();

@@ -37,8 +37,10 @@ impl Rank {
     fn is_started(&self) {}
 
     fn check_sums(&mut self, len: usize) -> Result<(), CollectiveError> {
-        let (rank, size) = (self.communicator.rank(), self.communicator.size());
-        let (mut tensor, expected) = (input(rank, len), expected_sum(size, len));
+        let rank = self.communicator.rank();
+        let size = self.communicator.size();
+        let mut tensor = input(rank, len);
+        let expected = expected_sum(size, len);
         let own = self.communicator.reduce_scatter(tensor.clone(), ReduceOp::Sum)?;
         assert!(own.as_slice() == &expected.as_slice()[segment(len, size, rank)], "reduce_scatter of {len}");
         self.communicator.allreduce(&mut tensor, ReduceOp::Sum)?;
@@ -47,7 +49,8 @@ impl Rank {
     }
 
     fn check_others(&mut self, len: usize) -> Result<(), CollectiveError> {
-        let (rank, size) = (self.communicator.rank(), self.communicator.size());
+        let rank = self.communicator.rank();
+        let size = self.communicator.size();
         let of = |rank: usize| Tensor::full([rank, len], rank as i64);
         assert_eq!(self.communicator.all_gather(&of(rank))?, (0..size).map(of).collect::<Vec<_>>());
         let mut tensor = of(rank);
@@ -117,7 +120,9 @@ fn reductions_have_the_same_bits_with_all_algorithms() {
 fn gathers_and_broadcasts_keep_shapes() {
     on_both(|rt, _| {
         let ranks = ranks(&Group::new(3));
-        [2, 50_000].into_iter().for_each(|len| on_all(&rt, &ranks, |rank| rank.check_others(len)));
+        for len in [2, 50_000] {
+            on_all(&rt, &ranks, |rank| rank.check_others(len));
+        }
     });
 }
 
@@ -154,7 +159,9 @@ fn a_killed_rank_fails_the_others_without_a_timeout() {
         on_all(&rt, &ranks, |rank| rank.check_sums(10));
         let waiting = [ranks[0].sum_for_ever(), ranks[1].sum_for_ever()];
         ranks[2].kill();
-        waiting.iter().map(failure).for_each(|text| assert!(text.contains("rank 2 has left"), "{text}"));
+        for text in waiting.iter().map(failure) {
+            assert!(text.contains("rank 2 has left"), "{text}");
+        }
     });
 }
 
@@ -174,7 +181,9 @@ fn a_ring_between_hosts_fails_in_time_if_a_node_is_lost() {
     on_all(&rt, &ranks, |rank| rank.check_sums(300_000));
     let running: Vec<_> = ranks.iter().map(RankHandle::sum_for_ever).collect();
     cluster.nodes()[2].kill().unwrap();
-    running[..2].iter().map(failure).for_each(|text| assert!(text.contains("has left"), "{text}"));
+    for text in running[..2].iter().map(failure) {
+        assert!(text.contains("has left"), "{text}");
+    }
 }
 
 /// Three ranks that have chosen their route: the window, and streams or the relay.
@@ -235,7 +244,9 @@ fn a_cancelled_rank_is_named_and_an_abort_ends_all_waits() {
         let running: Vec<_> = ranks.iter().map(|rank| rank.note_and_sum(folder.path().to_owned())).collect();
         wait_until("all have begun", || runs(folder.path(), "rank") == 3);
         rt.cancel(&running[2]);
-        running[..2].iter().map(failure).for_each(|text| assert!(text.contains("rank 2 has left"), "{text}"));
+        for text in running[..2].iter().map(failure) {
+            assert!(text.contains("rank 2 has left"), "{text}");
+        }
         let group = Group::new(2);
         let alone = sum_and_leave.remote(group.clone(), 0);
         group.abort("rank 1 never started");

@@ -193,7 +193,9 @@ async fn the_messages_of_a_dead_plain_actor_are_dead_letters() {
     let rt = Runtime::init().unwrap();
     let probe = supervise_with(SpawnOptions::new().max_restarts(0), |_| Probe::default()).unwrap();
     probe.do_send(run(|_, _| panic!("broken")));
-    (0..5).for_each(|_| probe.do_send(add(1)));
+    for _ in 0..5 {
+        probe.do_send(add(1));
+    }
     until(|| !probe.connected()).await;
     assert_eq!(rt.dead_letters().1, 5);
 }

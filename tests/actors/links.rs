@@ -39,7 +39,9 @@ impl Cell {
 }
 
 fn fill(cells: &[&CellHandle]) {
-    cells.iter().for_each(|cell| _ = cell.add().get_timeout(PATIENCE).unwrap());
+    for cell in cells {
+        cell.add().get_timeout(PATIENCE).unwrap();
+    }
 }
 
 fn await_restart(cell: &CellHandle) {
@@ -87,7 +89,9 @@ fn a_supervisor_over_its_limit_ends_its_actors_on_a_cluster() {
     on_both(|rt, _| {
         let supervisor = rt.supervisor().limit(RestartLimit::in_all(1)).start().unwrap();
         let [failing, other] = [(); 2].map(|()| Cell::options().supervisor(&supervisor).max_restarts(-1).remote());
-        (0..2).for_each(|_| drop(failing.crash().get_timeout(PATIENCE).unwrap_err()));
+        for _ in 0..2 {
+            drop(failing.crash().get_timeout(PATIENCE).unwrap_err());
+        }
         assert_eq!(exit_of(&other), Exit::Killed);
         let error = other.value().get().unwrap_err().to_string();
         assert!(error.contains("its supervisor failed more often"), "{error}");
@@ -142,14 +146,18 @@ fn the_loss_of_a_worker_restarts_the_group_on_all_nodes() {
 fn a_failure_stops_each_actor_of_a_ring_of_links_once() {
     on_both(|rt, _| {
         let ring = [(); 4].map(|()| Cell::options().max_restarts(-1).remote());
-        (0..4).for_each(|at| ring[at].raw().link(ring[(at + 1) % 4].raw()).unwrap());
+        for at in 0..4 {
+            ring[at].raw().link(ring[(at + 1) % 4].raw()).unwrap();
+        }
         for round in 1..=3 {
             fill(&ring.each_ref());
             ring[round].crash().get().unwrap_err();
             ring.iter().for_each(await_restart);
             wait_until("all restarts are counted", || rt.actor_restarts() == 4 * round as u64);
         }
-        [1, 3].into_iter().for_each(|other| ring[0].raw().unlink(ring[other].raw()).unwrap());
+        for other in [1, 3] {
+            ring[0].raw().unlink(ring[other].raw()).unwrap();
+        }
         fill(&ring.each_ref());
         ring[2].raw().kill();
         [&ring[1], &ring[3]].into_iter().for_each(await_restart);

@@ -111,7 +111,8 @@ fn queued_messages_of_a_plain_actix_actor_survive_its_restart() {
     in_system(async {
         let gate = Gate::new();
         let blocked = actor.send(Block(gate));
-        let (bad, good) = (actor.send(Add(-1)), actor.send(Add(5)));
+        let bad = actor.send(Add(-1));
+        let good = actor.send(Add(5));
         gate.open();
         let (blocked, bad, good) = futures::join!(blocked, bad, good);
         blocked.unwrap();
@@ -188,7 +189,9 @@ fn all_messages_are_handled_after_the_last_reference_is_dropped() {
     let _rt = Runtime::builder().num_cpus(1).init().unwrap();
     let gate = Gate::new();
     let actor = spawn_actor(move || Count(gate)).unwrap();
-    (0..10_000).for_each(|n| actor.do_send(Add(n)));
+    for n in 0..10_000 {
+        actor.do_send(Add(n));
+    }
     drop(actor);
     gate.wait_for(10_000);
 }

@@ -55,7 +55,8 @@ fn a_steady_flow_of_tasks_does_not_starve_a_group() {
     on_both(|rt, _| {
         let mut flow: VecDeque<_> = (0..8).map(|_| work.remote(10)).collect();
         rt.wait(&*flow.make_contiguous(), 1, None).unwrap();
-        let (group, began) = (rt.placement_group(vec![cpus(1.0)], PlacementStrategy::Pack).unwrap(), Instant::now());
+        let group = rt.placement_group(vec![cpus(1.0)], PlacementStrategy::Pack).unwrap();
+        let began = Instant::now();
         while !group.ready().is_ready() {
             assert!(began.elapsed() < PATIENCE / 2, "the group is not placed");
             rt.get_timeout(flow.pop_front().unwrap(), PATIENCE).unwrap();
@@ -72,7 +73,8 @@ fn put_inside(value: u64) -> Vec<ObjectRef<u64>> {
 #[test]
 fn a_removed_group_takes_no_objects_of_other_tasks() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
-    let (rt, folder) = (connect(cluster.address()), tempfile::tempdir().unwrap());
+    let rt = connect(cluster.address());
+    let folder = tempfile::tempdir().unwrap();
     let kept = rt.get(put_inside.remote(7)).unwrap();
     let group = rt.placement_group(vec![cpus(1.0)], PlacementStrategy::Pack).unwrap();
     let inside = until_cancelled.options().placement_group(&group, 0).remote(folder.path().to_owned());
@@ -90,7 +92,8 @@ fn leaves_a_child(folder: PathBuf) {
 #[test]
 fn a_removed_group_takes_no_children_of_other_tasks() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
-    let (rt, folder) = (connect(cluster.address()), tempfile::tempdir().unwrap());
+    let rt = connect(cluster.address());
+    let folder = tempfile::tempdir().unwrap();
     rt.get(leaves_a_child.remote(folder.path().to_owned())).unwrap();
     let group = rt.placement_group(vec![cpus(1.0)], PlacementStrategy::Pack).unwrap();
     let inside = until_cancelled.options().placement_group(&group, 0).remote(folder.path().to_owned());
@@ -227,7 +230,11 @@ fn waiting_operations_of_a_queue_keep_their_order() {
         assert!((0..20).map(|_| queue.get().unwrap()).eq(0..20));
         puts.join().unwrap();
         let producer = queue.clone();
-        let puts = std::thread::spawn(move || (0..1_000).for_each(|n| producer.put(n).unwrap()));
+        let puts = std::thread::spawn(move || {
+            for n in 0..1_000 {
+                producer.put(n).unwrap();
+            }
+        });
         let gets = futures::stream::iter(0..1_000).map(|_| queue.get_async()).buffered(8);
         assert!(block_on(gets.map(Result::unwrap).collect::<Vec<_>>()).into_iter().eq(0..1_000));
         puts.join().unwrap();
@@ -257,7 +264,8 @@ fn endless_retries_starve_no_task_that_needs_their_resources() {
     on_both(|rt, _| {
         for is_async in [false, true] {
             let folder = tempfile::tempdir().unwrap();
-            let (file, reports) = (folder.path().join("file"), folder.path().to_owned());
+            let file = folder.path().join("file");
+            let reports = folder.path().to_owned();
             let read = match is_async {
                 true => reads_later
                     .options()
@@ -353,8 +361,11 @@ fn a_cancelled_exclusive_call_delays_no_later_call() {
         let service = Service::remote();
         let poll = service.long_poll();
         rt.get(service.ping()).unwrap();
-        let (reloads, behind) = ([service.reload(), service.reload()], service.ping());
-        reloads.iter().rev().for_each(|reload| _ = rt.cancel(reload));
+        let reloads = [service.reload(), service.reload()];
+        let behind = service.ping();
+        for reload in reloads.iter().rev() {
+            let _ = rt.cancel(reload);
+        }
         rt.get_timeout(&behind, PATIENCE / 2).unwrap();
         rt.cancel(&poll);
     });
@@ -389,7 +400,9 @@ impl Drop for Sum {
         // A slow disk.
         std::thread::sleep(Duration::from_millis(5));
         let _ = fs::write(&self.file, self.sum.to_string());
-        self.next.iter().for_each(|next| drop(next.add(self.sum)));
+        if let Some(next) = &self.next {
+            drop(next.add(self.sum));
+        }
     }
 }
 
@@ -423,7 +436,8 @@ fn a_named_actor_starts_after_the_drop_of_its_predecessor() {
 #[test]
 fn a_call_that_ends_its_worker_fails_no_call_behind_it() {
     let cluster = Cluster::local(1).unwrap();
-    let (rt, folder) = (connect(cluster.address()), tempfile::tempdir().unwrap());
+    let rt = connect(cluster.address());
+    let folder = tempfile::tempdir().unwrap();
     let sum = Sum::options().max_restarts(-1).max_task_retries(1).remote(folder.path().join("sum"), None);
     let calls: Vec<_> = (0..200).map(|number| if number == 5 { sum.exit() } else { sum.add(1) }).collect();
     let failed: Vec<usize> = (0..200).filter(|number| rt.get(&calls[*number]).is_err()).collect();
@@ -454,7 +468,8 @@ fn describe(settings: Vec<Setting>) -> Vec<String> {
 #[test]
 fn a_reference_in_an_untagged_enum_stays_a_reference() {
     on_both(|rt, _| {
-        let (computed, pair) = (Setting::Computed(rt.put(5).unwrap()), Setting::Pair(1, vec![2]));
+        let computed = Setting::Computed(rt.put(5).unwrap());
+        let pair = Setting::Pair(1, vec![2]);
         // Large enough for the object store.
         let settings = vec![Setting::Fixed(0.0), computed, pair, Setting::Named("x".repeat(200_000))];
         assert_eq!(rt.get(describe.remote(rt.put(settings).unwrap())).unwrap()[..3], ["fixed 0", "computed 5", "pair"]);
@@ -519,7 +534,8 @@ fn an_actor_passes_its_own_handle_to_other_processes() {
     on_both(|rt, _| {
         let first = Reaper::options().num_cpus(0.5).remote();
         assert_eq!(rt.get_timeout(first.ping(Reaper::remote(), 20), PATIENCE).unwrap(), 20);
-        let (same, end) = (rt.get(&first.myself()).unwrap(), first.watch());
+        let same = rt.get(&first.myself()).unwrap();
+        let end = first.watch();
         drop(first);
         rt.get(&same.check(0)).unwrap();
         drop(same);
@@ -575,7 +591,9 @@ impl Subscriber {
 fn an_actor_without_a_handle_can_register_in_its_constructor() {
     on_both(|rt, _| {
         let hub = Hub::remote();
-        (0..10).for_each(|_| drop(Subscriber::remote(hub.clone())));
+        for _ in 0..10 {
+            drop(Subscriber::remote(hub.clone()));
+        }
         wait_until("all have registered", || rt.get(&hub.subscribers()).unwrap().len() == 10);
         let pings: Vec<_> = rt.get(&hub.subscribers()).unwrap().iter().map(|subscriber| subscriber.ping()).collect();
         rt.get(&pings).unwrap();
@@ -587,7 +605,8 @@ fn no_call_runs_after_an_actor_has_killed_itself() {
     on_both(|rt, _| {
         for _ in 0..20 {
             let reaper = Reaper::remote();
-            let (_quit, later) = (reaper.quit(), [(); 20].map(|()| reaper.check(0)));
+            let _quit = reaper.quit();
+            let later = [(); 20].map(|()| reaper.check(0));
             assert!(later.iter().all(|call| !rt.get_timeout(call, PATIENCE).unwrap_err().is_timeout()));
         }
     });
@@ -614,7 +633,8 @@ fn a_steady_flow_of_narrow_tasks_does_not_starve_a_wide_one() {
             // Of different lengths, so that they do not end together.
             let lengths = std::cell::Cell::new(0);
             let next = || work.options().num_cpus(narrow).remote(20 + lengths.replace(lengths.get() + 7) % 23);
-            let (mut wide, mut rounds) = (None, 0);
+            let mut wide = None;
+            let mut rounds = 0;
             flow_until(&rt, next, || {
                 rounds += 1;
                 rounds > 8 && wide.get_or_insert_with(|| work.options().num_cpus(2).remote(1)).is_ready()
@@ -631,7 +651,8 @@ fn a_steady_flow_in_a_bundle_starves_no_other_demand() {
             let lengths = std::cell::Cell::new(0);
             let next =
                 || work.options().placement_group(&group, None).remote(20 + lengths.replace(lengths.get() + 7) % 23);
-            let (mut other, mut rounds) = (None, 0);
+            let mut other = None;
+            let mut rounds = 0;
             flow_until(&rt, next, || {
                 rounds += 1;
                 let submit = || work.options().placement_group(&group, 0).num_cpus(other_cpus).remote(1);

@@ -416,7 +416,8 @@ fn actors_run_in_their_bundles_and_end_with_their_group() {
     let rt = connect(cluster.address());
     let group = two_bundles(&rt);
     let inside = |bundle| Counter::options().num_cpus(1).max_restarts(3).placement_group(&group, bundle).remote(0);
-    let (first, second) = (inside(0), inside(1));
+    let first = inside(0);
+    let second = inside(1);
     let nodes = [&first, &second].map(|counter| parent_of(rt.get(&counter.pid()).unwrap()));
     assert_eq!(BTreeSet::from(nodes), cluster.pids().into_iter().collect());
     // The bundle is full: a third actor waits for the end of the first.
@@ -577,7 +578,8 @@ fn the_calls_of_a_dead_actor_fail_when_its_worker_ends() {
     let cluster = Cluster::local(1).unwrap();
     let rt = connect(cluster.address());
     let counter = Counter::remote(0);
-    let (worker, death) = (rt.get(counter.pid()).unwrap(), counter.watch());
+    let worker = rt.get(counter.pid()).unwrap();
+    let death = counter.watch();
     signal("-STOP", worker);
     let folder = tempfile::tempdir().unwrap();
     let unanswered = counter.hold(folder.path().to_owned());
@@ -681,7 +683,9 @@ impl Child {
         let weak = std::mem::replace(&mut self.parent, other).raw().downgrade();
         let parent = weak.upgrade().map(CounterHandle::from_raw);
         let value = parent.as_ref().map(|parent| parent.add(1).get().unwrap());
-        parent.iter().for_each(|parent| parent.raw().kill());
+        if let Some(parent) = &parent {
+            parent.raw().kill();
+        }
         value == Some(8) && weak.upgrade().is_none()
     }
 }
@@ -690,7 +694,8 @@ impl Child {
 fn a_weak_handle_is_upgraded_in_a_process_without_a_handle() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
     let rt = connect(cluster.address());
-    let (parent, other) = (Counter::remote(7), Counter::remote(0));
+    let parent = Counter::remote(7);
+    let other = Counter::remote(0);
     let child = Child::options().num_cpus(1).remote(parent.clone());
     assert!(rt.get_timeout(&child.upgrades(other.clone()), Duration::from_secs(60)).unwrap());
 }

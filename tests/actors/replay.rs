@@ -63,8 +63,9 @@ fn a_restart_replays_the_calls_after_the_last_checkpoint() {
         let ledger = Ledger::remote();
         for (end, replayed) in [(20, 20), (70, 22)] {
             let first = if end == 20 { 0 } else { 20 };
-            (first..end)
-                .for_each(|entry| drop(if entry % 2 == 0 { ledger.append(entry) } else { ledger.append_later(entry) }));
+            for entry in first..end {
+                drop(if entry % 2 == 0 { ledger.append(entry) } else { ledger.append_later(entry) });
+            }
             rt.get(ledger.spoil()).unwrap_err();
             let (entries, count, _) = ledger.read();
             assert_eq!(rt.get(entries).unwrap(), (0..end).collect::<Vec<u64>>());

@@ -27,7 +27,9 @@ impl Fragile {
 
     fn flood(&mut self) {
         let own = FragileHandle::current().unwrap();
-        (0..60_000).for_each(|_| drop(own.idle()));
+        for _ in 0..60_000 {
+            drop(own.idle());
+        }
     }
 
     fn refuse(&self) -> Result<(), String> {
@@ -96,17 +98,23 @@ fn fail_in_each_way() {
         assert!(change.get().unwrap_err().is_cancelled());
     }
     fragile.flood().get().unwrap();
-    (0..20).for_each(|_| drop(fragile.refuse()));
+    for _ in 0..20 {
+        drop(fragile.refuse());
+    }
     fragile.crash();
     let plain =
         actinic::spawn_actor_with(actinic::SpawnOptions::new().max_restarts(0).max_pending_calls(2), || Plain).unwrap();
     rt.get((fragile.watch(), plain.handle().watch())).unwrap();
-    (0..3).for_each(|_| drop(fragile.idle()));
+    for _ in 0..3 {
+        drop(fragile.idle());
+    }
     #[cfg(feature = "simulation")]
     actix::System::new().block_on(async {
         let slow = actinic::supervise(|_| Slow).unwrap();
         tokio::time::pause();
-        (0..200).for_each(|_| slow.do_send(Work));
+        for _ in 0..200 {
+            slow.do_send(Work);
+        }
         slow.send(Work).await.unwrap();
     });
 }
@@ -166,7 +174,9 @@ async fn a_reference_shows_the_backlog_and_the_end_of_its_actor() {
     let _rt = Runtime::init().unwrap();
     let slow = actinic::spawn_actor(|| Slow).unwrap();
     slow.send(Work).await.unwrap();
-    (0..1_000).for_each(|_| slow.do_send(Work));
+    for _ in 0..1_000 {
+        slow.do_send(Work);
+    }
     assert_eq!(slow.handle().load().unwrap().0, 1_000);
     assert!(
         matches!(slow.send(Work).timeout(Duration::from_millis(1)).await, Err(actinic::AskError::Task(error)) if error.is_timeout())
@@ -183,7 +193,9 @@ async fn a_drain_runs_the_actors_of_the_thread_that_it_blocks() {
     let rt = Runtime::init().unwrap();
     let actor = actinic::supervise(|_| Slow).unwrap();
     let (handled, all) = mpsc::channel();
-    (0..1_000).for_each(|_| actor.do_send(Note(handled.clone())));
+    for _ in 0..1_000 {
+        actor.do_send(Note(handled.clone()));
+    }
     assert!(rt.drain(crate::processes::PATIENCE));
     assert_eq!(all.try_iter().count(), 1_000);
 }
@@ -193,7 +205,9 @@ async fn a_row_of_bad_messages_does_not_delay_a_good_one() {
     let _rt = Runtime::init().unwrap();
     let actor = actinic::supervise(|_| Slow).unwrap();
     // The handler panics, since the receiver is gone.
-    (0..30).for_each(|_| actor.do_send(Note(mpsc::channel().0)));
+    for _ in 0..30 {
+        actor.do_send(Note(mpsc::channel().0));
+    }
     let (handled, _receiver) = mpsc::channel();
     assert_eq!(actor.send(Note(handled)).timeout(crate::processes::PATIENCE).await, Ok(()));
 }

@@ -31,7 +31,9 @@ fn a_backup_under_load_has_one_moment_of_the_cluster() {
     let card = cluster.nodes()[2].card.clone();
     let rt = driver(cluster.address());
     // Several parts lie between the two keys.
-    (0..20).for_each(|n| assert!(rt.kv_put(format!("m{n}"), vec![n; 300_000], true).unwrap()));
+    for n in 0..20 {
+        assert!(rt.kv_put(format!("m{n}"), vec![n; 300_000], true).unwrap());
+    }
     let written = AtomicU64::new(0);
     let acknowledged = std::thread::scope(|scope| {
         let backup = scope.spawn(|| {
@@ -42,7 +44,9 @@ fn a_backup_under_load_has_one_moment_of_the_cluster() {
             acknowledged
         });
         for n in (1..).take_while(|_| !backup.is_finished()) {
-            ["a", "z"].into_iter().for_each(|key| assert!(rt.kv_put(key, format!("{n}"), true).is_ok()));
+            for key in ["a", "z"] {
+                assert!(rt.kv_put(key, format!("{n}"), true).is_ok());
+            }
             written.store(n, SeqCst);
         }
         backup.join().unwrap()
@@ -57,7 +61,9 @@ fn a_backup_under_load_has_one_moment_of_the_cluster() {
     let [a, z] =
         ["a", "z"].map(|key| str::from_utf8(&rt.kv_get(key).unwrap().unwrap()).unwrap().parse::<u64>().unwrap());
     assert!(z >= acknowledged && (a == z || a == z + 1), "{a} and {z} after {acknowledged}");
-    (0..20_u8).for_each(|n| assert_eq!(rt.kv_get(format!("m{n}")).unwrap().unwrap()[..], vec![n; 300_000]));
+    for n in 0..20_u8 {
+        assert_eq!(rt.kv_get(format!("m{n}")).unwrap().unwrap()[..], vec![n; 300_000]);
+    }
     let replaced = Backup::of(&head.card.address).token(&head.card.token).save(&file).unwrap_err();
     assert!(
         replaced.to_string().contains("of another cluster") && verify_backup(&file).unwrap().cluster == card.cluster

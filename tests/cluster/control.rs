@@ -57,7 +57,8 @@ fn the_cluster_survives_a_killed_head() {
     let folder = tempfile::tempdir().unwrap();
     let before: Vec<_> = (0..6).map(|_| holds.remote(folder.path().to_owned())).collect();
     wait_until("all nodes work", || here(folder.path()).len() >= 3);
-    let (head, workers) = (cluster.pids()[0], here(folder.path()));
+    let head = cluster.pids()[0];
+    let workers = here(folder.path());
     let lost: Vec<u32> = workers.into_iter().filter(|worker| parent_of(*worker) == head).collect();
     cluster.nodes()[0].kill().unwrap();
     // Its workers may complete tasks until they detect the end of their node.
@@ -107,7 +108,8 @@ fn a_node_paused_for_too_long_ends_itself_and_its_workers() {
     let folder = tempfile::tempdir().unwrap();
     let held = holds.options().resource("tpu", 1.0).remote(folder.path().to_owned());
     wait_until("it runs", || here(folder.path()).len() == 1);
-    let (paused, worker) = (cluster.nodes()[1].pid(), *here(folder.path()).first().unwrap());
+    let paused = cluster.nodes()[1].pid();
+    let worker = *here(folder.path()).first().unwrap();
     signal("-STOP", paused);
     let address = cluster.address().to_owned();
     wait_until("it is considered lost", || status(&address).nodes.len() == 1);
@@ -178,7 +180,8 @@ fn a_cgroup_limits_the_cpus_and_the_memory_of_tasks() {
         return crate::skips::passed_over("a_cgroup_limits_the_cpus_and_the_memory_of_tasks", why);
     };
     let mut settings = crate::processes::node_settings(None, None);
-    (settings.limits.cgroup, settings.resources) = (Some(cgroup.into()), [("CPU".to_owned(), 1.0)].into());
+    settings.limits.cgroup = Some(cgroup.into());
+    settings.resources = [("CPU".to_owned(), 1.0)].into();
     let node = actinic::cluster::spawn_node(settings, None).unwrap();
     let rt = connect(&node.card.address);
     let cpus = rt.get(cpus_of_two_threads.options().num_cpus(0.25).remote()).unwrap();

@@ -87,13 +87,16 @@ fn actors_move_with_their_state_while_they_are_called() {
         on_x().checkpoint_every(7).remote(),
         on_x().lifetime(Lifetime::Detached).name("t").remote(),
     ];
-    tallies.iter().for_each(|tally| assert_eq!(rt.get(tally.node()).unwrap(), cluster.pids()[2]));
+    for tally in &tallies {
+        assert_eq!(rt.get(tally.node()).unwrap(), cluster.pids()[2]);
+    }
     let next = cluster.add_node_apart(&[("CPU", 2.0), ("x", 8.0)]).unwrap().pid();
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         for tally in &tallies {
             scope.spawn(|| {
-                let (_entered, mut counts) = (rt.enter(), Vec::new());
+                let _entered = rt.enter();
+                let mut counts = Vec::new();
                 while !is_over.load(Ordering::Relaxed) {
                     let other = count_often.options().resource("head", 1.0).remote(tally.clone(), 20);
                     counts.extend(rt.get((0..50).map(|_| tally.count()).collect::<Vec<_>>()).unwrap());
@@ -107,7 +110,9 @@ fn actors_move_with_their_state_while_they_are_called() {
         is_over.store(true, Ordering::Relaxed);
         drained.unwrap();
     });
-    tallies.iter().for_each(|tally| assert_eq!(rt.get(tally.node()).unwrap(), next));
+    for tally in &tallies {
+        assert_eq!(rt.get(tally.node()).unwrap(), next);
+    }
     assert_eq!(rt.actor_restarts(), 0);
     rt.get(tallies[0].crash()).unwrap_err();
     assert_eq!(rt.get(tallies[0].count()).unwrap(), 1, "a restart without checkpoints runs the constructor");
@@ -129,13 +134,16 @@ fn objects_without_lineage_survive_two_drains() {
     for (value, object) in (0..).zip(objects) {
         assert_eq!(rt.get(object).unwrap(), vec![value; 200_000]);
     }
-    [0, 3, 4].into_iter().for_each(|node| nothing_is_left(&cluster.nodes()[node].card));
+    for node in [0, 3, 4] {
+        nothing_is_left(&cluster.nodes()[node].card);
+    }
 }
 
 // Guarantee: A node that is drained lets its running tasks end. It starts only work that is bound to it or to its bundles.
 #[test]
 fn a_drain_waits_for_running_tasks_and_starts_no_others() {
-    let (mut cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
+    let mut cluster = cluster();
+    let folder = tempfile::tempdir().unwrap();
     let rt = connect(cluster.address());
     let running = holds.options().resource("x", 1.0).max_retries(0).remote(folder.path().to_owned());
     wait_until("it runs", || !here(folder.path()).is_empty());
@@ -323,7 +331,8 @@ fn calls_of_an_actor_outlast_its_move_and_its_end() {
     // It starts only when a node with this resource joins, so the calls wait in the processes of their callers.
     let tally = Tally::options().resource("late", 1.0).remote();
     let [moved, dropped] = ["x", "head"].map(|at| Forwarder::options().resource(at, 1.0).remote(tally.clone()));
-    let (first_host, end) = (rt.get(moved.forward()).unwrap(), dropped.raw().watch());
+    let first_host = rt.get(moved.forward()).unwrap();
+    let end = dropped.raw().watch();
     drop((dropped.forward(), dropped));
     end.get_timeout(PATIENCE).unwrap();
     cluster.add_node(&[("CPU", 1.0), ("x", 1.0)]).unwrap();
@@ -344,7 +353,11 @@ fn a_queue_moves_with_its_items() {
     let _rt = connect(cluster.address());
     // Actors without demands are spread over the nodes.
     let queues = [(); 3].map(|()| actinic::util::Queue::<u64>::new(2));
-    queues.iter().for_each(|queue| (1..=2).for_each(|item| queue.put(item).unwrap()));
+    for queue in &queues {
+        for item in 1..=2 {
+            queue.put(item).unwrap();
+        }
+    }
     cluster.nodes()[2].drain(PATIENCE).unwrap();
     for queue in queues {
         assert!(queue.put_timeout(3, Duration::ZERO).is_err(), "it is still full");
@@ -354,7 +367,8 @@ fn a_queue_moves_with_its_items() {
 
 #[test]
 fn a_detached_actor_moves_again_after_a_takeover() {
-    let (plain, with_x) = ([("CPU", 1.0)], [("CPU", 1.0), ("x", 1.0)]);
+    let plain = [("CPU", 1.0)];
+    let with_x = [("CPU", 1.0), ("x", 1.0)];
     let mut cluster = Cluster::builder().gcs_replicas(5).start(&[&plain, &plain, &with_x, &plain, &plain]).unwrap();
     let rt = connect(&cluster.nodes()[1].card.address.clone());
     let tally = Tally::options().resource("x", 1.0).lifetime(Lifetime::Detached).name("t").remote();
@@ -413,7 +427,8 @@ impl Flusher {
 
 #[test]
 fn a_move_does_not_run_the_hook_stopping() {
-    let (mut cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
+    let mut cluster = cluster();
+    let folder = tempfile::tempdir().unwrap();
     let rt = connect(cluster.address());
     let flusher = Flusher::options().resource("x", 1.0).remote(folder.path().to_owned());
     rt.get(flusher.ping()).unwrap();

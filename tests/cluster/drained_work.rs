@@ -148,7 +148,9 @@ fn objects_that_tasks_return_outlast_two_drains() {
     }
     assert_eq!(result(holder.sums()).unwrap(), [expected(4), expected(3)].concat());
     assert_eq!(sums(&result(result(nested).unwrap().1).unwrap()).unwrap(), expected(5));
-    items.into_iter().for_each(|item| assert_eq!(sums(&result(item).unwrap()).unwrap(), expected(6)));
+    for item in items {
+        assert_eq!(sums(&result(item).unwrap()).unwrap(), expected(6));
+    }
     drop(holder);
     wait_until_stores_are_empty(&mut cluster);
 }
@@ -156,7 +158,9 @@ fn objects_that_tasks_return_outlast_two_drains() {
 #[test]
 fn objects_of_a_moving_actor_outlast_two_drains() {
     let (mut cluster, _rt) = apart();
-    let (shelf, neighbour, caller) = (shelf_on("x", vec![]), shelf_on("x", vec![]), shelf_on("head", vec![]));
+    let shelf = shelf_on("x", vec![]);
+    let neighbour = shelf_on("x", vec![]);
+    let caller = shelf_on("head", vec![]);
     result(shelf.fill(1)).unwrap();
     let returned = result(shelf.make(2)).unwrap();
     result([neighbour.keep_of(shelf.clone(), 3), caller.keep_of(shelf.clone(), 4)]).unwrap();
@@ -203,7 +207,9 @@ fn objects_are_read_while_owner_and_lender_are_drained() {
     let maker = Maker::options().resource("y", 1).remote();
     let mut all = result(maker.many(1_000)).unwrap();
     drop(maker);
-    (1..4).for_each(|value| all.extend(result(pass_on.options().resource("y", 1).remote(value)).unwrap()));
+    for value in 1..4 {
+        all.extend(result(pass_on.options().resource("y", 1).remote(value)).unwrap());
+    }
     let before = sums(&all).unwrap();
     let reader = shelf_on("z", all.clone());
     for node in [1, 2] {
@@ -228,7 +234,8 @@ fn a_drain_waits_for_an_unfinished_child_of_a_worker() {
         vec![holds.options().num_cpus(0).resource("head", 1).max_retries(0).remote(gate)]
     }
 
-    let ((mut cluster, _rt), gate) = (apart(), tempfile::tempdir().unwrap());
+    let (mut cluster, _rt) = apart();
+    let gate = tempfile::tempdir().unwrap();
     let child = result(submit.remote(gate.path().to_owned())).unwrap();
     wait_until("it runs", || !here(gate.path()).is_empty());
     wait_for_obstacle(&mut cluster, 1, "workers");
@@ -262,13 +269,16 @@ fn two_bundles(rt: &Runtime) -> PlacementGroup {
 
 #[test]
 fn a_group_moves_twice_with_its_actors_and_tasks() {
-    let ((mut cluster, rt), gate) = (apart(), tempfile::tempdir().unwrap());
+    let (mut cluster, rt) = apart();
+    let gate = tempfile::tempdir().unwrap();
     let group = two_bundles(&rt);
     let shelves = [Some(0), None].map(|bundle| {
         let shelf = Shelf::options().num_cpus(1).scheduling_strategy(group.strategy(bundle));
         shelf.remote(vec![rt.put(vec![7_u64]).unwrap()])
     });
-    shelves.iter().for_each(|shelf| result(shelf.keep(vec![rt.put(vec![8_u64]).unwrap()])).unwrap());
+    for shelf in &shelves {
+        result(shelf.keep(vec![rt.put(vec![8_u64]).unwrap()])).unwrap();
+    }
     let node_of_bundle =
         || result(node_of_task.options().scheduling_strategy(group.strategy(Some(1))).remote()).unwrap();
     let running =

@@ -44,7 +44,8 @@ fn framed(body: &[u8]) -> Vec<u8> {
 
 /// The first segment of a session.
 fn segment(payload: &[u8]) -> Vec<u8> {
-    let (mut session, mut segment) = (SessionCore::default(), bytes::BytesMut::new());
+    let mut session = SessionCore::default();
+    let mut segment = bytes::BytesMut::new();
     session.write(payload);
     session.next_segment(&mut segment);
     segment.to_vec()

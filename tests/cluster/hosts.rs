@@ -99,17 +99,21 @@ fn start_node_in(
     let (listen, advertise) = match delay {
         None => (format!("{ip}:0"), None),
         Some(delay) => {
-            let (far, near) = (format!("{ip}:7000"), format!("{ip}:7001"));
+            let far = format!("{ip}:7000");
+            let near = format!("{ip}:7001");
             network.at(host, || delay::forward(&far, &near, delay));
             (near, Some(far))
         }
     };
     let (join, token) = head.map(|head| (head.card.address.as_str(), head.card.token.as_str())).unzip();
     let mut settings = node_settings(join, token);
-    (settings.listen, settings.advertise, settings.apart) = (listen.parse().unwrap(), advertise, true);
+    settings.listen = listen.parse().unwrap();
+    settings.advertise = advertise;
+    settings.apart = true;
     settings.resources.insert(format!("host{host}"), 10.0);
     if folder.is_some() {
-        (settings.gcs_folder, settings.cluster.gcs_replicas) = (folder, 3);
+        settings.gcs_folder = folder;
+        settings.cluster.gcs_replicas = 3;
     }
     network.at(host, || spawn_node(settings, None)).unwrap()
 }
@@ -153,7 +157,8 @@ fn an_isolated_host_ends_its_node_and_its_tasks_move() {
     let test = "an_isolated_host_ends_its_node_and_its_tasks_move";
     let Some(hosts) = Hosts::start(test, 3, None) else { return };
     let folder = tempfile::tempdir().unwrap();
-    let (cut, network) = (hosts.nodes[2].pid(), &hosts.network);
+    let cut = hosts.nodes[2].pid();
+    let network = &hosts.network;
     let folder = folder.path();
     hosts.drive(1, |rt| {
         let tasks: Vec<_> = (0..6).map(|_| holds.remote(folder.to_owned())).collect();

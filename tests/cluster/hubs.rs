@@ -131,7 +131,8 @@ fn all_hubs_can_be_replaced_while_a_worker_is_idle() {
 fn an_idle_worker_has_no_connection_to_the_control_store() {
     let (cluster, _rt) = start(1, 0);
     let resident = Resident::options().resource("a", 1).remote();
-    let (worker, hub) = (resident.pid().get().unwrap(), cluster.pids()[0]);
+    let worker = resident.pid().get().unwrap();
+    let hub = cluster.pids()[0];
     for _ in 0..2 {
         wait_until("the worker is not connected", || !are_connected(worker, hub));
         assert_eq!(resident.count_nodes().get().unwrap(), 4);

@@ -208,8 +208,10 @@ fn a_task_that_exits_is_retried_up_to_its_limit() {
 #[test]
 fn drivers_with_different_executables_run_their_own_code() {
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &[("CPU", 2.0)]]).unwrap();
-    let (folder, place) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (mine, copy) = (std::env::current_exe().unwrap(), place.path().join("another"));
+    let folder = tempfile::tempdir().unwrap();
+    let place = tempfile::tempdir().unwrap();
+    let mine = std::env::current_exe().unwrap();
+    let copy = place.path().join("another");
     fs::copy(&mine, &copy).unwrap();
     // An executable with another hash and the same behaviour.
     fs::OpenOptions::new().append(true).open(&copy).unwrap().write_all(&[7; 4_321]).unwrap();

@@ -102,7 +102,8 @@ fn objects_of_an_idle_worker_live_as_long_as_their_references() {
 fn a_task_with_affinity_to_the_driver_s_node_waits_for_it() {
     let one: &[(&str, f64)] = &[("CPU", 1.0)];
     let mut cluster = Cluster::with_resources(&[one, one]).unwrap();
-    let (pids, own) = (cluster.pids(), id_of(&mut cluster, 0));
+    let pids = cluster.pids();
+    let own = id_of(&mut cluster, 0);
     let rt = connect(cluster.address());
     for soft in [false, true] {
         let there = || slow_pid.options().scheduling_strategy(SchedulingStrategy::NodeAffinity { node: own, soft });
@@ -123,7 +124,8 @@ fn tasks_avoid_a_node_that_cannot_start_their_workers() {
     let one: &[(&str, f64)] = &[("CPU", 1.0)];
     let mut cluster =
         Cluster::with_resources(&[one, &[("CPU", 1.0), ("b", 1.0)], &[("CPU", 1.0), ("b", 1.0)]]).unwrap();
-    let (pids, sick) = (cluster.pids(), id_of(&mut cluster, 1));
+    let pids = cluster.pids();
+    let sick = id_of(&mut cluster, 1);
     // No file can be created at the destination of the executable.
     let exes = exes_of(&mut cluster, 1);
     fs::remove_dir_all(&exes).unwrap();
@@ -183,7 +185,8 @@ fn the_error_for_an_unusable_executable_names_a_remedy() {
 fn a_name_is_free_after_the_death_of_its_managing_node() {
     let one: &[(&str, f64)] = &[("CPU", 1.0)];
     let mut cluster = Cluster::with_resources(&[one, one]).unwrap();
-    let (first, second) = (cluster.nodes()[1].card.address.clone(), cluster.address().to_owned());
+    let first = cluster.nodes()[1].card.address.clone();
+    let second = cluster.address().to_owned();
     let rt = connect(&first);
     let counter = Counter::options().name("hits").remote(1);
     assert_eq!(rt.get(&counter.add(1)).unwrap(), 2);
@@ -216,7 +219,9 @@ fn jobs_without_a_namespace_have_separate_actor_names() {
     let mut values = rt.get(&found.iter().map(|counter| counter.add(0)).collect::<Vec<_>>()).unwrap();
     values.sort_unstable();
     assert_eq!(values, [11, 21]);
-    found.iter().for_each(|counter| counter.kill());
+    for counter in &found {
+        counter.kill();
+    }
 }
 
 /// Passes a number of times from task to task, none of which waits for the next one. The last creates the file.
@@ -258,8 +263,10 @@ fn an_object_of_an_ended_runtime_is_an_error_on_a_cluster() {
 #[test]
 fn a_queue_and_a_put_outlast_another_runtime_of_the_thread() {
     let [home, other] = [(); 2].map(|()| Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap());
-    let (rt, large) = (connect(home.address()), vec![1_u64; 100_000]);
-    let (queue, later) = (actinic::util::Queue::new(0), connect(other.address()));
+    let rt = connect(home.address());
+    let large = vec![1_u64; 100_000];
+    let queue = actinic::util::Queue::new(0);
+    let later = connect(other.address());
     queue.put(large.clone()).unwrap();
     let object = rt.put(large.clone()).unwrap();
     let error = length_of.remote(&object).get().unwrap_err();

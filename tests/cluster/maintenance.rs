@@ -29,7 +29,9 @@ fn a_head_with_a_folder_restarts_without_its_plain_nodes() {
     create_tally(&rt);
     assert_eq!(count(&rt), 1);
     assert_eq!(voters(&plain[1]), [head.card.address.as_str()]);
-    plain.into_iter().chain([head]).for_each(|mut node| node.kill().unwrap());
+    for mut node in plain.into_iter().chain([head]) {
+        node.kill().unwrap();
+    }
     drop(rt);
     assert_eq!(count(&driver(&builder.spawn().unwrap().card.address)), 2);
 }
@@ -44,7 +46,9 @@ fn the_control_store_moves_to_a_folder_that_joins_later() {
     let builder = joining(&head).gcs_folder(folder.path());
     let late = builder.clone().spawn().unwrap();
     wait_until("only the folder votes", || voters(&head) == [late.card.address.as_str()]);
-    plain.into_iter().chain([head, late]).for_each(|mut node| node.kill().unwrap());
+    for mut node in plain.into_iter().chain([head, late]) {
+        node.kill().unwrap();
+    }
     let late = builder.spawn().unwrap();
     assert_eq!(connect(&late.card.address).kv_get("kept").unwrap().unwrap().as_ref(), b"row");
 }
@@ -134,7 +138,9 @@ fn a_head_with_a_new_disk_joins_and_a_lost_majority_shows() {
     let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).http_status_as_error(false).build().into();
     let health = || agent.get(&url).call().unwrap().status();
     assert_eq!(health(), 200);
-    [first.pid, second.pid].into_iter().for_each(|node| signal("-KILL", node));
+    for node in [first.pid, second.pid] {
+        signal("-KILL", node);
+    }
     wait_until("the status is true", || shows("1 of 3 replicas") && shows("no majority") && health() == 503);
     machine.run("status --ready").fails_with(PATIENCE, &["has no majority"]);
     machine.run("status --json").succeeds_with(&["\"has_majority\":false"]);

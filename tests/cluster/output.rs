@@ -12,7 +12,9 @@ const PROGRAM: &str = "ACTINIC_TEST_PROGRAM";
 
 #[remote]
 fn speak(lines: Vec<String>) -> usize {
-    lines.iter().for_each(|line| println!("{line}"));
+    for line in &lines {
+        println!("{line}");
+    }
     lines.len()
 }
 
@@ -64,7 +66,8 @@ fn printed(program: &str) -> String {
     let run =
         Command::new(me).args(["--exact", "output::a_driver", "--nocapture"]).env(PROGRAM, program).output().unwrap();
     let Output { status, stdout, stderr } = run;
-    let (stdout, stderr) = (String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap());
+    let stdout = String::from_utf8(stdout).unwrap();
+    let stderr = String::from_utf8(stderr).unwrap();
     assert!(status.success(), "{stdout}\n{stderr}");
     // The name shows which of the two it was.
     stdout
@@ -162,7 +165,8 @@ fn actors(rt: &Runtime) {
 #[test]
 fn an_output_line_has_the_name_of_its_function() {
     let printed = printed("functions");
-    let (mut spoken, mut grumbled) = (0, 0);
+    let mut spoken = 0;
+    let mut grumbled = 0;
     for (output, name, text) in lines(&printed) {
         let expected = if text.starts_with("speak") { ("out", "speak") } else { ("err", "grumble") };
         assert_eq!((output, name), expected, "{text}\n{printed}");

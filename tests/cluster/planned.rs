@@ -257,7 +257,8 @@ fn a_replica_with_a_full_disk_counts_as_lost_everywhere() {
 fn the_end_of_a_grace_time_costs_no_retry() {
     let head = NodeBuilder::head().resource("CPU", 0.0).gcs_replicas(1).spawn().unwrap();
     let joining = NodeBuilder::join(&head.card.address).token(&head.card.token).resource("CPU", 1.0);
-    let (rt, folder) = (connect(&head.card.address), tempfile::tempdir().unwrap());
+    let rt = connect(&head.card.address);
+    let folder = tempfile::tempdir().unwrap();
     let held = holds.options().max_retries(1).remote(folder.path().to_owned());
     let mut nodes = Vec::new();
     for attempt in 1..=4 {
@@ -296,7 +297,8 @@ fn the_row_of_a_job_says_how_its_driver_has_ended() {
 
 #[test]
 fn a_job_that_leaves_its_calls_has_failed() {
-    let (cluster, folder) = (Cluster::local(1).unwrap(), tempfile::tempdir().unwrap());
+    let cluster = Cluster::local(1).unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let rt = connect(cluster.address());
     let _call = Helper::options().lifetime(Lifetime::Detached).remote().wait(folder.path().to_owned());
     wait_until("it runs", || !here(folder.path()).is_empty());

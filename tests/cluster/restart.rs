@@ -55,7 +55,9 @@ pub(crate) fn count(rt: &Runtime) -> u64 {
 }
 
 pub(crate) fn kill_all(cluster: &mut Cluster) {
-    cluster.nodes().iter_mut().for_each(|node| node.kill().unwrap());
+    for node in cluster.nodes().iter_mut() {
+        node.kill().unwrap();
+    }
 }
 
 // Guarantee on a cluster: A cluster with folders (`--gcs-folder`) starts again after the end of all its nodes, with its key-values, its

@@ -36,7 +36,8 @@ impl Resident {
 fn work_without_a_gpu_leaves_the_node_with_one_free() {
     let nodes: [&[(&str, f64)]; 3] = [&[("CPU", 0.0)], &[("CPU", 8.0), ("GPU", 1.0)], &[("CPU", 4.0)]];
     let cluster = Cluster::with_resources(&nodes).unwrap();
-    let (rt, plain) = (connect(cluster.address()), cluster.pids()[2]);
+    let rt = connect(cluster.address());
+    let plain = cluster.pids()[2];
     let resident = Resident::options().num_cpus(1).remote();
     assert_eq!(result(resident.node()), Ok(plain));
     let group = rt.placement_group(vec![ResourceSet::new().with("CPU", 1.0)], PlacementStrategy::Pack).unwrap();
@@ -59,7 +60,8 @@ fn last(block: Vec<u8>) -> u8 {
 
 /// The tasks that read the objects need this amount of a resource.
 fn read_deleted_spill_files(resource: &str, amount: f64) {
-    let (spills, notes) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let spills = tempfile::tempdir().unwrap();
+    let notes = tempfile::tempdir().unwrap();
     let head = NodeBuilder::head().resource("CPU", 1.0).resource("head", 1.0).gcs_replicas(1).spawn().unwrap();
     let joining = NodeBuilder::join(&head.card.address).token(&head.card.token).spill_dir(spills.path());
     let small = joining

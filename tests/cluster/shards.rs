@@ -65,7 +65,8 @@ impl Drop for EndOfLoad<'_> {
 
 /// Runs `work` while the keys are written. Returns its result, and the last number.
 fn under_load<T>(rt: &Runtime, work: impl FnOnce(&AtomicU64) -> T) -> (T, u64) {
-    let (written, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+    let written = AtomicU64::new(0);
+    let is_over = AtomicBool::new(false);
     let result = std::thread::scope(|scope| {
         let _end = EndOfLoad(&is_over);
         scope.spawn(|| write_in_turn(rt, &written, &is_over));
@@ -122,7 +123,8 @@ fn a_backup_of_four_shards_has_one_moment() {
     let card = cluster.nodes()[2].card.clone();
     let rt = driver(cluster.address());
     let save = |shards: u32, written: &AtomicU64| {
-        let (file, acknowledged) = (root.path().join(format!("backup-{shards}")), written.load(SeqCst));
+        let file = root.path().join(format!("backup-{shards}"));
+        let acknowledged = written.load(SeqCst);
         Backup::of(&card.address).token(&card.token).save(&file).unwrap();
         (shards, file, acknowledged)
     };

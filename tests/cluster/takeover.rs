@@ -87,7 +87,9 @@ fn a_detached_actor_continues_after_the_loss_of_the_head() {
     drop(found);
     let entered = rt.enter();
     account.on_death(move |_| sender.send(()).unwrap());
-    [plain, account].iter().for_each(|actor| actor.kill());
+    for actor in &[plain, account] {
+        actor.kill();
+    }
     death.recv_timeout(PATIENCE).unwrap();
     drop(entered);
     wait_until("their workers end", || workers.iter().all(|worker| has_ended(*worker)));

@@ -76,7 +76,8 @@ fn a_head_beyond_loopback_is_always_encrypted() {
     assert!(refused.contains("nothing is sent unencrypted"), "{refused}");
     // An unencrypted cluster on loopback refuses nodes that listen beyond loopback.
     let plain = Cluster::local(1).unwrap();
-    let (address, token) = (plain.address().to_owned(), head.card.token.replace("open sesame", "other"));
+    let address = plain.address().to_owned();
+    let token = head.card.token.replace("open sesame", "other");
     let open = settings(&at.to_string(), Some(&address), Some(token.split(".sha256-").next().unwrap()));
     let refused = spawn_node(open, None).unwrap_err().to_string();
     assert!(refused.contains("token is missing or wrong"), "{refused}");
@@ -90,7 +91,8 @@ fn files(pki: &Pki) -> TlsFiles {
 
 #[test]
 fn an_operator_s_pki_works_without_a_token() {
-    let (ours, theirs) = (Pki::new(), Pki::new());
+    let ours = Pki::new();
+    let theirs = Pki::new();
     let mut cluster = Cluster::builder().tls(NodeTls { always: false, files: Some(files(&ours)) }).start(&[]).unwrap();
     cluster.add_node(&[("far", 1.0)]).unwrap();
     assert_eq!(cluster.nodes()[0].card.token, "");

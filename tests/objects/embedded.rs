@@ -92,7 +92,8 @@ fn two_gets_of_a_tensor_see_the_same_memory() {
     test(|| {
         let rt = builder().init().unwrap();
         let object = ramp.remote(200_000);
-        let (one, other) = (rt.get(&object).unwrap(), rt.get(&object).unwrap());
+        let one = rt.get(&object).unwrap();
+        let other = rt.get(&object).unwrap();
         assert_eq!(one.as_slice().as_ptr(), other.as_slice().as_ptr());
         assert_eq!(one.as_slice().as_ptr() as usize % 64, 0);
         assert_eq!(rt.get(&address_of.remote(&object)).unwrap(), one.as_slice().as_ptr() as usize, "in a task as well");
@@ -111,7 +112,8 @@ fn two_gets_of_bytes_see_the_same_memory() {
     test(|| {
         let rt = builder().init().unwrap();
         let object = make.remote(MIB, 7);
-        let (one, other) = (rt.get(&object).unwrap(), rt.get(&object).unwrap());
+        let one = rt.get(&object).unwrap();
+        let other = rt.get(&object).unwrap();
         assert_eq!(one.as_ptr(), other.as_ptr());
         assert!(one.iter().all(|byte| *byte == 7));
     });
@@ -380,7 +382,8 @@ fn segments() -> Vec<String> {
 fn two_runtimes_share_no_memory_and_leave_none() {
     test(|| {
         // Other runtimes of this process run at the same time, so only new segments count.
-        let (one, other) = (builder().init().unwrap(), builder().init().unwrap());
+        let one = builder().init().unwrap();
+        let other = builder().init().unwrap();
         let before = segments();
         let in_other = other.put(Bytes::from(vec![2; MIB])).unwrap();
         assert_eq!(held(&one).0 + held(&other).0, 1, "one object is left");

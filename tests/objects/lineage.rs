@@ -90,7 +90,9 @@ fn a_freed_input_of_many_lost_objects_is_computed_once() {
     drop(input);
     rt.wait(&all, all.len(), None).unwrap();
     cluster.nodes()[1].kill().unwrap();
-    all.iter().for_each(|lost| assert_eq!(rt.get(lost).unwrap()[0], 8));
+    for lost in &all {
+        assert_eq!(rt.get(lost).unwrap()[0], 8);
+    }
     assert_eq!((runs(&path, "first"), runs(&path, "next")), (2, 16));
 }
 
@@ -172,7 +174,8 @@ fn chains_across_nodes_survive_the_loss_of_each_of_them() {
 fn a_task_does_not_hold_the_gpu_that_its_lost_argument_needs() {
     let gpu: &[(&str, f64)] = &[("CPU", 2.0), ("GPU", 1.0)];
     let mut cluster = Cluster::with_resources(&[&[("CPU", 0.0)], gpu]).unwrap();
-    let (rt, folder) = (connect(cluster.address()), tempfile::tempdir().unwrap());
+    let rt = connect(cluster.address());
+    let folder = tempfile::tempdir().unwrap();
     let made = first.options().num_gpus(1).remote(folder.path().to_owned(), 7);
     rt.wait(std::slice::from_ref(&made), 1, None).unwrap();
     for (lost, gpus) in [(1, 1.0), (2, 0.5)] {
@@ -204,7 +207,8 @@ fn a_recomputation_holds_no_gpu_after_a_second_loss() {
     let gpu: &[(&str, f64)] = &[("CPU", 2.0), ("GPU", 1.0)];
     let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
     cluster.add_node_apart(gpu).unwrap();
-    let (rt, folder) = (connect(cluster.address()), tempfile::tempdir().unwrap());
+    let rt = connect(cluster.address());
+    let folder = tempfile::tempdir().unwrap();
     let joined = join.remote(part.remote(folder.path().to_owned()), part.remote(folder.path().to_owned()));
     rt.wait(std::slice::from_ref(&joined), 1, None).unwrap();
     cluster.nodes()[1].kill().unwrap();
@@ -226,7 +230,8 @@ fn fails_in_its_second_run(folder: PathBuf) -> Result<Vec<u64>, String> {
 
 #[test]
 fn a_recomputation_is_retried_after_an_exception() {
-    let ((mut cluster, rt, there), folder) = (two_nodes(), tempfile::tempdir().unwrap());
+    let (mut cluster, rt, there) = two_nodes();
+    let folder = tempfile::tempdir().unwrap();
     let options = fails_in_its_second_run.options().scheduling_strategy(there).retry_exceptions(|_| true);
     let lost = options.remote(folder.path().to_owned());
     rt.wait(std::slice::from_ref(&lost), 1, None).unwrap();
@@ -242,11 +247,13 @@ fn each_of(all: Vec<u64>) -> impl Iterator<Item = u64> {
 #[test]
 fn a_task_is_cancelled_while_its_argument_is_lost() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &[("CPU", 2.0), ("x", 1.0)]]).unwrap();
-    let (rt, folder) = (connect(cluster.address()), tempfile::tempdir().unwrap());
+    let rt = connect(cluster.address());
+    let folder = tempfile::tempdir().unwrap();
     let lost = first.options().resource("x", 1.0).remote(folder.path().to_owned(), 7);
     rt.wait(std::slice::from_ref(&lost), 1, None).unwrap();
     cluster.nodes()[1].kill().unwrap();
-    let (sum, mut items) = (total.remote(&lost), each_of.remote(&lost));
+    let sum = total.remote(&lost);
+    let mut items = each_of.remote(&lost);
     assert!(sum.get_timeout(Duration::from_secs(1)).unwrap_err().is_timeout());
     assert!(rt.cancel(&sum) && items.cancel());
     assert!(sum.get_timeout(crate::processes::PATIENCE).unwrap_err().is_cancelled());

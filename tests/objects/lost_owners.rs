@@ -98,7 +98,8 @@ fn objects_of_a_lost_worker_are_recovered_by_one_run() {
 
 #[test]
 fn ready_objects_of_a_lost_node_are_recovered_for_tasks() {
-    let ((mut cluster, rt, there), folder) = (two_nodes(), tempfile::tempdir().unwrap());
+    let (mut cluster, rt, there) = two_nodes();
+    let folder = tempfile::tempdir().unwrap();
     let chunks = rt.get(split.options().scheduling_strategy(there).remote(folder.path().to_owned(), LARGE)).unwrap();
     // The driver has their locators from now on.
     rt.wait(&chunks, chunks.len(), None).unwrap();
@@ -157,7 +158,9 @@ fn children_in_another_order_are_recovered_correctly() {
     let (_cluster, rt, folder) = one_node();
     let chunks = rt.get(split_by_key.remote(folder.path().to_owned())).unwrap();
     kill_owner(folder.path());
-    chunks.iter().for_each(|(value, chunk)| assert_eq!(rt.get_timeout(chunk, PATIENCE).unwrap()[0], *value));
+    for (value, chunk) in &chunks {
+        assert_eq!(rt.get_timeout(chunk, PATIENCE).unwrap()[0], *value);
+    }
 }
 
 #[remote]
@@ -207,7 +210,8 @@ fn submits_heads(chunks: Chunks) -> Vec<ObjectRef<u64>> {
 
 #[test]
 fn two_stages_of_references_survive_two_losses() {
-    let (mut cluster, folder) = (Cluster::with_resources(&[&[("CPU", 0.0)]]).unwrap(), tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 0.0)]]).unwrap();
+    let folder = tempfile::tempdir().unwrap();
     cluster.add_node_apart(&[("CPU", 2.0)]).unwrap();
     let rt = connect(cluster.address());
     // All stand for one object. The driver keeps the small values that it has read, so each loss needs another reference.
@@ -252,7 +256,8 @@ fn a_recovery_does_not_undo_a_cancel() {
 
 #[test]
 fn the_lost_result_of_a_cancelled_task_is_not_computed_again() {
-    let ((mut cluster, rt, there), folder) = (two_nodes(), tempfile::tempdir().unwrap());
+    let (mut cluster, rt, there) = two_nodes();
+    let folder = tempfile::tempdir().unwrap();
     let best = until_cancelled.options().scheduling_strategy(there).remote(folder.path().to_owned());
     wait_until("the task runs", || runs(folder.path(), "search") == 1);
     rt.interrupt(&best);

@@ -147,7 +147,8 @@ fn values_of_any_size_go_everywhere() {
     assert_eq!(rt.get(&sum_all.remote(all)).unwrap(), expected.wrapping_mul(2).wrapping_add(2));
     assert_eq!(rt.get(&sum_in.remote(vec![put.clone(), made.clone()])).unwrap(), expected.wrapping_mul(2));
     let vectors: Vec<_> = [9 * MIB, 3].map(|n| rt.put(vec![0.5_f32; n]).unwrap()).into();
-    let (long, text) = (rt.put(vectors.len()).unwrap(), "x".repeat(MIB));
+    let long = rt.put(vectors.len()).unwrap();
+    let text = "x".repeat(MIB);
     let (of_vectors, of_text) = lengths.remote(vectors, text);
     assert_eq!((rt.get(&of_vectors).unwrap(), rt.get(&of_text).unwrap()), (vec![9 * MIB, 3], MIB));
     assert_eq!(rt.get(&long).unwrap(), 2);

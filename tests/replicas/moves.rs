@@ -117,8 +117,12 @@ fn busy_entities_and_topics_lose_nothing_in_moves() {
         is_over.store(true, Ordering::Relaxed);
         let rounds = load.join().unwrap();
         assert_eq!(drained, [true; 2]);
-        prompt.into_iter().for_each(|reader| assert_eq!(reader.join().unwrap(), rounds));
-        late.into_iter().for_each(|subscription| assert_eq!(read(subscription), rounds));
+        for reader in prompt {
+            assert_eq!(reader.join().unwrap(), rounds);
+        }
+        for subscription in late {
+            assert_eq!(read(subscription), rounds);
+        }
     });
 }
 
@@ -219,6 +223,10 @@ fn replicas_that_all_drain_leave_no_state_behind() {
     let folder = tempfile::tempdir().unwrap();
     let replicas = start(folder.path(), ["v1"; 3]);
     grow_all(&replicas[0], 1);
-    std::thread::scope(|scope| replicas.into_iter().for_each(|rt| drop(scope.spawn(|| assert!(rt.drain(PATIENCE))))));
+    std::thread::scope(|scope| {
+        for rt in replicas {
+            drop(scope.spawn(|| assert!(rt.drain(PATIENCE))));
+        }
+    });
     assert_eq!(grow_all(&start(folder.path(), ["v1"])[0], 0), [0; KEYS as usize]);
 }

@@ -90,7 +90,8 @@ fn one_of_the_tasks_that_keep_all_gpus_fails() {
 
 #[test]
 fn a_wait_for_a_gpu_continues_while_another_holder_can_end() {
-    let (rt, folder) = (embedded().num_cpus(3).num_gpus(2).init().unwrap(), tempfile::tempdir().unwrap());
+    let rt = embedded().num_cpus(3).num_gpus(2).init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let other = waits_for_other_work.remote(folder.path().to_owned());
     wait_until("it has a GPU", || folder.path().join("has a GPU").exists());
     let parent = gpu_parent.remote(None);

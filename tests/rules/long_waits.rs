@@ -150,7 +150,8 @@ fn forgets_its_child(folder: PathBuf) -> u32 {
 
 #[test]
 fn children_that_are_lost_after_their_parent_are_reported() {
-    let ((_cluster, rt), folder) = (cluster(&[&[("CPU", 2.0)]]), tempfile::tempdir().unwrap());
+    let (_cluster, rt) = cluster(&[&[("CPU", 2.0)]]);
+    let folder = tempfile::tempdir().unwrap();
     warnings(&rt);
     let worker = result(forgets_its_child.remote(folder.path().to_owned())).unwrap();
     wait_until("the child runs", || !here(folder.path()).is_empty());
@@ -218,7 +219,8 @@ fn a_program_that_returns_reports_its_unstarted_work() {
     let program = |rt: Runtime| {
         let folder = tempfile::tempdir().unwrap();
         let started = folder.path().join("started");
-        let (input, sink) = (endless.remote(started.clone()), Sink::remote());
+        let input = endless.remote(started.clone());
+        let sink = Sink::remote();
         result(forgets_an_unstarted_child.remote(vec![input.clone()])).unwrap();
         drop((idles.remote(&input), sink.take(&input)));
         assert!(rt.cancel(&idles.remote(&input)));

@@ -293,7 +293,9 @@ fn an_unread_error_is_logged_at_a_bounded_rate() {
         let cluster = (mode == "cluster").then(|| crate::cluster(&[&[("CPU", 2.0)]]));
         let rt = cluster.as_ref().map_or_else(|| crate::embedded().init().unwrap(), |(_, rt)| rt.clone());
         assert!(rt.get(sum.remote(fails_with.remote("handled"), 1)).is_err());
-        (0..200).for_each(|_| drop(fails_with.remote("forgotten")));
+        for _ in 0..200 {
+            drop(fails_with.remote("forgotten"));
+        }
         return assert!(rt.drain(crate::processes::PATIENCE));
     }
     for mode in ["embedded", "cluster"] {

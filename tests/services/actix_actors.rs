@@ -41,7 +41,9 @@ impl Actor for Sum {
     }
 
     fn stopped(&mut self, _ctx: &mut Context<Self>) {
-        self.stopped.iter().for_each(|stopped| stopped.send(self.value).unwrap());
+        if let Some(stopped) = &self.stopped {
+            stopped.send(self.value).unwrap();
+        }
     }
 }
 
@@ -74,7 +76,9 @@ impl Handler<Add> for Sum {
         if number == 99 {
             ctx.stop();
         }
-        self.listeners.iter().for_each(|listener| listener.do_send(Add(number)));
+        for listener in &self.listeners {
+            listener.do_send(Add(number));
+        }
         self.value += number;
         self.value
     }
@@ -123,7 +127,11 @@ impl Handler<Later> for Sum {
                 ctx.run_later(Duration::ZERO, move |sum, ctx| ctx.wait(add_later(sum, number)));
             }
             Later::Notified(number) => ctx.notify(Add(number)),
-            Later::Sent(numbers) => numbers.into_iter().for_each(|number| ctx.address().do_send(Add(number))),
+            Later::Sent(numbers) => {
+                for number in numbers {
+                    ctx.address().do_send(Add(number));
+                }
+            }
             Later::Never => ctx.wait(std::future::pending().into_actor(self)),
         }
     }
@@ -188,7 +196,8 @@ impl Handler<Wait> for Sum {
 
 /// An actor within a handler, which returns when the sender is dropped.
 fn held(factory: impl Fn() -> Sum + Send + Sync + 'static) -> (ActorRef<Sum>, mpsc::Sender<()>) {
-    let ((started, has_started), (release, released)) = (mpsc::channel(), mpsc::channel());
+    let (started, has_started) = mpsc::channel();
+    let (release, released) = mpsc::channel();
     let sum = spawn_actor_with(SpawnOptions::new().name("held").own_thread(), factory).unwrap();
     sum.do_send(Hold(started, released));
     has_started.recv().unwrap();
@@ -289,7 +298,9 @@ both! {
     fn a_recipient_reaches_local_and_remote_actix_actors(rt: Runtime) {
         let hub = spawn_actor_with(SpawnOptions::new().name("hub"), Sum::default).unwrap();
         let listeners = [spawn_actor(Sum::default).unwrap(), spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap()];
-        listeners.iter().for_each(|listener| hub.do_send(Subscribe(listener.recipient().unwrap())));
+        for listener in &listeners {
+            hub.do_send(Subscribe(listener.recipient().unwrap()));
+        }
         assert_eq!(add(&rt.get_actor_ref("hub").unwrap(), 5), 5);
         wait_until("both listeners have it", || listeners.iter().all(|listener| add(listener, 0) == 5));
         let error = block_on(listeners[1].send(Subscribe(hub.recipient().unwrap()))).unwrap_err();
@@ -326,7 +337,9 @@ both! {
         let sum = actinic::spawn_actor(new).unwrap();
         let recipient = sum.recipient().unwrap();
         drop(sum);
-        [1, 13, 2, 3].into_iter().for_each(|number| recipient.do_send(Later::InWait(number)));
+        for number in [1, 13, 2, 3] {
+            recipient.do_send(Later::InWait(number));
+        }
         drop(recipient);
         assert_eq!(value.recv_timeout(PATIENCE).unwrap(), 5);
     }

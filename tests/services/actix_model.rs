@@ -85,7 +85,8 @@ impl Scripted {
         self.record(Event::Ran(step.id));
         for child in step.children {
             self.record(Event::Scheduled(child.id, child.route));
-            let (route, delay) = (child.route, child.delay);
+            let route = child.route;
+            let delay = child.delay;
             match route {
                 Route::OwnAddress => ctx.address().do_send(child),
                 Route::Notify => ctx.notify(child),
@@ -227,8 +228,8 @@ impl Generator {
 
     fn step(&mut self, depth: usize) -> Step {
         self.next_id += 1;
-        let (id, route) =
-            (self.next_id, self.random.choice(if depth == 0 { FROM_DRIVER } else { FROM_ACTOR }).unwrap());
+        let id = self.next_id;
+        let route = self.random.choice(if depth == 0 { FROM_DRIVER } else { FROM_ACTOR }).unwrap();
         let delay = if route == Route::CancelledTimer { PATIENCE } else { Duration::from_millis(self.random.u64(..3)) };
         let children = (0..self.random.usize(..3 - depth)).map(|_| self.step(depth + 1)).collect();
         let is_last = self.random.u8(..6) == 0;
@@ -314,7 +315,9 @@ fn trace(file: &Path) -> Vec<Event> {
 impl Replay {
     fn of(file: &Path) -> Self {
         let mut replay = Self::default();
-        trace(file).into_iter().for_each(|event| replay.on_event(event));
+        for event in trace(file) {
+            replay.on_event(event);
+        }
         replay
     }
 
@@ -382,7 +385,8 @@ fn run(program: &Program, target: Target, file: &Path) {
     };
     let timers = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let wait = |(id, answer)| (id, timers.block_on(async { tokio::time::timeout(PATIENCE, answer).await.unwrap() }));
-    let (mut pending, mut outcomes) = (Vec::new(), Vec::new());
+    let mut pending = Vec::new();
+    let mut outcomes = Vec::new();
     for step in &program.steps {
         if program.waits.contains(&step.id) {
             outcomes.extend(pending.drain(..).map(wait));
@@ -426,7 +430,8 @@ fn run(program: &Program, target: Target, file: &Path) {
 fn run_all(rounds: u64, has_faults: bool, start: impl Fn(SpawnOptions, Scripted) -> Target) {
     let folder = tempfile::tempdir().unwrap();
     let failures = crate::model::seeds(rounds).filter_map(|seed| {
-        let (program, file) = (Generator::program(seed, has_faults), folder.path().join(seed.to_string()));
+        let program = Generator::program(seed, has_faults);
+        let file = folder.path().join(seed.to_string());
         let options = if program.has_own_thread { SpawnOptions::new().own_thread() } else { SpawnOptions::new() };
         let target = start(options, Scripted(file.clone()));
         let panic = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(&program, target, &file))).err()?;
@@ -439,7 +444,8 @@ fn run_all(rounds: u64, has_faults: bool, start: impl Fn(SpawnOptions, Scripted)
 
 #[test]
 fn random_handlers_follow_the_rules_under_actix() {
-    let (_system, arbiter) = (actix::System::new(), actix::Arbiter::new());
+    let _system = actix::System::new();
+    let arbiter = actix::Arbiter::new();
     run_all(100, false, |_, actor| Target::Actix(Scripted::start_in_arbiter(&arbiter.handle(), |_| actor)));
     arbiter.stop();
 }

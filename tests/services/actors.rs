@@ -404,7 +404,8 @@ struct Reserver;
 #[remote]
 impl Reserver {
     fn new() -> actinic::Result<Self> {
-        let (rt, cpu) = (Runtime::current()?, ResourceSet::new().with("CPU", 1.0));
+        let rt = Runtime::current()?;
+        let cpu = ResourceSet::new().with("CPU", 1.0);
         let bundles = vec![cpu.clone(); (rt.cluster_resources().of("CPU").0 / cpu.of("CPU").0) as usize];
         rt.placement_group(bundles, PlacementStrategy::Pack)?.ready().get()?;
         Ok(Self)
@@ -473,7 +474,11 @@ impl Forwarder {
     #[hook]
     fn stopping(&mut self) {
         match &self.next {
-            Ok(next) => (0..self.count).for_each(|_| next.add().get().unwrap()),
+            Ok(next) => {
+                for _ in 0..self.count {
+                    next.add().get().unwrap();
+                }
+            }
             Err(file) => append(file, &self.count.to_string()),
         }
     }

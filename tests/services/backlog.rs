@@ -57,7 +57,8 @@ fn far_reminders_are_kept_replaced_and_cancelled() {
     rt.get(["cancelled", "kept", "replaced"].map(|name| Invoice::of("ada").remind(name, DAY).notify())).unwrap();
     let kept = due_times(&rt).remove(1);
     drop(rt);
-    let (rt, invoice) = (in_folder(folder.path()), Invoice::of("ada"));
+    let rt = in_folder(folder.path());
+    let invoice = Invoice::of("ada");
     invoice.remind_if_absent("kept", Duration::ZERO).notify();
     invoice.remind("replaced", Duration::ZERO).notify();
     // The second call must not take the row for valid that the first is about to delete.
@@ -74,8 +75,8 @@ fn a_failed_read_of_a_far_reminder_fails_its_call() {
     let folder = tempfile::tempdir().unwrap();
     drop(in_folder(folder.path()).get(Invoice::of("ada").remind("due", DAY).notify()));
     let rt = in_folder(folder.path());
-    let (before, database) =
-        (due_times(&rt), rusqlite::Connection::open(folder.path().join("default.sqlite")).unwrap());
+    let before = due_times(&rt);
+    let database = rusqlite::Connection::open(folder.path().join("default.sqlite")).unwrap();
     let remind = || rt.get(Invoice::of("ada").remind_if_absent("due", Duration::ZERO).notify());
     database.execute_batch("ALTER TABLE rows RENAME TO hidden").unwrap();
     assert!(remind().unwrap_err().to_string().contains("no such table"));

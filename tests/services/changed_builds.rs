@@ -219,7 +219,8 @@ fn a_rollback_loses_no_field() {
         // The second runtime loads what the first one has written.
         for _ in 0..2 {
             let rt = Runtime::builder().storage(&url).init().unwrap();
-            let (cart, deleted) = (OldCart::of(1), OldCart::of(2));
+            let cart = OldCart::of(1);
+            let deleted = OldCart::of(2);
             rt.get([cart.set_count(1, Some(5)), cart.set_count(2, None), cart.set_count(2, Some(1)), cart.visit()])
                 .unwrap();
             rt.get([deleted.delete(), deleted.set_count(1, Some(1))]).unwrap();

@@ -110,7 +110,8 @@ fn a_killed_actor_keeps_its_gpu_until_its_state_is_dropped() {
     for builder in
         [Runtime::builder().num_gpus(1).storage("control-store"), Runtime::builder().address(cluster.address())]
     {
-        let (_rt, folder) = (builder.init().unwrap(), tempfile::tempdir().unwrap());
+        let _rt = builder.init().unwrap();
+        let folder = tempfile::tempdir().unwrap();
         for _ in 0..2 {
             let user = DeviceUser::options().num_gpus(1).remote(folder.path().join("gpu"));
             user.ready().get_timeout(PATIENCE).unwrap();
@@ -122,7 +123,8 @@ fn a_killed_actor_keeps_its_gpu_until_its_state_is_dropped() {
 #[test]
 fn a_gpu_is_free_soon_after_the_drop_of_its_killed_actor() {
     let cluster = actinic::cluster::Cluster::with_resources(&[&[("CPU", 1.0), ("GPU", 1.0)]]).unwrap();
-    let (rt, folder) = (crate::on_cluster(&cluster), tempfile::tempdir().unwrap());
+    let rt = crate::on_cluster(&cluster);
+    let folder = tempfile::tempdir().unwrap();
     let free_gpus = || rt.available_resources().of("GPU").units();
     let time_until_free = || {
         let user = DeviceUser::options().num_gpus(1).remote(folder.path().join("gpu"));
@@ -145,15 +147,17 @@ fn free_fractions_of_several_gpus_do_not_add_up() {
         (Runtime::builder().num_gpus(2).storage("control-store"), false),
         (Runtime::builder().address(cluster.address()), true),
     ] {
-        let (_rt, with) =
-            (builder.init().unwrap(), |gpus: f64| Parent::options().num_gpus(gpus).remote(PathBuf::new()));
+        let _rt = builder.init().unwrap();
+        let with = |gpus: f64| Parent::options().num_gpus(gpus).remote(PathBuf::new());
         let holders = [with(0.8), with(0.8)];
         wait_until("both have started", || holders.iter().all(|holder| holder.is_alive()));
         let waiting = [with(0.4).awaits_child(), one.options().num_gpus(0.4).remote()];
         assert_eq!(one.options().num_gpus(0.2).remote().get_timeout(PATIENCE), Ok(1));
         if can_grow {
             cluster.add_node(&node).unwrap();
-            waiting.iter().for_each(|answer| assert_eq!(answer.get_timeout(PATIENCE), Ok(1)));
+            for answer in &waiting {
+                assert_eq!(answer.get_timeout(PATIENCE), Ok(1));
+            }
         }
     }
 }

@@ -114,7 +114,9 @@ fn wait_for_heads(nodes: &[LocalNode]) {
 
 fn start_all(disks: &Path, site: (&str, u32), count: usize) -> Vec<LocalNode> {
     let mut nodes = Vec::new();
-    (0..count).for_each(|number| nodes.push(start(disks, site, number, &nodes)));
+    for number in 0..count {
+        nodes.push(start(disks, site, number, &nodes));
+    }
     wait_for_heads(&nodes);
     nodes
 }
@@ -156,7 +158,9 @@ fn maintain_and_restore(old: (&str, u32), new: (&str, u32)) {
     let before_backup = acknowledged.clone();
     let backup = safe.path().join("cluster.backup").display().to_string();
     work_during(&rt, &mut acknowledged, || assert!(actinic(&["backup", &backup, "--address", &nodes[4].card.address])));
-    nodes.iter_mut().for_each(|node| node.kill().unwrap());
+    for node in &mut nodes {
+        node.kill().unwrap();
+    }
     drop(rt);
     old_disks.close().unwrap();
 

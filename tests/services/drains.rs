@@ -43,7 +43,11 @@ impl Stage {
     #[hook]
     fn stopping(&mut self) {
         match &self.next {
-            Some(next) => (0..self.items).for_each(|_| drop(next.add())),
+            Some(next) => {
+                for _ in 0..self.items {
+                    drop(next.add());
+                }
+            }
             None => append(&self.file, &self.items.to_string()),
         }
     }
@@ -62,7 +66,11 @@ impl Actor for PlainStage {
 
     fn stopped(&mut self, _ctx: &mut Context<Self>) {
         match self.next.as_ref().map(|next| next.recipient().unwrap()) {
-            Some(next) => (0..self.items).for_each(|_| next.do_send(Item)),
+            Some(next) => {
+                for _ in 0..self.items {
+                    next.do_send(Item);
+                }
+            }
             None => append(&self.file, &self.items.to_string()),
         }
     }
@@ -93,7 +101,8 @@ impl Handler<WriteLater> for PlainStage {
     type Result = actix::ResponseFuture<()>;
 
     fn handle(&mut self, WriteLater: WriteLater, _ctx: &mut Context<Self>) -> Self::Result {
-        let (work, file) = (self.work, self.file.clone());
+        let work = self.work;
+        let file = self.file.clone();
         Box::pin(async move {
             actix::clock::sleep(work).await;
             append(&file, "written");
@@ -105,7 +114,8 @@ impl Handler<WriteLater> for PlainStage {
 const SLOW_WORK: Duration = Duration::from_millis(7_000 / ITEMS);
 
 fn drain_plain_stages(rt: Runtime, work: Duration, options: fn() -> SpawnOptions) {
-    let (file, mut stages) = (tempfile::NamedTempFile::new().unwrap(), Vec::new());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let mut stages = Vec::new();
     for _ in 0..2 {
         let stage = PlainStage { items: ITEMS, work, next: stages.last().cloned(), file: file.path().to_owned() };
         stages.push(spawn_remote_actor(options(), stage).unwrap());
@@ -117,7 +127,8 @@ fn drain_plain_stages(rt: Runtime, work: Duration, options: fn() -> SpawnOptions
 #[test]
 fn an_actor_that_loses_its_last_handle_during_a_move_stops_once() {
     let mut cluster = actinic::cluster::Cluster::local(1).unwrap();
-    let (rt, seat) = (crate::on_cluster(&cluster), [("seat", 1.0)]);
+    let rt = crate::on_cluster(&cluster);
+    let seat = [("seat", 1.0)];
     cluster.add_node(&seat).unwrap();
     for node in 1..6 {
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -134,7 +145,8 @@ fn an_actor_that_loses_its_last_handle_during_a_move_stops_once() {
 
 #[test]
 fn an_embedded_drain_stops_detached_actors_in_order() {
-    let (rt, file) = (crate::embedded(), tempfile::NamedTempFile::new().unwrap());
+    let rt = crate::embedded();
+    let file = tempfile::NamedTempFile::new().unwrap();
     let last = Stage::remote(0_u64, None, file.path().to_owned());
     let detached = Stage::options().name("first").lifetime(actinic::options::Lifetime::Detached);
     drop(detached.remote(ITEMS, Some(last), file.path().to_owned()));
@@ -149,7 +161,9 @@ both! {
         let memory = rt.cluster_resources().of("memory").units() as u64 / cpus as u64;
         let stage = || Stage::options().num_cpus(1).memory(memory).remote(0_u64, None, file.path().to_owned());
         let active: Vec<_> = (0..cpus).map(|_| stage()).collect();
-        active.iter().for_each(|stage| stage.add().get().unwrap());
+        for stage in &active {
+            stage.add().get().unwrap();
+        }
         let _standby = stage();
         assert!(rt.drain(PATIENCE));
         assert_eq!(lines(file.path()), vec!["1"; cpus]);
@@ -252,7 +266,9 @@ impl Contributor {
 
     #[hook]
     fn stopping(&mut self) {
-        self.0.iter().for_each(|sink| drop(sink.add()));
+        if let Some(sink) = &self.0 {
+            drop(sink.add());
+        }
     }
 }
 
@@ -359,7 +375,9 @@ both! {
         let path = file.path().to_owned();
         let remote = spawn_remote_actor(SpawnOptions::new(), Heart(path.clone())).unwrap();
         let hearts = [remote, actinic::spawn_actor(move || Heart(path.clone())).unwrap()];
-        hearts.iter().for_each(|heart| futures::executor::block_on(heart.send(Ping)).unwrap());
+        for heart in &hearts {
+            futures::executor::block_on(heart.send(Ping)).unwrap();
+        }
         futures::executor::block_on(hearts[1].send(Chain)).unwrap();
         assert!(rt.drain(PATIENCE));
         assert_eq!(lines(file.path()), ["chain", "stopped", "stopped"]);
@@ -446,7 +464,8 @@ impl SlowHook {
 
 #[test]
 fn a_hook_waits_longer_while_a_drain_makes_progress() {
-    let (rt, folder) = (crate::embedded(), tempfile::tempdir().unwrap());
+    let rt = crate::embedded();
+    let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("log");
     rt.get([5, 11].map(|seconds| SlowHook::of((log.clone(), seconds)).ping())).unwrap();
     assert!(rt.drain(PATIENCE));

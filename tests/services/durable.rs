@@ -31,7 +31,9 @@ impl Account {
 
     fn deposit(&mut self, amount: i64) -> i64 {
         self.balance += amount;
-        self.waiting.drain(..).for_each(|reply| reply.send(self.balance));
+        for reply in self.waiting.drain(..) {
+            reply.send(self.balance);
+        }
         assert!(self.balance < i64::MAX / 2, "on purpose");
         self.balance
     }
@@ -105,7 +107,9 @@ impl Diary {
     }
 
     fn dictate(&mut self, to: DiaryHandle, count: u32) {
-        (0..count).for_each(|number| drop(to.tell().write(number.to_string())));
+        for number in 0..count {
+            drop(to.tell().write(number.to_string()));
+        }
     }
 
     fn entries(&self) -> Vec<String> {
@@ -141,7 +145,9 @@ impl Meter {
     }
 
     fn nest(&mut self, levels: u32) {
-        (0..levels).for_each(|_| self.nested = vec![self.nested.take()].into());
+        for _ in 0..levels {
+            self.nested = vec![self.nested.take()].into();
+        }
     }
 }
 
@@ -208,7 +214,9 @@ both! {
     fn durable_state_and_events_survive_a_passivation(rt: Runtime) {
         let (diary, entries) = (Diary::of("ada"), (0..1_000).map(|number| number.to_string()).collect::<Vec<_>>());
         for chunk in entries.chunks(137) {
-                        chunk.iter().for_each(|entry| drop(diary.write(entry)));
+                        for entry in chunk {
+                            drop(diary.write(entry));
+                        }
             rt.get(diary.stop()).unwrap();
         }
         assert_eq!(rt.get(diary.entries()).unwrap(), entries);
@@ -376,7 +384,9 @@ fn a_driver_that_returns_delivers_its_calls_to_durable_entities() {
     let leave = move || {
         let _rt = other.init().unwrap();
         Account::of(1).deposit(late_amount.remote());
-        (1..20).for_each(|_| drop(Account::of(1).deposit(1)));
+        for _ in 1..20 {
+            drop(Account::of(1).deposit(1));
+        }
     };
     std::thread::spawn(leave).join().unwrap();
     assert_eq!(Account::of(1).deposit(0).get(), Ok(OPENING_BALANCE + 20));

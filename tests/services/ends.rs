@@ -46,7 +46,9 @@ impl Chained {
     }
 
     fn answer(&mut self) {
-        self.waiting.take().into_iter().for_each(|(reply, _)| reply.send(()));
+        if let Some((reply, _)) = self.waiting.take() {
+            reply.send(());
+        }
     }
 
     fn take_own_name(&mut self) -> bool {

@@ -400,7 +400,8 @@ impl Flusher {
 
     #[hook]
     fn stopping(&mut self) {
-        let (relay, log) = (Relay::of(self.0), self.1.clone());
+        let relay = Relay::of(self.0);
+        let log = self.1.clone();
         match self.0 % 3 {
             0 => drop(relay.tell().pass(log, 0)),
             1 => drop(relay.pass(log, 0)),

@@ -132,7 +132,8 @@ fn import(url: &str, text: &str) -> actinic::Result<actinic::entity::Imported> {
 // `a_running_service_refuses_changes_in_postgresql`.
 #[test]
 fn an_import_restores_each_byte_of_an_export() {
-    let ((source, url), target) = (stopped_service(), tempfile::tempdir().unwrap());
+    let (source, url) = stopped_service();
+    let target = tempfile::tempdir().unwrap();
     let text = export(&url);
     for (kind, count) in [("entity", 3), ("reminder", 2), ("message", 2), ("publication", 3)] {
         assert_eq!(text.matches(&format!(r#"{{"kind":"{kind}""#)).count(), count, "{text}");
@@ -184,9 +185,11 @@ fn a_whole_export_replaces_only_an_unchanged_namespace() {
 #[test]
 fn a_faulty_import_names_its_line_and_changes_nothing() {
     let (folder, url) = stopped_service();
-    let (whole, rows) = (export(&url), rows_of(folder.path()));
+    let whole = export(&url);
+    let rows = rows_of(folder.path());
     let of_kind = |kind| whole.lines().find(|line| line.contains(&format!(r#""{kind}","class":"Parcel""#))).unwrap();
-    let (good, reminder) = (of_kind("entity").replace(r#""weight":10"#, r#""weight":90"#), of_kind("reminder"));
+    let good = of_kind("entity").replace(r#""weight":10"#, r#""weight":90"#);
+    let reminder = of_kind("reminder");
     for (second, cause) in [
         (reminder[..40].to_owned(), "a text is cut off"),
         (reminder[..reminder.len() - 1].to_owned(), "ends within a record"),
@@ -261,7 +264,8 @@ fn the_command_exports_imports_deletes_and_resolves() {
         let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
         output.status.success().then_some(stdout).ok_or(stderr)
     };
-    let (key, file) = (r#"{"shelf":"north","number":{"$int128":"1"}}"#, folder.path().join("parcel.json"));
+    let key = r#"{"shelf":"north","number":{"$int128":"1"}}"#;
+    let file = folder.path().join("parcel.json");
     let whole = run(&["export"]).unwrap();
     std::fs::write(&file, run(&["export", "Parcel", key]).unwrap()).unwrap();
     run(&["delete", "Parcel", key]).unwrap();
@@ -288,7 +292,8 @@ async fn greeting(mut steps: actinic::workflow::Steps, name: String) -> Result<(
 #[test]
 fn a_run_of_a_workflow_shows_its_values() {
     let folder = tempfile::tempdir().unwrap();
-    let (rt, url) = (in_folder(folder.path()), folder_url(folder.path()));
+    let rt = in_folder(folder.path());
+    let url = folder_url(folder.path());
     greeting("1").start("ada".to_owned());
     let store = Store::of(&rt).unwrap();
     wait_until("the run sleeps", || store.reminders().count() == 1);

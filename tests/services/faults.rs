@@ -44,13 +44,15 @@ fn audit() -> u64 {
 #[test]
 fn an_embedded_bank_keeps_every_cent_under_kill_9() {
     if let Some(folder) = std::env::var_os(BANK_FOLDER) {
-        let (_rt, mut random) = (in_folder(Path::new(&folder)), fastrand::Rng::new());
+        let _rt = in_folder(Path::new(&folder));
+        let mut random = fastrand::Rng::new();
         loop {
             transfer(&mut random, 200);
             println!("\nanswered");
         }
     }
-    let (folder, mut answered) = (tempfile::tempdir().unwrap(), 0);
+    let folder = tempfile::tempdir().unwrap();
+    let mut answered = 0;
     for round in 0..8 {
         let mut bank = Command::new(std::env::current_exe().unwrap());
         bank.args(["--exact", "faults::an_embedded_bank_keeps_every_cent_under_kill_9", "--nocapture"]);
@@ -108,7 +110,9 @@ impl Drop for Raise<'_> {
 #[test]
 fn a_bank_on_a_cluster_keeps_every_cent_and_fails_no_call() {
     let mut cluster = Cluster::local(3).unwrap();
-    let (rt, is_over, answered) = (on_cluster(&cluster), AtomicBool::new(false), AtomicU64::new(0));
+    let rt = on_cluster(&cluster);
+    let is_over = AtomicBool::new(false);
+    let answered = AtomicU64::new(0);
     let goes_on = || {
         let before = answered.load(Ordering::Relaxed);
         wait_until("transfers go on", || answered.load(Ordering::Relaxed) >= before + 600);
@@ -116,7 +120,8 @@ fn a_bank_on_a_cluster_keeps_every_cent_and_fails_no_call() {
     std::thread::scope(|scope| {
         let _over = Raise(&is_over);
         scope.spawn(|| {
-            let (_entered, mut random) = (rt.enter(), fastrand::Rng::with_seed(1));
+            let _entered = rt.enter();
+            let mut random = fastrand::Rng::with_seed(1);
             while !is_over.load(Ordering::Relaxed) {
                 transfer(&mut random, 200);
                 answered.fetch_add(200, Ordering::Relaxed);
@@ -156,8 +161,11 @@ impl Logbook {
 
 #[test]
 fn direct_calls_and_requests_run_once_and_in_order_through_moves() {
-    let (mut cluster, folder) = (Cluster::local(1).unwrap(), tempfile::tempdir().unwrap());
-    let (rt, is_over, written) = (on_cluster(&cluster), AtomicBool::new(false), AtomicU64::new(0));
+    let mut cluster = Cluster::local(1).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let rt = on_cluster(&cluster);
+    let is_over = AtomicBool::new(false);
+    let written = AtomicU64::new(0);
     let files: Vec<PathBuf> = (0..16).map(|name| folder.path().join(name.to_string())).collect();
     let goes_on = || {
         let before = written.load(Ordering::Relaxed);
@@ -190,7 +198,9 @@ fn direct_calls_and_requests_run_once_and_in_order_through_moves() {
         goes_on();
     });
     let expected: Vec<String> = (0..written.into_inner()).map(|number| number.to_string()).collect();
-    files.iter().for_each(|file| assert_eq!(lines(file), expected));
+    for file in &files {
+        assert_eq!(lines(file), expected);
+    }
 }
 
 /// Appends its number and the id of its activation to a file at each call, and when it stops. Its key contains the file.
@@ -280,7 +290,8 @@ fn all_hosts_answer(folder: &Path) {
 
 /// The checker: no activation runs a call after a later one has, and no count is given twice. Returns the number of activations.
 fn check(folder: &Path) -> usize {
-    let (mut latest, mut seen) = (BTreeMap::new(), BTreeSet::new());
+    let mut latest = BTreeMap::new();
+    let mut seen = BTreeSet::new();
     for (number, activation) in pairs(&folder.join("calls")) {
         let has_changed = latest.insert(number, activation) != Some(activation);
         assert!(!has_changed || seen.insert(activation), "witness {number} has had two activations at once");
@@ -293,8 +304,10 @@ fn check(folder: &Path) -> usize {
 
 #[test]
 fn no_entity_runs_twice_while_nodes_are_paused_and_killed() {
-    let (mut cluster, folder) = (crate::processes::with_short_leases(&[&[], &[], &[]]), tempfile::tempdir().unwrap());
-    let (rt, folder) = (on_cluster(&cluster), folder.path());
+    let mut cluster = crate::processes::with_short_leases(&[&[], &[], &[]]);
+    let folder = tempfile::tempdir().unwrap();
+    let rt = on_cluster(&cluster);
+    let folder = folder.path();
     for node in rt.list_nodes().unwrap() {
         let there = SchedulingStrategy::NodeAffinity { node: node.spec.id, soft: false };
         examines.options().scheduling_strategy(there).remote(folder.to_owned());
@@ -314,8 +327,11 @@ fn no_entity_runs_twice_while_nodes_are_paused_and_killed() {
 
 #[test]
 fn a_resumed_host_runs_no_hook_of_a_replaced_entity() {
-    let (cluster, folder) = (crate::processes::with_short_leases(&[&[], &[], &[]]), tempfile::tempdir().unwrap());
-    let (rt, folder, node) = (on_cluster(&cluster), folder.path(), cluster.pids()[1]);
+    let cluster = crate::processes::with_short_leases(&[&[], &[], &[]]);
+    let folder = tempfile::tempdir().unwrap();
+    let rt = on_cluster(&cluster);
+    let folder = folder.path();
+    let node = cluster.pids()[1];
     examines
         .options()
         .scheduling_strategy(SchedulingStrategy::NodeAffinity { node: rt.node_id(), soft: false })
@@ -323,12 +339,16 @@ fn a_resumed_host_runs_no_hook_of_a_replaced_entity() {
     all_hosts_answer(folder);
     let host = hosts().into_iter().find(|host| parent_of(*host) == node).unwrap();
     let stops = || lines(&folder.join("stops")).into_iter().filter(|process| *process == host.to_string()).count();
-    [node, host].into_iter().for_each(|process| signal("-STOP", process));
+    for process in [node, host] {
+        signal("-STOP", process);
+    }
     wait_until("the node is declared dead", || rt.list_nodes().unwrap().iter().any(|node| !node.is_alive()));
     wait_until("its partitions have moved", || !hosts().contains(&host));
     all_answer(folder);
     let stops_before = stops();
-    [host, node].into_iter().for_each(|process| signal("-CONT", process));
+    for process in [host, node] {
+        signal("-CONT", process);
+    }
     wait_until("the old host ends", || has_ended(host));
     assert_eq!(stops(), stops_before);
     let_go(folder);
@@ -345,16 +365,21 @@ fn no_entity_runs_twice_while_a_host_is_cut_off() {
     for host in 1..=3 {
         let (join, token) = nodes.first().map(|head| (head.card.address.as_str(), head.card.token.as_str())).unzip();
         let mut settings = crate::processes::node_settings(join, token);
-        (settings.listen, settings.apart) = (format!("{}:0", network.address(host)).parse().unwrap(), true);
+        settings.listen = format!("{}:0", network.address(host)).parse().unwrap();
+        settings.apart = true;
         settings.resources.insert(format!("host{host}"), 1.0);
         nodes.push(network.at(host, || actinic::cluster::spawn_node(settings, None)).unwrap());
     }
-    let (folder, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (folder, address) = (folder.path(), nodes[0].card.address.clone());
+    let folder = tempfile::tempdir().unwrap();
+    let data = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let address = nodes[0].card.address.clone();
     network.at(1, || {
         // The host that is cut off still reaches this storage.
         let rt = Runtime::builder().address(address).storage(crate::folder_url(data.path())).init().unwrap();
-        (1..=3).for_each(|host| drop(examines.options().resource(&format!("host{host}"), 1).remote(folder.to_owned())));
+        for host in 1..=3 {
+            drop(examines.options().resource(&format!("host{host}"), 1).remote(folder.to_owned()));
+        }
         all_hosts_answer(folder);
         network.set_link(2, false);
         wait_until("the node is declared dead", || rt.list_nodes().unwrap().iter().any(|node| !node.is_alive()));

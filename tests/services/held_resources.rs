@@ -66,7 +66,9 @@ both! {
     fn a_stopping_actor_lends_its_cpus(rt: Runtime) {
         let cpus = rt.cluster_resources().of("CPU").units() as usize;
         let all: Vec<_> = (0..cpus).map(|_| Flusher::options().num_cpus(1).remote()).collect();
-        all.iter().for_each(|actor| actor.ping().get_timeout(PATIENCE).unwrap());
+        for actor in &all {
+            actor.ping().get_timeout(PATIENCE).unwrap();
+        }
         all[0].stop().get_timeout(PATIENCE).unwrap();
     }
 }
@@ -116,7 +118,8 @@ impl Waiter {
 fn a_killed_actor_that_waits_in_get_frees_its_gpu() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0), ("GPU", 1.0)]]).unwrap();
     for rt in [crate::on_cluster(&cluster), Runtime::builder().num_gpus(1.0).storage("control-store").init().unwrap()] {
-        let (_entered, nothing) = (rt.enter(), Vec::<ObjectRef<()>>::new());
+        let _entered = rt.enter();
+        let nothing = Vec::<ObjectRef<()>>::new();
         let source = Waiter::remote(Notes::remote(), nothing.clone());
         let never = vec![source.never()];
         for in_constructor in [&nothing, &never] {

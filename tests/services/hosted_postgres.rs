@@ -48,7 +48,8 @@ fn each_sslmode_checks_what_it_names() {
     let Some(mut server) = Server::start("each_sslmode_checks_what_it_names") else { return };
     // An address of its own, so that the port is free.
     let [_, high, middle, low] = std::process::id().to_be_bytes();
-    let (address, issuer) = (format!("127.{}.{middle}.{low}", high + 64), authority("own"));
+    let address = format!("127.{}.{middle}.{low}", high + 64);
+    let issuer = authority("own");
     let issue = |file: &str, name: &str| {
         // With TLS 1.2, a client's key must be on the server's `ssl_ecdh_curve`, which is P-256 by default.
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
@@ -58,8 +59,8 @@ fn each_sslmode_checks_what_it_names() {
         format!("sslcert={certificate}&sslkey={}", write(&server, &format!("{file}.key"), &key.serialize_pem()))
     };
     let (_, client) = (issue("data/server", "db.test"), issue("client", "holder"));
-    let (own, other) =
-        (write(&server, "ca.pem", &issuer.pem()), write(&server, "other.pem", &authority("other").pem()));
+    let own = write(&server, "ca.pem", &issuer.pem());
+    let other = write(&server, "other.pem", &authority("other").pem());
     query(
         &server,
         "5432",
@@ -68,7 +69,9 @@ fn each_sslmode_checks_what_it_names() {
     let rules = "local all all trust\nhostssl all actinic all scram-sha-256\nhostssl all holder all cert\nhostnossl all plain all trust\n";
     write(&server, "data/pg_hba.conf", rules);
     let url = |user: &str, options: &str| format!("postgres://{user}/postgres?hostaddr={address}&{options}");
-    let (named, misnamed, mut balance) = ("actinic:secret@db.test", "actinic:secret@other.test", 0);
+    let named = "actinic:secret@db.test";
+    let misnamed = "actinic:secret@other.test";
+    let mut balance = 0;
     for version in ["TLSv1.2", "TLSv1.3"] {
         server.crash();
         server.options = format!("-h {address} -c ssl=on -c ssl_ca_file={own} -c ssl_max_protocol_version={version}");
@@ -159,9 +162,13 @@ fn a_stalled_server_fails_a_call() {
     rt.get((0..100).map(|number| Account::of(number).deposit(1)).collect::<Vec<_>>()).unwrap();
     let only_session = query(&server, "5432", "SELECT pid FROM pg_stat_activity WHERE application_name = 'actinic'");
     let processes = [only_session, run(&server, "head -1 data/postmaster.pid", &[])].map(|id| id.parse().unwrap());
-    processes.iter().for_each(|process| signal("-STOP", *process));
+    for process in &processes {
+        signal("-STOP", *process);
+    }
     let stalled = Account::of(1).deposit(10).get_timeout(crate::processes::PATIENCE);
-    processes.iter().for_each(|process| signal("-CONT", *process));
+    for process in &processes {
+        signal("-CONT", *process);
+    }
     let error = stalled.unwrap_err();
     assert!(
         matches!(error.kind(), TaskErrorKind::ActorUnavailable { .. }) && error.to_string().contains("not answered"),

@@ -80,7 +80,9 @@ impl Sum {
     /// Answers the previous call of this method.
     #[remote(inline)]
     fn keep(&mut self, reply: Reply<u64>) {
-        self.kept.replace(reply).into_iter().for_each(|earlier| earlier.send(self.sum));
+        if let Some(earlier) = self.kept.replace(reply) {
+            earlier.send(self.sum);
+        }
     }
 
     #[remote(inline)]
@@ -106,17 +108,21 @@ fn when_idle<T>(rt: &Runtime, sum: &SumHandle, call: impl FnOnce() -> T) -> T {
 fn agrees_with_the_model(rt: Runtime) {
     use Step::*;
     for seed in seeds(3) {
-        let (sum, mut expected, mut random) = (Sum::remote(), 0, fastrand::Rng::with_seed(seed));
+        let sum = Sum::remote();
+        let mut expected = 0;
+        let mut random = fastrand::Rng::with_seed(seed);
         for at in 0..200 {
             let steps = [Returns, ReturnsLarge, ReturnsErr, Panics, WaitsForChild, WaitsForItself, CallsItself];
-            let (step, by) = (*steps.get(random.usize(..14)).unwrap_or(&Returns), random.u64(..1_000));
+            let step = *steps.get(random.usize(..14)).unwrap_or(&Returns);
+            let by = random.u64(..1_000);
             let queued = (random.u8(..8) == 0).then(|| (sum.read_queued(), expected));
             let (call, added) = match random.u8(..8) {
                 0 => (sum.add(doubles.remote(by), step), 2 * by),
                 _ => (sum.add(by, step), by),
             };
             expected = if matches!(step, Panics) { 0 } else { expected + added };
-            let (read, place) = (sum.read(), format!("seed {seed}, call {at}, {step:?}"));
+            let read = sum.read();
+            let place = format!("seed {seed}, call {at}, {step:?}");
             match (step, call.get_timeout(PATIENCE)) {
                 (ReturnsErr, Err(error)) => assert!(matches!(error.kind(), TaskErrorKind::Failed { .. }), "{place}"),
                 (Panics, Err(error)) => assert!(matches!(error.kind(), TaskErrorKind::Panicked { .. }), "{place}"),
@@ -150,7 +156,8 @@ fn calls_on_a_cluster_agree_with_the_model() {
 
 #[test]
 fn an_inline_call_gets_a_task_for_its_reply_and_its_children() {
-    let (rt, sum) = (without_events().init().unwrap(), Sum::remote());
+    let rt = without_events().init().unwrap();
+    let sum = Sum::remote();
     let first = when_idle(&rt, &sum, || sum.keep());
     let running = rt.state().list::<TaskRow>(&StateQuery::new().filter("name=Sum.keep")).unwrap().rows;
     assert_eq!(running.iter().map(|task| task.id).collect::<Vec<_>>(), [first.id().task]);
@@ -165,7 +172,8 @@ fn an_inline_call_gets_a_task_for_its_reply_and_its_children() {
 
 #[test]
 fn inline_calls_of_several_threads_are_counted_and_exclusive() {
-    let (rt, sum) = (without_events().init().unwrap(), Sum::remote());
+    let rt = without_events().init().unwrap();
+    let sum = Sum::remote();
     let before = when_idle(&rt, &sum, || rt.stats());
     std::thread::scope(|threads| {
         for _ in 0..4 {
@@ -178,7 +186,8 @@ fn inline_calls_of_several_threads_are_counted_and_exclusive() {
     });
     assert_eq!(sum.read().get().unwrap(), 20_000);
     wait_until("each call is counted once", || {
-        let (now, functions) = (rt.stats(), rt.state().snapshot().unwrap().functions);
+        let now = rt.stats();
+        let functions = rt.state().snapshot().unwrap().functions;
         let finished = functions.iter().find(|row| row.name == "Sum.add").map(|row| row.finished);
         let counts = [now.actor_calls - before.actor_calls, now.tasks_finished - before.tasks_finished];
         counts == [20_001; 2] && finished == Some(20_000)
@@ -187,7 +196,8 @@ fn inline_calls_of_several_threads_are_counted_and_exclusive() {
 
 #[test]
 fn an_inline_call_gets_the_task_of_its_own_actor() {
-    let (rt, sums) = (without_events().init().unwrap(), [Sum::remote(), Sum::remote()]);
+    let rt = without_events().init().unwrap();
+    let sums = [Sum::remote(), Sum::remote()];
     for (sum, other) in [(&sums[0], &sums[1]), (&sums[1], &sums[0])] {
         let kept = when_idle(&rt, sum, || when_idle(&rt, other, || sum.keep()));
         let running = rt.state().list::<TaskRow>(&StateQuery::new().filter("name=Sum.keep")).unwrap().rows;
@@ -197,8 +207,13 @@ fn an_inline_call_gets_the_task_of_its_own_actor() {
 
 #[test]
 fn inline_calls_leave_events_for_other_tasks() {
-    let (rt, sum) = (without_events().task_events(1_000).init().unwrap(), Sum::remote());
-    when_idle(&rt, &sum, || (0..5_000).for_each(|_| drop(sum.read().get())));
+    let rt = without_events().task_events(1_000).init().unwrap();
+    let sum = Sum::remote();
+    when_idle(&rt, &sum, || {
+        for _ in 0..5_000 {
+            drop(sum.read().get());
+        }
+    });
     sum.read_queued().get().unwrap();
     let query = StateQuery::new().filter("name=Sum.read_queued");
     wait_until("the call has an event", || !rt.state().list::<TaskRow>(&query).unwrap().rows.is_empty());
@@ -223,13 +238,16 @@ impl Forwarder {
 
 #[test]
 fn a_drain_waits_for_an_inline_call() {
-    let (rt, sum, forwarder) = (without_events().init().unwrap(), Sum::remote(), Forwarder::remote());
+    let rt = without_events().init().unwrap();
+    let sum = Sum::remote();
+    let forwarder = Forwarder::remote();
     let (began, has_begun) = mpsc::channel();
     let pass_on =
         |is_released: Arc<dyn Fn() -> bool + Send + Sync>| forwarder.pass_on(sum.clone(), Local::from(is_released));
     pass_on(Arc::new(|| true)).get().unwrap();
     // A drain that overlooks the call stops `sum` within this time.
-    let (draining, since) = (rt.clone(), OnceLock::new());
+    let draining = rt.clone();
+    let since = OnceLock::new();
     let is_released = move || {
         let _ = began.send(());
         draining.is_draining() && since.get_or_init(Instant::now).elapsed() > Duration::from_millis(200)
@@ -261,8 +279,10 @@ impl Bystander {
 
 #[test]
 fn a_call_that_outlasts_a_shutdown_is_not_safe_to_retry() {
-    let (rt, (began, has_begun)) = (without_events().init().unwrap(), mpsc::channel());
-    let (bystander, ending) = (Bystander::remote(), rt.clone());
+    let rt = without_events().init().unwrap();
+    let (began, has_begun) = mpsc::channel();
+    let bystander = Bystander::remote();
+    let ending = rt.clone();
     wait_until("the actor has started", || bystander.raw().is_alive());
     let shutdown = std::thread::spawn(move || has_begun.recv().map(|()| ending.shutdown()));
     let result = bystander.outlast(Local::new(rt), Local::new(began)).get();

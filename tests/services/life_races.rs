@@ -94,7 +94,8 @@ fn race(file: &Path, random: &mut fastrand::Rng) {
         true => drop(actor.stop()),
         false => drop(actor),
     }
-    let (exit, steps) = (exit.get_timeout(PATIENCE).unwrap(), lines(file).join(", "));
+    let exit = exit.get_timeout(PATIENCE).unwrap();
+    let steps = lines(file).join(", ");
     let is_right = match exit {
         _ if is_killed => !steps.contains(NO_HANDLE),
         Exit::Normal => steps == "new, started, crash, new, started, stopping",

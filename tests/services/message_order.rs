@@ -30,7 +30,9 @@ impl Tape {
     }
 
     fn fill(&mut self, other: TapeHandle) {
-        (0..NUMBERS).for_each(|number| drop(other.tell().put(number)));
+        for number in 0..NUMBERS {
+            drop(other.tell().put(number));
+        }
     }
 
     fn put(&mut self, number: u64) {
@@ -207,9 +209,14 @@ fn wait_for_all(tape: &TapeHandle) {
 
 /// Runs rounds with runtimes of their own, embedded and on a cluster.
 fn in_both_modes(round: impl Fn(&RuntimeBuilder, u64)) {
-    let (folder, cluster) = (tempfile::tempdir().unwrap(), Cluster::local(1).unwrap());
-    seeds(15).for_each(|seed| round(&Runtime::builder().storage(folder_url(folder.path())), seed));
-    seeds(3).for_each(|seed| round(&Runtime::builder().address(cluster.address()), seed));
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = Cluster::local(1).unwrap();
+    for seed in seeds(15) {
+        round(&Runtime::builder().storage(folder_url(folder.path())), seed);
+    }
+    for seed in seeds(3) {
+        round(&Runtime::builder().address(cluster.address()), seed);
+    }
 }
 
 #[test]
@@ -229,15 +236,21 @@ fn messages_keep_their_order_through_shutdowns() {
 #[test]
 fn a_shutdown_leaves_no_gaps_among_the_calls() {
     in_both_modes(|builder, seed| {
-        let (rt, file) = (builder.clone().init().unwrap(), tempfile::NamedTempFile::new().unwrap());
-        let (entity, actor) = (Tape::of((seed, false)), FileTape::remote(file.path().to_owned()));
+        let rt = builder.clone().init().unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let entity = Tape::of((seed, false));
+        let actor = FileTape::remote(file.path().to_owned());
         let plain_file = tempfile::NamedTempFile::new().unwrap();
         let plain = spawn_remote_actor(SpawnOptions::new(), PlainTape(plain_file.path().to_owned())).unwrap();
         futures::executor::block_on(plain.send(Put(0))).unwrap();
         let recipient = plain.recipient().unwrap();
         let calls: Vec<_> = (0..10 * NUMBERS).map(|number| [entity.put(number), actor.put(number)]).collect();
-        calls[0].iter().for_each(|call| call.get().unwrap());
-        (1..10 * NUMBERS).for_each(|number| recipient.do_send(Put(number)));
+        for call in &calls[0] {
+            call.get().unwrap();
+        }
+        for number in 1..10 * NUMBERS {
+            recipient.do_send(Put(number));
+        }
         rt.shutdown();
         let _rt = builder.clone().init().unwrap();
         assert_prefix(&entity.numbers().get().unwrap());
@@ -252,8 +265,10 @@ fn a_shutdown_leaves_no_gaps_among_the_calls() {
 // Also tested by `a_message_that_a_shutdown_interrupts_runs_again`, `a_drain_delivers_messages_after_failed_activations`.
 #[test]
 fn a_method_that_outlasts_a_shutdown_sends_no_message() {
-    let (folder, file) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
-    let (rt, entity) = (crate::in_folder(folder.path()), SlowStarter::of(file.path().to_owned()));
+    let folder = tempfile::tempdir().unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let rt = crate::in_folder(folder.path());
+    let entity = SlowStarter::of(file.path().to_owned());
     let last = || lines(file.path()).pop().unwrap_or_default();
     wait_until("the entity starts", || entity.note().get().is_ok());
     entity.outlast();
@@ -268,9 +283,12 @@ fn a_method_that_outlasts_a_shutdown_sends_no_message() {
 #[test]
 fn a_message_that_a_shutdown_interrupts_runs_again() {
     let folder = tempfile::tempdir().unwrap();
-    let (rt, files) = (crate::in_folder(folder.path()), [(); 16].map(|()| tempfile::NamedTempFile::new().unwrap()));
+    let rt = crate::in_folder(folder.path());
+    let files = [(); 16].map(|()| tempfile::NamedTempFile::new().unwrap());
     let all_have = |step: &str| files.iter().all(|file| lines(file.path()).contains(&step.to_owned()));
-    files.iter().for_each(|file| drop(SlowStarter::of(file.path().to_owned()).tell().wait_once()));
+    for file in &files {
+        drop(SlowStarter::of(file.path().to_owned()).tell().wait_once());
+    }
     wait_until("the messages run", || all_have("waiting"));
     rt.shutdown();
     assert!(crate::in_folder(folder.path()).drain(PATIENCE) && all_have("again"));

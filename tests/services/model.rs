@@ -134,8 +134,11 @@ impl Model {
     /// Makes one call. Returns it with its expected value, or `None` for an error.
     fn step(&mut self, random: &mut fastrand::Rng) -> (ObjectRef<u64>, Option<u64>) {
         use Ending::*;
-        let (number, input, kind) = (random.u64(..REGISTERS), random.u64(..), random.u8(..6));
-        let (register, value) = (Register::of(number), &mut self.values[number as usize]);
+        let number = random.u64(..REGISTERS);
+        let input = random.u64(..);
+        let kind = random.u8(..6);
+        let register = Register::of(number);
+        let value = &mut self.values[number as usize];
         match random.u8(..20) {
             0 => drop(register.stop()),
             1 => drop(register.stop().get().unwrap()),
@@ -177,7 +180,8 @@ pub(crate) fn seeds(rounds: u64) -> std::ops::Range<u64> {
 fn run(builder: &RuntimeBuilder, rounds: u64) {
     let mut model = Model::default();
     for seed in seeds(rounds) {
-        let (rt, mut random) = (builder.clone().init().unwrap(), fastrand::Rng::with_seed(seed));
+        let rt = builder.clone().init().unwrap();
+        let mut random = fastrand::Rng::with_seed(seed);
         for batch in 0..20 {
             let calls: Vec<_> = (0..random.usize(1..40)).map(|_| model.step(&mut random)).collect();
             for (at, (call, expected)) in calls.into_iter().enumerate() {
@@ -193,7 +197,8 @@ fn run(builder: &RuntimeBuilder, rounds: u64) {
             assert!(rt.drain(crate::processes::PATIENCE), "seed {seed}");
         }
     }
-    let (rt, mut received) = (builder.clone().init().unwrap(), (0, 0));
+    let rt = builder.clone().init().unwrap();
+    let mut received = (0, 0);
     wait_until("all messages arrive", || {
         let (one, other) = rt.get((Tally::of(0).read(), Tally::of(1).read())).unwrap();
         received = (one.0 + other.0, one.1.wrapping_add(other.1));

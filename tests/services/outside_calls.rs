@@ -154,7 +154,8 @@ both! {
 
 #[test]
 fn ids_answers_and_failures_survive_a_restart() {
-    let (folder, (provider, payer)) = (tempfile::tempdir().unwrap(), payer());
+    let folder = tempfile::tempdir().unwrap();
+    let (provider, payer) = payer();
     let rt = in_folder(folder.path());
     recover(&provider);
     rt.get(payer.idempotent("a").pay(0)).unwrap();
@@ -198,8 +199,8 @@ fn a_service_starts_despite_a_message_that_ends_it() {
         let payers = if folder.join("up").exists() { payers_of(&folder) } else { tell_a_crash(&folder) };
         return assert_only_the_crash_is_set_aside(&rt, &payers);
     }
-    let (folder, mut service) =
-        (tempfile::tempdir().unwrap(), std::process::Command::new(std::env::current_exe().unwrap()));
+    let folder = tempfile::tempdir().unwrap();
+    let mut service = std::process::Command::new(std::env::current_exe().unwrap());
     service
         .args(["--exact", "outside_calls::a_service_starts_despite_a_message_that_ends_it"])
         .env(FOLDER, folder.path());
@@ -208,7 +209,8 @@ fn a_service_starts_despite_a_message_that_ends_it() {
 
 #[test]
 fn a_cluster_sets_a_message_aside_that_ends_its_host() {
-    let (cluster, provider) = (actinic::cluster::Cluster::local(1).unwrap(), tempfile::tempdir().unwrap());
+    let cluster = actinic::cluster::Cluster::local(1).unwrap();
+    let provider = tempfile::tempdir().unwrap();
     let rt = crate::on_cluster(&cluster);
     assert_only_the_crash_is_set_aside(&rt, &tell_a_crash(provider.path()));
 }

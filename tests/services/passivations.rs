@@ -102,19 +102,24 @@ fn call_randomly(seed: u64, mut random: fastrand::Rng, is_over: &AtomicBool) -> 
 
 /// One round with so many entities. `meanwhile` runs under the load.
 fn run(builder: &RuntimeBuilder, (seed, count): (u64, u64), hooks_max: u64, meanwhile: impl FnOnce()) {
-    let (rt, mut random) = (builder.clone().init().unwrap(), fastrand::Rng::with_seed(seed));
+    let rt = builder.clone().init().unwrap();
+    let mut random = fastrand::Rng::with_seed(seed);
     let shoppers: Vec<_> = (0..count).map(|number| Shopper::of((seed, number))).collect();
     let visit_all = || rt.get(shoppers.iter().map(ShopperHandle::visit).collect::<Vec<_>>()).unwrap().len() as u64;
-    let (is_over, mut visits) = (AtomicBool::new(false), visit_all());
+    let is_over = AtomicBool::new(false);
+    let mut visits = visit_all();
     std::thread::scope(|threads| {
         let spawn = |_| {
-            let (rt, random, is_over) = (&rt, random.fork(), &is_over);
+            let rt = &rt;
+            let random = random.fork();
+            let is_over = &is_over;
             threads.spawn(move || {
                 let _entered = rt.enter();
                 call_randomly(seed, random, is_over)
             })
         };
-        let (callers, over): (Vec<_>, _) = ((0..CALLERS).map(spawn).collect(), crate::faults::Raise(&is_over));
+        let callers: Vec<_> = (0..CALLERS).map(spawn).collect();
+        let over = crate::faults::Raise(&is_over);
         meanwhile();
         drop(over);
         visits += callers.into_iter().map(|caller| caller.join().unwrap()).sum::<u64>();
@@ -146,12 +151,15 @@ fn passivations_under_load_agree_with_the_model() {
     let builder = Runtime::builder().num_cpus(2).worker_threads_max(32).storage(folder_url(folder.path()));
     // Without task events, inline calls are lazy.
     let with_events = |seed| builder.clone().task_events(if seed % 2 == 0 { 0 } else { 10_000 });
-    seeds(9).for_each(|seed| run(&with_events(seed), (seed, 300), 3 * (32 / 6), || {}));
+    for seed in seeds(9) {
+        run(&with_events(seed), (seed, 300), 3 * (32 / 6), || {});
+    }
 }
 
 #[test]
 fn passivations_and_moves_under_load_agree_with_the_model() {
-    let (mut cluster, folder) = (Cluster::local(1).unwrap(), tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::local(1).unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let builder = Runtime::builder().address(cluster.address()).storage(folder_url(folder.path()));
     for seed in seeds(3) {
         cluster.add_node(&[("CPU", 1.0)]).unwrap();
@@ -213,7 +221,8 @@ impl Upload {
 
 #[test]
 fn a_drain_of_a_node_reports_its_busy_entities() {
-    let (mut cluster, file) = (Cluster::local(2).unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let mut cluster = Cluster::local(2).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
     let rt = crate::on_cluster(&cluster);
     let uploads: Vec<_> = (0..24).map(|number| Upload::of((file.path().to_owned(), number)).run()).collect();
     wait_until("all have begun", || lines(file.path()).len() == uploads.len());
@@ -255,7 +264,8 @@ impl LongPoll {
 // Guarantee: A drain hands its entities over to another job of the namespace, also if that starts during the drain.
 #[test]
 fn a_job_that_starts_during_a_drain_takes_over() {
-    let (cluster, file) = (Cluster::local(1).unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let cluster = Cluster::local(1).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
     let old = crate::on_cluster(&cluster);
     let _upload = Upload::of((file.path().to_owned(), 0)).run();
     wait_until("it has begun", || !lines(file.path()).is_empty());

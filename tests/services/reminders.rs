@@ -93,7 +93,9 @@ both! {
     fn a_reminder_answers_a_kept_reply_during_a_drain(rt: Runtime) {
         let calls = [1, 2, 3, 4].map(|id| Payment::of(id).wait_for_drain());
         assert!(rt.drain(PATIENCE));
-        calls.iter().for_each(|call| call.get().unwrap());
+        for call in &calls {
+            call.get().unwrap();
+        }
     }
 
     // Guarantee: Once the replacement or the cancel of a reminder is part of a write, its due ticks no longer start. A replacement by a

@@ -164,7 +164,8 @@ async fn debiting(mut steps: Steps, gate: PathBuf) -> Result<(), StepError> {
 
 #[test]
 fn the_answers_of_a_step_are_deleted_with_its_end() {
-    let (folder, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let outside = tempfile::tempdir().unwrap();
     let gate = outside.path().join("gate");
     // Returns the number of lasting rows after `work`. An answer has two, and a mark.
     let lasting_after = |work: &dyn Fn()| {

@@ -71,7 +71,9 @@ both! {
 /// Makes ten transfers in a new runtime, and waits until all of `total` have arrived.
 fn transfer_in(url: &str, total: i64) -> Runtime {
     let rt = Runtime::builder().storage(url).init().unwrap();
-    (0..10).for_each(|_| _ = rt.get(Account::of(1).transfer(2, 1)).unwrap());
+    for _ in 0..10 {
+        rt.get(Account::of(1).transfer(2, 1)).unwrap();
+    }
     wait_until("the transfers arrive", || rt.get(Account::of(2).balance()) == Ok(OPENING_BALANCE + total));
     rt
 }
@@ -81,7 +83,8 @@ fn transfer_in(url: &str, total: i64) -> Runtime {
 fn a_service_moves_from_sqlite_to_postgresql() {
     let Some(server) = crate::postgres::Server::start("a_service_moves_from_sqlite_to_postgresql") else { return };
     let folder = tempfile::tempdir().unwrap();
-    let (from, to) = (folder_url(folder.path()), server.url());
+    let from = folder_url(folder.path());
+    let to = server.url();
     let refusal = || Store::copy(&from, &to, "default").unwrap_err().to_string();
     assert!(refusal().contains("does not exist"));
     for total in [10, 20, 30, 40] {

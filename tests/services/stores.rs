@@ -23,7 +23,8 @@ use crate::{
 fn survives_restarts(builder: &RuntimeBuilder) {
     for run in 0..3 {
         let rt = builder.clone().init().unwrap();
-        let (diary, topic) = (Diary::of("ada"), DurableTopic::<u64>::new("runs"));
+        let diary = Diary::of("ada");
+        let topic = DurableTopic::<u64>::new("runs");
         assert_eq!(rt.get(diary.entries()).unwrap().len(), 300 * run);
         rt.get((0..300).map(|number| diary.write(number.to_string())).collect::<Vec<_>>()).unwrap();
         rt.get((0..1_500).map(|number| topic.publish(1_500 * run as u64 + number)).collect::<Vec<_>>()).unwrap();
@@ -68,7 +69,9 @@ fn a_program_that_returns_delivers_its_calls_to_durable_entities() {
         for run in 0..3 {
             let rt = builder.clone().init().unwrap();
             assert_eq!(rt.get(Diary::of("ada").entries()).unwrap().len(), 1_000 * run);
-            (0..1_000).for_each(|number| drop(Diary::of("ada").write(number.to_string())));
+            for number in 0..1_000 {
+                drop(Diary::of("ada").write(number.to_string()));
+            }
         }
     }
 }
@@ -257,7 +260,9 @@ fn a_write_with_an_old_epoch_has_no_effect() {
 #[test]
 fn events_write_no_more_than_in_proportion_to_their_size() {
     let (store, rt) = Controlled::with_runtime("controlled:events");
-    (0..3_000).for_each(|_| rt.get(Diary::of("ada").write("x".repeat(100))).unwrap());
+    for _ in 0..3_000 {
+        rt.get(Diary::of("ada").write("x".repeat(100))).unwrap();
+    }
     let (bytes, rows) = store.with(|disk| (disk.bytes, disk.rows.len()));
     assert!(bytes < 5 * 3_000 * 100 && rows < 3_000, "{bytes} bytes, {rows} rows");
 }

@@ -230,7 +230,9 @@ fn a_traceparent_goes_through_each_kind_of_message() {
             assert!(all.iter().all(|span| span["traceId"] == TRACE && span["traceState"] == "a=1,b=2"), "{all:#?}");
             assert_eq!(attribute(all[0], "user")["stringValue"], "ada l", "{mode}: {name}");
         }
-        untraced.iter().for_each(|name| assert_eq!(ancestry(&spans, name).unwrap().len(), 1, "{mode}: {name}"));
+        for name in &untraced {
+            assert_eq!(ancestry(&spans, name).unwrap().len(), 1, "{mode}: {name}");
+        }
         assert_eq!(ancestry(&spans, "rooted").unwrap()[2]["name"], "GET /look");
         let servers: Vec<_> = spans.values().filter(|span| span["kind"] == 2 && span["traceId"] == TRACE).collect();
         assert_eq!(servers.len(), 1, "{servers:#?}");

@@ -124,7 +124,8 @@ impl Member {
             1 => ("local", Leaf::Plain(spawn_actor_with(plain.mailbox(2 * STEPS), || PlainLeaf).unwrap())),
             _ => ("remote", Leaf::Plain(spawn_remote_actor(plain, PlainLeaf).unwrap())),
         };
-        let (file, exit) = (file.with_extension(kind), on_handle!(leaf, watch));
+        let file = file.with_extension(kind);
+        let exit = on_handle!(leaf, watch);
         Self { leaf, file, exit, steps: Vec::new(), answers: Vec::new() }
     }
 
@@ -154,7 +155,8 @@ impl Member {
 
     /// The actor must have been stopped or killed.
     async fn check(self) {
-        let (steps, place) = (&self.steps, format!("{}: {:?}", self.file.display(), self.steps));
+        let steps = &self.steps;
+        let place = format!("{}: {:?}", self.file.display(), self.steps);
         let end = steps.iter().position(|step| matches!(step, Step::Stop | Step::Kill)).unwrap();
         let is_killed = steps.contains(&Step::Kill);
         let exit = self.exit.get_timeout(PATIENCE).expect(&place);
@@ -203,12 +205,15 @@ fn pause(us_max: u64, random: &mut Rng) {
 
 fn check_all(members: impl IntoIterator<Item = Member>) {
     let executor = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    members.into_iter().for_each(|member| executor.block_on(member.check()));
+    for member in members {
+        executor.block_on(member.check());
+    }
 }
 
 fn round(rt: &Runtime, folder: &Path, seed: u64) {
     let random = &mut Rng::with_seed(seed);
-    let (tree, count) = (random_tree(rt, random), random.usize(2..7));
+    let tree = random_tree(rt, random);
+    let count = random.usize(2..7);
     let spawn =
         |at| Member::spawn(&tree[random.usize(..tree.len())], &folder.join(format!("seed-{seed}-{at}")), random);
     let mut members: Vec<_> = (0..count).map(spawn).collect();
@@ -224,7 +229,9 @@ fn round(rt: &Runtime, folder: &Path, seed: u64) {
         pause(pause_us_max, random);
     }
     for member in &mut members {
-        [Step::Call, Step::Stop].into_iter().skip(random.usize(..2)).for_each(|step| member.apply(step));
+        for step in [Step::Call, Step::Stop].into_iter().skip(random.usize(..2)) {
+            member.apply(step);
+        }
     }
     check_all(members);
     tree[0].stop();
@@ -232,13 +239,17 @@ fn round(rt: &Runtime, folder: &Path, seed: u64) {
 
 #[test]
 fn a_message_right_after_a_kill_does_not_run() {
-    let (rt, folder, random) = (crate::embedded(), tempfile::tempdir().unwrap(), &mut Rng::with_seed(1));
+    let rt = crate::embedded();
+    let folder = tempfile::tempdir().unwrap();
+    let random = &mut Rng::with_seed(1);
     let supervisor = rt.supervisor().start().unwrap();
     for at in 0..3_000 {
         let mut member = Member::spawn(&supervisor, &folder.path().join(at.to_string()), random);
         member.apply(Step::Call);
         pause(200, random);
-        [Step::Kill, Step::Call].into_iter().for_each(|step| member.apply(step));
+        for step in [Step::Kill, Step::Call] {
+            member.apply(step);
+        }
         check_all([member]);
     }
 }

@@ -177,7 +177,8 @@ fn upcast_price(price: &mut Price, call: Stored<'_>) -> Result<bool, TaskError> 
 fn the_calls_of_an_earlier_version_are_upcast_once() {
     let cluster = Cluster::local(1).unwrap();
     let _rt = on_cluster(&cluster);
-    let (newer, price) = (NewerBuild::start(&cluster, "2"), Price::of(0));
+    let newer = NewerBuild::start(&cluster, "2");
+    let price = Price::of(0);
     assert_eq!(price.raise(5).get(), Ok(()));
     let error = price.try_raise(1).get().unwrap_err();
     assert!(!error.is_safe_to_retry() && error.to_string().contains("has taken effect"), "{error}");
@@ -250,7 +251,9 @@ counter!(MadeAsync(durable, entity_name = "swap-new-events"), async);
 fn a_changed_kind_of_class_or_method_loses_nothing() {
     let cluster = Cluster::local(1).unwrap();
     let rt = on_cluster(&cluster);
-    (1..=3).for_each(|sum| assert_eq!(WithEvents::of(0).add().get(), Ok(sum)));
+    for sum in 1..=3 {
+        assert_eq!(WithEvents::of(0).add().get(), Ok(sum));
+    }
     let newer = NewerBuild::start(&cluster, "1");
     assert_eq!(WithEvents::of(0).add().get(), Ok(4));
     for sum in 1..=5 {
@@ -276,7 +279,8 @@ impl TryFrom<PathBuf> for ExistingFile {
 
 #[test]
 fn a_repeated_call_that_no_longer_fits_may_have_run() {
-    let (cluster, file) = (Cluster::local(1).unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let cluster = Cluster::local(1).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
     let _rt = on_cluster(&cluster);
     let error = Price::of(0).lose_host(ExistingFile(file.path().to_owned())).get().unwrap_err();
     assert!(error.to_string().contains("may have run"), "{error}");
@@ -291,7 +295,9 @@ fn a_job_without_hosts_moves_no_entity() {
     let cluster = Cluster::local(1).unwrap();
     let service = on_cluster(&cluster);
     let tool = Runtime::builder().address(cluster.address()).host_entities(false).init().unwrap();
-    (1..=100).for_each(|round| assert_eq!(counts(&tool), [round; 200]));
+    for round in 1..=100 {
+        assert_eq!(counts(&tool), [round; 200]);
+    }
     assert!(tool.drain(PATIENCE));
     assert_eq!(counts(&service), [101; 200]);
 }
@@ -345,9 +351,11 @@ impl Cashier {
 // Also tested by `a_host_stays_until_the_last_dependent_has_ended`.
 #[test]
 fn jobs_that_drain_together_deliver_their_hooks() {
-    let (cluster, mut expected) = (Cluster::local(1).unwrap(), OPENING_BALANCE);
+    let cluster = Cluster::local(1).unwrap();
+    let mut expected = OPENING_BALANCE;
     for seed in crate::model::seeds(3) {
-        let (mut random, together) = (fastrand::Rng::with_seed(seed), std::sync::Barrier::new(3));
+        let mut random = fastrand::Rng::with_seed(seed);
+        let together = std::sync::Barrier::new(3);
         let job = |delay| {
             let rt = on_cluster(&cluster);
             let _entered = rt.enter();
@@ -363,7 +371,9 @@ fn jobs_that_drain_together_deliver_their_hooks() {
         });
         expected += 6;
         let rt = on_cluster(&cluster);
-        (0..16).for_each(|account| assert_eq!(Account::of(account).deposit(0).get(), Ok(expected), "seed {seed}"));
+        for account in 0..16 {
+            assert_eq!(Account::of(account).deposit(0).get(), Ok(expected), "seed {seed}");
+        }
         assert!(rt.drain(PATIENCE));
     }
 }
@@ -375,9 +385,12 @@ fn jobs_that_drain_together_deliver_their_hooks() {
 fn a_client_waits_while_the_last_job_drains() {
     let cluster = Cluster::local(1).unwrap();
     let client = Runtime::builder().address(cluster.address()).host_entities(false).init().unwrap();
-    let (paid, is_done, topic) = (AtomicI64::new(0), AtomicBool::new(false), || DurableTopic::<u8>::new("news"));
+    let paid = AtomicI64::new(0);
+    let is_done = AtomicBool::new(false);
+    let topic = || DurableTopic::<u8>::new("news");
     let start_service = || {
-        let (service, before) = (on_cluster(&cluster), paid.load(Ordering::Relaxed));
+        let service = on_cluster(&cluster);
+        let before = paid.load(Ordering::Relaxed);
         // A subscription reports an error after nine quick interruptions without a message.
         topic().publish(0).get().unwrap();
         wait_until("the client is served", || paid.load(Ordering::Relaxed) > before + 20);

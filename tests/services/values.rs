@@ -40,7 +40,9 @@ fn all_shapes_read_back_from_each_encoding() {
     Shapes::values(SEED).take(5_000).for_each(assert_reads_back);
     let options = [None, Some(None), Some(Some("ada".to_owned()))];
     for name in &options {
-        options.iter().for_each(|plain| assert_reads_back(Patch { name: name.clone(), plain: plain.clone() }));
+        for plain in &options {
+            assert_reads_back(Patch { name: name.clone(), plain: plain.clone() });
+        }
     }
 }
 
@@ -196,7 +198,9 @@ fn store_by_each_path() {
             Gallery::of("reminders").remind(&at.to_string(), Duration::ZERO).set(at, shape),
             DurableTopic::new("shapes").publish(shape.clone()),
         ];
-        written.iter().for_each(|written| written.get().unwrap());
+        for written in &written {
+            written.get().unwrap();
+        }
     }
 }
 
@@ -208,7 +212,9 @@ fn assert_each_path_loads() {
         assert_eq!(all(), shapes, "{path}");
     }
     let mut replay = DurableTopic::<Shape>::new("shapes").replay(0).unwrap();
-    shapes.iter().for_each(|shape| assert_eq!(replay.recv().unwrap(), *shape));
+    for shape in &shapes {
+        assert_eq!(replay.recv().unwrap(), *shape);
+    }
 }
 
 #[test]
@@ -263,7 +269,9 @@ both! {
 
     fn all_shapes_survive_in_checkpoints_and_call_logs(rt: Runtime) {
         let album = Album::remote();
-        samples().iter().for_each(|shape| rt.get(album.add(shape)).unwrap());
+        for shape in &samples() {
+            rt.get(album.add(shape)).unwrap();
+        }
         rt.get(album.crash()).unwrap_err();
         assert_eq!(rt.get(album.all()).unwrap(), samples());
     }

@@ -142,10 +142,13 @@ fn routes(config: &mut actix_web::web::ServiceConfig) {
 
 impl Service {
     fn start(rt: &Runtime) -> Self {
-        let (folder, listener) = (tempfile::tempdir().unwrap(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-        let (notes, desk) = (Notes::remote(), Desk::options().name("front").remote(folder.path().to_owned()));
+        let folder = tempfile::tempdir().unwrap();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let notes = Notes::remote();
+        let desk = Desk::options().name("front").remote(folder.path().to_owned());
         rt.get(desk.check(1)).unwrap();
-        let (address, (stop, stopped)) = (listener.local_addr().unwrap(), oneshot::channel());
+        let address = listener.local_addr().unwrap();
+        let (stop, stopped) = oneshot::channel();
         let (rt, shared) = (rt.clone(), (Requests::new(rt), notes.clone(), desk.clone()));
         let app = move || {
             App::new()

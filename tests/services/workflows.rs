@@ -86,7 +86,8 @@ both! {
 #[test]
 fn a_run_waits_through_a_drain_and_a_restart() {
     let folder = tempfile::tempdir().unwrap();
-    let (rt, log) = (in_folder(folder.path()), folder.path().join("log"));
+    let rt = in_folder(folder.path());
+    let log = folder.path().join("log");
     order("a").start((log.clone(), Duration::MAX, 0));
     wait_until("it waits", || {
         block_on(order("a").status()) == Ok(Status::Running { step: "address".to_owned(), error: None })
@@ -100,7 +101,8 @@ fn a_run_waits_through_a_drain_and_a_restart() {
 
 #[test]
 fn a_step_keeps_its_key_when_its_process_is_killed() {
-    let (cluster, log) = (actinic::cluster::Cluster::local(1).unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let cluster = actinic::cluster::Cluster::local(1).unwrap();
+    let log = tempfile::NamedTempFile::new().unwrap();
     let _rt = crate::on_cluster(&cluster);
     instalments("a").start(log.path().to_owned());
     block_on(instalments("a").result()).unwrap();
@@ -128,7 +130,8 @@ fn a_renamed_step_does_not_run_twice() {
         steps.signal("go", Duration::MAX).await
     }
 
-    let (rt, log) = (crate::embedded(), tempfile::NamedTempFile::new().unwrap());
+    let rt = crate::embedded();
+    let log = tempfile::NamedTempFile::new().unwrap();
     changing("a").start(log.path().to_owned());
     wait_until(
         "it waits",
@@ -189,7 +192,8 @@ fn open_runs_make_up_for_added_steps() {
         steps.run("ship", |key| post(&log, "ship", key, 0)).await
     }
 
-    let (_rt, folder) = (crate::embedded(), tempfile::tempdir().unwrap());
+    let _rt = crate::embedded();
+    let folder = tempfile::tempdir().unwrap();
     let log = |id: &str| folder.path().join(id);
     for id in ["good", "fraud"] {
         growing(id).start((log(id), id == "fraud"));
@@ -216,14 +220,15 @@ fn open_runs_make_up_for_added_steps() {
 fn a_signal_that_no_run_takes_is_logged() {
     const LOG: &str = "ACTINIC_TEST_LATE_SIGNAL";
     if let Ok(log) = std::env::var(LOG) {
-        let (rt, run) = (crate::embedded(), order("a"));
+        let rt = crate::embedded();
+        let run = order("a");
         rt.get([run.signal("early", ()), run.start((log.into(), Duration::ZERO, 0))]).unwrap();
         block_on(run.result()).unwrap();
         rt.get(run.signal("address", "harbour".to_owned())).unwrap();
         return assert!(rt.drain(crate::processes::PATIENCE));
     }
-    let (mut program, log) =
-        (std::process::Command::new(std::env::current_exe().unwrap()), tempfile::NamedTempFile::new().unwrap());
+    let mut program = std::process::Command::new(std::env::current_exe().unwrap());
+    let log = tempfile::NamedTempFile::new().unwrap();
     program.args(["--exact", "workflows::a_signal_that_no_run_takes_is_logged", "--nocapture"]);
     let printed = String::from_utf8(program.env(LOG, log.path()).output().unwrap().stderr).unwrap();
     for name in ["early", "address"] {

@@ -166,7 +166,8 @@ async fn a_single_replica_keeps_the_books(sim: Simulation) {
 #[actinic::test(seeds = 10)]
 async fn entities_that_await_each_other_get_a_deadlock(sim: Simulation) {
     sim.heal().await;
-    let (ids, start) = ([0; 3].map(|_| sim.random(0..1 << 40)), sim.elapsed());
+    let ids = [0; 3].map(|_| sim.random(0..1 << 40));
+    let start = sim.elapsed();
     let ask = |at: usize| sim.request(async move { Account::of(ids[at]).ask(ids[(at + 1) % 3]).await });
     let errors: Vec<_> = join_all((0..3).map(ask)).await.into_iter().filter_map(|asked| asked.unwrap().err()).collect();
     assert!(

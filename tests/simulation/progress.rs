@@ -50,9 +50,9 @@ impl Feed {
     }
 
     fn send(&mut self, numbers: HashSet<u64>) {
-        (0..20)
-            .filter(|number| numbers.contains(number))
-            .for_each(|number| drop(Feed::of(1_u64).tell().publish(number, numbers.clone())));
+        for number in (0..20).filter(|number| numbers.contains(number)) {
+            drop(Feed::of(1_u64).tell().publish(number, numbers.clone()));
+        }
     }
 
     /// Every third attempt fails, and so does each one with the number 7.

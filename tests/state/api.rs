@@ -12,7 +12,8 @@ use crate::{
 #[test]
 fn rows_describe_a_known_program_embedded_and_on_a_cluster() {
     on_both(Runtime::builder(), |rt| {
-        let (known, state) = (known(rt), rt.state());
+        let known = known(rt);
+        let state = rt.state();
         let count = |filters| rows::<TaskRow>(&state, filters).len();
         assert_eq!(["", "name=square state=finished", "state=queued", "state=running"].map(count), [24, 10, 5, 2]);
         let [waiting] = &rows::<TaskRow>(&state, "state=waiting")[..] else { panic!() };
@@ -56,7 +57,8 @@ fn rows_describe_a_known_program_embedded_and_on_a_cluster() {
 #[test]
 fn tasks_and_actors_are_ended_by_the_beginning_of_their_id() {
     on_both(Runtime::builder(), |rt| {
-        let (known, state) = (known(rt), rt.state());
+        let known = known(rt);
+        let state = rt.state();
         let task = known.sleeping.id().task.to_string();
         state.cancel_task(&task[..8]).unwrap();
         assert!(known.sleeping.get().unwrap_err().is_cancelled() && known.waiting.get().is_err());
@@ -86,9 +88,11 @@ fn each_failed_input_of_a_map_is_listed_and_counted_once() {
 
 #[test]
 fn force_ends_a_task_that_has_ignored_its_cancel() {
-    let (cluster, folder) = (Cluster::local(1).unwrap(), tempfile::tempdir().unwrap());
+    let cluster = Cluster::local(1).unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let rt = connect(cluster.address());
-    let (stuck, state) = (holds.remote(folder.path().to_owned()), rt.state());
+    let stuck = holds.remote(folder.path().to_owned());
+    let state = rt.state();
     wait_until("it runs", || !here(folder.path()).is_empty());
     let id = stuck.id().task.to_string();
     state.cancel_task(&id).unwrap();
@@ -105,7 +109,8 @@ fn counts_are_exact_and_dropped_events_are_counted() {
         fails.remote().get().unwrap_err();
         let state = rt.state();
         wait_for_counts(&state, [0, 0, 0, 20_000, 1, 0]);
-        let (mut query, mut ids) = (StateQuery::new().limit(30), BTreeSet::new());
+        let mut query = StateQuery::new().limit(30);
+        let mut ids = BTreeSet::new();
         let last = loop {
             let page = state.list::<TaskRow>(&query).unwrap();
             assert!(page.rows.iter().all(|task| ids.insert(task.id)));
@@ -120,9 +125,11 @@ fn counts_are_exact_and_dropped_events_are_counted() {
 
 #[test]
 fn a_lost_attempt_and_its_worker_are_listed() {
-    let (cluster, folder) = (Cluster::local(1).unwrap(), tempfile::tempdir().unwrap());
+    let cluster = Cluster::local(1).unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let rt = connect(cluster.address());
-    let (task, state) = (holds.remote(folder.path().to_owned()), rt.state());
+    let task = holds.remote(folder.path().to_owned());
+    let state = rt.state();
     wait_until("it runs", || here(folder.path()).len() == 1);
     let pid = here(folder.path()).pop_first().unwrap();
     wait_until("`ps` shows the function", || {
@@ -154,7 +161,8 @@ fn the_history_of_an_ended_cluster_or_runtime_can_be_read() {
         };
         rt.get((0..50).map(|n| square.remote(n)).collect::<Vec<_>>()).unwrap();
         wait_until("all are counted", || rt.stats().tasks_finished == 50);
-        let (live, _unfinished) = (rt.state(), square.remote(crate::program::sleeps.remote()));
+        let live = rt.state();
+        let _unfinished = square.remote(crate::program::sleeps.remote());
         drop((rt, cluster));
         assert!(matches!(live.snapshot(), Err(StateError::Ended(_))));
         let state = State::open(folder.path()).unwrap();
@@ -196,7 +204,8 @@ fn the_stop_of_an_actor_is_no_failed_task() {
     }
 
     on_both(Runtime::builder(), |rt| {
-        let (quiet, state) = (Quiet::remote(), rt.state());
+        let quiet = Quiet::remote();
+        let state = rt.state();
         rt.get((quiet.ping(), quiet.stop())).unwrap();
         // Its row arrives after any row of the stop.
         assert!(quiet.ping().get().is_err());

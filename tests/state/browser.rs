@@ -46,7 +46,8 @@ fn post(url: &str, body: &Value) -> Value {
 impl Browser {
     pub(crate) fn open(test: &str, link: &str) -> Option<Self> {
         has_tool(test, "chromedriver").then_some(())?;
-        let (folder, mut launch) = (tempfile::tempdir().unwrap(), Command::new("sh"));
+        let folder = tempfile::tempdir().unwrap();
+        let mut launch = Command::new("sh");
         launch.args(["-c", LAUNCH]).process_group(0).env("TMPDIR", folder.path()).env("HOME", folder.path());
         let mut driver = launch.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(driver.stdout.as_mut().unwrap()).lines().map(Result::unwrap);
@@ -227,7 +228,9 @@ fn a_failing_driver() {
         let fragile = Fragile::options().max_restarts(2).remote();
         let origin = fails.remote();
         let dependents: Vec<_> = (0..3).map(|_| square.remote(&origin)).collect();
-        dependents.iter().for_each(|dependent| _ = dependent.get().unwrap_err());
+        for dependent in &dependents {
+            dependent.get().unwrap_err();
+        }
         fragile.work(false).get().unwrap();
         fragile.raw().restart();
         wait_until("it has restarted", || rt.state().snapshot().unwrap().actors[0].restarts == 1);
@@ -294,7 +297,9 @@ fn publish_like_the_libraries() {
     let labelled = |name, labels: &[(&str, &str)]| {
         labels.iter().fold(Gauge::new(name, ""), |gauge, (label, value)| gauge.with(label, value))
     };
-    let (model, pipeline, search) = (("deployment", "model"), ("pipeline", "1"), ("search", "1"));
+    let model = ("deployment", "model");
+    let pipeline = ("pipeline", "1");
+    let search = ("search", "1");
     for (name, labels, value) in [
         ("serve_replicas", &[model][..], 2.0),
         ("serve_target_replicas", &[model], 3.0),

@@ -61,9 +61,11 @@ fn a_submitted_job_is_inspected_and_ended() {
         .ends_with("the clerk is here"));
 
     let first = |words: &str| json(&machine, &format!("list {words}"))["rows"][0].clone();
-    let (waiting, actor) = (first("tasks -F state=waiting")["id"].clone(), first("actors"));
-    let (waiting, clerk, worker) =
-        (&waiting.as_str().unwrap()[..8], &actor["id"].as_str().unwrap()[..8], actor["worker"].as_str().unwrap());
+    let waiting = first("tasks -F state=waiting")["id"].clone();
+    let actor = first("actors");
+    let waiting = &waiting.as_str().unwrap()[..8];
+    let clerk = &actor["id"].as_str().unwrap()[..8];
+    let worker = actor["worker"].as_str().unwrap();
     for (words, expected) in [
         ("list tasks --filter state=failed".to_owned(), "on purpose <img"),
         ("list nodes --format yaml".to_owned(), "is_head: true"),
@@ -157,7 +159,8 @@ fn a_stop_gives_the_children_of_a_shell_time_to_end() {
 #[test]
 fn with_several_clusters_each_command_names_its_own() {
     let machine = Machine::new();
-    let (one, other) = (machine.start("--head"), machine.start("--head --dashboard 127.0.0.1:0"));
+    let one = machine.start("--head");
+    let other = machine.start("--head --dashboard 127.0.0.1:0");
     assert!(machine.run("list nodes").text.contains("several clusters run here"));
     machine
         .run(&format!("list nodes --cluster {}", one.name))

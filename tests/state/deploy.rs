@@ -15,9 +15,12 @@ fn deployed(name: &str) -> String {
 
 /// Runs a validator in a folder with these files. Returns its output.
 fn validate(test: &str, words: &str, files: &[(&str, String)]) -> Option<String> {
-    let (words, folder): (Vec<_>, _) = (words.split(' ').collect(), tempfile::tempdir().unwrap());
+    let words: Vec<_> = words.split(' ').collect();
+    let folder = tempfile::tempdir().unwrap();
     has_tool(test, words[0]).then_some(())?;
-    files.iter().for_each(|(name, text)| fs::write(folder.path().join(name), text).unwrap());
+    for (name, text) in files {
+        fs::write(folder.path().join(name), text).unwrap();
+    }
     let mut validator = Command::new(words[0]);
     validator.args(&words[1..]).current_dir(folder.path());
     let output = output_of(validator);
@@ -39,8 +42,8 @@ fn alerts_and_grafana_queries_are_valid() {
         ("actinic-token", "token".to_owned()),
     ];
     validate("alerts_and_grafana_queries_are_valid", "promtool check config prometheus.yml", &files);
-    let (used, documented) =
-        (grafana + &deployed("alerts.yml"), fs::read_to_string(project_file("docs/reference/metrics.md")).unwrap());
+    let used = grafana + &deployed("alerts.yml");
+    let documented = fs::read_to_string(project_file("docs/reference/metrics.md")).unwrap();
     for name in used.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| word.starts_with("actinic_")) {
         assert!(documented.contains(&format!("`{name}`")), "there is no metric {name}");
     }

@@ -22,7 +22,8 @@ use crate::{
 
 /// Sends `head`, which lacks only its last line. Returns the status, and the whole response.
 fn send(address: SocketAddr, head: &str) -> (u16, String) {
-    let (mut stream, mut response) = (TcpStream::connect(address).unwrap(), String::new());
+    let mut stream = TcpStream::connect(address).unwrap();
+    let mut response = String::new();
     let _ = write!(stream, "{head}\r\nConnection: close\r\n\r\n");
     let _ = stream.read_to_string(&mut response);
     (response.get(9..12).and_then(|status| status.parse().ok()).unwrap_or(0), response)
@@ -38,13 +39,17 @@ fn call(address: SocketAddr, request: &str, credential: &str) -> (u16, String) {
 #[test]
 fn each_kind_is_served_as_its_openapi_description_says() {
     on_both(Runtime::builder().dashboard("127.0.0.1:0"), |rt| {
-        let (known, dashboard) = (known(rt), rt.dashboard().unwrap());
-        let (address, read) = (dashboard.address(), dashboard.token(Permission::Read));
+        let known = known(rt);
+        let dashboard = rt.dashboard().unwrap();
+        let address = dashboard.address();
+        let read = dashboard.token(Permission::Read);
         let get = |path: &str| serde_json::from_str::<Value>(&call(address, &format!("GET {path}"), &read).1).unwrap();
         let paths = get("/api/v1/openapi.json")["paths"].take();
         let operations = paths.as_object().unwrap().values().flat_map(|path| path.as_object().unwrap().values());
         let mut ids = std::collections::BTreeSet::new();
-        operations.for_each(|operation| assert!(ids.insert(operation["operationId"].as_str().unwrap()), "{operation}"));
+        for operation in operations {
+            assert!(ids.insert(operation["operationId"].as_str().unwrap()), "{operation}");
+        }
         assert!(ids.contains("list_tasks") && ids.contains("kill_task"), "{ids:?}");
         for path in KINDS.iter().map(|kind| format!("/api/v1/{}", kind.name)) {
             let page = &paths[&path]["get"]["responses"]["200"]["content"]["application/json"]["schema"];
@@ -74,7 +79,8 @@ fn metrics_are_documented_and_pass_promtool() {
     let has_promtool = has_tool("metrics_are_documented_and_pass_promtool", "promtool");
     let documented = std::fs::read_to_string(project_file("docs/reference/metrics.md")).unwrap();
     on_both(Runtime::builder().dashboard("127.0.0.1:0"), |rt| {
-        let (_known, dashboard) = (known(rt), rt.dashboard().unwrap());
+        let _known = known(rt);
+        let dashboard = rt.dashboard().unwrap();
         let (_, text) = call(dashboard.address(), "GET /metrics", &dashboard.token(Permission::Read));
         let sum = |start: &str, part: &str| -> f64 {
             let lines = text.lines().filter(|line| line.starts_with(start) && line.contains(part));
@@ -109,7 +115,8 @@ fn metrics_are_documented_and_pass_promtool() {
 fn attacks_from_browsers_and_strangers_are_refused() {
     let rt = Runtime::builder().dashboard("127.0.0.1:0").init().unwrap();
     let dashboard = rt.dashboard().unwrap();
-    let (address, full) = (dashboard.address(), dashboard.token(Permission::Full));
+    let address = dashboard.address();
+    let full = dashboard.token(Permission::Full);
     for path in ["/api/v1/tasks", "/api/v1/logs", "/api/v1/live", "/metrics", "/api/v1/openapi.json", "/../Cargo.toml"]
     {
         assert_eq!(

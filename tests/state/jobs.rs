@@ -47,7 +47,9 @@ fn ones(len: usize) -> Vec<u64> {
 #[remote]
 fn adds_later(tally: TallyHandle) {
     tally.add(slow_one.remote());
-    (1..20).for_each(|_| drop(tally.add(vec![1])));
+    for _ in 1..20 {
+        drop(tally.add(vec![1]));
+    }
 }
 
 #[remote]
@@ -84,16 +86,21 @@ fn a_driver() {
             let first =
                 if program == "leaves" { ones.remote(1) } else { ones.options().resource("none", 1.0).remote(1) };
             tally.add(first);
-            (1..20).for_each(|_| drop(tally.add(vec![1])));
+            for _ in 1..20 {
+                drop(tally.add(vec![1]));
+            }
         }
         "leaves through a task" => {
             let tally = rt.get_actor::<TallyHandle>("tally").unwrap();
             rt.get(adds_later.remote(tally)).unwrap();
         }
         "leaves others" => {
-            let (tally, first) = (rt.get_actor::<TallyHandle>("lent").unwrap(), ones.remote(1));
+            let tally = rt.get_actor::<TallyHandle>("lent").unwrap();
+            let first = ones.remote(1);
             tally.add(first);
-            (1..20).for_each(|_| drop(tally.add(vec![1])));
+            for _ in 1..20 {
+                drop(tally.add(vec![1]));
+            }
         }
         "lends" => {
             let tally = Tally::options().name("lent").remote();
@@ -212,7 +219,8 @@ fn build_library(folder: &Path) {
 #[test]
 fn a_laptop_submits_a_program_with_its_folder_and_libraries() {
     let mut team = Team::start(4);
-    let (folder, libraries) = (team.laptop.path("project"), team.laptop.path("libraries"));
+    let folder = team.laptop.path("project");
+    let libraries = team.laptop.path("libraries");
     build_library(&libraries);
     fs::create_dir_all(folder.join("data")).unwrap();
     fs::write(folder.join("data/words.txt"), "some words").unwrap();
@@ -223,7 +231,9 @@ fn a_laptop_submits_a_program_with_its_folder_and_libraries() {
     // The heads wait for a node with a CPU, so the job cannot use the originals.
     team.end(3);
     output_of(submit).succeeds_with(&["s1"]);
-    [folder, libraries].iter().for_each(|original| fs::remove_dir_all(original).unwrap());
+    for original in &[folder, libraries] {
+        fs::remove_dir_all(original).unwrap();
+    }
     team.nodes[3] = team.node(3, env!("CARGO_BIN_EXE_actinic").as_ref());
     team.run("job logs -f s1").succeeds_with(&[r#"found Some("some words") Some("red") true"#, "a worker was here"]);
     assert_eq!(team.json("job status s1")["state"], "SUCCEEDED");
@@ -406,7 +416,8 @@ fn a_submission_over_http_is_retried_after_the_loss_of_its_node() {
     };
     assert_eq!([post("full", &[]), post("submit", &[7; 600]), post("submit", &archive)], [403, 400, 200]);
     wait_until("it has started", || team.run("job logs s1").text.contains("hello 1"));
-    let (at, pid) = (team.node_of("s1"), team.json("job status s1")["pid"].as_u64().unwrap() as u32);
+    let at = team.node_of("s1");
+    let pid = team.json("job status s1")["pid"].as_u64().unwrap() as u32;
     let log = ureq::get(url((at + 1) % 3, "/s1/log?tail=8")).header("Authorization", bearer("read"));
     team.nodes[at].0.kill().unwrap();
     wait_until("the program has ended with its node", || processes::has_ended(pid));
@@ -452,7 +463,8 @@ fn no_job_fails_while_each_node_is_replaced_by_the_next_release() {
 
 #[test]
 fn the_first_head_founds_no_cluster_without_the_others() {
-    let (machine, addresses) = (Machine::new(), addresses(2));
+    let machine = Machine::new();
+    let addresses = addresses(2);
     let mut first = machine.actinic(&format!("start --heads {} --join-wait 1", addresses.join(",")));
     first.env("ACTINIC_TOKEN", "0123456789abcdef0123456789abcdef.sha256-auto");
     output_of(first).fails_with(PATIENCE, &[&addresses[1], "refused"]);
@@ -463,7 +475,8 @@ fn the_first_head_founds_no_cluster_without_the_others() {
 fn a_generated_token_is_rotated_while_the_cluster_runs() {
     let machines = [(); 3].map(|()| Machine::new());
     let head = machines[0].start("--head --tls --num-cpus 0");
-    let (old, new) = (machines[0].token(), machines[0].run("token --new").text.trim().to_owned());
+    let old = machines[0].token();
+    let new = machines[0].run("token --new").text.trim().to_owned();
     let both = machines[1].start(&format!("--join {} --token {new} --previous-token {old}", head.address));
     let status = |address: &str, token: &str| machines[2].run(&format!("status --address {address} --token {token}"));
     for token in [&old, &new] {
@@ -491,7 +504,8 @@ fn a_rotation_does_not_cut_off_a_forgotten_node() {
 
 #[test]
 fn a_client_is_refused_by_the_successor_of_its_cluster() {
-    let (machine, address) = (Machine::new(), addresses(1).remove(0));
+    let machine = Machine::new();
+    let address = addresses(1).remove(0);
     let [old, new] = [(); 2].map(|()| machine.run("token --new").text.trim().to_owned());
     machine.start(&format!("--head --listen {address} --token {old}"));
     let client = State::connect_remote(&address, Credentials::default().token(&old)).unwrap();

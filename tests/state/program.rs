@@ -85,7 +85,9 @@ pub(crate) struct Known {
 pub(crate) fn known(rt: &Runtime) -> Known {
     let is_loud = rt.state().mode() == "cluster";
     rt.get((0..9).map(|n| square.remote(n)).collect::<Vec<_>>()).unwrap();
-    [fails.remote(), fails.remote()].iter().for_each(|failed| _ = failed.get().unwrap_err());
+    for failed in &[fails.remote(), fails.remote()] {
+        failed.get().unwrap_err();
+    }
     let objects = [large.remote(), rt.put(Bytes::from(vec![2; 2 << 20])).unwrap()];
     rt.get((square.remote(rt.put(3).unwrap()), &objects[0], reports.remote(is_loud))).unwrap();
     let group =
@@ -94,8 +96,11 @@ pub(crate) fn known(rt: &Runtime) -> Known {
     let supervisor = rt.supervisor().start().unwrap();
     let clerk = Clerk::options().name(HOSTILE).supervisor(&supervisor).max_pending_calls(10).remote();
     clerk.ping(is_loud).get().unwrap();
-    let (sleeping, stalled) = (sleeps.remote(), clerk.stall());
-    (0..5).for_each(|_| drop(clerk.ping(false)));
+    let sleeping = sleeps.remote();
+    let stalled = clerk.stall();
+    for _ in 0..5 {
+        drop(clerk.ping(false));
+    }
     let waiting = square.remote(&sleeping);
     wait_for_counts(&rt.state(), [1, 5, 2, 14, 2, 0]);
     Known { sleeping, waiting, stalled, clerk, _kept: (objects, supervisor, group) }

@@ -47,7 +47,9 @@ fn waits_for_children(folder: PathBuf) -> Result<u64, TaskError> {
 /// Submits a task after its own cancellation, and waits for it.
 #[remote]
 fn submits_late(folder: PathBuf) -> bool {
-    (0..CHILDREN).for_each(|number| fs::write(folder.join(format!("started-{number}")), "").unwrap());
+    for number in 0..CHILDREN {
+        fs::write(folder.join(format!("started-{number}")), "").unwrap();
+    }
     wait_until("the task is cancelled", actinic::is_cancelled);
     never.remote().get().unwrap_err().is_cancelled()
 }
@@ -178,7 +180,8 @@ fn writes_before_and_after_its_cancel(desk: DeskHandle, folder: PathBuf) {
 /// Otherwise the state of an actor would depend on how far the task had come.
 pub(crate) fn the_calls_of_a_cancelled_task_run(rt: &Runtime) {
     let folder = tempfile::tempdir().unwrap();
-    let (desk, path) = (Desk::remote(), folder.path().to_owned());
+    let desk = Desk::remote();
+    let path = folder.path().to_owned();
     drop(desk.hold(path.clone()));
     let task = writes_before_and_after_its_cancel.remote(desk.clone(), path.clone());
     wait_until("the task has started", || path.join("started").exists());

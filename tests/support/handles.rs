@@ -59,8 +59,10 @@ fn sets_a_timer(ticks: TicksHandle) -> bool {
 
 /// Two processes set timers and drop their handles. A third one has the last handle.
 pub(crate) fn timers_and_weak_handles_live_as_long_as_the_last_handle(rt: &Runtime) {
-    let (ticks, holder) = (Ticks::remote(), Holder::remote());
-    let (weak, ended) = (ticks.raw().downgrade(), ticks.raw().watch());
+    let ticks = Ticks::remote();
+    let holder = Holder::remote();
+    let weak = ticks.raw().downgrade();
+    let ended = ticks.raw().watch();
     assert!(rt.get(&holder.keep(Some(ticks.clone()))).unwrap());
     assert!(rt.get(&sets_a_timer.remote(ticks.clone())).unwrap());
     ticks.every(PERIOD, |ticks| drop(ticks.tick(false)));

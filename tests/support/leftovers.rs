@@ -240,7 +240,11 @@ fn fail(rt: &Runtime, argument: Argument, callee: Callee, ending: Ending) {
         Ending::Awaited => {
             rt.cancel(&pending);
             match results {
-                Results::Refs(refs) => refs.iter().for_each(|one| drop(rt.get(one).unwrap_err())),
+                Results::Refs(refs) => {
+                    for one in &refs {
+                        drop(rt.get(one).unwrap_err());
+                    }
+                }
                 Results::Stream(mut items) => drop(rt.get(&items.next().unwrap()).unwrap_err()),
             }
         }

@@ -25,7 +25,8 @@ impl Pki {
     pub(crate) fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let (folder, key) = (tempfile::tempdir().unwrap(), KeyPair::generate().unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let key = KeyPair::generate().unwrap();
         let pki = Self { folder, params, key };
         std::fs::write(pki.at("ca.pem"), pki.params.self_signed(&pki.key).unwrap().pem()).unwrap();
         pki

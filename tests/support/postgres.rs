@@ -63,7 +63,9 @@ impl Server {
 
     /// Ends the server without a checkpoint, as in a crash.
     pub(crate) fn crash(&mut self) {
-        self.shell.take().iter_mut().for_each(|shell| drop(shell.wait()));
+        if let Some(shell) = &mut self.shell.take() {
+            drop(shell.wait());
+        }
     }
 
     pub(crate) fn url(&self) -> String {

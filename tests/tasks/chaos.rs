@@ -86,7 +86,8 @@ fn panics_and_delays_hit_the_same_calls_on_both_runtimes() {
 
 #[test]
 fn calls_are_counted_across_lost_workers() {
-    let (cluster, plan) = (Cluster::local(1).unwrap(), Chaos::with_seed(0));
+    let cluster = Cluster::local(1).unwrap();
+    let plan = Chaos::with_seed(0);
     let plan = plan.every("worker", 2, Fault::LoseWorker).at_call("Clicker.click", 3, Fault::LoseResult);
     let rt = on_cluster(&cluster, &plan);
     let once = || worker.options().max_retries(0).remote().get();

@@ -9,7 +9,8 @@ fn tree(depth: u32) -> u32 {
     if depth == 0 {
         return 1;
     }
-    let (plain, other) = (tree.remote(depth - 1), tree.options().memory(1 << 20).remote(depth - 1));
+    let plain = tree.remote(depth - 1);
+    let other = tree.options().memory(1 << 20).remote(depth - 1);
     plain.get().unwrap() + other.get().unwrap() + 1
 }
 
@@ -18,7 +19,8 @@ fn tree_with_gpu(depth: u32) -> u32 {
     if depth == 0 {
         return 1;
     }
-    let (plain, other) = (tree.remote(depth - 1), tree_with_gpu.options().num_gpus(0.1).remote(depth - 1));
+    let plain = tree.remote(depth - 1);
+    let other = tree_with_gpu.options().num_gpus(0.1).remote(depth - 1);
     plain.get().unwrap() + other.get().unwrap() + 1
 }
 
@@ -28,7 +30,9 @@ fn uses_gpu() -> u32 {
     static RUNNING: AtomicU32 = AtomicU32::new(0);
     let running = RUNNING.fetch_add(1, Ordering::SeqCst) + 1;
     // Long enough for another one to start.
-    (0..200).for_each(|_| std::thread::yield_now());
+    for _ in 0..200 {
+        std::thread::yield_now();
+    }
     RUNNING.fetch_sub(1, Ordering::SeqCst);
     running
 }
@@ -102,7 +106,8 @@ fn once_the_driver_s_node_has_ended_every_wait_ends_with_an_error() {
     let rt = connect(&cluster);
     let counter = Queue::<u32>::new(3);
     counter.put(1).unwrap();
-    let (watched, references) = (counter.clone(), rt.get(&boxed.remote(1)).unwrap());
+    let watched = counter.clone();
+    let references = rt.get(&boxed.remote(1)).unwrap();
     let never = rt.placement_group(vec![ResourceSet::new().with("tpu", 1.0)], PlacementStrategy::Pack).unwrap();
     let waits = std::thread::spawn(move || watched.get().and_then(|_| watched.get()));
     cluster.nodes()[0].kill().unwrap();

@@ -54,7 +54,9 @@ impl Starter {
     }
 
     fn start(&self, folder: PathBuf, count: u32) {
-        (0..count).for_each(|number| drop(step.remote(folder.clone(), number)));
+        for number in 0..count {
+            drop(step.remote(folder.clone(), number));
+        }
     }
 
     fn submit_for_ever(&self, folder: PathBuf) {
@@ -101,7 +103,8 @@ fn the_loss_of_a_node_with_idle_workers_costs_one_retry() {
     let rt = connect(cluster.address());
     let [long, short] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let held = |folder: &tempfile::TempDir| holds.options().max_retries(1).remote(folder.path().to_owned());
-    let (survivor, others) = (held(&long), [(); 5].map(|()| held(&short)).to_vec());
+    let survivor = held(&long);
+    let others = [(); 5].map(|()| held(&short)).to_vec();
     wait_until("all run", || here(long.path()).len() == 1 && here(short.path()).len() == 5);
     let_go(short.path());
     rt.get(&others).unwrap();

@@ -89,7 +89,8 @@ fn fib(n: u32) -> u64 {
     if n < 2 {
         return u64::from(n);
     }
-    let (a, b) = (fib.remote(n - 1), fib.remote(n - 2));
+    let a = fib.remote(n - 1);
+    let b = fib.remote(n - 2);
     actinic::get(&a).unwrap() + actinic::get(&b).unwrap()
 }
 
@@ -368,7 +369,8 @@ fn counts_running(reports: PathBuf, running: PathBuf) -> usize {
 fn after_a_loan_a_node_runs_no_more_tasks_than_it_has_cpus() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
     let rt = connect(&cluster);
-    let (reports, running) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let reports = tempfile::tempdir().unwrap();
+    let running = tempfile::tempdir().unwrap();
     let lender = lends_once.remote(reports.path().to_owned());
     let count = |_| counts_running.remote(reports.path().to_owned(), running.path().to_owned());
     let tasks: Vec<_> = (0..200).map(count).collect();
@@ -413,7 +415,8 @@ fn a_killed_node_s_tasks_run_elsewhere() {
 #[test]
 fn two_drivers_have_jobs_of_their_own() {
     let cluster = Cluster::local(1).unwrap();
-    let (first, second) = (connect(&cluster), connect(&cluster));
+    let first = connect(&cluster);
+    let second = connect(&cluster);
     let other = first.clone();
     std::thread::spawn(move || other.get(&add.remote(1, 2)).unwrap()).join().unwrap();
     drop(second);

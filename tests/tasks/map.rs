@@ -194,7 +194,9 @@ fn the_neighbours_of_a_crash_run_no_more_often_than_their_retries_allow() {
         let results = logs_and_exits_at_700.options().max_retries(max_retries).map(inputs);
         assert!((0..).zip(results).all(|(number, result)| result.is_ok() == (number != 700)));
         let mut runs = [0; 1_000];
-        std::fs::read_to_string(&log).unwrap().lines().for_each(|line| runs[line.parse::<usize>().unwrap()] += 1);
+        for line in std::fs::read_to_string(&log).unwrap().lines() {
+            runs[line.parse::<usize>().unwrap()] += 1;
+        }
         runs[700] = 1;
         assert!(runs.iter().all(|runs| (1..=max_retries + 1).contains(runs)), "{runs:?}");
     }
@@ -259,7 +261,9 @@ fn results_come_while_a_thread_waits_for_inputs() {
         let (sender, receiver) = mpsc::channel();
         let mut results = parse.map(receiver).read_in_thread();
         for burst in [1, 1, 3_000, 1] {
-            (0..burst).for_each(|number| sender.send(number.to_string()).unwrap());
+            for number in 0..burst {
+                sender.send(number.to_string()).unwrap();
+            }
             assert!(results.by_ref().take(burst as usize).map(Result::unwrap).eq(0..burst));
         }
         drop(sender);

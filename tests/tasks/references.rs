@@ -225,7 +225,9 @@ fn a_cancelled_task_with_a_lost_worker_counts_as_cancelled() {
 
 #[remote]
 fn fills(queue: Queue<String>, count: u32) -> u32 {
-    (0..count).for_each(|n| queue.put(format!("{n}")).unwrap());
+    for n in 0..count {
+        queue.put(format!("{n}")).unwrap();
+    }
     count
 }
 
@@ -259,11 +261,14 @@ fn takes_one(queue: Queue<String>, folder: PathBuf) -> String {
 fn a_queue_loses_no_item_when_its_users_are_killed() {
     let cluster = Cluster::local(2).unwrap();
     let rt = connect(&cluster);
-    let (queue, folder) = (Queue::<String>::new(10), tempfile::tempdir().unwrap());
+    let queue = Queue::<String>::new(10);
+    let folder = tempfile::tempdir().unwrap();
     // A consumer that is killed while it waits.
     let consumer = takes_one.options().max_retries(0).remote(queue.clone(), folder.path().to_owned());
     wait_until("the consumer runs", || !here(folder.path()).is_empty());
-    here(folder.path()).iter().for_each(|worker| crate::processes::signal("-KILL", *worker));
+    for worker in &here(folder.path()) {
+        crate::processes::signal("-KILL", *worker);
+    }
     assert!(rt.get_timeout(&consumer, Duration::from_secs(60)).is_err());
     // A producer that is killed after its item was accepted.
     let producer = puts_and_aborts.options().max_retries(0).remote(queue.clone());
@@ -277,7 +282,8 @@ fn after_a_shutdown_nothing_waits_for_the_cluster() {
     let rt = connect(&cluster);
     let folder = tempfile::tempdir().unwrap();
     let never = rt.placement_group(vec![ResourceSet::new().with("tpu", 1.0)], PlacementStrategy::Pack).unwrap();
-    let (placed, ticks) = (never.ready(), super::handles::Ticks::remote());
+    let placed = never.ready();
+    let ticks = super::handles::Ticks::remote();
     let exit = ticks.raw().watch();
     let started = rt.get(&starts.remote(folder.path().to_owned())).unwrap();
     assert_eq!(rt.wait(&started, 1, Duration::ZERO).unwrap().0.len(), 0, "this requests the value");

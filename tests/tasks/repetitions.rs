@@ -59,7 +59,9 @@ fn a_crash_takes_no_retry_of_the_calls_behind_it() {
     on_both(|rt, folder| {
         let actor = Fragile::options().max_restarts(-1).max_task_retries(1).remote();
         let file = |call: u32| folder.join(call.to_string());
-        (0..100).step_by(20).for_each(|call| fs::write(file(call), "").unwrap());
+        for call in (0..100).step_by(20) {
+            fs::write(file(call), "").unwrap();
+        }
         rt.get((0..100).map(|call| actor.crash_once(file(call), std::process::id())).collect::<Vec<_>>()).unwrap();
     });
 }

@@ -87,7 +87,8 @@ fn concurrent_tasks_never_exceed_the_cpus() {
 fn tasks_of_all_cpus_never_overlap_each_other_or_ordinary_ones() {
     test(|| {
         let rt = Runtime::builder().num_cpus(2).init().unwrap();
-        let (wide, both) = (Gate::new(), Gate::new());
+        let wide = Gate::new();
+        let both = Gate::new();
         let wides: Vec<_> = (0..100).map(|_| visit.options().num_cpus(2.0).remote(wide)).collect();
         rt.get_timeout(&wides, PATIENCE).unwrap();
         assert_eq!(wide.inside_most(), 1);
@@ -157,7 +158,8 @@ fn endless(stop: Gate, turns: Gate) -> i64 {
 fn a_wide_task_gets_its_turn_among_endless_plain_ones() {
     test(|| {
         let rt = Runtime::builder().num_cpus(2).init().unwrap();
-        let (stop, turns) = (Gate::new(), Gate::new());
+        let stop = Gate::new();
+        let turns = Gate::new();
         let seeds: Vec<_> = (0..8).map(|_| endless.remote(stop, turns)).collect();
         rt.wait(&seeds, 1, PATIENCE).unwrap();
         for _ in 0..5 {
@@ -221,8 +223,10 @@ fn an_actor_holds_its_gpus_as_long_as_it_lives() {
     test(|| {
         let rt = Runtime::builder().num_cpus(1).num_gpus(2).init().unwrap();
         let tenants: Vec<_> = (0..2).map(|_| Tenant::options().num_gpus(1).remote()).collect();
-        let (a, b) = (tenants[0].gpus(), tenants[1].gpus_async());
-        let (a, b) = (rt.get_timeout(&a, PATIENCE).unwrap(), rt.get_timeout(&b, PATIENCE).unwrap());
+        let a = tenants[0].gpus();
+        let b = tenants[1].gpus_async();
+        let a = rt.get_timeout(&a, PATIENCE).unwrap();
+        let b = rt.get_timeout(&b, PATIENCE).unwrap();
         assert_eq!((a.len(), b.len()), (1, 1));
         assert_ne!(a, b);
         assert_eq!(free(&rt, "GPU"), 0.0);
@@ -243,7 +247,8 @@ fn memory_and_custom_resources_limit_concurrent_tasks() {
     test(|| {
         let rt = Runtime::builder().num_cpus(8).memory(1_000).resource("tpu", 3.0).init().unwrap();
         assert_eq!(rt.cluster_resources().of("tpu").units(), 3.0);
-        let (tpu, memory) = (Gate::new(), Gate::new());
+        let tpu = Gate::new();
+        let memory = Gate::new();
         let tpus: Vec<_> = (0..60).map(|_| visit.options().resource("tpu", 1.5).remote(tpu)).collect();
         let memories: Vec<_> = (0..60).map(|_| visit.options().memory(400).remote(memory)).collect();
         rt.get_timeout(&tpus, PATIENCE).unwrap();

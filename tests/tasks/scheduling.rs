@@ -39,7 +39,9 @@ fn labels_choose_a_task_s_node() {
     assert!([cluster.pids()[0], other].contains(&node_of(pid.options().scheduling_strategy(soft).remote())));
     let nowhere = pid.options().label_selector("zone", "c").remote();
     assert!(rt.get_timeout(&nowhere, Duration::from_millis(300)).unwrap_err().is_timeout());
-    let (missing, head, labelled) = ([("zone", "d")], [("zone", "!b")], [("zone", "b")]);
+    let missing = [("zone", "d")];
+    let head = [("zone", "!b")];
+    let labelled = [("zone", "b")];
     let in_zone = |zone| pid.options().label_selector("zone", zone);
     assert_eq!(node_of(in_zone("c").fallback(&missing).fallback(&labelled).fallback(&head).remote()), other);
     assert_eq!(node_of(in_zone("c").fallback(&head).fallback(&labelled).remote()), cluster.pids()[0]);
@@ -74,7 +76,8 @@ impl Submitter {
 #[test]
 fn the_tasks_of_an_actor_without_a_cpu_need_a_lease() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
-    let (rt, submitter) = (connect(&cluster), Submitter::remote());
+    let rt = connect(&cluster);
+    let submitter = Submitter::remote();
     assert!((0..20).all(|_| rt.get(submitter.runs_its_task_itself()) == Ok(false)));
 }
 
@@ -136,7 +139,8 @@ fn a_suspended_owner_does_not_block_another_job() {
     use rustix::process::{kill_process, Pid, Signal};
 
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
-    let (batch, owner) = (connect(&cluster), BacklogOwner::remote());
+    let batch = connect(&cluster);
+    let owner = BacklogOwner::remote();
     let process = Pid::from_raw(batch.get(owner.pid_when_busy()).unwrap() as i32).unwrap();
     kill_process(process, Signal::STOP).unwrap();
     let lower = Runtime::builder().address(cluster.address()).priority(-1).init().unwrap();
@@ -162,7 +166,8 @@ fn waits_for_children(together: std::path::PathBuf) {
 fn a_job_with_nested_tasks_leaves_other_jobs_their_share() {
     for (priority, share) in [(0, 1), (1, 2)] {
         let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
-        let (batch, [began, together]) = (connect(&cluster), [(); 2].map(|()| tempfile::tempdir().unwrap()));
+        let batch = connect(&cluster);
+        let [began, together] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let parents: Vec<_> = (0..2).map(|_| waits_for_children.remote(began.path().to_owned())).collect();
         wait_until("the first job has all CPUs", || std::fs::read_dir(began.path()).unwrap().count() >= 2);
         let other = Runtime::builder().address(cluster.address()).priority(priority).init().unwrap();
@@ -382,7 +387,8 @@ async fn async_fib(folder: PathBuf, n: u32) -> u64 {
     if n < 2 {
         return u64::from(n);
     }
-    let (a, b) = (async_fib.remote(folder.clone(), n - 1), async_fib.remote(folder, n - 2));
+    let a = async_fib.remote(folder.clone(), n - 1);
+    let b = async_fib.remote(folder, n - 2);
     a.await.unwrap() + b.await.unwrap()
 }
 
@@ -464,7 +470,8 @@ fn async_tasks_continue_beside_a_synchronous_one() {
     let folder = tempfile::tempdir().unwrap();
     let path = || folder.path().to_owned();
     // After the first meeting, 30 tasks share workers.
-    let (first, second) = (Meeting::remote(31), Meeting::remote(31));
+    let first = Meeting::remote(31);
+    let second = Meeting::remote(31);
     let waiting: Vec<_> = (0..30).map(|_| lets_go_after.remote(first.clone(), second.clone(), path())).collect();
     rt.get_timeout(&first.join(), Duration::from_secs(30)).unwrap();
     rt.get_timeout(&joins_and_holds.remote(second, path()), Duration::from_secs(30)).unwrap();

@@ -112,7 +112,9 @@ both! {
             options if cpus == 1 => options.remote(3_600_u64),
             options => options.num_cpus(2).remote(3_600_u64),
         });
-        stuck.into_iter().for_each(|task| assert!(result(task).is_err()));
+        for task in stuck {
+            assert!(result(task).is_err());
+        }
         result([sleep_for.remote(0_u64), sleep_for.options().num_cpus(2).remote(0_u64)]).unwrap();
     }
 }

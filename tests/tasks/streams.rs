@@ -45,7 +45,8 @@ fn are_free(rt: &Runtime) -> bool {
 #[test]
 fn a_stream_with_a_gpu_runs_on_the_node_that_has_one() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 2.0), ("GPU", 1.0)]]).unwrap();
-    let (rt, folder) = (connect(cluster.address()), tempfile::tempdir().unwrap());
+    let rt = connect(cluster.address());
+    let folder = tempfile::tempdir().unwrap();
     let streams = [300, 5].map(|count| tokens.options().num_gpus(1).remote(folder.path().to_owned(), count));
     for (stream, count) in streams.into_iter().zip([300, 5]) {
         let items = rt.get(stream.collect::<Vec<_>>()).unwrap();
@@ -82,7 +83,8 @@ fn a_stream_with_a_demand_has_large_items_and_a_last_error() {
 
 #[test]
 fn a_stream_continues_after_the_loss_of_its_producer() {
-    let ((mut cluster, rt, there), folder) = (two_nodes(), tempfile::tempdir().unwrap());
+    let (mut cluster, rt, there) = two_nodes();
+    let folder = tempfile::tempdir().unwrap();
     let stream = tokens.options().scheduling_strategy(there).backpressure(4).remote(folder.path().to_owned(), 100);
     let mut count = 0;
     for item in stream {
@@ -100,7 +102,8 @@ fn a_stream_continues_after_the_loss_of_its_producer() {
 
 #[test]
 fn a_lost_stream_without_retries_ends_with_an_error() {
-    let ((_cluster, rt, there), folder) = (two_nodes(), tempfile::tempdir().unwrap());
+    let (_cluster, rt, there) = two_nodes();
+    let folder = tempfile::tempdir().unwrap();
     let mut stream = tokens.options().scheduling_strategy(there).max_retries(0).remote(folder.path().to_owned(), 1_000);
     signal("-KILL", rt.get(stream.next().unwrap()).unwrap().1);
     let error = rt.get(stream.last().unwrap()).unwrap_err();

@@ -254,5 +254,7 @@ fn the_drop_of_a_result_in_a_worker_may_wait_for_a_task() {
 
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
     let rt = connect(&cluster);
-    (0..20).for_each(|_| rt.get_timeout(chain.remote(), PATIENCE).unwrap());
+    for _ in 0..20 {
+        rt.get_timeout(chain.remote(), PATIENCE).unwrap();
+    }
 }

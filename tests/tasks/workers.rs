@@ -95,9 +95,13 @@ fn processes_of(actors: &[CounterHandle]) -> Vec<u32> {
 fn the_crash_of_an_actor_spares_the_others() {
     let (_cluster, _rt) = cluster(NODE);
     let all: Vec<_> = (0..10).map(|_| Counter::remote()).collect();
-    all.iter().for_each(|counter| assert_eq!(result(counter.add()), Ok(1)));
+    for counter in &all {
+        assert_eq!(result(counter.add()), Ok(1));
+    }
     assert!(result(all[0].exit()).is_err());
-    all[1..].iter().for_each(|counter| assert_eq!(result(counter.add()), Ok(2)));
+    for counter in &all[1..] {
+        assert_eq!(result(counter.add()), Ok(2));
+    }
 }
 
 #[test]

@@ -73,7 +73,8 @@ impl Mixed {
 fn a_reader_that_gets_a_call_of_its_own_actor_receives_a_deadlock_error() {
     test(|| {
         let rt = runtime(2);
-        let (mixed, gate) = (Mixed::remote(), Gate::new());
+        let mixed = Mixed::remote();
+        let gate = Gate::new();
         let held = mixed.hold(gate);
         wait_for_start(&rt, &held, gate, 1);
         for failed in [mixed.get_read(mixed.clone()), mixed.get_write(mixed.clone())] {
@@ -94,7 +95,8 @@ fn status_of(service: ServiceHandle) -> i64 {
 fn a_caller_that_waits_runs_no_other_concurrent_call() {
     test(|| {
         let rt = runtime(2);
-        let (service, gate) = (Service::options().max_concurrency(2).remote(), Gate::new());
+        let service = Service::options().max_concurrency(2).remote();
+        let gate = Gate::new();
         let running = service.run(gate);
         assert_eq!(rt.get(&service.status()).unwrap(), 2);
         gate.open();
@@ -200,7 +202,9 @@ fn concurrency_groups_have_limits_of_their_own() {
     test(|| {
         let rt = runtime(2);
         let room = Room::options().concurrency_group("io", 2).remote();
-        let (plain, io, later) = (Gate::new(), Gate::new(), Gate::new());
+        let plain = Gate::new();
+        let io = Gate::new();
+        let later = Gate::new();
         let plains: Vec<_> = (0..3).map(|_| room.stay(plain)).collect();
         let met = room.meet_async(later, 1);
         let ios: Vec<_> = (0..5).map(|_| room.stay_io(io)).collect();
@@ -297,7 +301,8 @@ fn methods_of_every_kind_run_in_order_behind_each_other() {
 fn a_synchronous_reader_runs_beside_async_readers_that_wait() {
     test(|| {
         let rt = runtime(2);
-        let (room, gate) = (Room::remote(), Gate::new());
+        let room = Room::remote();
+        let gate = Gate::new();
         let waiting = room.wait_for_ever(gate);
         gate.wait_for(1);
         assert_eq!(rt.get_timeout(&room.visits(), PATIENCE).unwrap(), 0);
@@ -384,12 +389,17 @@ impl Spinner {
 fn busy_actors_leave_the_cpu_to_tasks() {
     test(|| {
         let rt = runtime(1);
-        let (spinners, gate) = ([Spinner::remote(), Spinner::remote()], Gate::new());
-        spinners.iter().for_each(|spinner| drop(spinner.spin(spinner.clone(), gate)));
+        let spinners = [Spinner::remote(), Spinner::remote()];
+        let gate = Gate::new();
+        for spinner in &spinners {
+            drop(spinner.spin(spinner.clone(), gate));
+        }
         gate.wait_for(1_000);
         for n in 0..100 {
             assert_eq!(rt.get_timeout(&id.remote(n), PATIENCE).unwrap(), n);
         }
-        spinners.iter().for_each(|spinner| spinner.kill());
+        for spinner in &spinners {
+            spinner.kill();
+        }
     });
 }

@@ -40,7 +40,8 @@ impl Drop for Noisy {
 fn an_actor_without_handles_answers_queued_calls_and_ends() {
     test(|| {
         let rt = runtime(2);
-        let (gate, hold) = (Gate::new(), Gate::new());
+        let gate = Gate::new();
+        let hold = Gate::new();
         let noisy = Noisy::remote(gate);
         let running = noisy.pass(hold);
         let calls: Vec<_> = (0..10).map(|n| noisy.work(n)).collect();
@@ -135,7 +136,8 @@ fn a_queued_call_can_be_cancelled_and_an_async_one_ends_at_its_await() {
         let gate = Gate::new();
         let running = log.pass(gate);
         wait_for_start(&rt, &running, gate, 1);
-        let (cancelled, kept) = (log.push(1), log.push(2));
+        let cancelled = log.push(1);
+        let kept = log.push(2);
         assert!(rt.cancel(&cancelled));
         assert!(failure(rt.get_timeout(&cancelled, PATIENCE)).is_cancelled());
         gate.open();

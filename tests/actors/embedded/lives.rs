@@ -193,7 +193,8 @@ impl Holder {
 fn a_dead_actor_drops_its_state_after_the_last_call() {
     test(|| {
         let rt = runtime(2);
-        let (holder, gate) = (Holder::remote(Token::new()), Gate::new());
+        let holder = Holder::remote(Token::new());
+        let gate = Gate::new();
         let running = holder.pass(gate);
         gate.wait_for(1);
         assert_eq!(TOKENS.load(Ordering::SeqCst), 1, "an actor without restarts keeps its state only");
@@ -218,7 +219,8 @@ fn a_dead_actor_drops_its_state_after_the_last_call() {
 fn outside_of_tasks_each_thread_is_a_caller_of_its_own() {
     test(|| {
         let rt = runtime(2);
-        let (log, gate) = (Log::remote(), Gate::new());
+        let log = Log::remote();
+        let gate = Gate::new();
         let stalled = log.push(pass.options().num_cpus(0).remote(gate));
         let behind = log.push(id.remote(1));
         let other = log.clone();
@@ -274,7 +276,8 @@ fn the_actors_of_a_constructor_are_new_after_each_restart() {
 fn a_signature_can_contain_self() {
     test(|| {
         let rt = runtime(1);
-        let (one, other) = (Log::remote(), Log::remote());
+        let one = Log::remote();
+        let other = Log::remote();
         let _ = (one.push(1), other.push(2));
         assert_eq!(rt.get(&one.merge(other.state())).unwrap(), [1, 2]);
     });

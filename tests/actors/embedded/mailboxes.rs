@@ -139,7 +139,8 @@ fn a_mailbox_holds_as_many_waiting_calls_as_its_bound() {
         let rt = runtime(2);
         for policy in [OverflowPolicy::Fail, OverflowPolicy::DropOldest] {
             let log = Log::options().max_pending_calls(8).overflow(policy).remote();
-            let (first, second) = (Gate::new(), Gate::new());
+            let first = Gate::new();
+            let second = Gate::new();
             let mut running = vec![log.pass(first)];
             first.wait_for(1);
             running.push(log.pass(second));

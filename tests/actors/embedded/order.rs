@@ -67,7 +67,8 @@ fn a_call_that_waits_for_its_argument_delays_no_other_caller() {
 fn a_cancelled_call_that_waited_for_its_argument_delays_none() {
     test(|| {
         let rt = runtime(2);
-        let (log, gate) = (Log::remote(), Gate::new());
+        let log = Log::remote();
+        let gate = Gate::new();
         let stalled = log.push(pass.remote(gate));
         let behind = log.push(1);
         assert!(rt.cancel(&stalled));

@@ -13,7 +13,8 @@ const LATE: Duration = Duration::from_secs(100_000);
 
 /// Waits until a timer of a new actor has ticked this number of times. Other timers had the same time.
 fn wait_for_ticks(count: usize) {
-    let (log, ticks) = (Log::remote(), Gate::new());
+    let log = Log::remote();
+    let ticks = Gate::new();
     let timer = log.every(SOON, move |_| ticks.arrive());
     ticks.wait_for(count);
     timer.cancel();
@@ -32,7 +33,9 @@ impl Drop for Held {
 fn a_timer_ends_when_its_callback_gives_false() {
     test(|| {
         let _rt = runtime(2);
-        let (log, ticks, dropped) = (Log::remote(), Gate::new(), Gate::new());
+        let log = Log::remote();
+        let ticks = Gate::new();
+        let dropped = Gate::new();
         let held = Held(dropped);
         log.timer(SOON, true, move |_| {
             let _ = &held;
@@ -51,7 +54,8 @@ fn timers_end_with_their_actor_and_drop_their_callbacks() {
         let dropped = Gate::new();
         for ended_by in 0..3 {
             let log = Log::remote();
-            let (one, other) = (Held(dropped), Held(dropped));
+            let one = Held(dropped);
+            let other = Held(dropped);
             log.every(LATE, move |_| {
                 let _ = &one;
             });
@@ -141,7 +145,8 @@ fn blocking_callbacks_delay_no_other_timer_and_no_restart() {
 fn ticks_do_not_pile_up_behind_a_slow_method() {
     test(|| {
         let rt = runtime(2);
-        let (log, gate) = (Log::remote(), Gate::new());
+        let log = Log::remote();
+        let gate = Gate::new();
         log.every(SOON, |log| drop(log.push(1)));
         let slow = log.pass(gate);
         gate.wait_for(1);
@@ -158,7 +163,10 @@ fn ticks_do_not_pile_up_behind_a_slow_method() {
 fn a_tick_waits_for_its_call_in_the_batch_of_a_slow_method() {
     test(|| {
         let rt = runtime(2);
-        let (log, first, second, ticks) = (Log::remote(), Gate::new(), Gate::new(), Gate::new());
+        let log = Log::remote();
+        let first = Gate::new();
+        let second = Gate::new();
+        let ticks = Gate::new();
         drop(log.pass(first));
         first.wait_for(1);
         let slow = log.pass(second);

@@ -222,6 +222,8 @@ impl Handler<Deferred> for Frail {
 fn a_backlog_with_bad_messages_does_not_raise_the_back_off() {
     let _rt = Runtime::builder().num_cpus(1).init().unwrap();
     let (actor, _gate) = frail(SpawnOptions::new());
-    (0..400).for_each(|number| actor.do_send(Deferred(number % 10 == 7)));
+    for number in 0..400 {
+        actor.do_send(Deferred(number % 10 == 7));
+    }
     eventually("all bad messages are handled", || actor.restarts() == 40);
 }

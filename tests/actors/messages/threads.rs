@@ -102,7 +102,9 @@ fn blocked_message_style_actors_delay_no_restart() {
         let rt = Runtime::builder().num_cpus(2).init().unwrap();
         let gate = Gate::new();
         let blocked: Vec<_> = (0..8).map(|_| spawn_actor(sum).unwrap()).collect();
-        blocked.iter().for_each(|actor| actor.do_send(Block(gate)));
+        for actor in &blocked {
+            actor.do_send(Block(gate));
+        }
         gate.wait_for(2);
         let actors: Vec<_> = (0..4).map(|_| Phoenix::options().max_restarts(-1).remote()).collect();
         for actor in &actors {
@@ -158,7 +160,8 @@ impl Handler<StopSystem> for Flushing {
 fn a_shutdown_waits_for_a_handler_and_drops_its_state() {
     for options in [SpawnOptions::new(), SpawnOptions::new().own_thread()] {
         let rt = Runtime::init().unwrap();
-        let (is_dropped, (started, has_started)) = (std::sync::Arc::default(), std::sync::mpsc::channel());
+        let is_dropped = std::sync::Arc::default();
+        let (started, has_started) = std::sync::mpsc::channel();
         let flag = std::sync::Arc::clone(&is_dropped);
         let actor = spawn_actor_with(options, move || Flushing(std::sync::Arc::clone(&flag))).unwrap();
         actor.address().unwrap().do_send(Work(started));

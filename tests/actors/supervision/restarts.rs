@@ -244,7 +244,9 @@ fn a_restart_waits_for_its_back_off_which_grows() {
         let worker =
             Worker::options().max_restarts(-1).backoff(slow(Duration::from_millis(30))).remote(Gate::new(), "lea");
         let stood = Instant::now();
-        (0..5).for_each(|_| drop(panicked(rt.get_timeout(&worker.fall(), PATIENCE))));
+        for _ in 0..5 {
+            drop(panicked(rt.get_timeout(&worker.fall(), PATIENCE)));
+        }
         let waited = stood.elapsed();
         assert!(waited >= Duration::from_millis(30 + 60 + 120 + 240), "{waited:?}");
         // An answer ends the series of restarts.

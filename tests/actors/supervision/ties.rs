@@ -18,7 +18,8 @@ fn linked_actors_fail_together() {
         let rt = runtime();
         let gate = Gate::new();
         let options = || Worker::options().max_restarts(-1).backoff(Backoff::NONE);
-        let (one, other) = (options().remote(gate, "q"), options().remote(gate, "r"));
+        let one = options().remote(gate, "q");
+        let other = options().remote(gate, "r");
         assert_eq!(counts(&rt, &[one.clone(), other.clone()]), [1, 1]);
         one.link(&other).unwrap();
         panicked(rt.get(&one.fall()));
@@ -35,7 +36,8 @@ fn linked_actors_fail_together() {
 fn a_linked_actor_without_restarts_dies_with_the_other() {
     test(|| {
         let rt = runtime();
-        let (one, other) = (Worker::remote(Gate::new(), "s"), Worker::remote(Gate::new(), "t"));
+        let one = Worker::remote(Gate::new(), "s");
+        let other = Worker::remote(Gate::new(), "t");
         one.link(&other).unwrap();
         let exit = other.watch();
         panicked(rt.get(&one.fall()));
@@ -70,7 +72,8 @@ fn a_watcher_is_notified_of_the_final_death_once() {
 fn callbacks_on_deaths_may_block_and_call_the_runtime() {
     test(|| {
         let rt = runtime();
-        let (gate, notices) = (Gate::new(), Gate::new());
+        let gate = Gate::new();
+        let notices = Gate::new();
         for number in 0..4 {
             let worker = Worker::remote(Gate::new(), format!("{number}"));
             let inside = rt.supervisor();
@@ -123,7 +126,8 @@ fn a_watcher_is_notified_of_an_actor_that_was_not_created() {
 fn an_actor_without_handles_ends_without_its_linked_actors() {
     test(|| {
         let rt = runtime();
-        let (kept, left) = (Worker::remote(Gate::new(), "x"), Worker::remote(Gate::new(), "y"));
+        let kept = Worker::remote(Gate::new(), "x");
+        let left = Worker::remote(Gate::new(), "y");
         kept.link(&left).unwrap();
         assert_eq!(rt.get(&kept.count()).unwrap(), 1);
         let exit = left.watch();
@@ -137,7 +141,8 @@ fn an_actor_without_handles_ends_without_its_linked_actors() {
 fn a_link_to_a_failed_actor_has_the_effect_of_the_failure() {
     test(|| {
         let rt = runtime();
-        let (one, other) = (Worker::remote(Gate::new(), "v"), Worker::remote(Gate::new(), "w"));
+        let one = Worker::remote(Gate::new(), "v");
+        let other = Worker::remote(Gate::new(), "w");
         panicked(rt.get(&one.fall()));
         rt.get_timeout(&one.watch(), PATIENCE).unwrap();
         one.link(&other).unwrap();

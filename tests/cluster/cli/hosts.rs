@@ -23,7 +23,8 @@ fn network(test: &str) -> Option<Network> {
 fn a_node_started_with_a_join_address_only_is_reachable() {
     let test = "a_node_started_with_a_join_address_only_is_reachable";
     let Some(network) = network(test) else { return };
-    let (first, second) = (Machine::new(), Machine::new());
+    let first = Machine::new();
+    let second = Machine::new();
     // A wildcard address cannot be advertised.
     let words = "--head --listen 0.0.0.0:0 --num-cpus 1 --gcs-replicas 1 --label zone=a";
     let head = network.at(1, || first.start(words));
@@ -63,7 +64,8 @@ fn a_node_started_with_a_join_address_only_is_reachable() {
 fn a_node_that_others_cannot_reach_is_refused_over_loopback() {
     let test = "a_node_that_others_cannot_reach_is_refused_over_loopback";
     let Some(network) = network(test) else { return };
-    let (machine, beside) = (Machine::new(), Machine::new());
+    let machine = Machine::new();
+    let beside = Machine::new();
     network.at(1, || {
         let head = machine.start("--head --listen 0.0.0.0:0 --num-cpus 1 --gcs-replicas 1");
         let (_, port) = head.address.rsplit_once(':').unwrap();

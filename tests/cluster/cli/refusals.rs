@@ -13,7 +13,8 @@ const SOON: Duration = Duration::from_secs(15);
 // `the_error_names_an_invalid_option`.
 #[test]
 fn a_refused_join_reports_the_reason_and_leaves_no_files() {
-    let (machine, other) = (Machine::new(), Machine::new());
+    let machine = Machine::new();
+    let other = Machine::new();
     let head = machine.start("--head --num-cpus 1 --gcs-replicas 1 --tls");
     let token = machine.run("token").text.trim().to_owned();
     let join = |token: &str, address: &str| {

@@ -75,7 +75,8 @@ impl Tally {
 fn work(rt: &Runtime, is_over: impl Fn() -> bool) -> u64 {
     let options = || Tally::options().max_restarts(-1).max_task_retries(-1).checkpoint_every(1);
     let tallies = ["host2", "host3"].map(|host| options().resource(host, 1.0).remote());
-    let (mut round, mut former) = (0, chain(0, LINKS));
+    let mut round = 0;
+    let mut former = chain(0, LINKS);
     while !is_over() {
         // A chain is read one round after it was computed, so its only copy can be lost.
         let last = std::mem::replace(&mut former, chain(round + 1, LINKS));
@@ -146,7 +147,9 @@ fn cause_faults(
         seed.hash(&mut hasher);
         hasher.finish() as usize % bound.max(1)
     };
-    let (began, mut count, mut seen) = (Instant::now(), 0, Vec::new());
+    let began = Instant::now();
+    let mut count = 0;
+    let mut seen = Vec::new();
     while began.elapsed() < time {
         thread::sleep(Duration::from_millis(1_500 + below(1_000) as u64));
         let fault = [KillWorker, KillNode, KillNode, PauseWorker, PauseNode, Cut, Reset, FillDisk][below(8)];
@@ -155,8 +158,10 @@ fn cause_faults(
             FillDisk => 1,
             _ => below(3),
         };
-        let (host, workers) = (at as u8 + 1, workers_of(&nodes[at]));
-        let (worker, lasts) = (workers.get(below(workers.len())), Duration::from_millis(below(6_000) as u64));
+        let host = at as u8 + 1;
+        let workers = workers_of(&nodes[at]);
+        let worker = workers.get(below(workers.len()));
+        let lasts = Duration::from_millis(below(6_000) as u64);
         let pause = |process: &u32| {
             send(Signal::STOP, *process);
             thread::sleep(lasts);
@@ -164,7 +169,11 @@ fn cause_faults(
         };
         println!("{:6.1} s: {fault:?} on host {host}", began.elapsed().as_secs_f64());
         match fault {
-            KillWorker => worker.into_iter().for_each(|worker| send(Signal::KILL, *worker)),
+            KillWorker => {
+                if let Some(worker) = worker {
+                    send(Signal::KILL, *worker);
+                }
+            }
             KillNode => {
                 nodes[at].kill().unwrap();
                 nodes[at] = folders.start_node(network, host, nodes.first());
@@ -190,7 +199,8 @@ fn cause_faults(
 #[test]
 fn results_are_right_under_kills_pauses_and_cuts() {
     let setting = |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
-    let (seconds, seed) = (setting("ACTINIC_CHAOS_SECONDS", 15), setting("ACTINIC_CHAOS_SEED", 1));
+    let seconds = setting("ACTINIC_CHAOS_SECONDS", 15);
+    let seed = setting("ACTINIC_CHAOS_SEED", 1);
     let made =
         Network::make(3).and_then(|network| Ok((network, SmallDisk::mount(512).ok_or("no tmpfs can be mounted")?)));
     let (network, disk) = match made {
@@ -204,7 +214,8 @@ fn results_are_right_under_kills_pauses_and_cuts() {
     }
     let head = node_of(&hosts.nodes[0].card.address).unwrap();
     wait_until("there are three replicas", || ask(&head, Caller::Status).unwrap().gcs.survives_a_node);
-    let (network, nodes) = (&hosts.network, &mut hosts.nodes);
+    let network = &hosts.network;
+    let nodes = &mut hosts.nodes;
     let workers = network.at(1, || {
         let rt = connect(&nodes[0].card.address);
         let (rounds, (faults, workers)) = thread::scope(|scope| {
@@ -212,7 +223,9 @@ fn results_are_right_under_kills_pauses_and_cuts() {
             (work(&rt, || faults.is_finished()), faults.join().unwrap())
         });
         println!("seed {seed}: {rounds} rounds were right under {faults} faults");
-        nodes.iter().for_each(|node| nothing_is_left(&node.card));
+        for node in nodes.iter() {
+            nothing_is_left(&node.card);
+        }
         wait_until("all resources are free", || rt.available_resources() == rt.cluster_resources());
         workers
     });

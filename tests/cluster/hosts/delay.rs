@@ -16,12 +16,14 @@ const PIECES_MAX: usize = 1_024;
 
 /// Forwards connections from `from` to `to`, with `delay` in each direction. Uses the network of the calling thread.
 pub(crate) fn forward(from: &str, to: &str, delay: Duration) {
-    let (listener, to) = (TcpListener::bind(from).unwrap(), to.to_owned());
+    let listener = TcpListener::bind(from).unwrap();
+    let to = to.to_owned();
     thread::spawn(move || {
         for caller in listener.incoming().map_while(Result::ok) {
             let Ok(called) = TcpStream::connect(&to) else { continue };
             let _ = (caller.set_nodelay(true), called.set_nodelay(true));
-            let (back, forth) = (caller.try_clone().unwrap(), called.try_clone().unwrap());
+            let back = caller.try_clone().unwrap();
+            let forth = called.try_clone().unwrap();
             carry(caller, forth, delay);
             carry(called, back, delay);
         }

@@ -54,7 +54,8 @@ impl SmallDisk {
 
     /// Keeps the disk full while `meanwhile` runs.
     pub(crate) fn fill(&self, meanwhile: impl FnOnce()) {
-        let (mut ballast, block) = (File::create(self.path("ballast")).unwrap(), vec![1; 1 << 20]);
+        let mut ballast = File::create(self.path("ballast")).unwrap();
+        let block = vec![1; 1 << 20];
         while ballast.write_all(&block).is_ok() {}
         meanwhile();
         fs::remove_file(self.path("ballast")).unwrap();

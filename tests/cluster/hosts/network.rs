@@ -45,8 +45,10 @@ impl Network {
     pub(crate) fn make(hosts: u8) -> Result<Self, String> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         remove_leftovers();
-        let (process, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-        let (name, part) = (format!("{OURS}{process}-{number}"), (process * 7 + number) % 200 + 20);
+        let process = std::process::id();
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let name = format!("{OURS}{process}-{number}");
+        let part = (process * 7 + number) % 200 + 20;
         let all: Vec<String> = (0..=hosts).map(|host| format!("{name}-{host}")).collect();
         let script = "cat > /dev/null; for name; do ip netns delete \"$name\" 2> /dev/null; done";
         let cleanup = Command::new("sh")
@@ -65,7 +67,9 @@ impl Network {
         let router = self.space(0);
         ip(&["netns", "add", &router])?;
         for host in 1..=hosts {
-            let (end, link, gate) = (self.space(host), format!("r{host}"), format!("10.{}.{host}.1", self.part));
+            let end = self.space(host);
+            let link = format!("r{host}");
+            let gate = format!("10.{}.{host}.1", self.part);
             ip(&["netns", "add", &end])?;
             ip(&["-n", &router, "link", "add", &link, "type", "veth", "peer", "name", "eth0", "netns", &end])?;
             ip(&["-n", &router, "address", "add", &format!("{gate}/24"), "dev", &link])?;
@@ -163,7 +167,8 @@ impl Network {
     /// # Errors
     /// If this machine does not support that.
     pub(crate) fn narrow(&self, host: u8, mbits: u32) -> Result<(), String> {
-        let (link, rate) = (format!("r{host}"), format!("{mbits}mbit"));
+        let link = format!("r{host}");
+        let rate = format!("{mbits}mbit");
         self.in_hub(&[
             "tc", "qdisc", "add", "dev", &link, "root", "tbf", "rate", &rate, "burst", "64kb", "latency", "200ms",
         ])

@@ -113,11 +113,15 @@ fn an_outage_of_the_whole_network_only_delays_work() {
     hosts.drive(1, |rt| {
         let counters = ["host2", "host3"].map(|host| Counter::options().resource(host, 1.0).remote());
         run_round(rt, 0, &counters);
-        (1..=3).for_each(|host| hosts.network.set_link(host, false));
+        for host in 1..=3 {
+            hosts.network.set_link(host, false);
+        }
         thread::scope(|scope| {
             scope.spawn(|| {
                 last_for(30);
-                (1..=3).for_each(|host| hosts.network.set_link(host, true));
+                for host in 1..=3 {
+                    hosts.network.set_link(host, true);
+                }
             });
             run_round(rt, 1, &counters);
         });
@@ -166,7 +170,8 @@ fn a_collective_outlasts_reset_connections() {
         let group = actinic::collective::Group::new(3).algorithm(actinic::collective::Algorithm::Ring);
         let start =
             |rank: usize| Rank::options().resource(&format!("host{}", rank + 1), 1.0).remote(group.clone(), rank);
-        let (ranks, mut rounds) = ([0, 1, 2].map(start), 0..);
+        let ranks = [0, 1, 2].map(start);
+        let mut rounds = 0..;
         let mut next_round = || {
             let round: i64 = rounds.next().unwrap();
             assert_eq!(rt.get_timeout(ranks.each_ref().map(|rank| rank.sums(round)), PATIENCE).unwrap(), [true; 3]);
@@ -201,7 +206,8 @@ fn a_dormant_end_learns_that_its_link_has_failed() {
         Err(why) => return passed_over("a_dormant_end_learns_that_its_link_has_failed", &why),
     };
     let mut settings = super::node_settings(None, None);
-    (settings.listen, settings.cluster.mesh_nodes_max) = (format!("{}:0", network.address(1)).parse().unwrap(), 0);
+    settings.listen = format!("{}:0", network.address(1)).parse().unwrap();
+    settings.cluster.mesh_nodes_max = 0;
     let head = network.at(1, || super::spawn_node(settings, None)).unwrap();
     let nodes = [2, 3].map(|host| super::start_node(&network, host, Some(&head), None));
     let blackhole = |action: &str| {

@@ -55,7 +55,8 @@ impl Client {
     /// # Errors
     /// [`Unknown`].
     pub fn put_new(&self, key: &str, value: Bytes) -> Result<bool, Unknown> {
-        let (namespace, key) = (self.namespace.into(), Bytes::copy_from_slice(key.as_bytes()));
+        let namespace = self.namespace.into();
+        let key = Bytes::copy_from_slice(key.as_bytes());
         stored(self.write(KeyValueWrite::Put { namespace, key, value, overwrite: false })?)
     }
 
@@ -64,7 +65,8 @@ impl Client {
     /// # Errors
     /// [`Unknown`].
     pub fn swap(&self, key: &str, expected: Option<Bytes>, new: Option<Bytes>) -> Result<bool, Unknown> {
-        let (namespace, key) = (self.namespace.into(), Bytes::copy_from_slice(key.as_bytes()));
+        let namespace = self.namespace.into();
+        let key = Bytes::copy_from_slice(key.as_bytes());
         stored(self.write(KeyValueWrite::CompareAndSwap { namespace, key, expected, new })?)
     }
 
@@ -101,7 +103,8 @@ impl Client {
     /// All keys with this prefix, of all shards, in order.
     #[must_use]
     pub fn keys(&self, prefix: &str) -> Vec<String> {
-        let (mut keys, mut after) = (Vec::new(), None);
+        let mut keys = Vec::new();
+        let mut after = None;
         loop {
             let page = PageRequest { after, limit: 100 };
             let prefix = Bytes::copy_from_slice(prefix.as_bytes());

@@ -88,7 +88,8 @@ impl Cluster {
     pub fn prepare(program: impl AsRef<Path>, shards: usize) -> Self {
         let root = TempDir::new().unwrap();
         let members: Vec<String> = (0..REPLICAS).map(|_| free_address()).collect();
-        let (cluster, token) = (0xac71, Some("open sesame".to_owned()));
+        let cluster = 0xac71;
+        let token = Some("open sesame".to_owned());
         let spec = |place: usize| Spec {
             cluster,
             token: token.clone(),
@@ -148,8 +149,12 @@ impl Cluster {
     /// Starts all stopped processes, and waits until they are open.
     pub fn spawn_all(&mut self) {
         let missing: Vec<usize> = (0..REPLICAS).filter(|place| !self.runs(*place)).collect();
-        missing.iter().for_each(|place| self.launch(*place, self.command(&self.specs[*place])));
-        missing.iter().for_each(|place| self.wait_until_open(*place));
+        for place in &missing {
+            self.launch(*place, self.command(&self.specs[*place]));
+        }
+        for place in &missing {
+            self.wait_until_open(*place);
+        }
     }
 
     /// Starts a process, and waits until it is open.
@@ -193,7 +198,9 @@ impl Cluster {
     /// Kills these processes with `kill -9`.
     pub fn kill(&mut self, places: &[usize]) {
         let mut children: Vec<Child> = places.iter().filter_map(|place| self.children[*place].take()).collect();
-        children.iter_mut().for_each(|child| child.kill().unwrap());
+        for child in &mut children {
+            child.kill().unwrap();
+        }
         for child in &mut children {
             child.wait().unwrap();
         }

@@ -45,7 +45,8 @@ fn pass(rng: &mut Rng, ms_max: u64) {
 
 /// Causes faults for this time. At the end all processes run.
 pub fn make(cluster: &mut Cluster, rng: &mut Rng, duration: Duration) -> Troubles {
-    let (until, mut troubles) = (Instant::now() + duration, Troubles::default());
+    let until = Instant::now() + duration;
+    let mut troubles = Troubles::default();
     let shards = cluster.contacts().shards.len();
     let mut next = 0;
     while Instant::now() < until {

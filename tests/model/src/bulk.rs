@@ -269,7 +269,8 @@ fn timed(make: Make, take: Take, count: u64) -> Result<Duration, String> {
     let all = (make.item().run)(count);
     let sum = (take.item().run)(&all);
     drop(all);
-    let (taken, expected) = (begin.elapsed(), expected(make, take, count));
+    let taken = begin.elapsed();
+    let expected = expected(make, take, count);
     if sum == expected {
         Ok(taken)
     } else {
@@ -332,7 +333,8 @@ fn compare(make: Make, take: Take, count: u64) -> Result<(), String> {
         return Ok(());
     }
     // Another program may have used the processor.
-    let (tenth, all) = (timed(make, take, count / 10)?.max(tenth), timed(make, take, count)?.min(all));
+    let tenth = timed(make, take, count / 10)?.max(tenth);
+    let all = timed(make, take, count)?.min(all);
     if all < NOTABLE || all < tenth * growth_max {
         return Ok(());
     }

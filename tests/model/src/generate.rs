@@ -146,7 +146,9 @@ impl Generator {
                 let count = 1 + self.rng.below(3);
                 let before = (scope.may_fail, scope.is_main, scope.may_wait);
                 // A task that joins a thread keeps its CPU.
-                (scope.may_fail, scope.is_main, scope.may_wait) = (false, false, scope.is_outside);
+                scope.may_fail = false;
+                scope.is_main = false;
+                scope.may_wait = scope.is_outside;
                 let steps = Arc::new(self.steps(count, scope));
                 (scope.may_fail, scope.is_main, scope.may_wait) = before;
                 Step::Thread { steps }
@@ -157,7 +159,8 @@ impl Generator {
 
     fn with_actor(&mut self, scope: &mut Scope) -> Step {
         let Some(of) = self.one_of(&scope.actors).filter(|_| self.rng.chance(85)) else {
-            let (out, new) = (self.var(), self.new_actor(scope));
+            let out = self.var();
+            let new = self.new_actor(scope);
             // An actor that never starts answers no call.
             if !(new.restarts && new.constructor.iter().any(|step| matches!(step, Step::Panic | Step::Fail))) {
                 scope.actors.push(out);
@@ -226,7 +229,8 @@ impl Generator {
             2 => Step::GroupReady { of, expect: Expect::Any },
             _ => {
                 let bundle = self.rng.chance(50).then(|| self.rng.below(2) as u32);
-                let (takes_seat, is_actor) = (self.rng.chance(50), self.rng.chance(50));
+                let takes_seat = self.rng.chance(50);
+                let is_actor = self.rng.chance(50);
                 Step::InGroup { of, bundle, takes_seat, is_actor, expect: Expect::Any }
             }
         }
@@ -234,7 +238,9 @@ impl Generator {
 
     fn ending(&mut self) -> Step {
         let retries = self.rng.chance(50).then(|| self.rng.below(3) as u32);
-        let (attempts, exits, is_method) = (1 + self.rng.below(4), self.rng.chance(50), self.rng.chance(50));
+        let attempts = 1 + self.rng.below(4);
+        let exits = self.rng.chance(50);
+        let is_method = self.rng.chance(50);
         Step::Ending { ending: Ending { attempts, exits, retries, is_method }, expect: Expect::Any }
     }
 
@@ -252,7 +258,8 @@ impl Generator {
                 let moment = *self.rng.pick(&[Moment::Clone, Moment::Drop, Moment::Encode, Moment::Decode]);
                 let out = self.var();
                 scope.objects.push(out);
-                let (is_large, value) = (self.rng.chance(30), self.rng.below(100));
+                let is_large = self.rng.chance(30);
+                let value = self.rng.below(100);
                 Step::Odd { out, moment, is_large, value, steps: self.code(scope) }
             }
             5..=7 => {
@@ -327,7 +334,8 @@ impl Generator {
             Make::TasksWithoutCpus,
         ];
         let takes = [Take::Get, Take::AwaitEach, Take::WaitOneByOne, Take::CancelEach, Take::GlanceAtLast, Take::Drop];
-        let (make, take) = (*self.rng.pick(&makes), *self.rng.pick(&takes));
+        let make = *self.rng.pick(&makes);
+        let take = *self.rng.pick(&takes);
         let count =
             make.count_max(take) / *self.rng.pick(if scope.is_repeated { &[20, 100][..] } else { &[1, 10, 100] });
         Step::Bulk { make, take, count }

@@ -59,7 +59,9 @@ impl Hunt {
     /// Runs programs until the time is over or enough faults are found. Returns the faults and the number of programs.
     pub(crate) fn run(&self) -> (Vec<Found>, usize) {
         let until = Instant::now() + self.time;
-        let (mut found, mut count, mut seeds) = (Vec::<Found>::new(), 0, Rng::new(self.seed));
+        let mut found = Vec::<Found>::new();
+        let mut count = 0;
+        let mut seeds = Rng::new(self.seed);
         for machine in self.machines.iter().copied().cycle() {
             if Instant::now() > until || found.len() >= self.faults_max || count >= self.programs_max {
                 break;
@@ -156,7 +158,8 @@ impl Hunt {
                 }
             }
         });
-        let (mut at, mut fault) = (0, None);
+        let mut at = 0;
+        let mut fault = None;
         // The child has its own deadline, and can describe what hangs. This one is for a child that cannot.
         let timeout = self.limit * 2 + Duration::from_secs(20);
         while fault.is_none() {

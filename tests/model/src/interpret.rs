@@ -204,7 +204,8 @@ async fn wait_for(object: &ObjectRef<u64>, how: How, is_async: bool) -> Result<u
 
 fn submit(id: Var, given: &Task, env: &Env) -> ObjectRef<u64> {
     let mut code = Code { trouble: given.trouble, ..Code::new(id, &given.body) };
-    let (mut values, mut references) = (Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut references = Vec::new();
     for &(var, by) in &given.takes {
         match (env.get(&var), by) {
             (Some(Value::Number(number)), _) => code.numbers.push((var, *number)),

@@ -110,7 +110,8 @@ pub(crate) fn of_runtime(rt: &Runtime, machine: Machine) -> Result<(), String> {
     nothing(|| (rt.actor_count() > 0).then(|| format!("{} actors", rt.actor_count())))?;
     // The graph lacks the tasks of workers. On a busy machine, a chain that one of them has abandoned runs for many seconds.
     nothing_within(3 * patience(), || {
-        let (free, all) = (rt.available_resources(), rt.cluster_resources());
+        let free = rt.available_resources();
+        let all = rt.cluster_resources();
         (free != all).then(|| format!("resources: {free} of {all} are free"))
     })
     .map_err(|left| left + &demands_and_leases(rt) + &unfinished_tasks(rt))?;
@@ -162,7 +163,9 @@ impl Process {
         nothing(|| {
             let now = Self::now();
             let new: Vec<_> = now.files.iter().filter(|file| !self.files.contains(file)).collect();
-            let (threads, files, shared) = (self.threads, self.files.len(), self.shared);
+            let threads = self.threads;
+            let files = self.files.len();
+            let shared = self.shared;
             let more = now.threads > threads || now.files.len() > files || now.shared > shared;
             more.then(|| {
                 let Self { threads: threads_now, files: files_now, shared: shared_now } = &now;

@@ -87,7 +87,8 @@ async fn async_tree(size: u64) -> u64 {
         return size;
     }
     let half = (size - 1) / 2;
-    let (first, second) = (async_tree.remote(half), async_tree.remote(size - 1 - half));
+    let first = async_tree.remote(half);
+    let second = async_tree.remote(size - 1 - half);
     first.await.unwrap() + second.await.unwrap() + 1
 }
 
@@ -241,7 +242,8 @@ pub(crate) fn async_tree_of_tasks(count: u64) -> Vec<ObjectRef<u64>> {
 }
 
 pub(crate) fn hops(count: u64) -> Vec<ObjectRef<u64>> {
-    let (first, second) = (Hopper::remote(), Hopper::remote());
+    let first = Hopper::remote();
+    let second = Hopper::remote();
     vec![first.hop(second.clone(), first.clone(), count)]
 }
 
@@ -261,7 +263,8 @@ pub(crate) fn await_each(all: &[ObjectRef<u64>]) -> u64 {
 }
 
 pub(crate) fn wait_one_by_one(all: &[ObjectRef<u64>]) -> u64 {
-    let (mut pending, mut sum) = (all.to_vec(), 0);
+    let mut pending = all.to_vec();
+    let mut sum = 0;
     while !pending.is_empty() {
         let (ready, others) = actinic::wait(&pending, 1, None).unwrap();
         sum += ready[0].get().unwrap();

@@ -238,7 +238,9 @@ impl Model {
                     *group = Group::Removed { was_placed: was_placed || self.not_placed() == Expect::Any };
                     let mut others = env.values_mut();
                     let next = others.find(|known| was_placed && **known == Known::Group(Group::Pending));
-                    next.into_iter().for_each(|next| *next = Known::Group(Group::Placed));
+                    if let Some(next) = next {
+                        *next = Known::Group(Group::Placed);
+                    }
                 }
                 Step::GroupReady { of, expect } => {
                     let Some(Known::Group(group)) = env.get(of) else { continue };
@@ -427,7 +429,9 @@ impl Model {
 fn gathered(of: &[Var], env: &Env) -> Expect {
     let known =
         of.iter().filter_map(|var| if let Some(Known::Object(known)) = env.get(var) { Some(known) } else { None });
-    let (mut sum, mut errors, mut is_known) = (0_u64, Vec::new(), true);
+    let mut sum = 0_u64;
+    let mut errors = Vec::new();
+    let mut is_known = true;
     for known in known {
         match known {
             Expect::Value(value) => sum = sum.wrapping_add(*value),
@@ -461,7 +465,8 @@ impl Method {
 
 /// The argument of a task, and its effect on the result: an error of an input, or an unknown value.
 fn inputs(takes: &[(Var, By)], env: &Env) -> (Env, Option<Expect>) {
-    let (mut inner, mut result) = (Env::new(), None);
+    let mut inner = Env::new();
+    let mut result = None;
     for (var, by) in takes {
         let known = match (env.get(var), by) {
             (None, _) => continue,

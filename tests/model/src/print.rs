@@ -34,7 +34,9 @@ pub(crate) fn print(program: &[Step], machine: Machine, why: &str) -> String {
     text += USES;
     text += &source::items(&printer.library);
     text += &printer.items;
-    printer.classes.values().for_each(|class| text += &class.print());
+    for class in printer.classes.values() {
+        text += &class.print();
+    }
     text += "fn main() {\n";
     text += &match machine {
         Machine::Embedded(cpus) => format!(
@@ -52,7 +54,9 @@ pub(crate) fn print(program: &[Step], machine: Machine, why: &str) -> String {
     } else {
         // The graph lists a task as long as a variable refers to it.
         text += "    {\n";
-        body.lines().for_each(|line| text += &format!("    {line}\n"));
+        for line in body.lines() {
+            text += &format!("    {line}\n");
+        }
         text += "    }\n";
         text += "    // Whatever was dropped, all ends.\n";
         text += "    while !rt.graph().tasks.is_empty() { thread::sleep(Duration::from_millis(1)) }\n";
@@ -123,7 +127,8 @@ impl Printer {
             Step::Panic => "panic!();".to_owned(),
             Step::Fail => "return Err(\"as planned\".to_owned());".to_owned(),
             Step::Thread { steps } => {
-                let (all, inner) = (names(&sets(steps)), self.steps(steps, 1, false));
+                let all = names(&sets(steps));
+let inner = self.steps(steps, 1, false);
                 format!("let ({all}) = thread::scope(|scope| scope.spawn(|| {{\n{inner}    ({all})\n}}).join().unwrap());")
             }
             Step::Outer { out, task } => {
@@ -146,7 +151,8 @@ impl Printer {
                 }
             }
             Step::Bulk { make, take, count } => {
-                let (make_name, take_name) = (self.needs_item(&make.item()), self.needs_item(&take.item()));
+                let make_name = self.needs_item(&make.item());
+let take_name = self.needs_item(&take.item());
                 let holder = make.holder().map(|holder| self.needs_item(&holder));
                 let (hold, release) = holder.map_or_else(Default::default, |holder| {
                     (format!("let held = {holder}();\n"), "\ncancel_each(&held);")

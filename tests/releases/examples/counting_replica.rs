@@ -31,7 +31,9 @@ fn main() -> actinic::Result<()> {
     let rt = Runtime::init()?;
     while !Path::new(end).exists() {
         let calls = Vec::from_iter((0..64).map(|number| Counter::of(format!("{name} {number}")).add(1)));
-        BTreeSet::from_iter(rt.get(calls)?).iter().for_each(|total| println!("{total}"));
+        for total in &BTreeSet::from_iter(rt.get(calls)?) {
+            println!("{total}");
+        }
     }
     assert!(rt.drain(Duration::from_secs(60)), "the drain has not ended");
     Ok(())

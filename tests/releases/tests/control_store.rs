@@ -62,10 +62,9 @@ fn each_row_and_log_entry_has_its_released_bytes() {
         let [released, written] = [&released, &written].map(|store| rows(store, *column));
         assert!(!released.is_empty(), "no sample has the column {column}");
         assert_eq!(written.len(), released.len(), "{column}: {CHANGED}");
-        written
-            .iter()
-            .zip(&released)
-            .for_each(|(written, released)| assert_eq!(written, released, "{column}: {CHANGED}"));
+        for (written, released) in written.iter().zip(&released) {
+            assert_eq!(written, released, "{column}: {CHANGED}");
+        }
     }
 }
 

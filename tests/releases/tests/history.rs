@@ -73,7 +73,9 @@ fn a_newer_history_is_not_read_written_or_removed() {
     fs::rename(data.path().join("history"), &folder).unwrap();
     fs::write(folder.join("_format"), "9\n").unwrap();
     let create = |cluster: usize| ArchiveWriter::create(data.path(), NodeId((cluster as u128) << 96), NodeId(1));
-    (1..3 * ENDED_MAX).for_each(|cluster| drop(create(cluster).unwrap()));
+    for cluster in 1..3 * ENDED_MAX {
+        drop(create(cluster).unwrap());
+    }
     assert_refused_untouched(&folder, || State::open(&folder));
     assert_refused_untouched(&folder, || create(0));
 }

@@ -155,10 +155,12 @@ impl AutoscalingWorld {
             self.reports.clear();
             self.cluster.forget_requests();
             // The stops of the former autoscaler end with it.
-            self.instances
-                .values_mut()
-                .for_each(|next| _ = next.take_if(|next| matches!(next.1, ProviderEvent::Stopped(_))));
-            self.instances.keys().for_each(|instance| self.core.on_found(self.now, instance.clone()));
+            for next in self.instances.values_mut() {
+                next.take_if(|next| matches!(next.1, ProviderEvent::Stopped(_)));
+            }
+            for instance in self.instances.keys() {
+                self.core.on_found(self.now, instance.clone());
+            }
         }
     }
 

@@ -98,7 +98,8 @@ impl Meter {
     /// The share of the time since `began` in which this thread had a processor. Other programs may run at the same
     /// time.
     pub(crate) fn share(began: &Began) -> f64 {
-        let (wall, on) = (began.at.elapsed(), on_processor());
+        let wall = began.at.elapsed();
+        let on = on_processor();
         match (began.on, on) {
             (Some(before), Some(now)) if wall > Duration::ZERO => {
                 (now.saturating_sub(before).as_secs_f64() / wall.as_secs_f64()).clamp(0.01, 1.0)

@@ -59,7 +59,9 @@ impl QueuedTask for SimTask {
     }
 
     fn put_back(&self) -> bool {
-        self.claimed.iter().for_each(|claimed| claimed.set(false));
+        if let Some(claimed) = &self.claimed {
+            claimed.set(false);
+        }
         true
     }
 }
@@ -168,12 +170,15 @@ impl Progress {
     /// The initial state, and the tasks that may start.
     pub(crate) fn new(plan: &Plan) -> (Self, Vec<u32>) {
         let count = plan.len() as usize;
-        let (mut missing, mut dependents) = (Vec::new(), Vec::new());
+        let mut missing = Vec::new();
+        let mut dependents = Vec::new();
         if let Tasks::Graph(steps) = &plan.tasks {
             missing = steps.iter().map(|step| step.after.len() as u32).collect();
             dependents = vec![Vec::new(); count];
             for (number, step) in steps.iter().enumerate() {
-                step.after.iter().for_each(|before| dependents[*before as usize].push(number as u32));
+                for before in &step.after {
+                    dependents[*before as usize].push(number as u32);
+                }
             }
         }
         let first = (0..count as u32).filter(|number| missing.get(*number as usize).is_none_or(|left| *left == 0));

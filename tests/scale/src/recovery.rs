@@ -274,7 +274,8 @@ impl World {
         let until = self.now + PHASE_MS_MAX;
         while let Some((at, event)) = self.network.pop().filter(|(at, _)| *at < until) {
             let is_tick = matches!(event, Event::Tick);
-            (self.now, self.counts.events) = (at, self.counts.events + 1);
+            self.now = at;
+            self.counts.events += 1;
             if self.is_traced && !event.is_routine() {
                 println!("{at:>6} {event:?}");
             }
@@ -304,17 +305,22 @@ impl World {
                 let all: Vec<ProcessId> = nodes.chain(self.callers.keys().copied()).collect();
                 let running: Vec<ProcessId> =
                     all.into_iter().filter(|process| !self.network.is_paused(*process)).collect();
-                running.into_iter().for_each(|process| self.deliver(process, process, Message::Tick));
+                for process in running {
+                    self.deliver(process, process, Message::Tick);
+                }
             }
             Event::Fault(fault) => self.cause(fault),
             Event::Resume(process) => {
-                self.network
-                    .resume(process)
-                    .into_iter()
-                    .for_each(|(from, message)| self.deliver(from, process, message));
+                for (from, message) in self.network.resume(process) {
+                    self.deliver(from, process, message);
+                }
             }
             Event::Connect(one, other) => self.connect(one, other),
-            Event::EndDrain(node) => self.nodes.values_mut().for_each(|other| other.on_draining(node, false)),
+            Event::EndDrain(node) => {
+                for other in self.nodes.values_mut() {
+                    other.on_draining(node, false);
+                }
+            }
             Event::Operation(operation) => self.operate(operation),
         }
     }
@@ -357,9 +363,15 @@ impl World {
             Fault::PauseProcess => self.network.pause(process, until),
             Fault::PauseNode => self.network.pause(ProcessId::manager(node), until),
             Fault::Cut => self.network.cut(node, until),
-            Fault::FillDisk => self.nodes.get_mut(&node).into_iter().for_each(|node| node.fill_disk(until)),
+            Fault::FillDisk => {
+                if let Some(node) = self.nodes.get_mut(&node) {
+                    node.fill_disk(until);
+                }
+            }
             Fault::Drain => {
-                self.nodes.values_mut().for_each(|other| other.on_draining(node, true));
+                for other in self.nodes.values_mut() {
+                    other.on_draining(node, true);
+                }
                 self.network.at(until, Event::EndDrain(node));
             }
         }

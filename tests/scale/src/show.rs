@@ -12,7 +12,9 @@ pub(crate) fn table(title: &str, head: &[&str], rows: &[Vec<String>]) {
     for row in rows {
         table.add_row(row);
     }
-    table.column_iter_mut().skip(1).for_each(|column| column.set_cell_alignment(CellAlignment::Right));
+    for column in table.column_iter_mut().skip(1) {
+        column.set_cell_alignment(CellAlignment::Right);
+    }
     println!("\n{title}\n{table}");
 }
 

@@ -73,7 +73,8 @@ fn tasks_go_to_their_inputs_or_wait_for_the_network() {
         locality::measure(&case, 1).unwrap()
     };
     let run = |bytes, locality| run_on(false, bytes, locality);
-    let (small, large) = (run(1 << 20, true), run(100 << 20, true));
+    let small = run(1 << 20, true);
+    let large = run(100 << 20, true);
     assert!(large.mean_ms < 2.0 * small.mean_ms, "with locality the time is constant: {small:?}, {large:?}");
     let without = run(100 << 20, false);
     assert!(without.mean_ms > 10.0 * large.mean_ms, "{large:?}, {without:?}");
@@ -101,14 +102,18 @@ fn one_driver_keeps_ten_nodes_busy() {
 #[test]
 fn a_slow_scheduler_delays_each_task_but_no_lease_that_is_held() {
     let time = |task, lease| allreduce::measure(100 << 20, task, lease, false, 1).unwrap();
-    let (quick, slow_tasks, slow_leases) = (time(0, 0), time(5, 0), time(0, 5));
+    let quick = time(0, 0);
+    let slow_tasks = time(5, 0);
+    let slow_leases = time(0, 5);
     assert!(slow_tasks > 2.0 * quick, "{quick} ms, {slow_tasks} ms");
     assert!(slow_leases < 1.05 * quick, "{quick} ms, {slow_leases} ms");
 }
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    let (one, again, other) = (trouble::one(7), trouble::one(7), trouble::one(8));
+    let one = trouble::one(7);
+    let again = trouble::one(7);
+    let other = trouble::one(8);
     assert_eq!(one, again);
     assert_ne!(one.unwrap().digest, other.unwrap().digest);
 }

@@ -86,7 +86,8 @@ pub(crate) struct Settings {
 impl Settings {
     /// This number of nodes with four CPUs each.
     pub(crate) fn nodes(nodes: u32, seed: u64) -> Self {
-        let (model, load_to) = (Model::default(), LoadTo::Scheduler);
+        let model = Model::default();
+        let load_to = LoadTo::Scheduler;
         Self {
             nodes,
             cpus: 4.0,

@@ -39,7 +39,8 @@ async fn wait_for_ever(gate: Gate) -> i64 {
 fn a_queued_task_that_is_cancelled_never_runs() {
     test(|| {
         let rt = runtime(1);
-        let (first, second) = (Gate::new(), Gate::new());
+        let first = Gate::new();
+        let second = Gate::new();
         let running = pass.remote(first);
         let holder = add.remote(&running, 0);
         first.wait_for(1);
@@ -144,7 +145,8 @@ fn tasks_that_have_not_run_at_shutdown_fail() {
         let gate = Gate::new();
         let running = pass.remote(gate);
         wait_for_start(&rt, &running, gate, 1);
-        let (queued, dependent) = (double.remote(1), add.remote(&running, 1));
+        let queued = double.remote(1);
+        let dependent = add.remote(&running, 1);
         let done = rt.put(5).unwrap();
         let knot = Knot::remote();
         let call = knot.value();
@@ -223,7 +225,8 @@ fn fails_once_cancelled(gate: Gate) -> Result<(), String> {
 #[test]
 fn a_cancellation_instead_of_a_retry_is_reported() {
     test(|| {
-        let (rt, gate) = (runtime(1), Gate::new());
+        let rt = runtime(1);
+        let gate = Gate::new();
         let retried = fails_once_cancelled.options().retry_exceptions(|_| true).remote(gate);
         gate.wait_for(1);
         assert!(rt.cancel(&retried));

@@ -46,7 +46,9 @@ fn the_last_task_of_a_thread_that_ends_runs() {
             for _ in 0..8 {
                 scope.spawn(|| {
                     let _entered = rt.enter();
-                    (0..100).for_each(|_| drop(arrive.remote(gate)));
+                    for _ in 0..100 {
+                        drop(arrive.remote(gate));
+                    }
                 });
             }
         });
@@ -97,8 +99,10 @@ fn threads_of_tasks_may_wait_for_other_tasks() {
 
 #[remote]
 fn join_a_waiting_thread(early: Gate, late: Gate, waiting: Gate) -> i64 {
-    let (first, second) = (Knot::remote(), Knot::remote());
-    let (of_first, of_second) = (first.pass(early), second.pass(late));
+    let first = Knot::remote();
+    let second = Knot::remote();
+    let of_first = first.pass(early);
+    let of_second = second.pass(late);
     early.wait_for(1);
     late.wait_for(1);
     let next = add.remote(&of_second, 1);
@@ -116,7 +120,9 @@ fn join_a_waiting_thread(early: Gate, late: Gate, waiting: Gate) -> i64 {
 fn a_task_may_wait_for_a_thread_that_has_waited_longer() {
     test(|| {
         let rt = runtime(1);
-        let (early, late, waiting) = (Gate::new(), Gate::new(), Gate::new());
+        let early = Gate::new();
+        let late = Gate::new();
+        let waiting = Gate::new();
         let sum = join_a_waiting_thread.remote(early, late, waiting);
         waiting.wait_for(1);
         early.open();

@@ -49,9 +49,14 @@ fn the_recorded_graph_has_data_control_and_stateful_edges() {
     test(|| {
         let (_, graph) = recorded_run();
         let named = |name: &str| graph.tasks.iter().filter(|task| task.name.ends_with(name)).collect::<Vec<_>>();
-        let (sums, parents, adds, doubles) = (named("::sum"), named("::parent"), named("::add"), named("::double"));
+        let sums = named("::sum");
+        let parents = named("::parent");
+        let adds = named("::add");
+        let doubles = named("::double");
         assert_eq!((sums.len(), parents.len(), adds.len(), doubles.len()), (1, 10, 10, 10));
-        let (data, control, stateful) = (graph.data_edges(), graph.control_edges(), graph.stateful_edges());
+        let data = graph.data_edges();
+        let control = graph.control_edges();
+        let stateful = graph.stateful_edges();
         for each in &parents {
             assert!(control.contains(&(graph.driver.clone(), each.id.clone())));
             assert!(data.contains(&(each.id.clone(), sums[0].id.clone())));
@@ -88,7 +93,8 @@ fn the_graph_is_written_as_dot_and_as_json() {
         let ids: Vec<&str> = nodes.iter().map(|node| node.split('"').nth(1).unwrap()).collect();
         for edge in edges {
             let mut quoted = edge.split('"');
-            let (from, to) = (quoted.nth(1).unwrap(), quoted.nth(1).unwrap());
+            let from = quoted.nth(1).unwrap();
+            let to = quoted.nth(1).unwrap();
             assert!(ids.contains(&from) && ids.contains(&to), "{edge}");
         }
     });

@@ -95,7 +95,8 @@ fn fib(n: u64) -> u64 {
     if n < 2 {
         return n;
     }
-    let (a, b) = (fib.remote(n - 1), fib.remote(n - 2));
+    let a = fib.remote(n - 1);
+    let b = fib.remote(n - 2);
     let (a, b) = actinic::get((&a, &b)).unwrap();
     a + b
 }
@@ -136,7 +137,8 @@ fn an_actor_that_gets_its_own_result_receives_a_deadlock_error() {
 fn actors_that_wait_for_each_other_receive_a_deadlock_error() {
     test(|| {
         let rt = runtime(2);
-        let (one, other) = (Knot::remote(), Knot::remote());
+        let one = Knot::remote();
+        let other = Knot::remote();
         let gate = Gate::new();
         let asked = [one.ask(other.clone(), gate), other.ask(one.clone(), gate)];
         let mut answers = rt.get_timeout(&asked, PATIENCE).unwrap();

@@ -81,7 +81,8 @@ fn an_object_store_without_memory_is_refused_at_startup() {
 fn arguments_are_taken_from_borrows_slices_and_arrays() {
     test(|| {
         let rt = runtime(2);
-        let (values, one) = (vec![1, 2, 3], 1);
+        let values = vec![1, 2, 3];
+        let one = 1;
         let refs = [rt.put(1).unwrap(), rt.put(2).unwrap()];
         assert_eq!(rt.get(&sum.remote(&values)).unwrap(), 6);
         assert_eq!(rt.get(&sum.remote(&values[1..])).unwrap(), 5);
@@ -124,7 +125,8 @@ impl Counter {
 fn actor_types_set_options_and_handles_compare() {
     test(|| {
         let rt = runtime(2);
-        let (one, other) = (Counter::remote(), Counter::options().max_restarts(0).remote());
+        let one = Counter::remote();
+        let other = Counter::options().max_restarts(0).remote();
         assert_eq!(HashSet::from([one.clone(), one.clone(), other.clone()]).len(), 2);
         assert_eq!(rt.get(&one.id()).unwrap(), 2);
         assert_eq!(rt.get(&one.both()).unwrap(), (2, -2));

@@ -242,7 +242,8 @@ fn a_paused_iterator_continues_without_a_free_cpu() {
     test(|| {
         let rt = runtime(1);
         for with_async in [false, true] {
-            let (made, busy) = (Gate::new(), Gate::new());
+            let made = Gate::new();
+            let busy = Gate::new();
             let mut items = if with_async {
                 numbers_of_page.options().backpressure(1).remote(10, made)
             } else {
@@ -460,7 +461,8 @@ fn read_until_cancel(gate: Gate) -> Option<TaskError> {
 #[test]
 fn a_stream_that_ends_at_its_cancel_is_not_complete() {
     test(|| {
-        let (rt, gate) = (runtime(2), Gate::new());
+        let rt = runtime(2);
+        let gate = Gate::new();
         let parent = read_until_cancel.remote(gate);
         wait_for_start(&rt, &parent, gate, 1);
         assert!(rt.interrupt(&parent));
@@ -572,7 +574,8 @@ impl std::task::Wake for Eager {
 fn a_waker_may_poll_its_stream_at_once() {
     test(|| {
         let _rt = runtime(1);
-        let (gate, taken) = (Gate::new(), Gate::new());
+        let gate = Gate::new();
+        let taken = Gate::new();
         let mut stream = numbers_after.remote(gate);
         let eager = Arc::new(Eager { stream: parking_lot::Mutex::new(None), taken });
         let waker = std::task::Waker::from(eager.clone());
@@ -603,7 +606,8 @@ fn reads_after_a_dropped_future(first: Gate, computes: Gate) -> usize {
 fn a_task_that_has_read_a_stream_holds_its_cpu_again() {
     test(|| {
         let rt = runtime(1);
-        let (first, computes) = (Gate::new(), Gate::new());
+        let first = Gate::new();
+        let computes = Gate::new();
         let count = reads_after_a_dropped_future.remote(first, computes);
         wait_for_start(&rt, &count, computes, 1);
         let next = add.remote(1, 1);
@@ -625,7 +629,8 @@ fn numbers_after_arrival(gate: Gate) -> impl Iterator<Item = u64> {
 fn a_stream_that_is_dropped_early_never_starts() {
     test(|| {
         let rt = runtime(1);
-        let (first, second) = (Gate::new(), Gate::new());
+        let first = Gate::new();
+        let second = Gate::new();
         let _running = pass.remote(first);
         first.wait_for(1);
         drop(numbers_after_arrival.remote(second));
@@ -651,7 +656,8 @@ fn results_of_children(gate: Gate) -> impl Stream<Item = bool> {
 #[test]
 fn a_cancelled_stream_ends_its_children() {
     test(|| {
-        let (_rt, gate) = (runtime(2), Gate::new());
+        let _rt = runtime(2);
+        let gate = Gate::new();
         let items = results_of_children.remote(gate);
         gate.wait_for(1);
         assert!(items.cancel());

@@ -17,7 +17,8 @@ use super::{
 fn get_accepts_single_references_lists_and_tuples() {
     test(|| {
         let rt = runtime(2);
-        let (a, b) = (add.remote(1, 1), length.remote("abc"));
+        let a = add.remote(1, 1);
+        let b = length.remote("abc");
         assert_eq!(rt.get((&a, &b)).unwrap(), (2, 3));
         assert_eq!(rt.get(&[a.clone(), a.clone()]).unwrap(), [2, 2]);
         assert_eq!(rt.get(&vec![a.clone()]).unwrap(), [2]);
@@ -158,7 +159,8 @@ async fn after_a_yield(n: i64) -> i64 {
 #[test]
 fn a_get_of_a_list_inside_of_tokio_runs_no_other_task() {
     test(|| {
-        let (rt, tokio) = (runtime(2), tokio::runtime::Builder::new_current_thread().build().unwrap());
+        let rt = runtime(2);
+        let tokio = tokio::runtime::Builder::new_current_thread().build().unwrap();
         for _ in 0..50 {
             let sum =
                 async { rt.get(&[after_a_yield.remote(1), after_a_yield.remote(2)]).unwrap().iter().sum::<i64>() };
@@ -205,7 +207,8 @@ fn async_tasks_that_wait_hold_no_cpu() {
 fn as_completed_gives_each_reference_once_as_its_value_comes() {
     test(|| {
         let rt = runtime(2);
-        let (first, second) = (Gate::new(), Gate::new());
+        let first = Gate::new();
+        let second = Gate::new();
         let all = [pass.options().num_cpus(0).remote(first), pass.options().num_cpus(0).remote(second), fall.remote(1)];
         let mut done = rt.as_completed(&all);
         assert_eq!(done.len(), 3);
@@ -239,7 +242,8 @@ fn the_longest_duration_waits_forever() {
 }
 
 fn sum_by_block_on(a: i64, b: i64) -> i64 {
-    let (one, other) = (add.remote(a, 0), add.remote(b, 0));
+    let one = add.remote(a, 0);
+    let other = add.remote(b, 0);
     let sum = async { one.await.unwrap() + other.await.unwrap() };
     block_on(sum)
 }
@@ -325,7 +329,8 @@ fn tasks_that_only_poll_let_the_producer_run() {
     fn polls(way: u64) -> u64 {
         use futures::{FutureExt, StreamExt};
         let object = produces.remote(1);
-        let (queue, mut stream) = (actinic::util::Queue::new(0), streams.remote(&object));
+        let queue = actinic::util::Queue::new(0);
+        let mut stream = streams.remote(&object);
         fills.remote(&queue, &object);
         let mut is_ready = || match way % 6 {
             0 => object.is_ready(),

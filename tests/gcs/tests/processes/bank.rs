@@ -174,7 +174,8 @@ fn money(teller: &Teller, accounts: &[Account]) -> i64 {
     let seen: BTreeSet<u64> = accounts.iter().flat_map(|account| account.seen.iter().copied()).collect();
     let on_its_way = |id: &u64| {
         let Transfer { from, to, amount, .. } = teller.transfer(*id);
-        let (left, reached) = (accounts[from].seen.contains(id), accounts[to].seen.contains(id));
+        let left = accounts[from].seen.contains(id);
+        let reached = accounts[to].seen.contains(id);
         // Both accounts remove records in the order in which they were added.
         if left && !reached {
             amount
@@ -227,9 +228,11 @@ fn transfers_preserve_the_total_while_replicas_are_killed() {
         let row = Account { version: 0, balance: INITIAL, seen: BTreeSet::new() };
         assert_eq!(teller.client.put_new(&account_key(account), encoded(&row)), Ok(true));
     }
-    let (stop, audits) = (AtomicBool::new(false), AtomicU64::new(0));
+    let stop = AtomicBool::new(false);
+    let audits = AtomicU64::new(0);
     let (troubles, acknowledged) = thread::scope(|scope| {
-        let (contacts, stop) = (&contacts, &stop);
+        let contacts = &contacts;
+        let stop = &stop;
         let tellers: Vec<_> = (1..=TELLERS)
             .map(|number| (number, rng.fork()))
             .map(|(number, rng)| scope.spawn(move || work(contacts, number, rng, stop)))
@@ -263,7 +266,8 @@ fn transfers_preserve_the_total_while_replicas_are_killed() {
     assert!(accounts.iter().all(|account| account.seen.is_empty()), "{accounts:?}");
     let found: Vec<i64> = accounts.iter().map(|account| account.balance).collect();
     assert_eq!(found, balances, "each transfer was applied once");
-    let (audits, acknowledged) = (audits.into_inner(), acknowledged.len());
+    let audits = audits.into_inner();
+    let acknowledged = acknowledged.len();
     println!(
         "bank: {acknowledged} transfers acknowledged, {} completed for stopped tellers, {audits} audits; {troubles}",
         transfers.len() - acknowledged

@@ -78,7 +78,8 @@ fn an_oversized_request_is_refused_and_its_client_continues() {
     let cluster = Cluster::start(PROGRAM, 1);
     let client = cluster.contacts().client();
     let put = |bytes: usize| {
-        let (key, value) = (Bytes::from_static(b"large"), Bytes::from(vec![7; bytes]));
+        let key = Bytes::from_static(b"large");
+        let value = Bytes::from(vec![7; bytes]);
         client.write(KeyValueWrite::Put { namespace: "sizes".into(), key, value, overwrite: true })
     };
     // Larger than a value, than a request to a shard, and than a frame may be.

@@ -54,7 +54,8 @@ fn bytes_of(value: Value) -> Bytes {
 
 /// Sends a request once. Returns `None` if the result is unknown.
 fn ask(client: &Client, key: Key, action: Action) -> Option<Outcome> {
-    let (namespace, key) = (NAMESPACE.into(), Bytes::from(format!("{}/{}", key.0, key.1)));
+    let namespace = NAMESPACE.into();
+    let key = Bytes::from(format!("{}/{}", key.0, key.1));
     let write = match action {
         Action::Get => match client.gcs().read(KeyValueRead::Get { namespace, key }) {
             Ok(Reply::Value(value)) => return Some(Outcome::Value(value_of(value.as_ref()))),
@@ -118,9 +119,11 @@ fn work(contacts: &Contacts, mut rng: Rng, shared: &Shared) -> Vec<(Key, Operati
 fn replies_are_linearizable_while_replicas_are_killed() {
     let mut rng = Rng::new(seed("registers"));
     let mut cluster = Cluster::start(PROGRAM, 1);
-    let (contacts, shared) = (cluster.contacts().clone(), Shared::default());
+    let contacts = cluster.contacts().clone();
+    let shared = Shared::default();
     let (troubles, histories) = thread::scope(|scope| {
-        let (contacts, shared) = (&contacts, &shared);
+        let contacts = &contacts;
+        let shared = &shared;
         let clients: Vec<_> =
             (0..CLIENTS).map(|_| rng.fork()).map(|rng| scope.spawn(move || work(contacts, rng, shared))).collect();
         let troubles = trouble::make(&mut cluster, &mut rng, duration());

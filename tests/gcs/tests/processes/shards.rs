@@ -38,7 +38,9 @@ fn object(number: u64) -> ObjectId {
 
 /// Distributes the leadership of the shards over all processes.
 fn spread(cluster: &Cluster) {
-    (0..SHARDS).for_each(|shard| cluster.make_leader(shard, shard % REPLICAS));
+    for shard in 0..SHARDS {
+        cluster.make_leader(shard, shard % REPLICAS);
+    }
 }
 
 /// The acknowledged writes of one client: keys, and numbers of objects.
@@ -85,7 +87,8 @@ fn shard_of_key(key: &str) -> usize {
 
 fn work(contacts: &Contacts, number: u64, mut rng: Rng, stop: &AtomicBool) -> Written {
     let client = Client::connect(contacts, NAMESPACE);
-    let (mut written, mut count) = (Written::default(), 0);
+    let mut written = Written::default();
+    let mut count = 0;
     while !stop.load(Ordering::Relaxed) {
         count += 1;
         let key = format!("{number}/{count:06}");
@@ -120,7 +123,8 @@ fn are_there(client: &Client, numbers: &[u64]) {
 
 /// All objects, page by page.
 fn all_objects(client: &Client) -> Vec<ObjectId> {
-    let (mut all, mut after) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut after = None;
     loop {
         let reply = client.ask(ObjectRead::List(PageRequest { after, limit: 64 }));
         let Reply::ObjectPage(page) = reply else { panic!("a list of objects is answered {reply:?}") };
@@ -146,7 +150,8 @@ fn a_client_reads_all_shards_while_replicas_are_killed() {
     let mut subscriber = Subscriber::begin(&contacts);
     let stop = AtomicBool::new(false);
     let (troubles, written) = thread::scope(|scope| {
-        let (contacts, stop) = (&contacts, &stop);
+        let contacts = &contacts;
+        let stop = &stop;
         let clients: Vec<_> = (1..=CLIENTS)
             .map(|number| (number, rng.fork()))
             .map(|(number, rng)| scope.spawn(move || work(contacts, number, rng, stop)))
@@ -158,10 +163,13 @@ fn a_client_reads_all_shards_while_replicas_are_killed() {
     cluster.kill(&[0, 1, 2]);
     cluster.spawn_all();
     let client = Client::connect(&contacts, NAMESPACE);
-    let (mut found, mut acknowledged) = (client.keys(""), BTreeSet::new());
+    let mut found = client.keys("");
+    let mut acknowledged = BTreeSet::new();
     for Written { keys, objects } in &written {
         acknowledged.extend(keys.iter().cloned());
-        objects.chunks(4_000).for_each(|numbers| are_there(&client, numbers));
+        for numbers in objects.chunks(4_000) {
+            are_there(&client, numbers);
+        }
     }
     assert!(found.is_sorted_by(|one, other| one < other), "each key once, in order");
     let spread_over: BTreeSet<usize> = found.iter().map(|key| shard_of_key(key)).collect();
@@ -176,7 +184,8 @@ fn a_client_reads_all_shards_while_replicas_are_killed() {
         found.iter().all(|key| subscriber.keys.contains_key(key)).then_some(())
     });
     assert!(subscriber.keys.values().all(|times| *times == 1), "each key was put once: {:?}", subscriber.keys);
-    let (keys, objects) = (acknowledged.len(), objects.len());
+    let keys = acknowledged.len();
+    let objects = objects.len();
     found.retain(|key| acknowledged.remove(key));
     assert!(acknowledged.is_empty(), "acknowledged and lost: {acknowledged:?}");
     println!("shards: {keys} keys and {objects} objects acknowledged on {SHARDS} shards; {troubles}");

@@ -114,7 +114,9 @@ pub(crate) fn seats_of_ended_actors(count: u64) -> Vec<ObjectRef<u64>> {
             1 => drop(holder.work(20_u64)),
             2 => {
                 holder.consume(&queue);
-                (0..2).for_each(|item| queue.put(item).unwrap());
+                for item in 0..2 {
+                    queue.put(item).unwrap();
+                }
                 holder.kill();
                 while queue.get_timeout(Duration::ZERO).is_ok() {}
             }
@@ -148,8 +150,12 @@ pub(crate) fn kills_of_busy_actors(count: u64) -> Vec<ObjectRef<u64>> {
     let actors: Vec<_> = (0..count).map(|_| Busy::remote()).collect();
     let files = || [Default::default(), gate.clone(), gate.clone()];
     let calls: Vec<_> = actors.iter().map(|actor| files().map(|file| actor.wait_for_removal(file))).collect();
-    calls.iter().for_each(|[first, ..]| first.get_timeout(Duration::from_secs(60)).unwrap());
-    actors.iter().for_each(|actor| actor.kill());
+    for [first, ..] in &calls {
+        first.get_timeout(Duration::from_secs(60)).unwrap();
+    }
+    for actor in &actors {
+        actor.kill();
+    }
     // The last call fails while the one before it still runs.
     let answers = calls.iter().map(|[.., last]| actinic::put(u64::from(last.get().is_err())).unwrap()).collect();
     std::fs::remove_file(&gate).unwrap();
@@ -175,7 +181,9 @@ pub(crate) fn oversized_pools(count: u64) -> Vec<ObjectRef<u64>> {
     let mut pool = actinic::util::ActorPool::new(actors.clone());
     let answers =
         pool.map(0..count, |actor, _| actor.one()).map(|answer| actinic::put(answer.unwrap()).unwrap()).collect();
-    actors.iter().for_each(|actor| actor.kill());
+    for actor in &actors {
+        actor.kill();
+    }
     answers
 }
 
@@ -185,7 +193,9 @@ pub(crate) fn other_runtimes(count: u64) -> Vec<ObjectRef<u64>> {
         Runtime::current().unwrap().node_id().to_string()
     }
 
-    let (rt, counter, queue) = (Runtime::current().unwrap(), Counter::remote(), actinic::util::Queue::new(0));
+    let rt = Runtime::current().unwrap();
+    let counter = Counter::remote();
+    let queue = actinic::util::Queue::new(0);
     let in_other = || {
         let other = Runtime::builder().num_cpus(1).init().unwrap();
         let node = {
@@ -196,7 +206,9 @@ pub(crate) fn other_runtimes(count: u64) -> Vec<ObjectRef<u64>> {
         assert!(Counter::remote() != counter);
         let supervisors = [&rt, &other].map(|rt| rt.supervisor().start().unwrap());
         assert_ne!(supervisors[0].id(), supervisors[1].id());
-        supervisors.iter().for_each(|supervisor| supervisor.stop());
+        for supervisor in &supervisors {
+            supervisor.stop();
+        }
         queue.put(vec![1_u64; 30_000]).unwrap();
         (0..count).map(|_| counter.add()).collect()
     };
@@ -264,7 +276,9 @@ pub(crate) fn repeated_replays(count: u64) -> Vec<ObjectRef<u64>> {
 
     let keeps_all = |_| {
         let actor = Watcher::remote();
-        (0..5).for_each(|_| drop(actor.add_path()));
+        for _ in 0..5 {
+            drop(actor.add_path());
+        }
         let (_, paths, _, has_timer) = (actor.panics(), actor.take_paths(), actor.panics(), actor.has_timer());
         actinic::put(u64::from(paths.get() == Ok(5) && has_timer.get() == Ok(true))).unwrap()
     };
@@ -287,7 +301,8 @@ pub(crate) fn kills_of_starting_actors(count: u64) -> Vec<ObjectRef<u64>> {
         }
     }
 
-    let (begun, items) = (Queue::new(0), Queue::new(0));
+    let begun = Queue::new(0);
+    let items = Queue::new(0);
     let keeps_item = |_| {
         let actor = Starter::options().in_process(true).remote(&begun, &items);
         begun.get().unwrap();
@@ -312,7 +327,9 @@ pub(crate) fn kills_of_blocked_actors(count: u64) -> Vec<ObjectRef<u64>> {
         }
 
         fn wait(&self, begun: Queue<()>, awaited: Vec<ObjectRef<u64>>) {
-            awaited.iter().for_each(|object| drop((begun.put(()), object.get())));
+            for object in &awaited {
+                drop((begun.put(()), object.get()));
+            }
         }
 
         async fn never(&self) -> u64 {
@@ -320,7 +337,8 @@ pub(crate) fn kills_of_blocked_actors(count: u64) -> Vec<ObjectRef<u64>> {
         }
     }
 
-    let (begun, nothing) = (Queue::new(0), Vec::<ObjectRef<u64>>::new());
+    let begun = Queue::new(0);
+    let nothing = Vec::<ObjectRef<u64>>::new();
     let source = Blocked::remote(&begun, nothing.clone());
     let never = vec![source.never()];
     let block = |round| {
@@ -353,10 +371,15 @@ pub(crate) fn cancels_of_stages(count: u64) -> Vec<ObjectRef<u64>> {
 
     let keeps_items = |round| {
         let bound = round as usize % 2;
-        let (input, output) = (Queue::new(0), Queue::new(bound));
-        (0..20).for_each(|item| input.put(item).unwrap());
+        let input = Queue::new(0);
+        let output = Queue::new(bound);
+        for item in 0..20 {
+            input.put(item).unwrap();
+        }
         let task = stage.remote(&input, &output);
-        (0..3).for_each(|_| _ = output.get().unwrap());
+        for _ in 0..3 {
+            output.get().unwrap();
+        }
         Runtime::current().unwrap().interrupt(&task);
         let refused = task.get().unwrap();
         let left = input.len().unwrap() + output.len().unwrap();

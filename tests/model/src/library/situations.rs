@@ -11,7 +11,8 @@ pub(crate) fn sum_as_completed(all: &[ObjectRef<u64>]) -> Result<u64, TaskError>
 }
 
 pub(crate) fn sum_by_wait(all: &[ObjectRef<u64>]) -> Result<u64, TaskError> {
-    let (mut pending, mut sum) = (all.to_vec(), 0);
+    let mut pending = all.to_vec();
+    let mut sum = 0;
     while !pending.is_empty() {
         let (ready, others) = actinic::wait(&pending, 2, None)?;
         sum += sum_of_list(&ready)?;
@@ -134,7 +135,8 @@ impl Held {
 /// The calls that an actor accepts while another call holds it. Its mailbox has room for `limit` calls.
 pub(crate) fn flood(calls: u64, limit: u64, drops_oldest: bool) -> Result<Vec<u64>, TaskError> {
     let policy = if drops_oldest { OverflowPolicy::DropOldest } else { OverflowPolicy::Fail };
-    let (begin, end) = (Meeting::remote(2), Meeting::remote(2));
+    let begin = Meeting::remote(2);
+    let end = Meeting::remote(2);
     let held = Held::options().max_pending_calls(limit as usize).overflow(policy).remote();
     let hold = held.hold(begin.clone(), end.clone());
     begin.meet().get()?;
@@ -142,7 +144,9 @@ pub(crate) fn flood(calls: u64, limit: u64, drops_oldest: bool) -> Result<Vec<u6
     // All calls have arrived when those without room have failed.
     let (first, last) = all.split_at(if drops_oldest { calls - limit } else { limit } as usize);
     let refused = if drops_oldest { first } else { last };
-    refused.iter().for_each(|call| drop(call.get()));
+    for call in refused {
+        drop(call.get());
+    }
     end.meet().get()?;
     hold.get()?;
     Ok(all.iter().filter_map(|call| call.get().ok()).collect())
@@ -306,9 +310,12 @@ pub(crate) fn reopened_names(count: u64) -> Vec<ObjectRef<u64>> {
 pub(crate) fn flaky_calls(count: u64) -> Vec<ObjectRef<u64>> {
     let options = Fragile::options().memory(1 << 20).backoff(actinic::supervision::Backoff::NONE);
     let options = if count.is_multiple_of(2) { options } else { options.max_concurrency(1) };
-    let (actor, driver) = (options.max_restarts(-1).max_task_retries(1).remote(), std::process::id());
+    let actor = options.max_restarts(-1).max_task_retries(1).remote();
+    let driver = std::process::id();
     let file = |call| std::env::temp_dir().join(format!("actinic-model-{driver}-{call}"));
-    (0..count).for_each(|call| std::fs::write(file(call), []).unwrap());
+    for call in 0..count {
+        std::fs::write(file(call), []).unwrap();
+    }
     (0..count).map(|call| actor.crash_once(file(call), driver)).collect()
 }
 
@@ -363,7 +370,9 @@ impl Registrant {
 
 pub(crate) fn self_registrations(count: u64) -> Vec<ObjectRef<u64>> {
     let handles = actinic::util::Queue::new(count as usize + 1);
-    (0..count).for_each(|_| drop(Registrant::remote(handles.clone())));
+    for _ in 0..count {
+        drop(Registrant::remote(handles.clone()));
+    }
     (0..count).map(|_| handles.get().unwrap().one()).collect()
 }
 
@@ -391,13 +400,14 @@ pub(crate) fn crashes_in_pools(count: u64) -> Vec<ObjectRef<u64>> {
 pub(crate) fn stops_with_crashes(count: u64) -> Vec<ObjectRef<u64>> {
     let ends = |round: u64| {
         let options = Fragile::options().memory(1 << 20).backoff(actinic::supervision::Backoff::NONE);
-        let (actor, driver) =
-            (options.max_restarts(-1).max_task_retries(round as i64 % 2).remote(), std::process::id());
+        let actor = options.max_restarts(-1).max_task_retries(round as i64 % 2).remote();
+        let driver = std::process::id();
         let file = std::env::temp_dir().join(format!("actinic-model-{driver}-stop"));
         actor.one().get().unwrap();
         std::fs::write(&file, []).unwrap();
         actor.crash_once(file, driver);
-        let (exit, is_dead) = (actor.stop(), actor.is_dead());
+        let exit = actor.stop();
+        let is_dead = actor.is_dead();
         exit.get().unwrap();
         actinic::put(u64::from(is_dead && actor.one().get().is_err())).unwrap()
     };
@@ -456,7 +466,8 @@ pub(crate) fn prefetched_queues(count: u64) -> Vec<ObjectRef<u64>> {
 pub(crate) fn own_kills(count: u64) -> Vec<ObjectRef<u64>> {
     let runs_none = |_| {
         let actor = Fragile::remote();
-        let (_quit, later) = (actor.quit(), [(); 10].map(|()| actor.one()));
+        let _quit = actor.quit();
+        let later = [(); 10].map(|()| actor.one());
         actinic::put(u64::from(later.iter().all(|call| call.get().is_err()))).unwrap()
     };
     (0..count).map(runs_none).collect()
@@ -508,7 +519,9 @@ impl Replayed {
 pub(crate) fn replayed_calls(count: u64) -> Vec<ObjectRef<u64>> {
     let keeps_all = |calls| {
         let actor = Replayed::remote();
-        (0..=calls).for_each(|number| drop(actor.add(number == calls)));
+        for number in 0..=calls {
+            drop(actor.add(number == calls));
+        }
         actor.has(calls)
     };
     (0..count).map(keeps_all).collect()
@@ -587,7 +600,9 @@ impl Batcher {
     fn pause(&mut self) {}
 
     fn flush(&mut self) {
-        self.0.drain(..).for_each(|reply| reply.send(1));
+        for reply in self.0.drain(..) {
+            reply.send(1);
+        }
     }
 }
 
@@ -670,7 +685,8 @@ pub(crate) fn retries_in_removed_groups(count: u64) -> Vec<ObjectRef<u64>> {
     }
 
     let is_unsafe = |_| {
-        let (rt, queue) = (Runtime::current().unwrap(), actinic::util::Queue::new(0));
+        let rt = Runtime::current().unwrap();
+        let queue = actinic::util::Queue::new(0);
         let group = rt.placement_group(vec![ResourceSet::new().with("CPU", 1.0)], PlacementStrategy::Pack).unwrap();
         let task = reports_and_fails.options().placement_group(&group, 0).retry_exceptions(|_| true).remote(&queue);
         queue.get().unwrap();
@@ -687,7 +703,8 @@ pub(crate) fn cancelled_waits_for_groups(count: u64) -> Vec<ObjectRef<u64>> {
         Runtime::current()?.placement_group(vec![bundle], PlacementStrategy::Pack).unwrap().ready().get()
     }
 
-    let (rt, begun) = (Runtime::current().unwrap(), actinic::util::Queue::new(0));
+    let rt = Runtime::current().unwrap();
+    let begun = actinic::util::Queue::new(0);
     let gpu = ResourceSet::new().with("GPU", 1.0);
     let all = vec![gpu.clone(); rt.cluster_resources().of("GPU").units() as usize];
     let held = rt.placement_group(all, PlacementStrategy::Pack).unwrap();
@@ -728,7 +745,8 @@ pub(crate) fn pollers_before_producer(count: u64) -> Vec<ObjectRef<u64>> {
     #[remote]
     fn polls(object: ObjectRef<u64>, way: u64) -> u64 {
         use futures::{FutureExt, StreamExt};
-        let (queue, mut stream) = (actinic::util::Queue::new(0), streams.remote(&object));
+        let queue = actinic::util::Queue::new(0);
+        let mut stream = streams.remote(&object);
         fills.remote(&queue, &object);
         let mut is_ready = || match way % 6 {
             0 => object.is_ready(),

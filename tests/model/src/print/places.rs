@@ -91,11 +91,13 @@ impl Printer {
         // Actors that share a name have the same class.
         let class = new.name.map_or(out, |name| 1_000_000 + name);
         self.class_of.insert(out, class);
-        let (constructor, drops) =
-            (indented(&self.steps(&new.constructor, 1, false)), indented(&self.code(&new.drops)));
+        let constructor = indented(&self.steps(&new.constructor, 1, false));
+        let drops = indented(&self.code(&new.drops));
         let entry = self.classes.entry(class).or_default();
         entry.name = format!("Account{class}");
-        (entry.constructor, entry.drops, entry.takes) = (constructor, drops, new.takes.clone());
+        entry.constructor = constructor;
+        entry.drops = drops;
+        entry.takes = new.takes.clone();
         let mut options = String::new();
         if new.restarts {
             options += ".max_restarts(-1).backoff(actinic::supervision::Backoff::NONE)";
@@ -137,8 +139,10 @@ impl Printer {
             );
         }
         let at = |wanted: Moment| if wanted == moment { code.as_str() } else { "" };
-        let (clone, drop, encode, decode) =
-            (at(Moment::Clone), at(Moment::Drop), at(Moment::Encode), at(Moment::Decode));
+        let clone = at(Moment::Clone);
+        let drop = at(Moment::Drop);
+        let encode = at(Moment::Encode);
+        let decode = at(Moment::Decode);
         let size = if is_large { 20_000 } else { 0 };
         let _ = writeln!(
             self.items,
@@ -217,8 +221,10 @@ impl<'de> Deserialize<'de> for Odd{out} {{
             Place::Later => format!("ctx.run_later(Duration::from_millis(1), |_, _| {{\n{code}}});"),
             _ => String::new(),
         };
-        let (handler, future, then, started) =
-            (at(Place::Handler), at(Place::Future), at(Place::ActorFuture), at(Place::Started));
+        let handler = at(Place::Handler);
+        let future = at(Place::Future);
+        let then = at(Place::ActorFuture);
+        let started = at(Place::Started);
         let _ = writeln!(
             self.items,
             "mod plain{id} {{

@@ -44,8 +44,10 @@ impl Printer {
             }
             Step::Ending { ending, expect } => {
                 self.needs(&["ending", "ending_task", "Ender", "end_process"]);
-                let (attempts, exits, retries, is_method) =
-                    (ending.attempts, ending.exits, ending.retries, ending.is_method);
+                let attempts = ending.attempts;
+                let exits = ending.exits;
+                let retries = ending.retries;
+                let is_method = ending.is_method;
                 checked(&format!("ending({attempts}, {exits}, {retries:?}, {is_method})"), expect)
             }
             Step::InGroup { of, bundle, takes_seat, is_actor, expect } => {

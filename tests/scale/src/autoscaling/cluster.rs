@@ -85,7 +85,9 @@ impl ModelCluster {
 
     /// A new autoscaler knows only the requests that have arrived.
     pub(super) fn forget_requests(&mut self) {
-        self.nodes.values_mut().for_each(|node| node.is_meant_to_end = node.drain_ends.is_some());
+        for node in self.nodes.values_mut() {
+            node.is_meant_to_end = node.drain_ends.is_some();
+        }
     }
 
     pub(super) fn has_node(&self, id: NodeId) -> bool {

@@ -200,7 +200,9 @@ fn a_node_corrects_what_was_assumed_of_its_kind() {
     for (class, launches) in [(much_memory, 1), (elsewhere, 2)] {
         let mut bench = Bench::new(&[("cpu", kind(9, 1.0, 0.0))]);
         bench.wait(class, 1);
-        (0..20).for_each(|_| _ = bench.run(1_000).join());
+        for _ in 0..20 {
+            let _ = bench.run(1_000).join();
+        }
         assert_eq!((bench.cluster.nodes.len() - 1, bench.warnings.len()), (launches, 1), "{:?}", bench.warnings);
     }
 }

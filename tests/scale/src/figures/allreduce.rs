@@ -62,7 +62,9 @@ pub(crate) fn measure(bytes: u64, each_task_ms: u64, each_lease_ms: u64, cold: b
         let count = steps.len() as u32;
         let mut again = steps.clone();
         for (at, step) in again.iter_mut().enumerate() {
-            step.after.iter_mut().for_each(|before| *before += count);
+            for before in &mut step.after {
+                *before += count;
+            }
             if at < RANKS as usize {
                 step.after = (count - RANKS..count).collect();
             }
@@ -91,7 +93,8 @@ pub(crate) fn measure(bytes: u64, each_task_ms: u64, each_lease_ms: u64, cold: b
 pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
     let delays = [0, 1, 5, 10];
     let sizes = [(10_u64 << 20, "10 MiB"), (100 << 20, "100 MiB"), (1_000 << 20, "1,000 MiB")];
-    let (mut rows, mut lines) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut lines = Vec::new();
     for (bytes, name) in sizes {
         for on_lease in [false, true] {
             let times = delays.iter().map(|delay| {
@@ -108,6 +111,8 @@ pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
     }
     let head = ["size", "added to", "0 ms", "1 ms", "5 ms", "10 ms"];
     show::table("Ring allreduce of 16 nodes, with a slow scheduler (Figure 12b)", &head, &rows);
-    let (title, x, y) = ("Ring allreduce with a slow scheduler (Figure 12b)", "added delay, ms", "iteration, ms");
+    let title = "Ring allreduce with a slow scheduler (Figure 12b)";
+    let x = "added delay, ms";
+    let y = "iteration, ms";
     show::write(&options.plots.join("sim-scale-12b.svg"), &Plot { title, x, y, lines, log: false })
 }

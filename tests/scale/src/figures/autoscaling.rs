@@ -17,7 +17,9 @@ pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
         match run(seed) {
             Ok(AutoscalingCounts { work, launches, drains, cancelled_drains, restarts }) => {
                 let counts = [work, launches, drains, cancelled_drains, restarts];
-                sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+                for (sum, count) in sums.iter_mut().zip(counts) {
+                    *sum += count;
+                }
             }
             Err(error) => failures.push(format!("seed {seed}: {error}")),
         }

@@ -88,7 +88,9 @@ pub(crate) fn measure(nodes: u32, actors: u32, groups: u32, seed: u64) -> Result
     if let Some(late) = drivers.iter().find(|driver| !world.is_over(**driver)) {
         return Err(format!("{nodes} nodes: {}", world.left_of(*late)));
     }
-    [maker, grouper].into_iter().chain(drivers).for_each(|driver| world.end_driver(driver));
+    for driver in [maker, grouper].into_iter().chain(drivers) {
+        world.end_driver(driver);
+    }
     world.run(BEGIN_NS + RUN_NS, |_| false);
     let leaks = world.leaks();
     if !leaks.is_empty() {
@@ -97,7 +99,8 @@ pub(crate) fn measure(nodes: u32, actors: u32, groups: u32, seed: u64) -> Result
     let took = RUN_NS as f64 / 1e9;
     let rate = |kind: &str| world.gcs_requests.of(kind).frames as f64 / took;
     let of_nodes = |all: u64, head: u64| [all as f64 / took / f64::from(nodes), head as f64 / took];
-    let (load, load_at_head) = (world.meter.of("load"), world.meter.load_at_head);
+    let load = world.meter.of("load");
+    let load_at_head = world.meter.load_at_head;
     let [signs, signs_at_head] = world.keepalives_since();
     Ok(Row {
         nodes,
@@ -187,7 +190,8 @@ fn plots(options: &Options, rows: &[Row]) -> Result<(), Box<dyn Error>> {
         line("writes, of groups and jobs", |row| row.writes_s[1] + row.writes_s[3]),
         line("rows of nodes that are read", |row| row.rows_s),
     ];
-    let (title, y) = ("Requests to the control store", "a second");
+    let title = "Requests to the control store";
+    let y = "a second";
     show::write(&options.plots.join("sim-scale-gcs.svg"), &Plot { title, x: "nodes", y, lines, log: true })?;
     let lines = vec![
         line("a node: load reports", |row| row.load_bytes_s[0]),
@@ -195,6 +199,7 @@ fn plots(options: &Options, rows: &[Row]) -> Result<(), Box<dyn Error>> {
         line("the head receives: load reports", |row| row.load_bytes_s[1]),
         line("the head receives: keepalives", |row| row.sign_bytes_s[1]),
     ];
-    let (title, y) = ("Heartbeats", "bytes a second, as frames");
+    let title = "Heartbeats";
+    let y = "bytes a second, as frames";
     show::write(&options.plots.join("sim-scale-heartbeats.svg"), &Plot { title, x: "nodes", y, lines, log: true })
 }

@@ -80,7 +80,9 @@ pub(crate) fn measure(nodes: u32, tasks: u32, load_to: LoadTo, seed: u64) -> Res
     // The time of the cores is elapsed time, in which this thread had a processor only for a part.
     let share = Meter::share(&began);
     let each = |spent: Duration| spent.as_nanos() as f64 * share / all;
-    let (mut data_frames, mut data_bytes, mut control) = (0.0, 0.0, 0.0);
+    let mut data_frames = 0.0;
+    let mut data_bytes = 0.0;
+    let mut control = 0.0;
     for (kind, count) in world.meter.kinds() {
         if kind.starts_with("run") || kind.starts_with("done") {
             data_frames += count.frames as f64;
@@ -125,7 +127,8 @@ fn cost_apart(clusters: u32, tasks: u32, seed: u64) -> Result<f64, String> {
         world
     };
     let mut worlds: Vec<World> = (0..clusters).map(of_one).collect();
-    let (began, mut at) = (Began::now(), BEGIN_NS);
+    let began = Began::now();
+    let mut at = BEGIN_NS;
     while worlds.iter().any(|world| world.open() > 0) {
         at += TURN_NS;
         if at > END_NS {
@@ -166,7 +169,8 @@ pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
     let one = rows[0].tasks_per_s;
     let linear = rows.iter().map(|row| (f64::from(row.nodes), one * f64::from(row.nodes))).collect();
     let lines = vec![line("simulated", |row| row.tasks_per_s), Line { name: "linear".to_owned(), points: linear }];
-    let (title, y) = ("Empty tasks, a driver on each node (Figure 8b)", "tasks a second");
+    let title = "Empty tasks, a driver on each node (Figure 8b)";
+    let y = "tasks a second";
     show::write(&options.plots.join("sim-scale-8b.svg"), &Plot { title, x: "nodes", y, lines, log: true })?;
     let lines = vec![
         line("submit core", |row| row.core_ns[0]),
@@ -176,7 +180,8 @@ pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
         line("all cores, equal work", |row| row.equal_ns[0]),
         line("as many clusters of one", |row| row.equal_ns[1]),
     ];
-    let (title, y) = ("Processor time inside the cores", "nanoseconds a task");
+    let title = "Processor time inside the cores";
+    let y = "nanoseconds a task";
     show::write(&options.plots.join("sim-scale-cost.svg"), &Plot { title, x: "nodes", y, lines, log: true })?;
     linear_within(&rows, 0.05)?;
     Ok(flat_within(&rows, COST_TIMES_MAX)?)

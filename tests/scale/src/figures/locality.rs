@@ -99,7 +99,8 @@ pub(crate) fn measure(case: &Case, seed: u64) -> Result<Row, String> {
 /// As [`measure`], and if the plot cannot be written.
 pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
     let sizes = [(128 << 10, "128 KiB"), (1_000_000, "1 MB"), (10_000_000, "10 MB"), (100_000_000, "100 MB")];
-    let (mut rows, mut lines) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut lines = Vec::new();
     let machines =
         LINKS.map(|(bytes, link)| (bytes, link, false)).into_iter().chain([(LINKS[0].0, "one machine", true)]);
     for (link_bytes_per_s, link, one_machine) in machines {
@@ -107,7 +108,8 @@ pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
             let mut points = [Vec::new(), Vec::new()];
             for (bytes, name) in sizes {
                 let case = |locality| Case { nodes, bytes, link_bytes_per_s, one_machine, locality, tasks: TASKS };
-                let (on, off) = (measure(&case(true), options.seed)?, measure(&case(false), options.seed)?);
+                let on = measure(&case(true), options.seed)?;
+                let off = measure(&case(false), options.seed)?;
                 points[0].push((bytes as f64, on.mean_ms));
                 points[1].push((bytes as f64, off.mean_ms));
                 rows.push(vec![
@@ -133,6 +135,7 @@ pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
     let head = ["link", "nodes", "object", "mean", "without", "ratio", "all", "without", "bytes moved", "without"];
     show::table("1,000 tasks with one large input each, with and without locality (Figure 8a)", &head, &rows);
     let title = "Mean time of a task with one large input, links of 10 Gbit/s (Figure 8a)";
-    let (x, y) = ("bytes of the input", "milliseconds");
+    let x = "bytes of the input";
+    let y = "milliseconds";
     show::write(&options.plots.join("sim-scale-8a.svg"), &Plot { title, x, y, lines, log: true })
 }

@@ -24,12 +24,15 @@ pub(crate) fn find(bug: Bug) -> Option<(u64, String)> {
 /// # Errors
 /// The first violated conditions, or a bug that is not found.
 pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
-    let (mut sums, mut wrong) = ([0; 7], Vec::new());
+    let mut sums = [0; 7];
+    let mut wrong = Vec::new();
     for seed in options.seed..options.seed + options.seeds {
         match one(seed, None) {
             Ok(Counts { events, faults, calls, repeated, recomputed, takeovers, moves, .. }) => {
                 let counts = [events, faults, calls, repeated, recomputed, takeovers, moves];
-                sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+                for (sum, count) in sums.iter_mut().zip(counts) {
+                    *sum += count;
+                }
             }
             Err(error) => wrong.push(format!("seed {seed}: {error}")),
         }

@@ -27,7 +27,8 @@ const END_NS: u64 = 120_000 * MS;
 pub(crate) fn measure(cpus: u32, has_barriers: bool, seed: u64) -> Result<f64, String> {
     let mut settings = Settings::nodes(cpus.div_ceil(16), seed);
     settings.cpus = cpus.min(16).into();
-    let (mut world, mut rng) = (World::new(settings), Rng::new(seed));
+    let mut world = World::new(settings);
+    let mut rng = Rng::new(seed);
     let mut tasks: Vec<Step> = (0..cpus).map(|_| Step { ran_ns: 2_000 * MS, ..Step::default() }).collect();
     let mut steps = 0;
     for round in 0..ROUNDS {
@@ -61,7 +62,8 @@ pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
             let rates = (0..5).map(|run| measure(cpus, has_barriers, options.seed + run));
             rates.sum::<Result<f64, String>>().map(|sum| sum / 5.0)
         };
-        let (rounds, tasks) = (mean(true)?, mean(false)?);
+        let rounds = mean(true)?;
+        let tasks = mean(false)?;
         rows.push(vec![cpus.to_string(), show::short(rounds), show::short(tasks), format!("{:.2}", tasks / rounds)]);
     }
     show::table(

@@ -49,7 +49,8 @@ pub(crate) fn measure(nodes: u32, task_ms: u64, rounds: u32, seed: u64) -> Resul
     world.run(BEGIN_NS - 1, |_| false);
     world.meter.reset();
     let began = Began::now();
-    let (mut reached, mut middle) = ([None, None], [None, None]);
+    let mut reached = [None, None];
+    let mut middle = [None, None];
     let mut at = BEGIN_NS;
     while world.open() > 0 {
         at += CHECK_NS;
@@ -122,6 +123,8 @@ pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
         points: rows.iter().filter(|row| row.task_ms == task_ms).map(|row| (row.cpus, row.busy)).collect(),
     };
     let lines = vec![line(10), line(100)];
-    let (title, x, y) = ("CPUs that one driver keeps busy", "CPUs there are", "CPUs busy");
+    let title = "CPUs that one driver keeps busy";
+    let x = "CPUs there are";
+    let y = "CPUs busy";
     show::write(&options.plots.join("sim-scale-spread.svg"), &Plot { title, x, y, lines, log: true })
 }

@@ -63,7 +63,8 @@ pub(crate) fn one(seed: u64) -> Result<Outcome, String> {
     let mut settings = Settings { has_hubs: nodes > 3 && seed % 8 < 4, ..Settings::nodes(nodes, rng.number()) };
     settings.cpus = 1.0 + rng.below(4) as f64;
     settings.model.jitter = [0, 1, 5, 50, 200][rng.below(5) as usize];
-    (settings.check, settings.globals) = (true, nodes);
+    settings.check = true;
+    settings.globals = nodes;
     // Two processes that are disconnected consider each other lost, and also their objects. So a seed has either
     // references or broken connections.
     settings.refs = rng.one_in(2);
@@ -76,7 +77,8 @@ pub(crate) fn one(seed: u64) -> Result<Outcome, String> {
     let drivers: Vec<u32> = (0..1 + rng.below(4))
         .map(|_| {
             let plan = program(&mut rng, nodes, cpus);
-            let (node, at) = (rng.below(u64::from(nodes)) as u32, rng.below(500) * MS);
+            let node = rng.below(u64::from(nodes)) as u32;
+            let at = rng.below(500) * MS;
             world.driver(node, plan, at)
         })
         .collect();
@@ -121,7 +123,8 @@ pub(crate) fn one(seed: u64) -> Result<Outcome, String> {
     if !leaks.is_empty() {
         return Err(leaks.join("; "));
     }
-    (outcome.events, outcome.digest) = (world.happened(), world.digest());
+    outcome.events = world.happened();
+    outcome.digest = world.digest();
     Ok(outcome)
 }
 

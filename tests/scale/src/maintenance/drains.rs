@@ -74,7 +74,8 @@ impl Site {
             return Ok(());
         };
         let node = machine.node;
-        let (voters, healthy) = (self.known.voters.clone(), self.healthy(at));
+        let voters = self.known.voters.clone();
+        let healthy = self.healthy(at);
         let quorums = Quorums { voters: &voters, healthy: &healthy };
         let may_leave = match self.wrong {
             Some(WrongRule::NoPermits) => quorums.can_spare(node, &[]).is_ok(),

@@ -168,7 +168,9 @@ impl Machine {
     }
 
     pub(super) fn hand_leaderships_over(&mut self) {
-        self.shards.iter_mut().for_each(|part| part.transfer_leadership(None));
+        for part in &mut self.shards {
+            part.transfer_leadership(None);
+        }
     }
 }
 
@@ -183,7 +185,9 @@ impl ShardPart {
     }
 
     pub(super) fn transfer_leadership(&mut self, to: Option<ReplicaId>) {
-        self.replica.iter_mut().for_each(|replica| replica.core.transfer_leadership(to));
+        if let Some(replica) = &mut self.replica {
+            replica.core.transfer_leadership(to);
+        }
     }
 
     /// Runs the replica and its disk until both are idle. Returns the effects for others.

@@ -40,7 +40,9 @@ impl Site {
     pub(super) fn lose_power(&mut self) {
         self.history.push(format!("{}: power loss", self.now));
         self.harmed_at = self.now;
-        self.machines.iter_mut().for_each(|machine| machine.end(&mut self.rng));
+        for machine in &mut self.machines {
+            machine.end(&mut self.rng);
+        }
     }
 
     /// The number of listed voters on running nodes other than this one.

@@ -40,7 +40,8 @@ fn owner_of(actor: ActorId) -> ProcessId {
 
 /// The job of the workers of an owner's actors.
 pub(super) fn code_of(owner: ProcessId) -> JobCode {
-    let (job, exe) = (JobId(1 + u32::from(owner.is_manager())), ExecutableHash([0; 32]));
+    let job = JobId(1 + u32::from(owner.is_manager()));
+    let exe = ExecutableHash([0; 32]);
     JobCode {
         job,
         exe,
@@ -213,7 +214,9 @@ impl World {
                     self.decide(me, actor, ActorCallCore::on_room);
                     let count =
                         if self.now < self.calls_until && self.rng.one_in(6) { 1 + self.rng.below(3) } else { 0 };
-                    (0..count).for_each(|_| self.call(me, actor));
+                    for _ in 0..count {
+                        self.call(me, actor);
+                    }
                 }
             }
             Message::Answer { actor, call, position } => {
@@ -234,7 +237,9 @@ impl World {
                 for actor in self.actors.clone() {
                     self.on_node_died(me, actor, node, &reason);
                 }
-                self.nodes.get_mut(&me.node).into_iter().for_each(|own| own.losses.on_confirmed(me.worker, node));
+                if let Some(own) = self.nodes.get_mut(&me.node) {
+                    own.losses.on_confirmed(me.worker, node);
+                }
             }
             _ => {}
         }
@@ -242,7 +247,8 @@ impl World {
 
     /// As `CoreWorker::processes_of_node_died`.
     fn on_node_died(&mut self, me: ProcessId, actor: ActorId, node: NodeId, reason: &str) {
-        let (owner, reason) = (owner_of(actor), reason.to_owned());
+        let owner = owner_of(actor);
+        let reason = reason.to_owned();
         let Some(handle) = self.callers.get_mut(&me).and_then(|caller| caller.handles.get_mut(&actor)) else { return };
         let (place, is_uncertain) = match handle.core.place() {
             _ if owner.node == node && !owner.is_manager() => {
@@ -255,7 +261,9 @@ impl World {
             ActorStatus::Alive { .. } | ActorStatus::Dead { .. } => (None, false),
             _ => (None, true),
         };
-        place.into_iter().for_each(|place| self.decide(me, actor, |core, effects| core.on_place(place, effects)));
+        if let Some(place) = place {
+            self.decide(me, actor, |core, effects| core.on_place(place, effects));
+        }
         if (is_uncertain || owner.is_manager()) && !self.has_bug(Bug::WatchNotRenewed) {
             self.request(me, actor, ActorRequest::Watch(actor));
         }
@@ -275,7 +283,8 @@ impl World {
         };
         handle.failed += effects.iter().filter(is_failure).count() as u64;
         if let Some((node, round)) = handle.core.take_pause() {
-            let (owner, request) = (ProcessId { node, worker: WorkerId(1) }, ActorRequest::Paused { actor, round });
+            let owner = ProcessId { node, worker: WorkerId(1) };
+            let request = ActorRequest::Paused { actor, round };
             self.send(me, ProcessId::manager(me.node), Message::Route { owner, actor, request });
         }
         for effect in effects {

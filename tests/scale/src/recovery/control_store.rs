@@ -140,12 +140,13 @@ impl Replica {
                 self.running.insert((ReplicaCore::open(self.config.clone(), recovered)?, disk))
             }
         };
-        let (mut effects, sender) = (Vec::new(), number_of(from.node));
+        let mut effects = Vec::new();
+        let sender = number_of(from.node);
         match message {
             Message::Raft(bytes) => {
-                PeerMessage::decode(&bytes)
-                    .into_iter()
-                    .for_each(|message| core.on_message(ReplicaId(sender), message, &mut effects));
+                if let Ok(message) = PeerMessage::decode(&bytes) {
+                    core.on_message(ReplicaId(sender), message, &mut effects);
+                }
             }
             Message::GcsRequest(id, request) => {
                 core.on_request(now, ClientId(sender.into()), id, request, &mut effects)
@@ -154,7 +155,8 @@ impl Replica {
         }
         loop {
             core.poll(&mut effects)?;
-            let (mut jobs, mut done) = (Vec::new(), Vec::new());
+            let mut jobs = Vec::new();
+            let mut done = Vec::new();
             for effect in effects.drain(..) {
                 let reply = |client: ClientId, id, outcome| (node_of(client.0 as u64), Message::GcsReply(id, outcome));
                 match effect {
@@ -201,12 +203,14 @@ impl Client {
             Ok(reply) => Ok(reply),
             Err(RequestError::Refused(error)) => Err(error),
             Err(RequestError::NotLeader { leader: Some(leader) }) => {
-                (self.leader, self.sent_at) = (leader - 1, None);
+                self.leader = leader - 1;
+                self.sent_at = None;
                 return None;
             }
             Err(_) => return None,
         };
-        (self.number, self.sent_at) = (self.number + 1, None);
+        self.number += 1;
+        self.sent_at = None;
         Some((self.queue.pop_front()?.1, outcome))
     }
 }
@@ -220,8 +224,8 @@ impl World {
             return;
         };
         client.leader = (client.leader + u64::from(client.sent_at.replace(now).is_some())) % REPLICAS;
-        let (to, message) =
-            (node_of(client.leader + 1), Message::GcsRequest(RequestId(client.number + 1), request.clone()));
+        let to = node_of(client.leader + 1);
+        let message = Message::GcsRequest(RequestId(client.number + 1), request.clone());
         self.send(ProcessId::manager(node), to, message);
     }
 }

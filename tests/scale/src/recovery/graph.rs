@@ -73,15 +73,18 @@ fn id_of(task: usize) -> ObjectId {
 
 impl Graph {
     pub(super) fn new(rng: &mut Rng) -> Self {
-        let (count, mut tasks) = (5 + rng.below(40), Vec::<Task>::new());
+        let count = 5 + rng.below(40);
+        let mut tasks = Vec::<Task>::new();
         for number in 0..count {
             let inputs = (0..rng.below(3).min(number)).map(|_| (number - 1 - rng.below(number.min(5))) as usize);
             let inputs: Vec<usize> = inputs.collect();
             let value = compute(number as usize, inputs.iter().map(|input| tasks[*input].value));
-            let (at, is_kept) = (number * BUSY_MS / count, rng.one_in(4) || number + 1 == count);
+            let at = number * BUSY_MS / count;
+            let is_kept = rng.one_in(4) || number + 1 == count;
             tasks.push(Task { inputs, value, at, is_kept, has_started: false, held: None, result: Weak::new() });
         }
-        let (lineage, directory) = (LineageCore::new(u64::MAX), DirectoryCore::default());
+        let lineage = LineageCore::new(u64::MAX);
+        let directory = DirectoryCore::default();
         Self { tasks, lineage, directory, attempts: SortedMap::new(), next: 0, dropped: Dropped::default() }
     }
 
@@ -92,7 +95,9 @@ impl Graph {
     }
 
     pub(super) fn drop_results(&mut self) {
-        self.tasks.iter_mut().for_each(|task| task.held = None);
+        for task in &mut self.tasks {
+            task.held = None;
+        }
     }
 
     pub(super) fn leftovers(&self) -> Option<String> {
@@ -114,7 +119,9 @@ impl Graph {
             &mut Effects<usize, Rc<Object>>,
         ),
     ) -> Effects<usize, Rc<Object>> {
-        let (tasks, directory, mut effects) = (&self.tasks, &self.directory, Vec::new());
+        let tasks = &self.tasks;
+        let directory = &self.directory;
+        let mut effects = Vec::new();
         let find = |id: ObjectId| {
             tasks[id.task.0 as usize].result.upgrade().filter(|object| !directory.is_lost(object.stored.get()))
         };
@@ -129,7 +136,8 @@ impl World {
     pub(super) fn run_task(&mut self, id: NodeId, attempt: u64, task: usize, inputs: &[StoredId]) {
         let values: Option<Vec<u64>> =
             inputs.iter().map(|input| self.nodes.get(&input.node)?.objects.get(input).copied()).collect();
-        let (value, known) = (values.map(|values| compute(task, values.into_iter())), self.graph.tasks[task].value);
+        let value = values.map(|values| compute(task, values.into_iter()));
+        let known = self.graph.tasks[task].value;
         if value.is_some_and(|value| value != known) {
             return self.fail(format!("task {task} has a wrong result"));
         }
@@ -148,7 +156,9 @@ impl World {
             // The other notices are about messages that could not be relayed.
             Message::FromNode(NodeToWorker::NodeDied { node, ref reason }) if reason == super::node::LOST => {
                 self.graph.directory.on_node_died(node, &mut Vec::new());
-                self.graph.attempts.values_mut().for_each(|attempt| _ = attempt.node.take_if(|at| *at == node));
+                for attempt in self.graph.attempts.values_mut() {
+                    attempt.node.take_if(|at| *at == node);
+                }
             }
             _ => {}
         }
@@ -217,9 +227,11 @@ impl World {
 
     /// Submits the tasks that are due, frees results, recovers lost ones and starts attempts.
     fn advance(&mut self) {
-        let (now, graph) = (self.now, &mut self.graph);
+        let now = self.now;
+        let graph = &mut self.graph;
         for number in 0..graph.tasks.len() {
-            let (task, tasks) = (&graph.tasks[number], &graph.tasks);
+            let task = &graph.tasks[number];
+            let tasks = &graph.tasks;
             let inputs: Option<Vec<_>> = task.inputs.iter().map(|input| tasks[*input].held.clone()).collect();
             if let Some(inputs) = inputs.filter(|_| !task.has_started && task.at <= now) {
                 graph.tasks[number].has_started = true;
@@ -260,7 +272,9 @@ impl World {
         for (task, stored) in self.graph.dropped.take() {
             let times = if self.has_bug(Bug::ReleasedTwice) && task % 16 == 7 { 2 } else { 1 };
             let effects = self.graph.decide(|lineage, _, effects| {
-                (0..times).for_each(|_| lineage.on_released(TaskId(task as u128), effects))
+                for _ in 0..times {
+                    lineage.on_released(TaskId(task as u128), effects);
+                }
             });
             self.carry_out_lineage(effects);
             self.graph.directory.on_released(stored, &mut Vec::new());

@@ -50,7 +50,9 @@ impl Hosted {
             log.reverse();
         }
         let mut answered = SavedAnswers::default();
-        answers.into_iter().filter(|_| bug != Some(Bug::RepeatedCallRuns)).for_each(|answer| answered.add(answer));
+        for answer in answers.into_iter().filter(|_| bug != Some(Bug::RepeatedCallRuns)) {
+            answered.add(answer);
+        }
         Self {
             actor: new.spec.id,
             lease,
@@ -77,7 +79,8 @@ impl Hosted {
             self.logged += 1;
             StateUpdate::Call { position: self.logged - 1, call: encode(&[call]) }
         } else {
-            (self.logged, self.unsaved) = (0, Vec::new());
+            self.logged = 0;
+            self.unsaved = Vec::new();
             StateUpdate::Checkpoint(encode(&self.state))
         };
         self.unsaved.push((self.calls, update.clone()));
@@ -85,7 +88,9 @@ impl Hosted {
         self.held.on_checkpoint(self.calls, |(_, call, position)| {
             answers.push(SavedAnswer { call: *call, outcomes: position.to_le_bytes().to_vec().into() });
         });
-        answers.iter().for_each(|answer| self.answered.add(answer.clone()));
+        for answer in &answers {
+            self.answered.add(answer.clone());
+        }
         ActorRequest::Checkpoint {
             actor: self.actor,
             lease: self.lease,
@@ -111,7 +116,8 @@ impl World {
     pub(super) fn at_host(&mut self, me: ProcessId, from: ProcessId, message: Message) {
         let bug = self.bug;
         let Some(Host(slot)) = self.hosts.get_mut(&me) else { return };
-        let (mut requests, mut answers) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
+        let mut answers = Vec::new();
         let hosted = match (message, slot.as_mut()) {
             (Message::Closed, _) => return self.end_process(me),
             (Message::FromNode(NodeToWorker::Host(host)), _) => {
@@ -140,7 +146,8 @@ impl World {
                 hosted
             }
             (Message::FromNode(frame), Some(hosted)) => {
-                let (actor, lease) = (hosted.actor, hosted.lease);
+                let actor = hosted.actor;
+                let lease = hosted.lease;
                 match frame {
                     NodeToWorker::CheckpointSaved { calls, .. } => {
                         hosted.unsaved.retain(|(number, _)| *number > calls);
@@ -149,10 +156,8 @@ impl World {
                     NodeToWorker::TakeOver { .. } => {
                         hosted.managing_node = me.node;
                         requests.push(ActorRequest::Up(actor, lease));
-                        let (updates, answers) = (
-                            hosted.unsaved.iter().map(|(_, update)| update.clone()).collect(),
-                            hosted.answered.to_vec(),
-                        );
+                        let updates = hosted.unsaved.iter().map(|(_, update)| update.clone()).collect();
+                        let answers = hosted.answered.to_vec();
                         let calls = hosted.unsaved.last().map(|(calls, _)| *calls);
                         requests.extend(calls.map(|calls| ActorRequest::Checkpoint {
                             actor,
@@ -181,7 +186,8 @@ impl World {
             _ => return,
         };
         // A host names its managing node exactly, so its requests wait for no takeover.
-        let (actor, owner) = (hosted.actor, ProcessId { node: hosted.managing_node, worker: WorkerId(1) });
+        let actor = hosted.actor;
+        let owner = ProcessId { node: hosted.managing_node, worker: WorkerId(1) };
         for request in requests {
             self.send(me, ProcessId::manager(me.node), Message::Route { owner, actor, request });
         }

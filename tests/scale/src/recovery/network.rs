@@ -152,7 +152,8 @@ impl World {
     /// Sends a message behind the earlier ones between the two processes.
     pub(super) fn send(&mut self, from: ProcessId, to: ProcessId, message: Message) {
         let is_gcs = matches!(message, Message::Raft(_) | Message::GcsRequest(..) | Message::GcsReply(..));
-        let (network, is_local) = (&mut self.network, from.node == to.node);
+        let network = &mut self.network;
+        let is_local = from.node == to.node;
         let cut_until = |node| network.cut_until.get(&node).copied().filter(|_| !is_local).unwrap_or(0);
         let leaves = self.now.max(cut_until(from.node)).max(cut_until(to.node));
         if is_gcs && leaves > self.now {
@@ -160,7 +161,8 @@ impl World {
         }
         let last = network.arrivals.entry((from, to)).or_insert(0);
         *last = (leaves + self.rng.below(network.delay_ms_max + 1)).max(*last);
-        let (at, session) = (*last, if is_local || is_gcs { NO_SESSION } else { network.session(from.node, to.node) });
+        let at = *last;
+        let session = if is_local || is_gcs { NO_SESSION } else { network.session(from.node, to.node) };
         network.at(at, Event::Deliver { from, to, session, message: Box::new(message) });
     }
 

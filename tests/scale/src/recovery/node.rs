@@ -125,7 +125,9 @@ impl Node {
             effects: Effects::default(),
         };
         node.global.on_node(spec_of(id));
-        all.iter().filter(|other| **other != id).for_each(|other| node.on_connected(*other));
+        for other in all.iter().filter(|other| **other != id) {
+            node.on_connected(*other);
+        }
         // Each node registers all, so that the first list is complete.
         for other in all {
             node.ask(NodeWrite::Register { node: Box::new(spec_of(*other)), lease_ms: 1_000_000 }, Purpose::Nothing);
@@ -138,7 +140,9 @@ impl Node {
     }
 
     pub(super) fn fill_disk(&mut self, until: u64) {
-        self.replica.iter_mut().for_each(|replica| replica.full_until = until);
+        if let Some(replica) = &mut self.replica {
+            replica.full_until = until;
+        }
     }
 
     pub(super) fn on_draining(&mut self, node: NodeId, is_draining: bool) {
@@ -163,7 +167,8 @@ impl Node {
     }
 
     pub(super) fn leftovers(&self) -> Vec<String> {
-        let (load, id) = (self.local.load(Millis(0), 0, 0), self.id.short());
+        let load = self.local.load(Millis(0), 0, 0);
+        let id = self.id.short();
         let mut left: Vec<String> = self.local.held().into_iter().chain(self.local.waiting()).collect();
         left.extend((load.free.of(CPU).units() != CPUS).then(|| "CPUs are in use".to_owned()));
         left.extend((!self.manager.is_empty()).then(|| format!("{} actors", self.manager.len())));
@@ -186,7 +191,9 @@ impl World {
     pub(super) fn lose_node(&mut self, lost: NodeId) {
         self.nodes.remove(&lost);
         let processes = self.hosts.keys().chain(self.callers.keys()).filter(|process| process.node == lost);
-        processes.copied().collect::<Vec<_>>().into_iter().for_each(|process| self.end_process(process));
+        for process in processes.copied().collect::<Vec<_>>() {
+            self.end_process(process);
+        }
         for node in self.nodes.keys().copied().collect::<Vec<_>>() {
             if self.network.is_open(node, lost) {
                 self.network.set_open(node, lost, false);
@@ -239,7 +246,8 @@ impl World {
     }
 
     pub(super) fn at_node(&mut self, id: NodeId, from: ProcessId, message: Message) {
-        let (now, me) = (self.millis(), ProcessId::manager(id));
+        let now = self.millis();
+        let me = ProcessId::manager(id);
         if self.planned.is_some() {
             self.at_planned_node(id, from, &message);
         }
@@ -253,10 +261,9 @@ impl World {
         match message {
             Message::Raft(_) | Message::GcsRequest(..) => return self.at_replica(id, from, message),
             Message::GcsReply(number, outcome) => {
-                node.client
-                    .on_reply(number, outcome)
-                    .into_iter()
-                    .for_each(|(purpose, reply)| self.on_reply(id, purpose, reply));
+                if let Some((purpose, reply)) = node.client.on_reply(number, outcome) {
+                    self.on_reply(id, purpose, reply);
+                }
             }
             Message::Tick => self.tick_node(id),
             Message::ForProcess(to, frame) if to != me => return self.send(me, to, Message::FromNode(frame)),
@@ -284,7 +291,9 @@ impl World {
             Message::SessionEnded(lost) => {
                 node.connected.remove(&lost);
                 let callers = self.callers.keys().filter(|caller| caller.node == id);
-                callers.for_each(|caller| node.losses.on_notice(caller.worker, lost));
+                for caller in callers {
+                    node.losses.on_notice(caller.worker, lost);
+                }
                 node.local.on_peer_died(now, lost, local);
                 node.global.on_node_died(lost);
                 node.manager.on_node_died(now, lost, LOST, manager);
@@ -305,13 +314,18 @@ impl World {
         let of_node = self.nodes.get_mut(&id).and_then(|node| node.replica.as_mut());
         let Some(replica) = of_node.or_else(|| self.planned.as_mut()?.replicas.get_mut(&id)) else { return };
         match replica.handle(now, from, message) {
-            Ok(sent) => sent.into_iter().for_each(|(to, message)| self.send(ProcessId::manager(id), to, message)),
+            Ok(sent) => {
+                for (to, message) in sent {
+                    self.send(ProcessId::manager(id), to, message);
+                }
+            }
             Err(error) => self.fail(error),
         }
     }
 
     fn at_manager(&mut self, id: NodeId, from: ProcessId, mut request: ActorRequest) {
-        let (now, has_no_fence) = (self.millis(), self.has_bug(Bug::MissingFence));
+        let now = self.millis();
+        let has_no_fence = self.has_bug(Bug::MissingFence);
         if let (ActorRequest::Checkpoint { actor, lease, .. }, true) = (&mut request, has_no_fence) {
             *lease = self.latest_lease(*actor).unwrap_or(*lease);
         }
@@ -340,7 +354,9 @@ impl World {
         let loads: Vec<_> = self.nodes.values().map(|node| (node.id, node.local.load(now, 0, now.0))).collect();
         let living: SortedSet<NodeId> = self.nodes.keys().copied().collect();
         let Some(node) = self.nodes.get_mut(&id) else { return };
-        loads.into_iter().for_each(|(of, load)| node.global.on_load(of, load));
+        for (of, load) in loads {
+            node.global.on_load(of, load);
+        }
         node.manager.on_time(now, &mut node.effects.manager);
         if node.local.is_draining() {
             node.local.vacate(now, &mut node.effects.local);
@@ -365,7 +381,9 @@ impl World {
         if pass.lists {
             node.ask(read(ActorRead::Detached(PageRequest::default())), Purpose::List);
         }
-        pass.rows.into_iter().for_each(|actor| node.ask(read(ActorRead::Get(actor)), Purpose::Row(actor)));
+        for actor in pass.rows {
+            node.ask(read(ActorRead::Get(actor)), Purpose::Row(actor));
+        }
         node.ask(read(NodeRead::Get(id)), Purpose::EndPass);
         if pass.lists {
             self.begin_group_takeover(id);
@@ -373,7 +391,8 @@ impl World {
     }
 
     fn on_reply(&mut self, id: NodeId, purpose: Purpose, reply: Result<Reply, TableError>) {
-        let (now, saves_early) = (self.millis(), self.has_bug(Bug::EarlySave));
+        let now = self.millis();
+        let saves_early = self.has_bug(Bug::EarlySave);
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let Effects { manager, takeover, .. } = &mut node.effects;
         match (purpose, reply) {
@@ -412,7 +431,8 @@ impl World {
             }
             (Purpose::List, Ok(Reply::DetachedActors(page))) => {
                 let listed = page.items.into_iter().filter_map(|actor| {
-                    let (root, spec) = (decode::<Root>(&actor.root).ok()?, actor.info.spec);
+                    let root = decode::<Root>(&actor.root).ok()?;
+                    let spec = actor.info.spec;
                     Some(ListedActor { id: spec.id, manager: spec.owner?.node, host: root.host, code: root.code })
                 });
                 node.takeover.on_list(&listed.collect::<Vec<_>>(), &node.alive, takeover);
@@ -445,9 +465,15 @@ impl World {
             if local.is_empty() && manager.is_empty() && takeover.is_empty() && placed.is_empty() {
                 break;
             }
-            local.into_iter().for_each(|effect| self.carry_out_local(id, effect));
-            manager.into_iter().for_each(|effect| self.carry_out_manager(id, effect));
-            takeover.into_iter().for_each(|effect| self.carry_out_takeover(id, effect));
+            for effect in local {
+                self.carry_out_local(id, effect);
+            }
+            for effect in manager {
+                self.carry_out_manager(id, effect);
+            }
+            for effect in takeover {
+                self.carry_out_takeover(id, effect);
+            }
             for effect in placed {
                 if let GlobalSchedulerEffect::Place(to, demand) = effect {
                     self.send(ProcessId::manager(id), ProcessId::manager(to), Message::Place(demand));
@@ -458,7 +484,8 @@ impl World {
     }
 
     fn carry_out_local(&mut self, id: NodeId, effect: LocalSchedulerEffect) {
-        let (now, me) = (self.millis(), ProcessId::manager(id));
+        let now = self.millis();
+        let me = ProcessId::manager(id);
         let Some(node) = self.nodes.get_mut(&id) else { return };
         match effect {
             LocalSchedulerEffect::NeedWorker { lease, .. } => {
@@ -471,7 +498,9 @@ impl World {
             }
             LocalSchedulerEffect::Ended(lease, _) => {
                 // It first reads what was sent to it.
-                node.workers.remove(&lease).into_iter().for_each(|worker| self.send(me, worker, Message::Closed));
+                if let Some(worker) = node.workers.remove(&lease) {
+                    self.send(me, worker, Message::Closed);
+                }
             }
             LocalSchedulerEffect::Grant { owner, class, lease, worker, gpus, are_cpus_lent } => {
                 let endpoints = Default::default();
@@ -490,7 +519,9 @@ impl World {
     }
 
     fn carry_out_manager(&mut self, id: NodeId, effect: ActorManagerEffect) {
-        let (now, me, saves_early) = (self.millis(), ProcessId::manager(id), self.has_bug(Bug::EarlySave));
+        let now = self.millis();
+        let me = ProcessId::manager(id);
+        let saves_early = self.has_bug(Bug::EarlySave);
         let Some(node) = self.nodes.get_mut(&id) else { return };
         match effect {
             ActorManagerEffect::Demand(code, demand) => {

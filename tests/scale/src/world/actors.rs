@@ -100,7 +100,9 @@ impl World {
 
     pub(super) fn run_script(&mut self, process: u32) {
         let proc = &mut self.procs[process as usize];
-        let (me, job, left) = (proc.id, proc.code.job, proc.script.to_make);
+        let me = proc.id;
+        let job = proc.code.job;
+        let left = proc.script.to_make;
         let count = left.min(CHUNK);
         proc.script.to_make -= count;
         for number in left - count..left {
@@ -155,7 +157,8 @@ impl World {
         request: ActorRequest,
     ) {
         let here = &self.procs[process as usize];
-        let (from, code) = (here.id, matches!(request, ActorRequest::Declare(_)).then(|| here.code.clone()));
+        let from = here.id;
+        let code = matches!(request, ActorRequest::Declare(_)).then(|| here.code.clone());
         if managing_node == self.nodes[at as usize].id {
             return self.post_to_actor_manager(at, ActorManagerMessage::Request(from, code, request));
         }

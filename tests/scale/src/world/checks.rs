@@ -27,7 +27,8 @@ impl World {
         let mut found = Vec::new();
         for node in self.nodes.iter().filter(|node| node.alive) {
             let load = node.local.load(Millis(0), 0, 0);
-            let (free, all) = (load.free.of(CPU), self.resources().of(CPU));
+            let free = load.free.of(CPU);
+            let all = self.resources().of(CPU);
             if free != all {
                 let held = node.local.held().join(", ");
                 found.push(format!("node {}: {} of {} CPUs are free: {held}", node.id.0, free.units(), all.units()));

@@ -131,9 +131,9 @@ impl World {
 
     /// Closes connections at this end. The other ends detect this soon if they are reachable.
     fn close_connections(&mut self, connections: Vec<PeerConnectionId>) {
-        connections
-            .into_iter()
-            .for_each(|connection| self.lose_connection(connection, [self.model.tcp_ns, self.model.tcp_ns]));
+        for connection in connections {
+            self.lose_connection(connection, [self.model.tcp_ns, self.model.tcp_ns]);
+        }
     }
 
     // --- messages --------------------------------------------------------------------------------------------------
@@ -193,10 +193,9 @@ impl World {
         let is_of = |process: &u32| self.procs[*process as usize].node == node;
         let of_node =
             self.peer_connections.iter().filter(|(_, (a, b))| is_of(a) || is_of(b)).map(|(connection, _)| *connection);
-        of_node
-            .collect::<Vec<_>>()
-            .into_iter()
-            .for_each(|connection| self.lose_connection(connection, [SILENCE_NS, SILENCE_NS]));
+        for connection in of_node.collect::<Vec<_>>() {
+            self.lose_connection(connection, [SILENCE_NS, SILENCE_NS]);
+        }
     }
 
     fn lose_connection(&mut self, connection: PeerConnectionId, within: [u64; 2]) {
@@ -227,7 +226,9 @@ impl World {
         if self.procs[process as usize].alive {
             let now = self.process_millis(process);
             let due = self.procs[process as usize].remote_connections.core.due(now);
-            due.into_iter().for_each(|other| self.connection_lost(process, other));
+            for other in due {
+                self.connection_lost(process, other);
+            }
         }
     }
 
@@ -241,7 +242,8 @@ impl World {
         }
         self.meter.connections_lost += 1;
         self.send_up(process, Up::Relay(other, vec![Data::GivenUp(names)]));
-        let (core, mut effects) = (&mut self.procs[process as usize].submit, Vec::new());
+        let core = &mut self.procs[process as usize].submit;
+        let mut effects = Vec::new();
         let leases = core.leases_on(other);
         self.meter.timed(Core::Submit, || {
             core.on_process_died(other, &mut effects);

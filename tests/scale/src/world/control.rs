@@ -66,7 +66,8 @@ impl World {
     /// Lets all nodes, which have run for a long time, renew their leases and list all nodes periodically.
     pub(crate) fn keep_membership(&mut self) {
         for node in 0..self.settings.nodes {
-            let (renew, list) = (self.rng.below(RENEW_NS), self.rng.below(list_interval_ms(self.nodes.len()) * MS));
+            let renew = self.rng.below(RENEW_NS);
+            let list = self.rng.below(list_interval_ms(self.nodes.len()) * MS);
             self.queue.at(self.now + renew, Event::Renew(node));
             self.queue.at(self.now + list, Event::Members(node));
         }

@@ -177,12 +177,15 @@ impl World {
     }
 
     pub(super) fn to_all_nodes(&mut self, at: u32, frame: &NodeToNode) {
-        (0..self.settings.nodes).for_each(|other| self.use_session(at, other));
+        for other in 0..self.settings.nodes {
+            self.use_session(at, other);
+        }
         self.to_used_nodes(at, frame);
     }
 
     pub(super) fn to_used_nodes(&mut self, at: u32, frame: &NodeToNode) {
-        let (bytes, name) = (encoded(frame), name_of(frame));
+        let bytes = encoded(frame);
+        let name = name_of(frame);
         let others: Vec<u32> = self.nodes[at as usize].router.keys().copied().collect();
         for to in others {
             self.between(at, to, self.now, bytes, name, Between::Frame(Box::new(frame.clone())));
@@ -191,7 +194,9 @@ impl World {
 
     pub(super) fn to_all_processes(&mut self, at: u32, frame: &NodeToWorker) {
         let all: Vec<u32> = self.nodes[at as usize].procs.values().copied().collect();
-        all.into_iter().for_each(|process| self.down(process, self.now, Down::Frame(frame.clone())));
+        for process in all {
+            self.down(process, self.now, Down::Frame(frame.clone()));
+        }
     }
 
     fn between(&mut self, at: u32, to: u32, from: u64, bytes: u64, name: &'static str, what: Between) {
@@ -307,7 +312,8 @@ impl World {
     }
 
     fn receive_frame(&mut self, at: u32, from: u32, frame: NodeToNode) {
-        let (id, me) = (self.nodes[from as usize].id, self.nodes[at as usize].id);
+        let id = self.nodes[from as usize].id;
+        let me = self.nodes[at as usize].id;
         let ready = self.arbiter(at, 1);
         match frame {
             NodeToNode::Load(load) => self.send_to_global_at(at, MAIN, ready, GlobalSchedulerEvent::Load(id, load)),

@@ -52,7 +52,8 @@ impl World {
             return;
         }
         node.running.remove(&worker);
-        let (core, mut effects) = (&mut node.pool, Vec::new());
+        let core = &mut node.pool;
+        let mut effects = Vec::new();
         self.meter.timed(Core::Pool, || core.on_exit(worker, "it was ended", &mut effects));
         let process = ProcessId { node: node.id, worker };
         self.process_died(at, PROCESSES, process, "it was ended");

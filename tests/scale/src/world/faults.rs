@@ -128,7 +128,9 @@ impl World {
                 self.refs_lost(process);
             }
         }
-        peers.into_iter().for_each(|peer| self.hang_up(node, peer));
+        for peer in peers {
+            self.hang_up(node, peer);
+        }
         self.lose_connections_of_node(node);
     }
 

@@ -48,7 +48,8 @@ impl World {
         if proc.groups_left == 0 {
             return;
         }
-        let (job, number) = (proc.code.job, proc.groups_left);
+        let job = proc.code.job;
+        let number = proc.groups_left;
         let id = PlacementGroupId(u128::from(job.0) << 32 | u128::from(number));
         let bundles = vec![ResourceSet::new().with(CPU, 1.0); 2];
         let spec = PlacementGroupSpec {
@@ -102,7 +103,8 @@ impl World {
 
     pub(super) fn on_group(&mut self, at: u32, event: GlobalSchedulerEvent) {
         let now = self.millis(at);
-        let (core, mut effects) = (&mut self.nodes[at as usize].groups, Vec::new());
+        let core = &mut self.nodes[at as usize].groups;
+        let mut effects = Vec::new();
         self.meter.timed(Core::Global, || match event {
             GlobalSchedulerEvent::GroupRequest(requester, ask) => match *ask {
                 PlacementGroupRequest::Create(request) => core.on_create(requester, request, &mut effects),
@@ -126,7 +128,8 @@ impl World {
             node.group_retry_due = false;
         }
         let Some(global) = node.global.as_ref().filter(|_| node.alive && node.groups.is_busy()) else { return };
-        let (core, mut effects) = (&mut node.groups, Vec::new());
+        let core = &mut node.groups;
+        let mut effects = Vec::new();
         self.meter.timed(Core::Global, || core.pass(now, || global.resources(), &mut effects));
         if core.is_busy() && !std::mem::replace(&mut node.group_retry_due, true) {
             self.queue.at(self.now + CHECK_NS, Event::GroupRetry(at));

@@ -49,7 +49,8 @@ impl World {
     /// The keepalives of all nodes since the start of counting, and those that the head has received.
     pub(crate) fn keepalives_since(&self) -> [Count; 2] {
         let Keepalives { since, last_sent, earlier, at_head } = &self.keepalives;
-        let (mut all, mut head) = (*earlier, *at_head);
+        let mut all = *earlier;
+        let mut head = *at_head;
         for (from, node) in self.nodes.iter().enumerate().filter(|(_, node)| node.alive) {
             for to in node.router.keys() {
                 let last = last_sent.get(&(from as u32, *to)).unwrap_or(since);

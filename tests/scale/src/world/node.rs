@@ -134,7 +134,9 @@ impl NodeSim {
             shared_memory: settings.one_machine.then_some(1),
         };
         let mut global = (at < settings.globals).then(GlobalSchedulerCore::new);
-        global.iter_mut().for_each(|global| global.on_node(spec.clone()));
+        if let Some(global) = &mut global {
+            global.on_node(spec.clone());
+        }
         Self {
             id,
             spec,
@@ -209,7 +211,9 @@ impl World {
         if !node.alive {
             return;
         }
-        let (core, notified_to, mut effects) = (&mut node.local, &mut node.notified_to, Vec::new());
+        let core = &mut node.local;
+        let notified_to = &mut node.notified_to;
+        let mut effects = Vec::new();
         let mut ended = None;
         self.meter.timed(Core::Local, || match event {
             // No simulated node is drained.
@@ -263,7 +267,8 @@ impl World {
             return;
         }
         node.local_pass = false;
-        let (core, mut effects) = (&mut node.local, Vec::new());
+        let core = &mut node.local;
+        let mut effects = Vec::new();
         self.meter.timed(Core::Local, || core.dispatch(now, &mut effects));
         self.local_effects(at, effects);
         self.check_node(at);
@@ -367,7 +372,8 @@ impl World {
     }
 
     pub(super) fn report(&mut self, at: u32) {
-        let (now, to) = (self.millis(at), self.scheduler_of(at));
+        let now = self.millis(at);
+        let to = self.scheduler_of(at);
         let all = self.settings.load_to == LoadTo::All;
         let node = &mut self.nodes[at as usize];
         if !node.alive {
@@ -380,9 +386,11 @@ impl World {
         if (known && node.same < SAME_MAX) || node.same < skipped_reports_min(self.settings.nodes as usize) {
             node.same += 1;
         } else {
-            (node.same, node.notified_to) = (0, Some(to));
+            node.same = 0;
+            node.notified_to = Some(to);
             node.reported = NodeLoad { revision: load.revision + 1, ..load };
-            let (reported, id) = (node.reported.clone(), node.id);
+            let reported = node.reported.clone();
+            let id = node.id;
             self.send_to_global_at(at, SCHEDULING, self.now, GlobalSchedulerEvent::Load(id, reported.clone()));
             if all {
                 return self.to_all_nodes(at, &NodeToNode::Load(reported));
@@ -451,7 +459,8 @@ impl World {
         let node = &mut self.nodes[at as usize];
         node.global_pass = false;
         let Some(core) = node.global.as_mut().filter(|_| node.alive) else { return };
-        let (me, mut effects) = (node.id, Vec::new());
+        let me = node.id;
+        let mut effects = Vec::new();
         self.meter.timed(Core::Global, || core.place(now, &mut effects));
         for effect in effects {
             match effect {

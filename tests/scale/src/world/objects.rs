@@ -56,7 +56,8 @@ impl World {
     /// Places an object of a driver on a node.
     pub(super) fn place_object(&mut self, driver: u32, node: u32, bytes: u64) -> SimInput {
         let owner = self.procs[driver as usize].id;
-        let (table, mut effects) = (&mut self.nodes[node as usize].table, Vec::new());
+        let table = &mut self.nodes[node as usize].table;
+        let mut effects = Vec::new();
         let stored = table.on_reserved(owner, bytes);
         let stored = stored.unwrap_or(StoredId { node: owner.node, serial: 0 });
         table.on_seal(stored, owner, &mut effects);
@@ -80,7 +81,8 @@ impl World {
 
     /// Like the store client's handler for messages of the object manager.
     pub(super) fn on_object_update(&mut self, process: u32, news: ObjectUpdate) {
-        let (directory, mut effects) = (&mut self.procs[process as usize].directory, Vec::new());
+        let directory = &mut self.procs[process as usize].directory;
+        let mut effects = Vec::new();
         self.meter.timed(Core::Objects, || match news {
             ObjectUpdate::Locate { stored, to, failed, near } => {
                 directory.on_locate(stored, to, failed, near, &mut effects);
@@ -116,7 +118,10 @@ impl World {
         if !node.alive {
             return;
         }
-        let (table, pulls, mut effects, mut pulling) = (&mut node.table, &mut node.pulls, Vec::new(), Vec::new());
+        let table = &mut node.table;
+        let pulls = &mut node.pulls;
+        let mut effects = Vec::new();
+        let mut pulling = Vec::new();
         let mut for_node = None;
         let came = match &request {
             ObjectManagerMessage::Chunk(chunk, _) => node.intake.on_answered(self.now / 1_000, chunk.bytes),
@@ -183,12 +188,14 @@ impl World {
                 }
                 LocalObjectsEffect::Return(stored, from) => self.return_loan(at, stored, from),
                 LocalObjectsEffect::Pull { stored, owner, bytes } => {
-                    let (pulls, mut pulling) = (&mut self.nodes[at as usize].pulls, Vec::new());
+                    let pulls = &mut self.nodes[at as usize].pulls;
+                    let mut pulling = Vec::new();
                     self.meter.timed(Core::Objects, || pulls.on_wanted(stored, owner, bytes, &mut pulling));
                     self.pull_effects(at, pulling);
                 }
                 LocalObjectsEffect::CancelPull(stored) => {
-                    let (pulls, mut pulling) = (&mut self.nodes[at as usize].pulls, Vec::new());
+                    let pulls = &mut self.nodes[at as usize].pulls;
+                    let mut pulling = Vec::new();
                     pulls.on_unwanted(stored, &mut pulling);
                     self.pull_effects(at, pulling);
                 }
@@ -244,7 +251,8 @@ impl World {
                     );
                 }
                 PullEffect::Pause { stored, pull, pause_ms } => {
-                    let (then, request) = (self.now + pause_ms * 1_000_000, ObjectManagerMessage::Paused(stored, pull));
+                    let then = self.now + pause_ms * 1_000_000;
+                    let request = ObjectManagerMessage::Paused(stored, pull);
                     self.mail(at, MAIN, OBJECTS, then, Event::Objects(at, request));
                 }
                 PullEffect::Borrow(stored, from) => {
@@ -252,7 +260,8 @@ impl World {
                     self.to_node(at, from.node, NodeToNode::Object(ObjectMessage::Borrow { stored, loan }));
                 }
                 PullEffect::Borrowed(stored, from) => {
-                    let (table, mut effects) = (&mut self.nodes[at as usize].table, Vec::new());
+                    let table = &mut self.nodes[at as usize].table;
+                    let mut effects = Vec::new();
                     table.on_lent(stored, from, &mut effects);
                     self.table_effects(at, effects);
                 }
@@ -264,12 +273,14 @@ impl World {
                 PullEffect::Fetch(chunk, source) => self.fetch_chunk(at, chunk, source),
                 PullEffect::Complete(stored, owner) => {
                     self.to_process(at, owner, NodeToWorker::Object(ObjectUpdate::Copied { stored, at: me }));
-                    let (table, mut effects) = (&mut self.nodes[at as usize].table, Vec::new());
+                    let table = &mut self.nodes[at as usize].table;
+                    let mut effects = Vec::new();
                     table.on_pulled(stored, true, &mut effects);
                     self.table_effects(at, effects);
                 }
                 PullEffect::Failed(stored, why) => {
-                    let (table, mut effects) = (&mut self.nodes[at as usize].table, Vec::new());
+                    let table = &mut self.nodes[at as usize].table;
+                    let mut effects = Vec::new();
                     table.on_pull_failed(stored, &why, &mut effects);
                     self.table_effects(at, effects);
                 }
@@ -282,7 +293,8 @@ impl World {
     fn fetch_chunk(&mut self, at: u32, chunk: Chunk, source: NodeId) {
         let from = self.index(source);
         self.nodes[at as usize].intake.on_asked(self.now / 1_000);
-        let (asked, takes) = (self.now + self.model.tcp_ns, self.model.wire_ns(chunk.bytes));
+        let asked = self.now + self.model.tcp_ns;
+        let takes = self.model.wire_ns(chunk.bytes);
         let out = &mut self.nodes[from as usize].bulk_out_free;
         let begins = asked.max(*out);
         *out = begins + takes;

@@ -123,7 +123,9 @@ impl Proc {
     }
 
     pub(super) fn has_objects(&mut self, inputs: Vec<SimInput>) {
-        self.program.iter_mut().for_each(|program| program.inputs.clone_from(&inputs));
+        if let Some(program) = &mut self.program {
+            program.inputs.clone_from(&inputs);
+        }
     }
 
     pub(super) fn program(&self) -> Option<&Program> {
@@ -150,7 +152,9 @@ impl World {
         let count = program.ready.len().min(CHUNK);
         let chunk: Vec<u32> = program.ready.drain(..count).collect();
         proc.free_at = self.now + count as u64 * self.model.submit_ns;
-        let (at, more, wait) = (proc.free_at, !program.ready.is_empty(), program.plan.each_task_waits_ns);
+        let at = proc.free_at;
+        let more = !program.ready.is_empty();
+        let wait = program.plan.each_task_waits_ns;
         self.make_ready(process, chunk, wait);
         if more {
             self.queue.at(at, Event::Drive(process));
@@ -173,7 +177,9 @@ impl World {
             return;
         }
         let made: Vec<(SimTask, ClassId)> = tasks.iter().filter_map(|task| self.made(process, *task)).collect();
-        made.iter().for_each(|(task, _)| self.task_takes(process, task.id));
+        for (task, _) in &made {
+            self.task_takes(process, task.id);
+        }
         self.submit_made(process, made);
     }
 
@@ -203,7 +209,9 @@ impl World {
     }
 
     pub(super) fn submit_made(&mut self, process: u32, tasks: Vec<(SimTask, ClassId)>) {
-        let (core, mut effects, mut notify) = (&mut self.procs[process as usize].submit, Vec::new(), false);
+        let core = &mut self.procs[process as usize].submit;
+        let mut effects = Vec::new();
+        let mut notify = false;
         self.meter.timed(Core::Submit, || {
             for (task, class) in tasks {
                 let before = effects.len();
@@ -245,7 +253,9 @@ impl World {
                 TaskSubmitterEffect::Discard(_) => {}
             }
         }
-        runs.into_iter().for_each(|(worker, data)| self.send_data(process, worker, data));
+        for (worker, data) in runs {
+            self.send_data(process, worker, data);
+        }
         self.check_process(process);
     }
 
@@ -339,7 +349,9 @@ impl World {
                 gone.extend(self.procs[process as usize].remote_connections.known_on(node));
                 gone.sort_unstable();
                 gone.dedup();
-                gone.into_iter().for_each(|gone| self.on_process_died(process, gone));
+                for gone in gone {
+                    self.on_process_died(process, gone);
+                }
                 return;
             }
             Down::Frame(_) => {}
@@ -349,7 +361,8 @@ impl World {
 
     /// A worker is leased and has a route.
     pub(super) fn granted(&mut self, process: u32, class: ClassId, lease: LeaseId, worker: ProcessId) {
-        let (now, mut effects) = (self.process_millis(process), Vec::new());
+        let now = self.process_millis(process);
+        let mut effects = Vec::new();
         let core = &mut self.procs[process as usize].submit;
         self.meter.timed(Core::Submit, || core.on_granted(now, class, lease, worker, &mut effects));
         self.notify(process);
@@ -357,14 +370,16 @@ impl World {
     }
 
     pub(super) fn recalled(&mut self, process: u32, lease: LeaseId) {
-        let (core, mut effects) = (&mut self.procs[process as usize].submit, Vec::new());
+        let core = &mut self.procs[process as usize].submit;
+        let mut effects = Vec::new();
         self.meter.timed(Core::Submit, || core.on_recalled(lease, &mut effects));
         self.carry_out(process, effects);
     }
 
     fn on_process_died(&mut self, process: u32, gone: ProcessId) {
         self.remote_process_died(process, gone);
-        let (core, mut effects) = (&mut self.procs[process as usize].submit, Vec::new());
+        let core = &mut self.procs[process as usize].submit;
+        let mut effects = Vec::new();
         self.meter.timed(Core::Submit, || {
             core.on_process_died(gone, &mut effects);
             core.settle(&mut effects);
@@ -376,7 +391,8 @@ impl World {
 
     fn on_data(&mut self, process: u32, from: ProcessId, data: Vec<Data>) {
         self.procs[process as usize].refs.contacted(from);
-        let (mut runs, mut dones) = (Vec::new(), Vec::new());
+        let mut runs = Vec::new();
+        let mut dones = Vec::new();
         for one in data {
             match one {
                 Data::Run(lease, task) => runs.push((lease, task)),
@@ -388,7 +404,8 @@ impl World {
                 Data::TakeBack(lease, tasks) => self.give_back(process, from, lease, &tasks),
                 Data::GivenBack(lease, tasks) => {
                     let now = self.process_millis(process);
-                    let (core, mut effects) = (&mut self.procs[process as usize].submit, Vec::new());
+                    let core = &mut self.procs[process as usize].submit;
+                    let mut effects = Vec::new();
                     self.meter.timed(Core::Submit, || core.on_tasks_stolen(now, lease, &tasks, &mut effects));
                     self.carry_out(process, effects);
                     self.notify(process);
@@ -405,7 +422,8 @@ impl World {
 
     fn on_done(&mut self, process: u32, from: ProcessId, dones: &[(LeaseId, TaskId, u64, Vec<SimRef>)]) {
         let now = self.process_millis(process);
-        let (core, mut effects) = (&mut self.procs[process as usize].submit, Vec::new());
+        let core = &mut self.procs[process as usize].submit;
+        let mut effects = Vec::new();
         let ended: Vec<SimTask> = self.meter.timed(Core::Submit, || {
             let done = dones.iter();
             done.filter_map(|(lease, task, ran_us, _)| core.on_done(now, *lease, *task, *ran_us, &mut effects))
@@ -416,7 +434,9 @@ impl World {
             let is_awaited = ended.iter().any(|ended| ended.id == *task);
             self.result_came(process, from, is_awaited.then_some(*task), refs);
         }
-        ended.iter().for_each(|task| self.ended(process, task, false));
+        for task in &ended {
+            self.ended(process, task, false);
+        }
     }
 
     /// A task of this process has a result, or will never have one.
@@ -428,7 +448,9 @@ impl World {
         let Some(program) = &mut proc.program else { return self.child_ended(process, task) };
         let ready = program.progress.on_end(task.number, failed);
         program.ended_at = now;
-        program.times.get_mut(task.number as usize).into_iter().for_each(|times| times.1 = now);
+        if let Some(times) = program.times.get_mut(task.number as usize) {
+            times.1 = now;
+        }
         self.open -= u32::from(program.progress.is_over());
         let wait = program.plan.each_task_waits_ns;
         self.make_ready(process, ready, wait);
@@ -475,7 +497,8 @@ impl World {
         if !proc.alive {
             return;
         }
-        let (core, mut effects) = (&mut proc.submit, Vec::new());
+        let core = &mut proc.submit;
+        let mut effects = Vec::new();
         self.meter.timed(Core::Submit, || core.on_time(now, &mut effects));
         let submit = &proc.submit;
         let pause = match (submit.has_queued(), submit.has_under_way(), submit.holds_any()) {

@@ -28,7 +28,9 @@ impl World {
         if !node.alive {
             return;
         }
-        let (has_exe, core, mut effects) = (node.has_exe, &mut node.pool, Vec::new());
+        let has_exe = node.has_exe;
+        let core = &mut node.pool;
+        let mut effects = Vec::new();
         match event {
             WorkerPoolEvent::Lost(worker) => self.kill(at, worker),
             // Output is not simulated.
@@ -106,7 +108,8 @@ impl World {
             return;
         }
         self.queue.at(self.now + CHECK_NS, Event::PoolCheck(at));
-        let (core, mut effects) = (&mut node.pool, Vec::new());
+        let core = &mut node.pool;
+        let mut effects = Vec::new();
         self.meter.timed(Core::Pool, || core.on_time(now, &mut effects));
         self.pool_effects(at, effects);
         // Nodes check five times a second. This has an effect only after a loss.
@@ -148,7 +151,8 @@ impl World {
         if *come < bytes {
             node.pool.on_piece(exe, &mut effects);
         } else {
-            (node.exe_arriving, node.has_exe) = (None, true);
+            node.exe_arriving = None;
+            node.has_exe = true;
             node.pool.on_code(exe, &mut effects);
         }
         self.pool_effects(at, effects);

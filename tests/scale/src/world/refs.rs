@@ -185,7 +185,9 @@ impl World {
         }
         let inside = refs.own.remove(&object).map(|own| own.inside).unwrap_or_default();
         self.check_early_free(object);
-        inside.into_iter().for_each(|handle| self.ref_drop(process, handle));
+        for handle in inside {
+            self.ref_drop(process, handle);
+        }
     }
 
     fn check_early_free(&mut self, object: ObjectId) {
@@ -285,8 +287,12 @@ impl World {
                 let fetching = &mut self.refs(process).fetching;
                 let at = fetching.iter().position(|(wanted, _)| *wanted == object);
                 let wanted = at.map(|at| fetching.swap_remove(at).1);
-                inside.into_iter().for_each(|handle| self.keep_or_drop(process, handle));
-                wanted.into_iter().for_each(|handle| self.ref_drop(process, handle));
+                for handle in inside {
+                    self.keep_or_drop(process, handle);
+                }
+                if let Some(handle) = wanted {
+                    self.ref_drop(process, handle);
+                }
             }
             _ => {}
         }
@@ -331,7 +337,9 @@ impl World {
             let at = self.rng.below(count) as usize;
             taken.extend(self.refs(process).kept.get(at).copied());
         }
-        taken.iter().for_each(|handle| self.ref_use(process, *handle));
+        for handle in &taken {
+            self.ref_use(process, *handle);
+        }
         self.refs(process).args.insert(task, taken);
         let result = Handle::Own(ObjectId::of_return(task, 0));
         self.ref_use(process, result);
@@ -352,7 +360,9 @@ impl World {
     /// A task of this process has ended, or will never end.
     pub(super) fn task_left(&mut self, process: u32, task: TaskId) {
         let args = self.refs(process).args.remove(&task).unwrap_or_default();
-        args.into_iter().for_each(|handle| self.ref_drop(process, handle));
+        for handle in args {
+            self.ref_drop(process, handle);
+        }
     }
 
     /// A task of another process has arrived. It may read one of its arguments.
@@ -375,7 +385,9 @@ impl World {
     /// A task is returned without a start.
     pub(super) fn args_left(&mut self, process: u32, task: TaskId) {
         let here = self.refs(process).here.remove(&task).unwrap_or_default();
-        here.into_iter().for_each(|handle| self.ref_drop(process, handle));
+        for handle in here {
+            self.ref_drop(process, handle);
+        }
     }
 
     /// A task has ended. The references in its result are sent, and the others are kept or dropped.
@@ -406,7 +418,9 @@ impl World {
         let chosen: Vec<Handle> =
             (0..count).filter_map(|_| known.get(self.rng.below(known.len() as u64) as usize).copied()).collect();
         let sent = chosen.into_iter().map(|handle| self.ref_send(process, handle, to)).collect();
-        here.into_iter().for_each(|handle| self.keep_or_drop(process, handle));
+        for handle in here {
+            self.keep_or_drop(process, handle);
+        }
         sent
     }
 
@@ -415,7 +429,11 @@ impl World {
         let came: Vec<Handle> = refs.iter().map(|there| self.ref_receive(process, from, *there)).collect();
         match task.and_then(|task| self.refs(process).own.get_mut(&ObjectId::of_return(task, 0))) {
             Some(own) => own.inside.extend(came),
-            None => came.into_iter().for_each(|handle| self.ref_drop(process, handle)),
+            None => {
+                for handle in came {
+                    self.ref_drop(process, handle);
+                }
+            }
         }
     }
 
@@ -427,7 +445,9 @@ impl World {
         refs.touched.clear();
         let own: Vec<ObjectId> = std::mem::take(&mut refs.own).into_keys().collect();
         refs.kept.clear();
-        own.into_iter().for_each(|object| self.check_early_free(object));
+        for object in own {
+            self.check_early_free(object);
+        }
     }
 
     /// A process is lost with all its references.
@@ -448,7 +468,9 @@ impl World {
         let fetching = std::mem::take(&mut self.refs(process).fetching);
         let (lost, left): (Vec<_>, Vec<_>) = fetching.into_iter().partition(|(_, handle)| of_gone(handle));
         self.refs(process).fetching = left;
-        lost.into_iter().for_each(|(_, handle)| self.ref_drop(process, handle));
+        for (_, handle) in lost {
+            self.ref_drop(process, handle);
+        }
     }
 
     /// All programs drop their references.
@@ -456,7 +478,9 @@ impl World {
         for process in 0..self.procs.len() as u32 {
             if self.procs[process as usize].alive {
                 let kept = std::mem::take(&mut self.refs(process).kept);
-                kept.into_iter().for_each(|handle| self.ref_drop(process, handle));
+                for handle in kept {
+                    self.ref_drop(process, handle);
+                }
             }
         }
         self.settings.refs = false;
@@ -467,7 +491,8 @@ impl World {
         let mut wrong = self.truth.wrong.clone();
         for proc in self.procs.iter().filter(|proc| proc.alive && !proc.refs.is_empty()) {
             let refs = &proc.refs;
-            let (own, foreign) = (refs.own.len(), refs.foreign.len());
+            let own = refs.own.len();
+            let foreign = refs.foreign.len();
             wrong.push(format!(
                 "{}: {own} objects, {foreign} references and {} entries are left",
                 proc.id,

@@ -98,11 +98,16 @@ impl World {
                 continue;
             };
             run_queue.wishes += 1;
-            let (request, stored, owner, bytes) = (run_queue.wishes, input.stored, input.owner, input.bytes);
+            let request = run_queue.wishes;
+            let stored = input.stored;
+            let owner = input.owner;
+            let bytes = input.bytes;
             asks.push(ObjectRequest::Pin { request, stored, owner, bytes, is_argument: true });
             run_queue.pending.insert(request, here);
         }
-        asks.into_iter().for_each(|ask| self.request_object(process, ask));
+        for ask in asks {
+            self.request_object(process, ask);
+        }
         self.run_next(process);
     }
 
@@ -146,7 +151,9 @@ impl World {
         if run_queue.busy {
             return;
         }
-        let (mut at, mut done, mut parents) = (now, Vec::new(), Vec::new());
+        let mut at = now;
+        let mut done = Vec::new();
+        let mut parents = Vec::new();
         while at < now + TOGETHER_NS && parents.is_empty() {
             let Some(here) = run_queue.waiting.pop_front() else { break };
             at += self.model.run_ns + here.task.ran_ns;
@@ -193,7 +200,9 @@ impl World {
             }
             !goes
         });
-        given.iter().for_each(|task| self.args_left(process, *task));
+        for task in &given {
+            self.args_left(process, *task);
+        }
         if !given.is_empty() {
             self.send_data(process, to, vec![Data::GivenBack(lease, given)]);
         }
@@ -244,7 +253,9 @@ impl World {
         let run_queue = &mut self.procs[process as usize].run_queue;
         run_queue.busy = false;
         let read = std::mem::take(&mut run_queue.read);
-        read.into_iter().for_each(|stored| self.request_object(process, ObjectRequest::Unpin(stored)));
+        for stored in read {
+            self.request_object(process, ObjectRequest::Unpin(stored));
+        }
         let mut to: SortedMap<ProcessId, Vec<Data>> = SortedMap::new();
         for (owner, data) in done {
             match data {
@@ -256,7 +267,9 @@ impl World {
                 data => to.entry(owner).or_default().push(data),
             }
         }
-        to.into_iter().for_each(|(owner, data)| self.send_data(process, owner, data));
+        for (owner, data) in to {
+            self.send_data(process, owner, data);
+        }
         self.begin_parents(process);
         self.run_next(process);
     }
@@ -275,7 +288,8 @@ impl World {
             for number in 0..u32::from(count) {
                 // Of one attempt: a parent may run here twice after the loss of its connection.
                 let id = parent.here.task.id.child(key << 8 | u64::from(number));
-                let (ran_ns, claimed) = (parent.here.task.ran_ns, Some(Rc::new(Cell::new(false))));
+                let ran_ns = parent.here.task.ran_ns;
+                let claimed = Some(Rc::new(Cell::new(false)));
                 let child =
                     SimTask { id, number, ran_ns, children: 0, bytes: 0, refs: Vec::new(), input: None, claimed };
                 run_queue.parent_of.insert(id, key);
