@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - A future polls again only if it follows an answer on its thread closely. So an idle or lightly loaded thread never does.
-//! - It also needs [`LONE_ANSWERS_MIN`] answers in a row for calls that did not overlap. So a server with many requests never polls again.
+//! - It also needs `LONE_ANSWERS_MIN` answers in a row for calls that did not overlap. So a server with many requests never polls again.
 //! - After futures have polled in vain, up to `SKIPS_MAX` sleep at once. So slow calls cost almost no processor time.
 
 use std::time::{Duration, Instant};
