@@ -35,7 +35,14 @@ def normalised(errors):
             continue
         lines.append(line)
     margin = re.compile(r"^ *(?:(\d*) *(?=\|)|(?=-->|:::|= ))")
-    return [margin.sub(lambda found: f"{found[1] or '':>3} ", line) for line in "\n".join(lines).strip().splitlines()]
+    aligned = []
+    for line in "\n".join(lines).strip().splitlines():
+        if margin.match(line):
+            aligned.append(margin.sub(lambda found: f"{found[1] or '':>3} ", line))
+        else:
+            # The further lines of a note are indented by the margin too, and it grows with the digits of a line number in any file.
+            aligned.append(re.sub(r"^ {6,}", " " * 13, line))
+    return aligned
 
 
 def main():
