@@ -35,12 +35,13 @@ impl Alone {
 impl Keeper for Alone {
     fn wanted(&self, cx: &mut Context<'_>) -> Wanted {
         let mut backoff = self.backoff.borrow_mut();
-        backoff.take_if(|backoff| backoff.as_mut().poll(cx).is_ready());
-        if backoff.is_some() {
-            Wanted::Wait
-        } else {
-            self.wanted.get()
+        if let Some(timer) = backoff.as_mut() {
+            if timer.as_mut().poll(cx).is_pending() {
+                return Wanted::Wait;
+            }
+            *backoff = None;
         }
+        self.wanted.get()
     }
 
     fn admission(&self, _life: u32) -> Admission {
@@ -58,7 +59,10 @@ impl Keeper for Alone {
             // A row of bad messages must not delay the good ones by a growing back-off.
             LifeStage::InFirstMessage | LifeStage::HasServed => restarts.on_served(),
         }
-        let Some(due) = restarts.on_crash(now) else { return self.wanted.set(Wanted::End) };
+        let Some(due) = restarts.on_crash(now) else {
+            self.wanted.set(Wanted::End);
+            return;
+        };
         self.wanted.set(Wanted::Life(crash.life + 1));
         self.backoff.replace(Some(Box::pin(sleep(due - now))));
     }

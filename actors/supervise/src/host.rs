@@ -179,27 +179,33 @@ impl Host {
             if self.phase == Phase::Living && !is_permitted && !self.record.has_crashed() {
                 self.end_life(true);
             }
-            let polled = match wanted {
-                _ if self.phase == Phase::Living => self.poll_life(cx),
-                Wanted::Life(number) if number >= self.next_life => {
-                    self.begin_life(number).and_then(|()| self.poll_life(cx))
-                }
-                Wanted::End => return Poll::Ready(()),
-                _ if self.needs_no_further_life() => return Poll::Ready(()),
-                _ => {
-                    self.refuse_overdue_messages(cx);
-                    return Poll::Pending;
-                }
+            let polled = if self.phase == Phase::Living {
+                self.poll_life(cx)
+            } else if let Wanted::Life(number) = wanted
+                && number >= self.next_life
+            {
+                self.begin_life(number).and_then(|()| self.poll_life(cx))
+            } else if wanted == Wanted::End || self.needs_no_further_life() {
+                return Poll::Ready(());
+            } else {
+                self.refuse_overdue_messages(cx);
+                return Poll::Pending;
             };
             let panic = match polled {
                 Ok(Poll::Ready(())) => return Poll::Ready(()),
                 // A response future has panicked outside of the context.
                 Ok(Poll::Pending) if self.record.has_crashed() => None,
-                Ok(Poll::Pending) if self.begin_requested_stop() => continue,
-                Ok(Poll::Pending) => return self.end_if_overdue(cx),
+                Ok(Poll::Pending) => {
+                    let has_begun_stop = self.begin_requested_stop();
+                    if has_begun_stop {
+                        continue;
+                    }
+                    return self.end_if_overdue(cx);
+                }
                 Err(panic) => Some(panic),
             };
-            if !self.on_crash(panic) {
+            let may_need_life = self.on_crash(panic);
+            if !may_need_life {
                 return Poll::Ready(());
             }
         }
@@ -213,7 +219,10 @@ impl Host {
         self.keeper.on_life_begun();
         self.record.begin(number);
         if is_prepared {
-            return self.early_panic.take().map_or(Ok(()), Err);
+            return match self.early_panic.take() {
+                Some(panic) => Err(panic),
+                None => Ok(()),
+            };
         }
         self.keeper.run(&mut || self.body.begin(number > 0))
     }
@@ -227,12 +236,16 @@ impl Host {
         self.stops.pause = None;
         let mut polled = Poll::Pending;
         self.keeper.run(&mut || polled = self.body.poll(cx))?;
-        if polled.is_ready() && self.resume()? {
+        if polled.is_pending() {
+            return Ok(Poll::Pending);
+        }
+        let has_resumed = self.resume()?;
+        if has_resumed {
             // An actor that stops in `started` must not keep its thread.
             cx.waker().wake_by_ref();
             return Ok(Poll::Pending);
         }
-        Ok(polled)
+        Ok(Poll::Ready(()))
     }
 
     /// The context has stopped. Returns whether it starts again.
@@ -242,7 +255,7 @@ impl Host {
         if !self.keeper.is_closing() {
             self.keeper.run(&mut || has_resumed = self.body.resume())?;
         }
-        if let Some(backoff) = backoff.filter(|_| has_resumed) {
+        if has_resumed && let Some(backoff) = backoff {
             let stops = &mut self.stops;
             if stops.taken != self.record.taken() {
                 stops.taken = self.record.taken();
@@ -251,7 +264,8 @@ impl Host {
             let salt = Arc::as_ptr(&self.record).addr() as u128;
             let due = stops.streak.due(stops.began.elapsed(), &backoff, 0, salt);
             stops.streak.started(due);
-            stops.pause = Some(Box::pin(sleep(due.saturating_sub(stops.began.elapsed()))));
+            let pause = due.saturating_sub(stops.began.elapsed());
+            stops.pause = Some(Box::pin(sleep(pause)));
         }
         Ok(has_resumed)
     }
@@ -267,7 +281,8 @@ impl Host {
     }
 
     fn end_if_overdue(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if !self.grace.as_mut().is_some_and(|grace| is_over(grace, cx)) {
+        let is_overdue = self.grace.as_mut().is_some_and(|grace| is_over(grace, cx));
+        if !is_overdue {
             return Poll::Pending;
         }
         self.warn(&format!("was ended {CONTINUE_MAX:?} after `stopping` returned `Running::Continue`"));
@@ -284,7 +299,9 @@ impl Host {
             return false;
         }
         let life = self.record.life();
-        if let Some(crash) = panic.and_then(|panic| self.record.crash(life, panic)) {
+        if let Some(panic) = panic
+            && let Some(crash) = self.record.crash(life, panic)
+        {
             self.keeper.on_crash(crash);
         }
         self.warn(&format!("has crashed: the actor {}", self.record.panic_of(life).unwrap_or_default()));
@@ -318,8 +335,9 @@ impl Host {
     }
 
     fn refuse_overdue_messages(&mut self, cx: &mut Context<'_>) {
-        let is_overdue = |patience: &mut Timer| patience.deadline() <= Instant::now() || is_over(patience, cx);
-        if !self.patience.as_mut().is_some_and(is_overdue) {
+        let Some(patience) = &mut self.patience else { return };
+        let is_overdue = patience.deadline() <= Instant::now() || is_over(patience, cx);
+        if !is_overdue {
             return;
         }
         let count = self.body.refuse_messages(cx);

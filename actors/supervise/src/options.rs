@@ -155,7 +155,8 @@ impl SpawnOptions {
 
     fn keeper(&self, has_factory: bool) -> Box<dyn Keeper + Send> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
-        let id = MemberId(NEXT_ID.fetch_add(1, Ordering::Relaxed).into());
+        let number = NEXT_ID.fetch_add(1, Ordering::Relaxed);
+        let id = MemberId(number.into());
         let restarts = has_factory && self.policy != Some(RestartPolicy::Never);
         let spec = ActorSpec {
             policy: if restarts { RestartPolicy::OnFailure } else { RestartPolicy::Never },

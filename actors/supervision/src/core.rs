@@ -73,22 +73,28 @@ impl SupervisionCore {
 
     /// Each actor that is not directly below the root, with its supervisors, the outermost first.
     pub fn supervised(&self) -> impl Iterator<Item = (MemberId, Vec<String>)> + '_ {
-        let below_root = |id: SupervisorId| {
-            let branch = self.tree.branches.get(&id)?;
-            Some((format!("supervisor {} ({:?})", id.0, branch.spec.strategy), branch.parent?.0))
-        };
         self.tree.members.iter().filter_map(move |(actor, member)| {
-            let upwards = std::iter::successors(below_root(member.supervisor), |(_, parent)| below_root(*parent));
-            let mut above: Vec<String> = upwards.map(|(name, _)| name).collect();
+            let mut above = Vec::new();
+            let mut id = member.supervisor;
+            while let Some(branch) = self.tree.branches.get(&id)
+                && let Some((parent, _)) = branch.parent
+            {
+                above.push(format!("supervisor {} ({:?})", id.0, branch.spec.strategy));
+                id = parent;
+            }
+            if above.is_empty() {
+                return None;
+            }
             above.reverse();
-            (!above.is_empty()).then_some((*actor, above))
+            Some((*actor, above))
         })
     }
 
     /// All actors, depth first and in start order within each supervisor.
     #[must_use]
     pub fn start_order(&self) -> Vec<MemberId> {
-        self.tree.below(SupervisorId::ROOT, 0).0
+        let (actors, _) = self.tree.below(SupervisorId::ROOT, 0);
+        actors
     }
 
     /// The number of dead actors that are remembered. Older ones are unknown.
@@ -112,8 +118,10 @@ impl SupervisionCore {
     /// How often `actor` was restarted, alone or with a group. `None` if it is unknown.
     #[must_use]
     pub fn restarts(&self, actor: MemberId) -> Option<u32> {
-        let alive = self.tree.members.get(&actor).map(|member| member.restarts());
-        alive.or_else(|| self.graves.find(actor).map(|grave| grave.restarts))
+        match self.tree.members.get(&actor) {
+            Some(member) => Some(member.restarts()),
+            None => self.graves.find(actor).map(|grave| grave.restarts),
+        }
     }
 
     /// Whether `actor` is supervised and not dead. It may be waiting for a restart.
@@ -189,7 +197,8 @@ impl SupervisionCore {
         if self.is_alive(actor) {
             return Err(Refusal::StillAlive(actor));
         }
-        if self.graves.remove(actor) {
+        let was_dead = self.graves.remove(actor);
+        if was_dead {
             Ok(())
         } else {
             Err(Refusal::UnknownActor(actor))
@@ -213,12 +222,16 @@ impl SupervisionCore {
     /// Handles a link from `actor` to `dead`, which has already ended. If that end was a failure, `actor` is treated as if the link had
     /// existed then.
     pub fn link_to_dead(&mut self, actor: MemberId, dead: MemberId, effects: &mut Vec<Effect>) {
-        let exit = self.exit_of(dead).filter(|exit| exit.is_abnormal()).cloned();
-        let Some(exit) = exit.filter(|_| self.is_alive(actor)) else { return };
-        let link = (dead.min(actor), dead.max(actor));
-        self.links.insert(link.0, link.1);
+        let Some(exit) = self.exit_of(dead) else { return };
+        if !exit.is_abnormal() || !self.is_alive(actor) {
+            return;
+        }
+        let exit = exit.clone();
+        let lower = dead.min(actor);
+        let higher = dead.max(actor);
+        self.links.insert(lower, higher);
         let strikes = self.struck(dead);
-        self.links.remove(link.0, link.1);
+        self.links.remove(lower, higher);
         self.strike(dead, strikes, &exit, effects);
         self.arm(effects);
     }
@@ -287,7 +300,9 @@ impl SupervisionCore {
 
     /// `actor` runs again.
     pub fn on_restarted(&mut self, actor: MemberId) {
-        if let Some(member) = self.tree.members.get_mut(&actor).filter(|member| member.phase == Phase::Starting) {
+        if let Some(member) = self.tree.members.get_mut(&actor)
+            && member.phase == Phase::Starting
+        {
             member.phase = Phase::Running;
             member.take_failure();
         }
@@ -296,7 +311,9 @@ impl SupervisionCore {
     /// Starts everything that is due at `now`.
     pub fn on_timer(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         self.armed = self.armed.filter(|at| *at > now);
-        while let Some((at, timer)) = self.timers.first().copied().filter(|(at, _)| *at <= now) {
+        while let Some(&(at, timer)) = self.timers.first()
+            && at <= now
+        {
             self.timers.remove(&(at, timer));
             match timer {
                 Timer::Actor(actor) => self.start(actor, at, effects),
@@ -328,8 +345,8 @@ impl SupervisionCore {
 
     /// A supervisor in another process restarts `actor`.
     pub fn start_again(&mut self, now: Duration, actor: MemberId, effects: &mut Vec<Effect>) {
-        let member = self.tree.members.get(&actor).filter(|member| member.spec.role == Role::Delegating);
-        if member.is_some_and(|member| member.phase == Phase::Stopped) {
+        let Some(member) = self.tree.members.get(&actor) else { return };
+        if member.spec.role == Role::Delegating && member.phase == Phase::Stopped {
             self.start(actor, now, effects);
         }
     }
@@ -419,7 +436,9 @@ impl SupervisionCore {
 
     /// Requests a timer if the next one is earlier than those requested before.
     fn arm(&mut self, effects: &mut Vec<Effect>) {
-        if let Some(at) = self.next_timer().filter(|at| self.armed.is_none_or(|armed| *at < armed)) {
+        if let Some(at) = self.next_timer()
+            && self.armed.is_none_or(|armed| at < armed)
+        {
             self.armed = Some(at);
             effects.push(Effect::SetTimer { at });
         }

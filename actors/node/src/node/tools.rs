@@ -64,11 +64,13 @@ pub enum ToolReply {
 }
 
 fn write_frame(to: &mut dyn Write, body: &[u8]) -> io::Result<()> {
-    to.write_all(&[&(body.len() as u32).to_le_bytes()[..], body].concat())
+    let length = (body.len() as u32).to_le_bytes();
+    to.write_all(&[&length[..], body].concat())
 }
 
 fn send(to: &mut dyn Write, message: &impl Serialize) -> io::Result<()> {
-    write_frame(to, &actinic_gcs::msgpack::to_vec(message).map_err(io::Error::other)?)?;
+    let body = actinic_gcs::msgpack::to_vec(message).map_err(io::Error::other)?;
+    write_frame(to, &body)?;
     to.flush()
 }
 
@@ -84,7 +86,8 @@ impl Read for UploadReader<'_> {
         if self.left == Some(0) {
             let mut length = [0; 4];
             self.from.read_exact(&mut length)?;
-            self.left = Some(u32::from_le_bytes(length) as usize).filter(|length| *length > 0);
+            let length = u32::from_le_bytes(length) as usize;
+            self.left = if length == 0 { None } else { Some(length) };
         }
         let Some(left) = self.left else { return Ok(0) };
         let bytes = left.min(into.len());
@@ -141,7 +144,8 @@ fn answer(shared: &NodeShared, request: ToolRequest, stream: &mut dyn Read) -> i
             ToolReply::Done
         }
         ToolRequest::State(want) => {
-            ToolReply::State(block_on(shared.addresses.report(want)).ok_or(io::ErrorKind::BrokenPipe)?)
+            let report = block_on(shared.addresses.report(want)).ok_or(io::ErrorKind::BrokenPipe)?;
+            ToolReply::State(report)
         }
         ToolRequest::Submit(request) => {
             // The limit is doubled, since the stream also has the headers of the files.
@@ -149,10 +153,16 @@ fn answer(shared: &NodeShared, request: ToolRequest, stream: &mut dyn Read) -> i
             let submitted = intake::submit(shared, &request, &mut upload);
             // The tool reads a refusal only after it has sent everything.
             io::copy(&mut upload, &mut io::sink())?;
-            submitted.map_or_else(|why| ToolReply::Refused(sentence(&why)), |one| ToolReply::Submissions(vec![one]))
+            match submitted {
+                Ok(submission) => ToolReply::Submissions(vec![submission]),
+                Err(why) => ToolReply::Refused(sentence(&why)),
+            }
         }
         ToolRequest::Submissions(id) => ToolReply::Submissions(table::list(&shared.gcs, id)?),
-        ToolRequest::Stop(id) => intake::stop(shared, id).map(|()| ToolReply::Done)?,
+        ToolRequest::Stop(id) => {
+            intake::stop(shared, id)?;
+            ToolReply::Done
+        }
         ToolRequest::Log(id, from) => ToolReply::Log(table::read_log(&shared.gcs, id, from)?),
     })
 }

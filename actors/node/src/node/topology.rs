@@ -70,7 +70,8 @@ impl Topology {
             Self::Mesh => head.filter(|head| has_session(*head)),
             Self::Hubs(hubs) if hubs.is_empty() || hubs.contains(&me) => None,
             Self::Hubs(hubs) => {
-                let (before, from) = hubs.split_at((me.0 % hubs.len() as u128) as usize);
+                let preferred = (me.0 % hubs.len() as u128) as usize;
+                let (before, from) = hubs.split_at(preferred);
                 from.iter().chain(before).copied().find(|hub| has_session(*hub))
             }
         };

@@ -129,10 +129,6 @@ pub struct WorkerPool {
 impl WorkerPool {
     #[must_use]
     pub fn new(shared: Arc<NodeShared>, idle_max: Duration, actor_processes: Option<usize>) -> Self {
-        let running = SortedMap::new();
-        let pipes = SortedMap::new();
-        let killed = SortedMap::new();
-        let arriving = SortedMap::new();
         let cpus = shared.spec.resources.of(actinic_gcs::resources::CPU).units() as usize;
         let core = WorkerPoolCore::new(shared.spec.id)
             .with_hosts_max(cpus)
@@ -142,12 +138,12 @@ impl WorkerPool {
             shared,
             core,
             effects: Vec::new(),
-            running,
-            pipes,
-            killed,
+            running: SortedMap::new(),
+            pipes: SortedMap::new(),
+            killed: SortedMap::new(),
             stopped: SortedSet::new(),
             exits: Exits::default(),
-            arriving,
+            arriving: SortedMap::new(),
         }
     }
 
@@ -160,7 +156,10 @@ impl WorkerPool {
                     self.shared.local(LocalSchedulerEvent::Worker(lease, worker));
                 }
                 WorkerPoolEffect::Stop(worker) => {
-                    self.stopped.extend(self.running.remove(&worker).map(|_| worker));
+                    let was_running = self.running.remove(&worker).is_some();
+                    if was_running {
+                        self.stopped.insert(worker);
+                    }
                 }
                 WorkerPoolEffect::AskRetiredToExit(worker, question) => self.ask_to_exit(worker, question, true),
                 WorkerPoolEffect::AskToExit(worker, question) => self.ask_to_exit(worker, question, false),
@@ -168,7 +167,9 @@ impl WorkerPool {
                 WorkerPoolEffect::Spread(to, exe, message) => {
                     self.shared.router.to_node(to, &NodeToNode::Spread(exe, message))
                 }
-                WorkerPoolEffect::DropPieces(exe) => drop(self.arriving.remove(&exe)),
+                WorkerPoolEffect::DropPieces(exe) => {
+                    self.arriving.remove(&exe);
+                }
                 WorkerPoolEffect::CannotRunJob(job, why) => {
                     actinic_actors_base::log!(warn, %job, why, "workers of a job fail to start; other nodes run its tasks for a while");
                     self.shared.local(LocalSchedulerEvent::CannotRunJob(job, Some(why)));
@@ -187,9 +188,10 @@ impl WorkerPool {
     }
 
     fn start(&mut self, worker: WorkerId, code: JobCode, ctx: &mut Context<Self>) {
-        match self.shared.exes.take_up(code.exe) {
-            true => self.spawn(worker, &code, ctx),
-            false => self.core.on_code_missing(worker, code, &mut self.effects),
+        if self.shared.exes.take_up(code.exe) {
+            self.spawn(worker, &code, ctx);
+        } else {
+            self.core.on_code_missing(worker, code, &mut self.effects);
         }
     }
 
@@ -220,8 +222,8 @@ impl WorkerPool {
                 let (stop, stopped) = oneshot::channel();
                 let pid = child.id().unwrap_or(0);
                 self.running.insert(worker, Running { stop, pid });
-                if let Some(Err(error)) =
-                    self.shared.processes.cgroups.as_ref().map(|cgroups| cgroups.adopt(worker, pid))
+                if let Some(cgroups) = &self.shared.processes.cgroups
+                    && let Err(error) = cgroups.adopt(worker, pid)
                 {
                     actinic_actors_base::log!(warn, %error, worker = worker.0, "cannot move a worker into its cgroup; it has no limits");
                 }
@@ -242,9 +244,9 @@ impl WorkerPool {
     /// Confirms once the output pipes are empty. This runs on the thread that reads the pipes, so everything read from them has
     /// been forwarded.
     fn flush(&self, driver: ProcessId, others: Option<Vec<NodeId>>) {
-        let of_driver = self.pipes.values().filter(|of| of.writer.driver == driver);
-        let writers: Vec<_> = of_driver.clone().map(|of| of.writer.clone()).collect();
-        let pipes = of_driver.flat_map(|of| &of.pipes).filter_map(|pipe| pipe.try_clone().ok()).collect();
+        let of_driver = self.pipes.values().filter(|output| output.writer.driver == driver);
+        let writers: Vec<_> = of_driver.clone().map(|output| output.writer.clone()).collect();
+        let pipes = of_driver.flat_map(|output| &output.pipes).filter_map(|pipe| pipe.try_clone().ok()).collect();
         let shared = self.shared.clone();
         spawn::local(async move {
             output::until_empty(pipes).await;
@@ -270,11 +272,17 @@ impl WorkerPool {
     }
 
     fn on_part(&mut self, exe: ExecutableHash, offset: u64, bytes: Result<Bytes, String>) {
+        let Some(arriving) = self.arriving.get_mut(&exe) else { return };
         // After a change of the source, a chunk can arrive twice.
-        let Some(arriving) = self.arriving.get_mut(&exe).filter(|arriving| arriving.offset() == offset) else { return };
+        if arriving.offset() != offset {
+            return;
+        }
         let bytes = match bytes {
             Ok(bytes) => bytes,
-            Err(why) => return self.core.on_refused(exe, no_exe(&why), &mut self.effects),
+            Err(why) => {
+                self.core.on_refused(exe, no_exe(&why), &mut self.effects);
+                return;
+            }
         };
         match self.shared.exes.on_part(arriving, offset, &bytes) {
             Ok(false) => self.core.on_piece(exe, &mut self.effects),
@@ -380,8 +388,11 @@ impl Handler<Exited> for WorkerPool {
         self.running.remove(&worker);
         self.pipes.remove(&worker);
         let is_over_limit = self.shared.processes.cgroups.as_ref().is_some_and(|cgroups| cgroups.release(worker));
-        let over_limit = is_over_limit.then(|| "it has used more than its option `memory` allows".to_owned());
-        let reason = self.killed.remove(&worker).or(over_limit).unwrap_or(reason);
+        let reason = match self.killed.remove(&worker) {
+            Some(why_killed) => why_killed,
+            None if is_over_limit => "it has used more than its option `memory` allows".to_owned(),
+            None => reason,
+        };
         let reason = match self.core.sharers_of(worker) {
             0 | 1 => reason,
             sharers => format!(
@@ -389,17 +400,21 @@ impl Handler<Exited> for WorkerPool {
                  of the node, and omit `share_process`, to give each its own"
             ),
         };
-        if !self.stopped.remove(&worker) {
+        let was_stopped = self.stopped.remove(&worker);
+        if !was_stopped {
             let process = ProcessId { node: self.shared.spec.id, worker };
             self.shared.addresses.state(StateEvent::WorkerDied(process, reason.clone()));
         }
         // A killed process leaves its shared memory behind.
         spawn::blocking(actinic_actors_base::store::reclaim);
         self.core.on_exit(worker, &reason, &mut self.effects);
-        match self.exits.on_exit(worker, reason, self.shared.router.has_process(worker)) {
+        let is_connected = self.shared.router.has_process(worker);
+        match self.exits.on_exit(worker, reason, is_connected) {
             Some(reason) => self.shared.process_died(ProcessId { node: self.shared.spec.id, worker }, &reason),
             // A process that the worker has started can hold the connection open.
-            None => drop(ctx.run_later(start::GRACE, move |this, _| this.on_closed(worker))),
+            None => {
+                ctx.run_later(start::GRACE, move |this, _| this.on_closed(worker));
+            }
         }
         self.carry_out(ctx);
     }

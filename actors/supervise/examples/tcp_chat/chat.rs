@@ -88,7 +88,8 @@ impl Handler<Request> for Room {
     fn handle(&mut self, request: Request, _ctx: &mut Context<Self>) -> usize {
         match request {
             Request::Join { name, session } => {
-                if self.members.insert(name.clone(), session.clone()).is_none() {
+                let is_new = self.members.insert(name.clone(), session.clone()).is_none();
+                if is_new {
                     session.do_send(Line(format!("* welcome, {name}")));
                 }
             }
@@ -142,7 +143,10 @@ impl Actor for Session {
 
 impl StreamHandler<Result<String, LinesCodecError>> for Session {
     fn handle(&mut self, line: Result<String, LinesCodecError>, ctx: &mut Context<Self>) {
-        let Ok(line) = line else { return ctx.stop() };
+        let Ok(line) = line else {
+            ctx.stop();
+            return;
+        };
         let name = self.name.clone();
         let words: Vec<&str> = line.splitn(2, ' ').collect();
         let request = match words[..] {

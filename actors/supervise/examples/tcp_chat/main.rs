@@ -20,15 +20,18 @@ async fn main() -> Result {
     let room = chat::open_room();
     if let Some(address) = std::env::args().nth(1) {
         let listener = TcpListener::bind(address).await?;
-        println!("listening on {}", listener.local_addr()?);
+        let local_address = listener.local_addr()?;
+        println!("listening on {local_address}");
         return Ok(chat::serve(listener, room).await?);
     }
 
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     actix::spawn(chat::serve(listener, room.clone()));
-    let clients = tokio::time::timeout(Duration::from_secs(20), play_scene(address)).await??;
-    assert_eq!(room.send(chat::Request::Count).await?, clients.len());
+    let played = tokio::time::timeout(Duration::from_secs(20), play_scene(address)).await?;
+    let clients = played?;
+    let members = room.send(chat::Request::Count).await?;
+    assert_eq!(members, clients.len());
     Ok(())
 }
 
@@ -65,7 +68,8 @@ struct Client {
 
 impl Client {
     async fn connect(name: &'static str, address: SocketAddr) -> Result<Self> {
-        let mut client = Self { name, lines: Framed::new(TcpStream::connect(address).await?, LinesCodec::new()) };
+        let socket = TcpStream::connect(address).await?;
+        let mut client = Self { name, lines: Framed::new(socket, LinesCodec::new()) };
         client.receive(&format!("* welcome, {name}")).await?;
         Ok(client)
     }
@@ -76,7 +80,8 @@ impl Client {
     }
 
     async fn receive(&mut self, expected: &str) -> Result {
-        let line = self.lines.next().await.ok_or("the server has closed the connection")??;
+        let received = self.lines.next().await.ok_or("the server has closed the connection")?;
+        let line = received?;
         println!("{} receives {line}", self.name);
         assert_eq!(line, expected);
         Ok(())

@@ -42,10 +42,13 @@ struct Queue<A: Actor> {
 
 impl<A: Actor> Queue<A> {
     fn receive(&mut self, cx: &mut TaskContext<'_>) -> Option<Envelope<A>> {
-        self.put_back.take().or_else(|| match Pin::new(&mut self.receiver).poll_next(cx) {
+        if self.put_back.is_some() {
+            return self.put_back.take();
+        }
+        match Pin::new(&mut self.receiver).poll_next(cx) {
             Poll::Ready(message) => message,
             Poll::Pending => None,
-        })
+        }
     }
 
     /// Receives up to `limit` messages. If more may follow, `cx` is woken.
@@ -60,7 +63,8 @@ impl<A: Actor> Queue<A> {
     fn next_accepted(&mut self, cx: &mut TaskContext<'_>) -> Option<Envelope<A>> {
         let limit = if self.accepted.is_some() { MESSAGES_PER_POLL } else { usize::MAX };
         let received = self.receive_many(limit, cx);
-        self.accepted.get_or_insert(received).pop_front()
+        let accepted = self.accepted.get_or_insert(received);
+        accepted.pop_front()
     }
 
     fn put_back(&mut self, message: Envelope<A>) {
@@ -138,8 +142,12 @@ impl<A: Actor<Context = Context<A>>> Inbox<A> {
     /// Drops the waiting messages, and returns their number.
     pub(super) fn refuse(&self, cx: &mut TaskContext<'_>) -> usize {
         let mut queue = self.queue.borrow_mut();
-        let accepted = queue.accepted.as_mut().map(std::mem::take).unwrap_or_default();
-        accepted.len() + queue.receive_many(REFUSED_MAX, cx).len()
+        let accepted = match &mut queue.accepted {
+            Some(accepted) => std::mem::take(accepted),
+            None => VecDeque::new(),
+        };
+        let received = queue.receive_many(REFUSED_MAX, cx);
+        accepted.len() + received.len()
     }
 }
 
@@ -164,14 +172,18 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
         let Some(flag) = found_none else { return Poll::Ready(()) };
         flag.set(false);
         inbox.record.on_started();
-        inbox.keeper.take_messages(&mut || flag.set(inbox.handle_messages(state, ctx, cx)));
+        inbox.keeper.take_messages(&mut || {
+            let is_empty = inbox.handle_messages(state, ctx, cx);
+            flag.set(is_empty);
+        });
         if flag.get() && inbox.is_leaving.get() && inbox.is_unused() {
             return Poll::Ready(());
         }
         if ctx.waiting() && ctx.state() == ActorState::Running {
             // Actix swaps a future that has begun a wait with the last future of the context. So a successor that is spawned now becomes
             // the first one.
-            ctx.spawn(Self { inbox: inbox.clone(), found_none: found_none.take() });
+            let successor = Self { inbox: inbox.clone(), found_none: found_none.take() };
+            ctx.spawn(successor);
         }
         Poll::Pending
     }

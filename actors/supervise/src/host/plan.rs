@@ -83,7 +83,8 @@ impl<A: Actor> Mailbox<A> {
     /// A mailbox without an address.
     #[must_use]
     pub fn new(capacity: Option<usize>) -> Self {
-        Self(channel(capacity.unwrap_or(CAPACITY_DEFAULT)).1)
+        let (_, receiver) = channel(capacity.unwrap_or(CAPACITY_DEFAULT));
+        Self(receiver)
     }
 
     #[must_use]
@@ -123,7 +124,8 @@ impl<A: Actor<Context = Context<A>>> Plan<A> {
     pub fn single_with_inbox(mailbox: Mailbox<A>, create: impl FnOnce(&mut Context<A>) -> A) -> Self {
         let mut context = Context::new();
         *context.parts() = ContextParts::new(mailbox.0.sender_producer());
-        let mut only_life = Some((create(&mut context), context));
+        let state = create(&mut context);
+        let mut only_life = Some((state, context));
         Self::restartable(mailbox, move |ctx| {
             let (state, context) = only_life.take().expect("an actor without a factory has one life");
             *ctx = context;

@@ -79,15 +79,23 @@ impl Record {
     /// Ends the life with this number. `None` if it has ended before. The caller passes the result to the keeper, and wakes the host.
     #[must_use]
     pub fn crash(&self, life: u32, panic: Panic) -> Option<Crash> {
-        if life != self.life() || self.has_crashed.swap(true, Relaxed) {
+        if life != self.life() {
             return None;
         }
-        let stage = match self.taken() {
-            _ if !self.has_started() => LifeStage::Starting,
-            0 => LifeStage::Started,
-            1 if !self.has_answered.load(Relaxed) => LifeStage::InFirstMessage,
+        let had_crashed = self.has_crashed.swap(true, Relaxed);
+        if had_crashed {
+            return None;
+        }
+        let taken = self.taken();
+        let stage = if !self.has_started() {
+            LifeStage::Starting
+        } else if taken == 0 {
+            LifeStage::Started
+        } else if taken == 1 && !self.has_answered.load(Relaxed) {
+            LifeStage::InFirstMessage
+        } else {
             // With a backlog, a handler can panic before any response future of the earlier handlers is polled.
-            _ => LifeStage::HasServed,
+            LifeStage::HasServed
         };
         *self.last_crash.lock() = Some((life, panic.clone()));
         Some(Crash { life, stage, panic })

@@ -98,8 +98,11 @@ impl<A: Actor<Context = Context<A>>> Life<A> {
             }
         }
         let has_budget = inbox.budget.get() > 0;
-        if has_budget && inbox.is_unused() && self.end_if_done(inbox, cx).is_ready() {
-            return Poll::Ready(());
+        if has_budget && inbox.is_unused() {
+            let has_ended = self.end_if_done(inbox, cx).is_ready();
+            if has_ended {
+                return Poll::Ready(());
+            }
         }
         // The actor may have created an address of itself after the last one was dropped.
         let has_new_address = !self.takes_messages() && !inbox.is_unused();
@@ -128,7 +131,7 @@ impl<A: Actor<Context = Context<A>>> Body for Repeated<A> {
         *ctx.parts() = self.inbox.context_parts();
         let found_none = take_messages(&self.inbox, &mut ctx);
         let mut state = (self.factory)(&mut ctx);
-        if let Some(hooks) = self.hooks.as_ref().filter(|_| is_restart) {
+        if is_restart && let Some(hooks) = &self.hooks {
             (hooks.restarting)(&mut state, &mut ctx);
         }
         let running = Box::new(ctx.into_future(state));
@@ -137,12 +140,18 @@ impl<A: Actor<Context = Context<A>>> Body for Repeated<A> {
 
     fn poll(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
         let Some(life) = &mut self.life else { return Poll::Ready(()) };
-        life.poll(&self.inbox, self.budgets, &mut TaskContext::from_waker(self.waker.for_poll(cx)))
+        let waker = self.waker.for_poll(cx);
+        life.poll(&self.inbox, self.budgets, &mut TaskContext::from_waker(waker))
     }
 
     fn resume(&mut self) -> bool {
-        let (Some(life), Some(hooks)) = (&mut self.life, &self.hooks) else { return false };
-        if !self.inbox.has_address() || !(hooks.restart_context)(&mut life.running) {
+        let Some(life) = &mut self.life else { return false };
+        let Some(hooks) = &self.hooks else { return false };
+        if !self.inbox.has_address() {
+            return false;
+        }
+        let has_restarted = (hooks.restart_context)(&mut life.running);
+        if !has_restarted {
             return false;
         }
         life.found_none = take_messages(&self.inbox, life.running.ctx());
@@ -176,8 +185,9 @@ impl<A: Actor<Context = Context<A>>> Body for Repeated<A> {
     }
 
     fn is_stopping(&mut self) -> bool {
+        let Some(life) = &mut self.life else { return false };
         // A life lacks its stand-in address only while Actix ends it.
-        self.life.as_mut().is_some_and(|life| life.stand_in.is_none() || life.running.ctx().state().stopping())
+        life.stand_in.is_none() || life.running.ctx().state().stopping()
     }
 
     fn has_address(&self) -> bool {

@@ -75,14 +75,17 @@ impl<A: Actor<Context = Context<A>>> Body for Single<A> {
         let watch = self.watch.get_or_insert_default();
         if watch.waker.is_woken() {
             self.keeper.on_message(true);
-            watch.closing_polls += u32::from(self.keeper.is_closing());
+            if self.keeper.is_closing() {
+                watch.closing_polls += 1;
+            }
         }
         let cx = &mut TaskContext::from_waker(watch.waker.for_poll(cx));
         // The first poll does the work. The second one reaches the marker future, unless that work has left a `ctx.wait`.
         if Pin::new(&mut **running).poll(cx).is_ready() {
             return Poll::Ready(());
         }
-        if !watch.has_marker.replace(true) {
+        if !watch.has_marker.get() {
+            watch.has_marker.set(true);
             let has_marker = watch.has_marker.clone();
             running.ctx().spawn(fut::ready(()).map(move |(), _, _| has_marker.set(false)));
         }
@@ -102,7 +105,10 @@ impl<A: Actor<Context = Context<A>>> Body for Single<A> {
     }
 
     fn run_last_hooks(&mut self) {
-        if let (Some(running), Some(blank)) = (&mut self.running, self.blank.take()) {
+        let blank = self.blank.take();
+        if let Some(running) = &mut self.running
+            && let Some(blank) = blank
+        {
             context::run_last_hooks(running, blank());
         }
     }

@@ -44,7 +44,11 @@ pub(super) struct RelayWaker(Option<(Arc<Relay>, Waker)>);
 impl RelayWaker {
     /// The waker for a poll that begins now.
     pub(super) fn for_poll(&mut self, cx: &Context<'_>) -> &Waker {
-        self.0.take_if(|(relay, _)| !relay.host.will_wake(cx.waker()));
+        if let Some((relay, _)) = &self.0
+            && !relay.host.will_wake(cx.waker())
+        {
+            self.0 = None;
+        }
         let (relay, waker) = self.0.get_or_insert_with(|| {
             let relay = Arc::new(Relay { host: cx.waker().clone(), is_woken: AtomicBool::new(false) });
             (relay.clone(), relay.into())

@@ -100,7 +100,8 @@ impl MemberKeeper {
     }
 
     fn report(&self, life: u32, exit: Exit, has_served: bool) {
-        if self.reported.replace(Some(life)) != Some(life) {
+        let last_reported = self.reported.replace(Some(life));
+        if last_reported != Some(life) {
             self.tree.do_send(Event::Exited { id: self.id, life, exit, has_served });
         }
     }
@@ -122,7 +123,8 @@ impl Keeper for MemberKeeper {
     }
 
     fn admission(&self, life: u32) -> Admission {
-        if self.orders.read().0 == Wanted::Life(life) {
+        let (wanted, _) = self.orders.read();
+        if wanted == Wanted::Life(life) {
             Admission::Open
         } else {
             Admission::Over

@@ -88,11 +88,14 @@ impl Tree {
         let now = self.began.elapsed();
         match event {
             Event::AddSupervisor { id, parent, spec, alive } => match self.add_supervisor(&parent, spec, alive) {
-                Some(added) => drop(id.set(added)),
+                Some(added) => {
+                    let _ = id.set(added);
+                }
                 None => warn("a new supervisor has ended at once, since its parent has ended or is on the last level"),
             },
             Event::AddActor { id, supervisor, spec, permit } => {
-                if self.add_actor(id, &supervisor, spec, permit).is_none() {
+                let is_added = self.add_actor(id, &supervisor, spec, permit).is_some();
+                if !is_added {
                     warn("a new actor is stopped, since its supervisor has ended");
                 }
             }
@@ -103,7 +106,8 @@ impl Tree {
                 }
             }
             Event::Exited { id, life, exit, has_served } => {
-                if self.permits.get(&id).is_none_or(|permit| permit.latest_life() != life) {
+                let is_latest_life = self.permits.get(&id).is_some_and(|permit| permit.latest_life() == life);
+                if !is_latest_life {
                     return;
                 }
                 if has_served {
@@ -127,11 +131,16 @@ impl Tree {
                     self.permits[&actor].next_life();
                     self.core.on_restarted(actor);
                 }
-                Effect::Dead { actor, .. } => drop(self.permits.remove(&actor)),
-                Effect::SupervisorGone { supervisor } => drop(self.supervisors.remove(&supervisor)),
+                Effect::Dead { actor, .. } => {
+                    self.permits.remove(&actor);
+                }
+                Effect::SupervisorGone { supervisor } => {
+                    self.supervisors.remove(&supervisor);
+                }
                 Effect::SetTimer { at } => {
                     ctx.cancel_future(self.timer);
-                    self.timer = ctx.run_later(at.saturating_sub(self.began.elapsed()), |tree, ctx| {
+                    let delay = at.saturating_sub(self.began.elapsed());
+                    self.timer = ctx.run_later(delay, |tree, ctx| {
                         tree.core.on_timer(tree.began.elapsed(), &mut tree.effects);
                         tree.carry_out(ctx);
                     });

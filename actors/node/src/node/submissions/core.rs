@@ -51,23 +51,31 @@ fn after_loss(record: &Submission, view: &RunnerView) -> Option<Submission> {
     if record.spec.cluster != view.cluster {
         return Some(lost("its cluster was restored from a backup; submit it again"));
     }
-    let node = record.node.or(record.spec.home).filter(|node| view.dead.contains(node))?;
+    let node = record.node.or(record.spec.home)?;
+    if !view.dead.contains(&node) {
+        return None;
+    }
     let why = format!("attempt {} has ended with its node {}", record.attempt, node.short());
     // Maintenance uses up no retry. A program without retries must not run twice.
-    let retries = record.retries.saturating_add((record.retries > 0 && view.left.contains(&node)).into());
-    Some(match record.spec.home {
-        _ if record.is_stopping => record.ended(SubmissionState::Stopped, None, view.now_us),
-        Some(_) => lost(&format!("{why}; only an uploaded program is retried")),
-        None if record.attempt > retries => lost(&format!("{why}, and no retry is left")),
-        None => Submission {
+    let is_retry_free = record.retries > 0 && view.left.contains(&node);
+    let retries = if is_retry_free { record.retries.saturating_add(1) } else { record.retries };
+    let next = if record.is_stopping {
+        record.ended(SubmissionState::Stopped, None, view.now_us)
+    } else if record.spec.home.is_some() {
+        lost(&format!("{why}; only an uploaded program is retried"))
+    } else if record.attempt > retries {
+        lost(&format!("{why}, and no retry is left"))
+    } else {
+        Submission {
             state: SubmissionState::Queued,
             node: None,
             pid: None,
             retries,
             detail: Some(why),
             ..record.clone()
-        },
-    })
+        }
+    };
+    Some(next)
 }
 
 fn may_run_on(record: &Submission, view: &RunnerView) -> bool {
@@ -85,15 +93,21 @@ pub(super) fn plan(view: &RunnerView, open: &[Submission]) -> RunnerPlan {
     let mut running = open.iter().filter(|record| record.node == Some(view.me) && record.spec.home.is_none()).count();
     for record in open {
         if let Some(next) = after_loss(record, view) {
-            plan.changes.extend(view.is_voter.then(|| (record.clone(), next)));
+            if view.is_voter {
+                plan.changes.push((record.clone(), next));
+            }
             continue;
         }
         let runs_here = record.node == Some(view.me);
         let is_upload = record.spec.home.is_none();
-        let may_start =
-            record.state == SubmissionState::Queued && may_run_on(record, view) && (!is_upload || running < view.slots);
-        plan.stops.extend((runs_here && record.is_stopping).then_some(record.id));
-        if !(runs_here || may_start || record.holders.contains(&view.me) || (is_upload && view.is_voter)) {
+        let has_slot = !is_upload || running < view.slots;
+        let may_start = record.state == SubmissionState::Queued && may_run_on(record, view) && has_slot;
+        if runs_here && record.is_stopping {
+            plan.stops.push(record.id);
+        }
+        let keeps_copy = is_upload && view.is_voter;
+        let needs_package = runs_here || may_start || record.holders.contains(&view.me) || keeps_copy;
+        if !needs_package {
             continue;
         }
         let source = record.holders.iter().find(|node| !view.dead.contains(node));
@@ -105,14 +119,18 @@ pub(super) fn plan(view: &RunnerView, open: &[Submission]) -> RunnerPlan {
         next.holders.retain(|node| !view.dead.contains(node));
         next.holders.insert(view.me);
         if may_start {
-            running += usize::from(is_upload);
+            if is_upload {
+                running += 1;
+            }
             next.state = SubmissionState::Running;
             next.attempt += 1;
             next.node = Some(view.me);
             next.started_at_us = Some(view.now_us);
             next.jobs.clear();
         }
-        plan.changes.extend((next != *record).then(|| (record.clone(), next)));
+        if next != *record {
+            plan.changes.push((record.clone(), next));
+        }
     }
     plan
 }

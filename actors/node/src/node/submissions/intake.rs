@@ -36,13 +36,14 @@ pub(super) fn record_of(
     cluster: NodeId,
 ) -> Submission {
     let words: Vec<_> = request.launch.command.iter().map(|word| word.to_string_lossy()).collect();
+    let home = if request.launch.place.is_some() { Some(node) } else { None };
     Submission {
         id: 0,
         state: SubmissionState::Queued,
         spec: SubmissionSpec {
             command: shortened(&words.join(" "), COMMAND_BYTES_MAX),
             package,
-            home: request.launch.place.as_ref().map(|_| node),
+            home,
             labels: request.labels.clone(),
             cluster,
             submitted_at_us: now_us(),
@@ -84,15 +85,20 @@ pub(in crate::node) fn submit(
     let record = shared.exes.unpacked(package).and_then(|_| table::add(&shared.gcs, record));
     shared.submissions.send(RunnerEvent::Received(package));
     let mut record = record?;
+    let lacks_copy =
+        |record: &Submission| record.spec.home.is_none() && !record.has_ended() && record.holders.len() < 2;
     let has_other_voter = || shared.voters().into_iter().any(|voter| shared.router.has_node(voter));
     let began = Instant::now();
-    while record.spec.home.is_none() && !record.has_ended() && record.holders.len() < 2 && has_other_voter() {
+    while lacks_copy(&record) && has_other_voter() {
         if began.elapsed() > COPY_WAIT_MAX {
             actinic_actors_base::log!(warn, id = record.id, "no other node has copied the upload of a submission yet");
             break;
         }
         std::thread::sleep(COPY_POLL);
-        record = table::list(&shared.gcs, Some(record.id))?.pop().unwrap_or(record);
+        let mut listed = table::list(&shared.gcs, Some(record.id))?;
+        if let Some(latest) = listed.pop() {
+            record = latest;
+        }
     }
     Ok(record)
 }
@@ -107,7 +113,10 @@ pub(in crate::node) fn submission_of(shared: &NodeShared, pid: i32) -> Option<u6
     let variables = fs::read(format!("/proc/{pid}/environ")).ok()?;
     let prefix = format!("{ID_VARIABLE}=s");
     let id = variables.split(|byte| *byte == 0).find_map(|variable| variable.strip_prefix(prefix.as_bytes()))?;
-    std::str::from_utf8(id).ok()?.parse().ok().filter(|id| shared.submissions.package_of(*id).is_some())
+    let id = std::str::from_utf8(id).ok()?;
+    let id = id.parse().ok()?;
+    let runs_here = shared.submissions.package_of(id).is_some();
+    runs_here.then_some(id)
 }
 
 /// Stores the executable of a driver, and completes its `code`, so that workers find the same files and libraries.
@@ -123,22 +132,35 @@ pub(in crate::node) fn adopt_driver(
         let launch = package::launch_in(&unpacked)?;
         // The driver's own settings come later, and replace these.
         code.env.splice(..0, launch.env);
-        folder = launch.place.is_none().then_some((package, unpacked));
+        if launch.place.is_none() {
+            folder = Some((package, unpacked));
+        }
     }
-    let libraries = pid.map(|pid| library_folders(pid, folder.as_ref().map(|(_, folder)| folder.as_path())));
-    code.env.extend(libraries.filter(|all| !all.is_empty()).map(|all| (LIBRARY_PATH.to_owned(), all)));
+    if let Some(pid) = pid {
+        let package_folder = folder.as_ref().map(|(_, folder)| folder.as_path());
+        let libraries = library_folders(pid, package_folder);
+        if !libraries.is_empty() {
+            code.env.push((LIBRARY_PATH.to_owned(), libraries));
+        }
+    }
     let Some((package, folder)) = folder else {
         (code.exe, code.exe_bytes) = shared.exes.adopt(exe)?;
         return Ok(());
     };
     let real = exe.canonicalize().unwrap_or_default();
-    let uploaded = real.strip_prefix(&folder).ok().filter(|path| package::is_original(&folder, path));
-    let file = shared.exes.path(package);
-    (code.exe, code.exe_bytes) = match uploaded.and_then(Path::to_str) {
-        Some(_) => (package, fs::metadata(&file)?.len()),
-        None => shared.exes.create(&mut |to| package::write_with_driver(&file, exe, to))?,
+    let uploaded = match real.strip_prefix(&folder) {
+        Ok(path) if package::is_original(&folder, path) => path.to_str(),
+        _ => None,
     };
-    let program = uploaded.and_then(Path::to_str).unwrap_or(package::DRIVER);
+    let file = shared.exes.path(package);
+    if uploaded.is_some() {
+        let metadata = fs::metadata(&file)?;
+        code.exe = package;
+        code.exe_bytes = metadata.len();
+    } else {
+        (code.exe, code.exe_bytes) = shared.exes.create(&mut |to| package::write_with_driver(&file, exe, to))?;
+    }
+    let program = uploaded.unwrap_or(package::DRIVER);
     code.env.push((PACKAGED_PROGRAM.to_owned(), program.to_owned()));
     if let Ok(within) = Path::new(&code.cwd).strip_prefix(&folder) {
         code.cwd = within.to_string_lossy().into_owned();
@@ -149,19 +171,31 @@ pub(in crate::node) fn adopt_driver(
 /// The folders from which a process has loaded libraries, except the system's and those of its package (proc(5), `/proc/PID/maps`).
 fn library_folders(pid: i32, package: Option<&Path>) -> String {
     let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
-    let paths = maps.lines().filter_map(|line| Some(Path::new(&line[line.find('/')?..])));
-    let is_library = |path: &&Path| path.file_name().is_some_and(|name| name.to_string_lossy().contains(".so"));
-    let is_found = |path: &Path| package::is_in_system(path) || package.is_some_and(|folder| path.starts_with(folder));
-    let folders: SortedSet<&str> =
-        paths.filter(is_library).filter(|path| !is_found(path)).filter_map(|path| path.parent()?.to_str()).collect();
+    let mut folders = SortedSet::new();
+    for line in maps.lines() {
+        let Some(path_start) = line.find('/') else { continue };
+        let path = Path::new(&line[path_start..]);
+        let is_library = path.file_name().is_some_and(|name| name.to_string_lossy().contains(".so"));
+        if !is_library {
+            continue;
+        }
+        let is_found = package::is_in_system(path) || package.is_some_and(|folder| path.starts_with(folder));
+        if !is_found && let Some(folder) = path.parent().and_then(Path::to_str) {
+            folders.insert(folder);
+        }
+    }
     Vec::from_iter(folders).join(":")
 }
 
 /// A driver of a submission has started a job.
 pub(in crate::node) fn on_job(shared: &NodeShared, id: u64, job: JobId) -> io::Result<()> {
     let with_job = |record: &Submission| {
-        let jobs = record.jobs[record.jobs.len().saturating_sub(JOBS_MAX - 1)..].iter().copied().chain([job]).collect();
-        (record.node == Some(shared.spec.id)).then(|| Submission { jobs, ..record.clone() })
+        if record.node != Some(shared.spec.id) {
+            return None;
+        }
+        let first_kept = record.jobs.len().saturating_sub(JOBS_MAX - 1);
+        let jobs = [&record.jobs[first_kept..], &[job]].concat();
+        Some(Submission { jobs, ..record.clone() })
     };
     table::change(&shared.gcs, id, with_job).map(drop)
 }

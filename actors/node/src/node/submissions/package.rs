@@ -89,7 +89,11 @@ fn each_entry(
             return refused("leads out of its folder");
         }
         let file = match entry.header().entry_type() {
-            EntryType::Regular => Some((entry.size(), entry.header().mode()? & 0o100 != 0)),
+            EntryType::Regular => {
+                let mode = entry.header().mode()?;
+                let is_executable = mode & 0o100 != 0;
+                Some((entry.size(), is_executable))
+            }
             EntryType::Directory => None,
             // `git archive` writes one.
             EntryType::XGlobalHeader => continue,
@@ -112,13 +116,16 @@ pub(super) fn write(upload: impl Read, launch: &Launch, to: &mut dyn Write) -> i
     let mut bytes = 0_u64;
     each_entry(upload, |path, file, content| {
         entries += 1;
-        bytes = bytes.saturating_add(file.map_or(0, |(bytes, _)| bytes));
-        match entries > ENTRIES_MAX || bytes > UPLOAD_BYTES_MAX {
-            true => Err(too_large()),
-            false => append(&mut package, path, file, content),
+        if let Some((file_bytes, _)) = file {
+            bytes = bytes.saturating_add(file_bytes);
         }
+        if entries > ENTRIES_MAX || bytes > UPLOAD_BYTES_MAX {
+            return Err(too_large());
+        }
+        append(&mut package, path, file, content)
     })?;
-    let text = serde_json::to_vec(&(launch, actinic_actors_wire::net::proof::random::<16>()?))?;
+    let random = actinic_actors_wire::net::proof::random::<16>()?;
+    let text = serde_json::to_vec(&(launch, random))?;
     append(&mut package, LAUNCH.as_ref(), Some((text.len() as u64, false)), &text[..])?;
     package.finish()
 }
@@ -126,42 +133,53 @@ pub(super) fn write(upload: impl Read, launch: &Launch, to: &mut dyn Write) -> i
 /// Writes a copy of a package that also has `driver`.
 pub(super) fn write_with_driver(package: &Path, driver: &Path, to: &mut dyn Write) -> io::Result<()> {
     let mut copy = Builder::new(to);
-    each_entry(File::open(package)?, |path, file, content| append(&mut copy, path, file, content))?;
+    let original = File::open(package)?;
+    each_entry(original, |path, file, content| append(&mut copy, path, file, content))?;
     let driver = File::open(driver)?;
-    append(&mut copy, DRIVER.as_ref(), Some((driver.metadata()?.len(), true)), driver)?;
+    let metadata = driver.metadata()?;
+    append(&mut copy, DRIVER.as_ref(), Some((metadata.len(), true)), driver)?;
     copy.finish()
 }
 
 /// Unpacks a package into a new folder.
 pub(in crate::node) fn unpack(package: &Path, folder: &Path) -> io::Result<()> {
-    let make = |folder: &Path| DirBuilder::new().recursive(true).mode(0o700).create(folder);
-    each_entry(io::BufReader::new(File::open(package)?), |path, file, content| {
+    let archive = File::open(package)?;
+    each_entry(io::BufReader::new(archive), |path, file, content| {
         let path = match path.strip_prefix(SYSTEM_LIBRARIES) {
             Ok(name) if is_system_library(name.as_os_str()) => return Ok(()),
             Ok(name) => Path::new(LIBRARIES).join(name),
             Err(_) => path.to_owned(),
         };
-        let target = folder.join(&path);
-        let mut write = || {
-            let Some((_, is_executable)) = file else { return make(&target) };
-            make(target.parent().unwrap_or(folder))?;
-            let mode = if is_executable { 0o700 } else { 0o600 };
-            let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&target)?;
-            io::copy(content, &mut file).map(drop)
-        };
-        write().map_err(|error| io::Error::new(error.kind(), format!("cannot unpack {path:?}: {error}")))
+        unpack_entry(folder, &path, file, content)
+            .map_err(|error| io::Error::new(error.kind(), format!("cannot unpack {path:?}: {error}")))
     })?;
     fs::write(folder.join(UNPACKED), "")
+}
+
+fn unpack_entry(folder: &Path, path: &Path, file: Option<(u64, bool)>, content: &mut dyn Read) -> io::Result<()> {
+    let target = folder.join(path);
+    let Some((_, is_executable)) = file else { return make_folder(&target) };
+    make_folder(target.parent().unwrap_or(folder))?;
+    let mode = if is_executable { 0o700 } else { 0o600 };
+    let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&target)?;
+    io::copy(content, &mut file).map(drop)
+}
+
+fn make_folder(folder: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)
 }
 
 /// Whether a file of an unpacked folder is as its package has it.
 pub(super) fn is_original(folder: &Path, file: &Path) -> bool {
     let changed = |path: &Path| fs::metadata(path).map(|meta| (meta.ctime(), meta.ctime_nsec())).ok();
-    changed(&folder.join(file)).is_some_and(|at| Some(at) <= changed(&folder.join(UNPACKED)))
+    let Some(changed_at) = changed(&folder.join(file)) else { return false };
+    let Some(unpacked_at) = changed(&folder.join(UNPACKED)) else { return false };
+    changed_at <= unpacked_at
 }
 
 pub(super) fn launch_in(folder: &Path) -> io::Result<Launch> {
-    let (launch, _): (Launch, [u8; 16]) = serde_json::from_slice(&fs::read(folder.join(LAUNCH))?)?;
+    let text = fs::read(folder.join(LAUNCH))?;
+    let (launch, _): (Launch, [u8; 16]) = serde_json::from_slice(&text)?;
     Ok(launch)
 }
 

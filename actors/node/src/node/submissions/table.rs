@@ -67,7 +67,8 @@ fn scan(gcs: &GcsPort, (mut from, to): (Bytes, Bytes)) -> io::Result<Rows> {
     let mut rows = Vec::new();
     loop {
         let read = KeyValueRead::Scan { namespace: NAMESPACE.into(), from, to: to.clone() };
-        let Reply::Rows(page) = gcs.read(read).map_err(io::Error::other)? else {
+        let reply = gcs.read(read).map_err(io::Error::other)?;
+        let Reply::Rows(page) = reply else {
             return Err(io::Error::other("the control store has sent an unexpected reply"));
         };
         rows.extend(page.items);
@@ -77,27 +78,32 @@ fn scan(gcs: &GcsPort, (mut from, to): (Bytes, Bytes)) -> io::Result<Rows> {
 }
 
 fn value(gcs: &GcsPort, key: Bytes) -> io::Result<Option<Bytes>> {
-    Ok(scan(gcs, only(key))?.pop().map(|(_, value)| value))
+    let mut rows = scan(gcs, only(key))?;
+    Ok(rows.pop().map(|(_, value)| value))
 }
 
 /// Writes if the row `guard` has the expected value. Returns whether it had.
 fn write(gcs: &GcsPort, guard: (Bytes, Option<Bytes>), deletes: Rows, puts: Rows) -> io::Result<bool> {
     let (guard, expected) = guard;
     let batch = KeyValueWrite::Batch { namespace: NAMESPACE.into(), guard, expected, deletes, puts };
-    Ok(gcs.write(batch).map_err(io::Error::other)? == Reply::Stored(true))
+    let reply = gcs.write(batch).map_err(io::Error::other)?;
+    Ok(reply == Reply::Stored(true))
 }
 
 fn encode(record: &Submission) -> io::Result<Bytes> {
-    Ok([vec![FORMAT], serde_json::to_vec(record)?].concat().into())
+    let json = serde_json::to_vec(record)?;
+    Ok([vec![FORMAT], json].concat().into())
 }
 
 /// `None` for a record of a newer format, which stays as it is.
 fn decode(bytes: &[u8]) -> Option<Submission> {
-    serde_json::from_slice(bytes.strip_prefix(&[FORMAT])?).ok()
+    let json = bytes.strip_prefix(&[FORMAT])?;
+    serde_json::from_slice(json).ok()
 }
 
 fn records(gcs: &GcsPort, range: (Bytes, Bytes)) -> io::Result<Vec<Submission>> {
-    Ok(scan(gcs, range)?.iter().filter_map(|(_, bytes)| decode(bytes)).collect())
+    let rows = scan(gcs, range)?;
+    Ok(rows.iter().filter_map(|(_, bytes)| decode(bytes)).collect())
 }
 
 fn all_of(kind: u8) -> (Bytes, Bytes) {
@@ -120,7 +126,10 @@ pub(super) fn open(gcs: &GcsPort) -> io::Result<Vec<Submission>> {
 
 /// The submission with this id, or all.
 pub(in crate::node) fn list(gcs: &GcsPort, id: Option<u64>) -> io::Result<Vec<Submission>> {
-    let range = |kind| id.map_or_else(|| all_of(kind), |id| only(key(kind, id)));
+    let range = |kind| match id {
+        Some(id) => only(key(kind, id)),
+        None => all_of(kind),
+    };
     // In this order, so that one that ends meanwhile is not missed.
     let mut all = records(gcs, range(OPEN))?;
     let ended = records(gcs, range(ENDED))?;
@@ -131,7 +140,8 @@ pub(in crate::node) fn list(gcs: &GcsPort, id: Option<u64>) -> io::Result<Vec<Su
 
 /// Stores a record with the next id.
 pub(super) fn add(gcs: &GcsPort, mut record: Submission) -> io::Result<Submission> {
-    if open(gcs)?.len() >= OPEN_MAX {
+    let unfinished = open(gcs)?.len();
+    if unfinished >= OPEN_MAX {
         return Err(io::Error::other(format!("{OPEN_MAX} submissions are unfinished, which is the limit")));
     }
     let counter = Bytes::from_static(b"n");
@@ -141,11 +151,15 @@ pub(super) fn add(gcs: &GcsPort, mut record: Submission) -> io::Result<Submissio
         // A restored cluster does not know the ids that were given after its backup. It continues far beyond them, at the Unix time.
         let is_restored = last.as_ref().is_some_and(|last| !last.starts_with(&cluster));
         let skipped = if is_restored { record.spec.submitted_at_us / 1_000_000 } else { 0 };
-        record.id = last.as_deref().map_or(0, number).max(skipped) + 1;
+        let last_id = last.as_deref().map_or(0, number);
+        record.id = last_id.max(skipped) + 1;
         let count = [&cluster[..], &record.id.to_be_bytes()].concat();
-        let puts = vec![(counter.clone(), count.into()), (key(OPEN, record.id), encode(&record)?)];
-        if write(gcs, (counter.clone(), last), Vec::new(), puts)? {
-            return signal(gcs, record.id).map(|()| record);
+        let encoded = encode(&record)?;
+        let puts = vec![(counter.clone(), count.into()), (key(OPEN, record.id), encoded)];
+        let is_written = write(gcs, (counter.clone(), last), Vec::new(), puts)?;
+        if is_written {
+            signal(gcs, record.id)?;
+            return Ok(record);
         }
     }
 }
@@ -158,13 +172,18 @@ pub(super) fn change(
 ) -> io::Result<Option<Submission>> {
     loop {
         let stored = value(gcs, key(OPEN, id))?;
-        let Some(mut record) = stored.as_deref().and_then(decode).as_ref().and_then(&next) else { return Ok(None) };
+        let Some(former) = stored.as_deref().and_then(decode) else { return Ok(None) };
+        let Some(mut record) = next(&former) else { return Ok(None) };
         if record.has_ended() {
-            let kept = offsets(value(gcs, head_key(id))?.as_deref());
+            let kept = kept_offsets(gcs, id)?;
             record.log_bytes = kept.end - kept.start;
         }
-        let puts = vec![(key(if record.has_ended() { ENDED } else { OPEN }, id), encode(&record)?)];
-        if write(gcs, (key(OPEN, id), stored), vec![only(key(OPEN, id))], puts)? {
+        let kind = if record.has_ended() { ENDED } else { OPEN };
+        let encoded = encode(&record)?;
+        let puts = vec![(key(kind, id), encoded)];
+        let deletes = vec![only(key(OPEN, id))];
+        let is_written = write(gcs, (key(OPEN, id), stored), deletes, puts)?;
+        if is_written {
             signal(gcs, id)?;
             if record.has_ended() {
                 prune(gcs)?;
@@ -184,22 +203,34 @@ fn prune(gcs: &GcsPort) -> io::Result<()> {
     for (newer, record) in ended.into_iter().enumerate() {
         log_bytes += record.log_bytes;
         if newer >= ENDED_MAX {
-            deletes.extend([only(key(ENDED, record.id)), (key(b'l', record.id), key(b'l', record.id + 1))]);
+            let whole_log = (key(b'l', record.id), key(b'l', record.id + 1));
+            deletes.extend([only(key(ENDED, record.id)), whole_log]);
         } else if log_bytes > LOGS_BYTES_MAX && record.log_bytes > 0 {
-            let end = offsets(value(gcs, head_key(record.id))?.as_deref()).end;
+            let end = kept_offsets(gcs, record.id)?.end;
             deletes.push((page_key(record.id, 0), page_key(record.id, u64::MAX)));
             puts.push((head_key(record.id), head_of(&(end..end))));
-            puts.push((key(ENDED, record.id), encode(&Submission { log_bytes: 0, ..record })?));
+            let without_log = Submission { log_bytes: 0, ..record };
+            let encoded = encode(&without_log)?;
+            puts.push((key(ENDED, without_log.id), encoded));
         }
     }
-    match deletes.is_empty() {
-        true => Ok(()),
-        false => write(gcs, (key(ENDED, 0), None), deletes, puts).map(drop),
+    if deletes.is_empty() {
+        return Ok(());
     }
+    write(gcs, (key(ENDED, 0), None), deletes, puts).map(drop)
+}
+
+/// The offsets of the part of a log that the control store has.
+fn kept_offsets(gcs: &GcsPort, id: u64) -> io::Result<Range<u64>> {
+    let head = value(gcs, head_key(id))?;
+    Ok(offsets(head.as_deref()))
 }
 
 fn offsets(head: Option<&[u8]>) -> Range<u64> {
-    head.and_then(|head| head.split_at_checked(8)).map_or(0..0, |(start, end)| number(start)..number(end))
+    match head.and_then(|head| head.split_at_checked(8)) {
+        Some((start, end)) => number(start)..number(end),
+        None => 0..0,
+    }
 }
 
 fn head_of(offsets: &Range<u64>) -> Bytes {
@@ -208,16 +239,19 @@ fn head_of(offsets: &Range<u64>) -> Bytes {
 
 /// Up to [`READ_BYTES_MAX`] of a log. It is empty only at the end.
 pub(in crate::node) fn read_log(gcs: &GcsPort, id: u64, from: LogStart) -> io::Result<LogPart> {
-    let kept = offsets(value(gcs, head_key(id))?.as_deref());
+    let kept = kept_offsets(gcs, id)?;
     let start = match from {
         LogStart::Offset(offset) => offset,
         LogStart::Tail(bytes) => kept.end.saturating_sub(bytes),
     };
     let start = start.max(kept.start).min(kept.end);
-    let pages = scan(gcs, (page_key(id, start / PAGE_BYTES), page_key(id, (start + READ_BYTES_MAX) / PAGE_BYTES)))?;
+    let start_page = start / PAGE_BYTES;
+    let end_page = (start + READ_BYTES_MAX) / PAGE_BYTES;
+    let pages = scan(gcs, (page_key(id, start_page), page_key(id, end_page)))?;
     // The first pages may have been dropped meanwhile.
     let first = pages.first().map_or(start, |(key, _)| number(key) * PAGE_BYTES);
-    let bytes: Vec<u8> = pages.iter().map(|(_, page)| &page[..]).collect::<Vec<_>>().concat();
+    let contents: Vec<&[u8]> = pages.iter().map(|(_, page)| &page[..]).collect();
+    let bytes = contents.concat();
     let skipped = (start.saturating_sub(first) as usize).min(bytes.len());
     Ok(LogPart { start: start.max(first), bytes: Bytes::from(bytes).slice(skipped..) })
 }
@@ -234,7 +268,8 @@ impl LogWriter {
     pub(super) fn open(gcs: &GcsPort, id: u64) -> io::Result<Self> {
         let head = value(gcs, head_key(id))?;
         let end = offsets(head.as_deref()).end;
-        let mut page = value(gcs, page_key(id, end / PAGE_BYTES))?.unwrap_or_default().to_vec();
+        let last_page = value(gcs, page_key(id, end / PAGE_BYTES))?;
+        let mut page = last_page.unwrap_or_default().to_vec();
         page.resize((end % PAGE_BYTES) as usize, b' ');
         Ok(Self { id, head, page })
     }
@@ -243,18 +278,26 @@ impl LogWriter {
     pub(super) fn append(&mut self, gcs: &GcsPort, bytes: &[u8]) -> io::Result<()> {
         let before = offsets(self.head.as_deref());
         let end = before.end + bytes.len() as u64;
-        let after = end.saturating_sub(LOG_BYTES_MAX) / PAGE_BYTES * PAGE_BYTES..end;
+        let first_kept_page = end.saturating_sub(LOG_BYTES_MAX) / PAGE_BYTES;
+        let after = first_kept_page * PAGE_BYTES..end;
         let pages = Bytes::from([&self.page, bytes].concat());
         let numbered = (before.end / PAGE_BYTES..).zip(pages.chunks(PAGE_BYTES as usize));
         let mut puts: Rows = numbered.map(|(at, page)| (page_key(self.id, at), pages.slice_ref(page))).collect();
         puts.push((head_key(self.id), head_of(&after)));
-        let dropped = (page_key(self.id, before.start / PAGE_BYTES), page_key(self.id, after.start / PAGE_BYTES));
-        let deletes = Vec::from_iter((after.start > before.start).then_some(dropped));
-        let is_written = write(gcs, (head_key(self.id), self.head.clone()), deletes, puts)?;
-        if is_written || value(gcs, head_key(self.id))? == Some(head_of(&after)) {
-            self.head = Some(head_of(&after));
-            self.page = pages[pages.len() - (end % PAGE_BYTES) as usize..].to_vec();
+        let mut deletes = Vec::new();
+        if after.start > before.start {
+            deletes.push((page_key(self.id, before.start / PAGE_BYTES), page_key(self.id, first_kept_page)));
         }
+        let is_written = write(gcs, (head_key(self.id), self.head.clone()), deletes, puts)?;
+        if !is_written {
+            let stored_head = value(gcs, head_key(self.id))?;
+            if stored_head != Some(head_of(&after)) {
+                return Ok(());
+            }
+        }
+        self.head = Some(head_of(&after));
+        let last_page_bytes = (end % PAGE_BYTES) as usize;
+        self.page = pages[pages.len() - last_page_bytes..].to_vec();
         Ok(())
     }
 }

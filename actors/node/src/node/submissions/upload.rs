@@ -36,8 +36,14 @@ impl<'a> Exclusion<'a> {
     fn new(given: &'a Path) -> Self {
         let relative = given.strip_prefix(".").unwrap_or(given);
         let pattern = relative.to_str().and_then(|text| glob::Pattern::new(text.trim_end_matches('/')).ok());
-        let real =
-            given.parent().zip(given.file_name()).and_then(|(up, name)| Some(up.canonicalize().ok()?.join(name)));
+        let real = if let Some(parent) = given.parent()
+            && let Some(name) = given.file_name()
+            && let Ok(real_parent) = parent.canonicalize()
+        {
+            Some(real_parent.join(name))
+        } else {
+            None
+        };
         Self { given, pattern, real, has_matched: false }
     }
 
@@ -46,7 +52,8 @@ impl<'a> Exclusion<'a> {
         let name = Path::new(path.file_name().unwrap_or_default());
         let options = glob::MatchOptions { require_literal_separator: true, ..glob::MatchOptions::new() };
         let fits = |other: &Path| self.pattern.as_ref().is_some_and(|own| own.matches_path_with(other, options));
-        let is_path = self.given.strip_prefix(".").unwrap_or(self.given) == path || fits(path);
+        let relative = self.given.strip_prefix(".").unwrap_or(self.given);
+        let is_path = relative == path || fits(path);
         let is_name = self.given == name || (!self.given.starts_with(".") && fits(name));
         let matches = is_path || is_name || self.real.as_deref() == Some(source);
         self.has_matched |= matches;
@@ -62,7 +69,10 @@ impl Upload {
     /// If a file cannot be read, or the upload is too large.
     pub fn collect(folder: Option<&Path>, excluded: &[PathBuf], program: &mut OsString) -> io::Result<Self> {
         let mut upload = Self::default();
-        let folder = folder.map(|folder| folder.canonicalize().map_err(unreadable(folder))).transpose()?;
+        let folder = match folder {
+            Some(folder) => Some(folder.canonicalize().map_err(unreadable(folder))?),
+            None => None,
+        };
         if let Some(folder) = &folder {
             let mut excluded: Vec<Exclusion<'_>> = excluded.iter().map(|given| Exclusion::new(given)).collect();
             upload.add_folder(Path::new(""), folder, &mut excluded, &mut Vec::new())?;
@@ -74,7 +84,8 @@ impl Upload {
         }
         let given = PathBuf::from(&*program);
         // A name alone is looked up on the node, as is an absolute path that this machine lacks.
-        if given.components().count() < 2 || (given.is_absolute() && !given.exists()) {
+        let is_name_alone = given.components().count() < 2;
+        if is_name_alone || (given.is_absolute() && !given.exists()) {
             return Ok(upload);
         }
         let in_folder = folder.as_ref().map(|folder| folder.join(&given)).filter(|path| path.is_file());
@@ -99,12 +110,14 @@ impl Upload {
 
     fn add(&mut self, path: PathBuf, source: &Path) -> io::Result<()> {
         let meta = fs::metadata(source).map_err(unreadable(source))?;
-        self.bytes += if meta.is_file() { meta.len() } else { 0 };
-        self.entries.push((path, source.to_owned()));
-        match self.bytes > UPLOAD_BYTES_MAX || self.entries.len() > ENTRIES_MAX {
-            true => Err(package::too_large()),
-            false => Ok(()),
+        if meta.is_file() {
+            self.bytes += meta.len();
         }
+        self.entries.push((path, source.to_owned()));
+        if self.bytes > UPLOAD_BYTES_MAX || self.entries.len() > ENTRIES_MAX {
+            return Err(package::too_large());
+        }
+        Ok(())
     }
 
     /// `above` has the folders that are being listed, since a link can lead back to one.
@@ -115,27 +128,33 @@ impl Upload {
         excluded: &mut [Exclusion<'_>],
         above: &mut Vec<PathBuf>,
     ) -> io::Result<()> {
-        above.push(source.canonicalize()?);
+        let real = source.canonicalize()?;
+        above.push(real);
         for entry in fs::read_dir(source).map_err(unreadable(source))? {
             let name = entry?.file_name();
             let path = path.join(&name);
             let source = source.join(&name);
             let mut is_excluded = false;
             for exclusion in excluded.iter_mut() {
-                is_excluded |= exclusion.matches(&path, &source);
+                if exclusion.matches(&path, &source) {
+                    is_excluded = true;
+                }
             }
             // Cargo marks its folder `target` as a cache.
             if name == ".git" || is_excluded || source.join("CACHEDIR.TAG").exists() {
                 continue;
             }
             if source.is_symlink() && !source.exists() {
-                return Err(unreadable(&source)(io::Error::other(
-                    "the link leads nowhere; leave it out with --exclude",
-                )));
+                let error = io::Error::other("the link leads nowhere; leave it out with --exclude");
+                return Err(unreadable(&source)(error));
             }
             if source.is_file() {
                 self.add(path, &source)?;
-            } else if source.is_dir() && !above.contains(&source.canonicalize()?) {
+            } else if source.is_dir() {
+                let real = source.canonicalize()?;
+                if above.contains(&real) {
+                    continue;
+                }
                 self.add(path.clone(), &source)?;
                 self.add_folder(&path, &source, excluded, above)?;
             }
@@ -153,7 +172,9 @@ impl Upload {
         for (path, source) in &self.entries {
             let file = File::open(source).map_err(unreadable(source))?;
             let meta = file.metadata()?;
-            package::append(&mut archive, path, meta.is_file().then(|| (meta.len(), meta.mode() & 0o100 != 0)), file)?;
+            let is_executable = meta.mode() & 0o100 != 0;
+            let as_file = if meta.is_file() { Some((meta.len(), is_executable)) } else { None };
+            package::append(&mut archive, path, as_file, file)?;
         }
         archive.finish()
     }
@@ -162,13 +183,17 @@ impl Upload {
 /// The shared libraries that the loader finds for a program, by their names. A script, or a program of another system, has none.
 fn libraries_of(program: &Path) -> io::Result<Vec<(String, PathBuf)>> {
     let listing = match Command::new("ldd").arg(program).output() {
+        Ok(output) => String::from_utf8_lossy(&output.stdout).into_owned(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        output => String::from_utf8_lossy(&output?.stdout).into_owned(),
+        Err(error) => return Err(error),
     };
     let library = |line: &str| {
         let (name, found) = line.trim().split_once(" => ")?;
         let (path, _address) = found.rsplit_once(" (")?;
-        (!name.contains('/') && !path.is_empty() && !belongs_to_machine(name)).then(|| (name.to_owned(), path.into()))
+        if name.contains('/') || path.is_empty() || belongs_to_machine(name) {
+            return None;
+        }
+        Some((name.to_owned(), path.into()))
     };
     Ok(listing.lines().filter_map(library).collect())
 }

@@ -119,7 +119,9 @@ impl TakeoverCore {
 
     /// `alive` lists the living nodes, the oldest first.
     pub fn on_actors_changed(&mut self, alive: &[NodeId]) {
-        self.is_list_due |= alive.contains(&self.me);
+        if alive.contains(&self.me) {
+            self.is_list_due = true;
+        }
     }
 
     pub fn on_orphaned(&mut self, lease: LeaseId, worker: ProcessId) {
@@ -130,8 +132,10 @@ impl TakeoverCore {
     pub fn on_request(&mut self, now: Millis, from: ProcessId, actor: ActorId, request: ActorRequest) {
         let new = || WaitingRequests { since: now, of_links: Vec::new(), requests: SortedMap::new() };
         let waiting = self.waiting.entry(actor).or_insert_with(new);
-        if !matches!(request, ActorRequest::Link { .. } | ActorRequest::LinkFailed(..)) {
-            waiting.requests.insert((from, matches!(request, ActorRequest::End { .. })), request);
+        let is_about_link = matches!(request, ActorRequest::Link { .. } | ActorRequest::LinkFailed(..));
+        if !is_about_link {
+            let is_end = matches!(request, ActorRequest::End { .. });
+            waiting.requests.insert((from, is_end), request);
         } else if waiting.of_links.len() < LINK_REQUESTS_MAX {
             waiting.of_links.push((from, request));
         }
@@ -142,12 +146,20 @@ impl TakeoverCore {
     /// The time of the next pass. `None` during a pass, and if nothing is unsettled.
     #[must_use]
     pub fn deadline(&self) -> Option<Millis> {
-        self.next_pass.filter(|_| self.is_list_due || !self.taking.is_empty() || !self.waiting.is_empty())
+        let is_unsettled = self.is_list_due || !self.taking.is_empty() || !self.waiting.is_empty();
+        if is_unsettled {
+            self.next_pass
+        } else {
+            None
+        }
     }
 
     /// Starts a pass, if one is due.
     pub fn begin_pass(&mut self, now: Millis) -> Option<Pass> {
-        self.deadline().filter(|deadline| *deadline <= now)?;
+        let deadline = self.deadline()?;
+        if deadline > now {
+            return None;
+        }
         self.next_pass = None;
         self.pause_ms = PAUSE_MS;
         self.orphans.extend(std::mem::take(&mut self.new_orphans));
@@ -168,17 +180,29 @@ impl TakeoverCore {
         let living: SortedSet<NodeId> = alive.iter().copied().collect();
         let mut orphans = SortedMap::new();
         for actor in actors {
-            let orphan = actor.host.and_then(|(_, lease)| self.orphans.remove_entry(&lease));
-            orphans.extend(orphan.filter(|_| actor.manager != self.me));
+            if let Some((_, lease)) = actor.host {
+                let orphan = self.orphans.remove(&lease);
+                if let Some(worker) = orphan
+                    && actor.manager != self.me
+                {
+                    orphans.insert(lease, worker);
+                }
+            }
             if living.contains(&actor.manager) {
                 continue;
             }
             self.is_list_due = true;
             // The node of the host continues the actor. Other actors are spread over all nodes.
-            let of_host = actor.host.map(|(host, _)| host.node).filter(|node| living.contains(node));
-            let by_id = || alive.get(actor.id.0.checked_rem(alive.len() as u128)? as usize).copied();
-            if of_host.or_else(by_id) == Some(self.me) && self.taking.insert(actor.id, actor.manager).is_none() {
-                self.pause_ms = 0;
+            let heir = match actor.host {
+                Some((host, _)) if living.contains(&host.node) => host.node,
+                _ if alive.is_empty() => continue,
+                _ => alive[(actor.id.0 % alive.len() as u128) as usize],
+            };
+            if heir == self.me {
+                let is_new = self.taking.insert(actor.id, actor.manager).is_none();
+                if is_new {
+                    self.pause_ms = 0;
+                }
             }
         }
         // No record names the remaining leases: their actors have ended, or restart elsewhere.
@@ -204,31 +228,38 @@ impl TakeoverCore {
         let Some(waiting) = self.waiting.get(&actor) else { return };
         let manager = row.and_then(|row| row.spec.owner).map(|owner| owner.node);
         let manager = manager.filter(|node| *node == self.me || is_connected(*node));
-        let is_dead = row.map_or(now.0 > waiting.since.0 + UNKNOWN_MS_MAX, |row| row.state == ActorState::Dead);
+        let is_dead = match row {
+            Some(row) => row.state == ActorState::Dead,
+            None => now.0 > waiting.since.0 + UNKNOWN_MS_MAX,
+        };
         if manager.is_none() && !is_dead {
             return;
         }
         let Some(waiting) = self.waiting.remove(&actor) else { return };
         // Any manager answers a request about a dead actor.
         let to = manager.unwrap_or(self.me);
-        effects.extend(waiting.of_links.into_iter().map(|(from, request)| TakeoverEffect::Forward {
-            to,
-            from,
-            request,
-        }));
+        for (from, request) in waiting.of_links {
+            effects.push(TakeoverEffect::Forward { to, from, request });
+        }
         for ((from, is_end), request) in waiting.requests {
             // A process that kills an actor writes its death itself, to free the name. The actor still runs then.
-            if let Some(to) = manager.filter(|_| is_end || !is_dead) {
+            if let Some(to) = manager
+                && (is_end || !is_dead)
+            {
                 effects.push(TakeoverEffect::Forward { to, from, request });
             }
             if is_dead {
-                effects.push(TakeoverEffect::Tell(from, actor, dead(row.and_then(|row| row.death.as_ref()))));
+                let death = row.and_then(|row| row.death.as_ref());
+                effects.push(TakeoverEffect::Tell(from, actor, dead(death)));
             }
         }
     }
 
     pub fn end_pass(&mut self, now: Millis) {
-        self.is_list_due |= std::mem::take(&mut self.is_listing);
+        if self.is_listing {
+            self.is_listing = false;
+            self.is_list_due = true;
+        }
         self.next_pass = Some(now.after(self.pause_ms));
     }
 
@@ -236,7 +267,12 @@ impl TakeoverCore {
     fn keep_executables(&mut self, actors: &[ListedActor], effects: &mut Vec<TakeoverEffect>) {
         let mut former = std::mem::take(&mut self.kept);
         for ListedActor { code, .. } in actors {
-            if self.kept.insert(code.exe) && !former.remove(&code.exe) {
+            let is_first_mention = self.kept.insert(code.exe);
+            if !is_first_mention {
+                continue;
+            }
+            let was_kept = former.remove(&code.exe);
+            if !was_kept {
                 effects.push(TakeoverEffect::Keep(Box::new(code.clone())));
             }
         }

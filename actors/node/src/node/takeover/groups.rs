@@ -19,17 +19,19 @@ pub(super) fn take_over_all(shared: &NodeShared) -> Result<(), GcsError> {
     for id in keys.iter().filter_map(|key| key.last_chunk()) {
         let group = PlacementGroupId(u128::from_be_bytes(*id));
         let Some(home) = claim(shared, group)? else { continue };
-        match shared.gcs.group(group)?.filter(|info| info.state != PlacementGroupState::Removed) {
-            Some(info) => own.push((info, home.job)),
+        let info = shared.gcs.group(group)?;
+        match info {
+            Some(info) if info.state != PlacementGroupState::Removed => own.push((info, home.job)),
             // It was removed while it had no home.
-            None => {
+            _ => {
                 shared.global(GlobalSchedulerEvent::GroupGone(group));
                 shared.group_frame(shared.spec.id, PlacementGroupMessage::Gone(group));
                 shared.gcs.kv_delete(NAMESPACE, GroupHome::key(group))?;
             }
         }
     }
-    let dead = shared.gcs.nodes()?.iter().filter(|info| !info.is_alive()).map(|info| info.spec.id).collect();
+    let nodes = shared.gcs.nodes()?;
+    let dead = nodes.iter().filter(|info| !info.is_alive()).map(|info| info.spec.id).collect();
     shared.global(GlobalSchedulerEvent::GroupsTakenOver(own, dead));
     Ok(())
 }
@@ -41,11 +43,14 @@ fn claim(shared: &NodeShared, group: PlacementGroupId) -> Result<Option<GroupHom
     if former.node == shared.spec.id {
         return Ok(Some(former));
     }
-    if shared.gcs.node_info(former.node)?.is_some_and(|info| info.is_alive()) {
+    let former_node = shared.gcs.node_info(former.node)?;
+    if former_node.is_some_and(|info| info.is_alive()) {
         return Ok(None);
     }
     let home = GroupHome { node: shared.spec.id, ..former };
-    if !shared.gcs.kv_compare_and_swap(NAMESPACE, GroupHome::key(group), Some(row), Some(home.encode()))? {
+    let is_claimed =
+        shared.gcs.kv_compare_and_swap(NAMESPACE, GroupHome::key(group), Some(row), Some(home.encode()))?;
+    if !is_claimed {
         return Ok(None);
     }
     actinic_actors_base::log!(info, %group, from = %former.node, "took over a detached placement group");

@@ -103,7 +103,12 @@ impl RemoteNodes {
         let credentials = credentials::of_caller(token, files)?;
         let (cluster, shards) = members::discover(nodes, &credentials)?;
         let mut addresses: Vec<String> = each_of(nodes).map(str::to_owned).collect();
-        addresses.extend(shards.concat().into_iter().filter(|replica| each_of(nodes).all(|given| given != replica)));
+        for replica in shards.concat() {
+            let is_given = each_of(nodes).any(|given| given == replica);
+            if !is_given {
+                addresses.push(replica);
+            }
+        }
         Ok(Self { membership: Membership { cluster, ..credentials }, addresses: Mutex::new(addresses) })
     }
 

@@ -170,24 +170,19 @@ pub struct WorkerPoolCore {
 impl WorkerPoolCore {
     #[must_use]
     pub fn new(node: NodeId) -> Self {
-        let workers = SortedMap::new();
-        let jobs = SortedMap::new();
-        let fetches = SortedMap::new();
-        let keeps = SortedMap::new();
-        let connected = SortedSet::new();
         Self {
-            workers,
-            jobs,
+            workers: SortedMap::new(),
+            jobs: SortedMap::new(),
             next: 0,
             questions: 0,
             hosts_max: 1,
             alone_max: 0,
             idle_ms_max: IDLE_WORKER_TIMEOUT.as_millis() as u64,
-            fetches,
+            fetches: SortedMap::new(),
             spread: Spread::default(),
-            keeps,
+            keeps: SortedMap::new(),
             node,
-            connected,
+            connected: SortedSet::new(),
             ended: Recent::default(),
             is_draining: false,
         }
@@ -253,15 +248,18 @@ impl WorkerPoolCore {
         let need = need.into();
         if self.ended.contains(&code.job) && !code.driver.is_manager() {
             // The demand of a worker that ends with its job.
-            return effects.push(WorkerPoolEffect::NoWorker(lease, JOB_ENDED.to_owned()));
+            effects.push(WorkerPoolEffect::NoWorker(lease, JOB_ENDED.to_owned()));
+            return;
         }
         self.on_job(code, 0, effects);
         let Some(job) = self.jobs.get(&code.job) else { return };
         if let Some((reason, _)) = &job.suspended {
-            return effects.push(WorkerPoolEffect::NoWorker(lease, reason.clone()));
+            effects.push(WorkerPoolEffect::NoWorker(lease, reason.clone()));
+            return;
         }
         if let Some(id) = self.assign(code.job, lease, &need) {
-            return effects.push(WorkerPoolEffect::Assign(lease, id));
+            effects.push(WorkerPoolEffect::Assign(lease, id));
+            return;
         }
         if let Some(job) = self.jobs.get_mut(&code.job) {
             job.waiting.push_back((lease, need));
@@ -271,16 +269,18 @@ impl WorkerPoolCore {
 
     /// A worker is ready for tasks.
     pub fn on_ready(&mut self, now: Millis, worker: WorkerId, effects: &mut Vec<WorkerPoolEffect>) {
-        let Some(found) = self.workers.get_mut(&worker) else { return effects.push(WorkerPoolEffect::Stop(worker)) };
+        let Some(found) = self.workers.get_mut(&worker) else {
+            effects.push(WorkerPoolEffect::Stop(worker));
+            return;
+        };
         found.phase = WorkerPhase::Idle(now);
         let job = found.job;
-        match self.jobs.get_mut(&job) {
-            Some(job) => {
-                job.failures = 0;
-                job.rounds = 0;
-            }
-            None => return effects.push(WorkerPoolEffect::Stop(worker)),
-        }
+        let Some(job_state) = self.jobs.get_mut(&job) else {
+            effects.push(WorkerPoolEffect::Stop(worker));
+            return;
+        };
+        job_state.failures = 0;
+        job_state.rounds = 0;
         self.serve(job, effects);
         // More leases may wait than workers could start at the same time.
         self.start_missing(job, effects);
@@ -324,7 +324,8 @@ impl WorkerPoolCore {
             phase => *phase = WorkerPhase::Idle(now),
         }
         if !self.jobs.contains_key(&job) {
-            return effects.push(WorkerPoolEffect::Stop(id));
+            effects.push(WorkerPoolEffect::Stop(id));
+            return;
         }
         self.serve(job, effects);
         self.start_missing(job, effects);
@@ -338,7 +339,8 @@ impl WorkerPoolCore {
             job.failures += 1;
             if job.failures >= FAILURES_MAX {
                 let why = format!("{FAILURES_MAX} workers in a row ended before they were ready; the last: {reason}");
-                return job.give_up(gone.job, &why, effects);
+                job.give_up(gone.job, &why, effects);
+                return;
             }
         }
         self.start_missing(gone.job, effects);
@@ -371,9 +373,12 @@ impl WorkerPoolCore {
         self.workers.retain(|_, worker| worker.job != job || worker.phase != WorkerPhase::Starting);
         let Some(over) = over else { return };
         // The lease of an actor belongs to its manager, which waits for this answer.
-        let no_worker = |(lease, _)| WorkerPoolEffect::NoWorker(lease, JOB_ENDED.to_owned());
-        effects.extend(over.waiting.into_iter().map(no_worker));
-        effects.extend(over.suspended.map(|_| WorkerPoolEffect::Fit(job)));
+        for (lease, _) in over.waiting {
+            effects.push(WorkerPoolEffect::NoWorker(lease, JOB_ENDED.to_owned()));
+        }
+        if over.suspended.is_some() {
+            effects.push(WorkerPoolEffect::Fit(job));
+        }
         self.report_if_unused(over.code.exe, effects);
     }
 
@@ -386,12 +391,14 @@ impl WorkerPoolCore {
     /// Forgets the jobs of detached actors without workers. They begin anew with the next lease. After failed starts, a job
     /// remains, because each further pause is longer.
     fn forget_detached(&mut self, effects: &mut Vec<WorkerPoolEffect>) {
-        let is_over = |id: &JobId, job: &Job| {
+        let mut over = Vec::new();
+        for (id, job) in &self.jobs {
             let is_idle = job.waiting.is_empty() && job.rounds == 0 && job.suspended.is_none();
-            let is_idle = is_idle && job.code.driver.is_manager();
-            is_idle && self.workers.values().all(|worker| worker.job != *id)
-        };
-        let over: Vec<JobId> = self.jobs.iter().filter(|(id, job)| is_over(id, job)).map(|(id, _)| *id).collect();
+            let is_detached = job.code.driver.is_manager();
+            if is_idle && is_detached && self.workers.values().all(|worker| worker.job != *id) {
+                over.push(*id);
+            }
+        }
         for job in over {
             let Some(job) = self.jobs.remove(&job) else { continue };
             self.report_if_unused(job.code.exe, effects);
@@ -412,7 +419,7 @@ impl WorkerPoolCore {
             }
         }
         self.ask_retired(now, effects);
-        let mut kept: SortedMap<JobId, usize> = SortedMap::new();
+        let mut idle_by_job: SortedMap<JobId, usize> = SortedMap::new();
         let mut ended = Vec::new();
         for (id, worker) in &self.workers {
             let since = match &worker.phase {
@@ -425,11 +432,14 @@ impl WorkerPoolCore {
                 _ => continue,
             };
             let keep = self.jobs.get(&worker.job).map_or(0, |job| self.kept(job));
-            let kept = kept.entry(worker.job).or_insert(0);
-            *kept += usize::from(worker.variables.is_empty());
-            if (*kept > keep || !worker.variables.is_empty())
-                && (self.is_draining || now.0 >= since.0.saturating_add(self.idle_ms_max))
-            {
+            let idle = idle_by_job.entry(worker.job).or_insert(0);
+            let has_own_variables = !worker.variables.is_empty();
+            if !has_own_variables {
+                *idle += 1;
+            }
+            let is_surplus = *idle > keep || has_own_variables;
+            let is_overdue = now.0 >= since.0.saturating_add(self.idle_ms_max);
+            if is_surplus && (self.is_draining || is_overdue) {
                 ended.push(*id);
             }
         }
@@ -439,7 +449,10 @@ impl WorkerPoolCore {
     }
 
     fn ask_to_exit(&mut self, id: WorkerId, effects: &mut Vec<WorkerPoolEffect>) {
-        let Some(worker) = self.workers.get_mut(&id).filter(|worker| worker.asked.is_none()) else { return };
+        let Some(worker) = self.workers.get_mut(&id) else { return };
+        if worker.asked.is_some() {
+            return;
+        }
         self.questions += 1;
         worker.asked = Some(self.questions);
         effects.push(WorkerPoolEffect::AskToExit(id, self.questions));
@@ -474,7 +487,10 @@ impl WorkerPoolCore {
         may: bool,
         effects: &mut Vec<WorkerPoolEffect>,
     ) {
-        let Some(worker) = self.workers.get_mut(&id).filter(|worker| worker.asked == Some(question)) else { return };
+        let Some(worker) = self.workers.get_mut(&id) else { return };
+        if worker.asked != Some(question) {
+            return;
+        }
         worker.asked = None;
         match &mut worker.phase {
             WorkerPhase::Idle(since) => *since = now,
@@ -483,7 +499,8 @@ impl WorkerPoolCore {
             WorkerPhase::Clearing if may && !self.is_draining => {
                 worker.phase = WorkerPhase::Sharing(SortedSet::new(), now);
                 let job = worker.job;
-                return self.serve(job, effects);
+                self.serve(job, effects);
+                return;
             }
             WorkerPhase::Clearing => {}
             _ => return,
@@ -496,8 +513,8 @@ impl WorkerPoolCore {
 
     /// Number of workers to keep without waiting leases.
     fn kept(&self, job: &Job) -> usize {
-        let at = job.code.driver.node;
-        if !self.is_draining && (at == self.node || self.connected.contains(&at)) {
+        let driver_node = job.code.driver.node;
+        if !self.is_draining && (driver_node == self.node || self.connected.contains(&driver_node)) {
             job.ahead
         } else {
             0

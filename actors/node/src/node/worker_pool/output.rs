@@ -29,7 +29,7 @@ const FLUSH_MAX: Duration = Duration::from_millis(500);
 pub(super) fn pipes_of(child: &Child) -> Vec<OwnedFd> {
     let stdout = child.stdout.as_ref().and_then(|out| out.as_fd().try_clone_to_owned().ok());
     let stderr = child.stderr.as_ref().and_then(|out| out.as_fd().try_clone_to_owned().ok());
-    stdout.into_iter().chain(stderr).collect()
+    [stdout, stderr].into_iter().flatten().collect()
 }
 
 /// Waits until the pipes are empty, for a limited time, because a worker may write continuously.
@@ -60,10 +60,19 @@ impl Writer {
         Self { shared, worker, driver: code.driver, job: code.job, log_label, lines: Default::default() }
     }
 
+    fn lines_of(&self, stderr: bool) -> &Mutex<LineBuffer> {
+        let [of_stdout, of_stderr] = &self.lines;
+        if stderr {
+            of_stderr
+        } else {
+            of_stdout
+        }
+    }
+
     /// Forwards the incomplete lines, too.
     pub(super) fn end_lines(&self) {
         for stderr in [false, true] {
-            self.lines[usize::from(stderr)].lock().end(|whole| self.forward(stderr, whole));
+            self.lines_of(stderr).lock().end(|whole| self.forward(stderr, whole));
         }
     }
 
@@ -72,19 +81,20 @@ impl Writer {
         let pipe = match Receiver::from_owned_fd(pipe) {
             Ok(pipe) => pipe,
             Err(error) => {
-                return actinic_actors_base::log!(warn, %error, worker = %self.worker, "cannot read the output of a worker")
+                actinic_actors_base::log!(warn, %error, worker = %self.worker, "cannot read the output of a worker");
+                return;
             }
         };
-        let lines = &self.lines[usize::from(stderr)];
+        let lines = self.lines_of(stderr);
         let mut part = vec![0; OUTPUT_BYTES_MAX];
         while pipe.readable().await.is_ok() {
             // Read only the bytes that were in the pipe before the label was read. Later ones may have another label.
-            let there = rustix::io::ioctl_fionread(&pipe).unwrap_or(0);
-            let name = if there > 0 { self.log_label.as_ref().and_then(LogLabel::look) } else { None };
-            let most = usize::try_from(there).unwrap_or(usize::MAX).clamp(1, OUTPUT_BYTES_MAX);
+            let unread = rustix::io::ioctl_fionread(&pipe).unwrap_or(0);
+            let name = if unread > 0 { self.log_label.as_ref().and_then(LogLabel::look) } else { None };
+            let most = usize::try_from(unread).unwrap_or(usize::MAX).clamp(1, OUTPUT_BYTES_MAX);
             match pipe.try_read(&mut part[..most]) {
                 Ok(0) => break,
-                Ok(read) if there > 0 => lines.lock().add(name, &part[..read], |whole| self.forward(stderr, whole)),
+                Ok(read) if unread > 0 => lines.lock().add(name, &part[..read], |whole| self.forward(stderr, whole)),
                 // The bytes arrived between the two calls, so their task has not ended yet.
                 Ok(read) => {
                     let name = self.log_label.as_ref().and_then(LogLabel::look);
@@ -98,8 +108,12 @@ impl Writer {
     }
 
     fn forward(&self, stderr: bool, Written { name, bytes }: Written<'_>) {
-        let line = bytes.strip_suffix(b"\n").or_else(|| bytes.strip_suffix(b"\r")).unwrap_or(bytes);
-        let text = String::from_utf8_lossy(line.strip_prefix(b"\r").unwrap_or(line)).into_owned();
+        let line = match bytes {
+            [line @ .., b'\n' | b'\r'] => line,
+            _ => bytes,
+        };
+        let line = line.strip_prefix(b"\r").unwrap_or(line);
+        let text = String::from_utf8_lossy(line).into_owned();
         let output = WorkerOutput { worker: self.worker, name, stderr, text };
         self.shared.addresses.state(StateEvent::Output(self.job, output.clone()));
         self.shared.router.to_process(self.driver, NodeToWorker::Output(Box::new(output)));
@@ -124,9 +138,9 @@ impl LineBuffer {
     /// Adds bytes with a label, and passes complete lines to `forward`.
     fn add(&mut self, name: Option<String>, mut bytes: &[u8], mut forward: impl FnMut(Written<'_>)) {
         if !self.begun.is_empty() && name != self.name {
-            let line = bytes.iter().position(|byte| *byte == b'\n').map_or(bytes.len(), |at| at + 1);
-            self.begun.extend_from_slice(&bytes[..line]);
-            bytes = &bytes[line..];
+            let line_end = bytes.iter().position(|byte| *byte == b'\n').map_or(bytes.len(), |at| at + 1);
+            self.begun.extend_from_slice(&bytes[..line_end]);
+            bytes = &bytes[line_end..];
             if self.begun.ends_with(b"\n") || self.begun.len() >= OUTPUT_BYTES_MAX {
                 self.end(&mut forward);
             }
@@ -139,8 +153,11 @@ impl LineBuffer {
         // A progress line ends with a carriage return. One at the very end may be followed by a newline.
         let last = self.begun.len() - 1;
         let ends_line = |(at, byte): (usize, &u8)| *byte == b'\n' || (*byte == b'\r' && at > 0 && at < last);
-        let whole = self.begun.iter().enumerate().rposition(ends_line).map_or(0, |at| at + 1);
-        let whole = if whole == 0 && self.begun.len() >= OUTPUT_BYTES_MAX { self.begun.len() } else { whole };
+        let whole = match self.begun.iter().enumerate().rposition(ends_line) {
+            Some(last_line_end) => last_line_end + 1,
+            None if self.begun.len() >= OUTPUT_BYTES_MAX => self.begun.len(),
+            None => 0,
+        };
         if whole > 0 {
             forward(Written { name: self.name.clone(), bytes: &self.begun[..whole] });
             self.begun.drain(..whole);

@@ -62,28 +62,40 @@ pub(super) fn start(
     code: &JobCode,
     variables: &Variables,
 ) -> io::Result<(Child, Option<LogLabel>)> {
-    let log_label = LogLabel::make(&shared.folder.socket(), worker).inspect_err(
-        |error| actinic_actors_base::log!(warn, %error, "output of a worker cannot be labelled with the names of its tasks"),
-    );
+    let log_label = LogLabel::make(&shared.folder.socket(), worker);
+    if let Err(error) = &log_label {
+        actinic_actors_base::log!(warn, %error, "output of a worker cannot be labelled with the names of its tasks");
+    }
     let role = Role::Worker { socket: shared.folder.socket().to_string_lossy().into_owned(), worker };
     let setting = |wanted: &str| code.env.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str());
-    let folder = setting(PACKAGED_PROGRAM).map(|_| shared.exes.unpacked(code.exe)).transpose()?;
-    let in_package = |path: &str| folder.as_ref().map(|folder| folder.join(path));
-    let exe = setting(PACKAGED_PROGRAM).and_then(in_package).unwrap_or_else(|| shared.exes.path(code.exe));
+    let (exe, folder) = match setting(PACKAGED_PROGRAM) {
+        Some(program) => {
+            let folder = shared.exes.unpacked(code.exe)?;
+            (folder.join(program), Some(folder))
+        }
+        None => (shared.exes.path(code.exe), None),
+    };
     let mut command = Command::new(&exe);
-    let cwd = in_package(&code.cwd).unwrap_or_else(|| code.cwd.clone().into());
-    match Some(&cwd).filter(|cwd| cwd.is_dir()).or(folder.as_ref()) {
-        Some(cwd) => drop(command.current_dir(cwd)),
-        None => actinic_actors_base::log!(
+    let cwd = match &folder {
+        Some(folder) => folder.join(&code.cwd),
+        None => PathBuf::from(&code.cwd),
+    };
+    if cwd.is_dir() {
+        command.current_dir(&cwd);
+    } else if let Some(folder) = &folder {
+        command.current_dir(folder);
+    } else {
+        actinic_actors_base::log!(
             warn,
             cwd = code.cwd,
             "the driver's working directory does not exist on this node; workers use that of the node"
-        ),
+        );
     }
+    let role = serde_json::to_string(&role).map_err(io::Error::other)?;
     command
         .envs(code.env.iter().cloned())
         .envs(variables)
-        .env(ROLE, serde_json::to_string(&role).map_err(io::Error::other)?)
+        .env(ROLE, role)
         .env_remove("ACTINIC_ADDRESS")
         // For `ps`, because the file name is a hash.
         .arg0(format!("actinic-worker job={} worker={}", code.job.0, worker.0))
@@ -92,9 +104,12 @@ pub(super) fn start(
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true);
-    let libraries = library_path(command.as_std(), folder.as_deref(), setting(LIBRARY_PATH));
-    command.envs(libraries);
-    Ok((dispensable(when_not_busy(|| command.spawn()), &exe)?, log_label.ok()))
+    if let Some((name, folders)) = library_path(command.as_std(), folder.as_deref(), setting(LIBRARY_PATH)) {
+        command.env(name, folders);
+    }
+    let started = when_not_busy(|| command.spawn());
+    let child = dispensable(started, &exe)?;
+    Ok((child, log_label.ok()))
 }
 
 /// Starts a process. A recently forked child can hold its file open for writing until it executes its own program.
@@ -119,9 +134,20 @@ pub(in crate::node) fn library_path(
     if uploaded.is_none() && further.is_none() {
         return None;
     }
-    let set = command.get_envs().find(|(name, _)| *name == NAME).and_then(|(_, value)| value);
-    let own = set.map(OsString::from).or_else(|| std::env::var_os(NAME)).filter(|own| !own.is_empty());
-    let all: Vec<OsString> = [uploaded.map(Into::into), own, further.map(Into::into)].into_iter().flatten().collect();
+    let of_command = command.get_envs().find(|(name, _)| *name == NAME).and_then(|(_, value)| value);
+    let own = of_command.map(OsString::from).or_else(|| std::env::var_os(NAME));
+    let mut all: Vec<OsString> = Vec::new();
+    if let Some(uploaded) = uploaded {
+        all.push(uploaded.into());
+    }
+    if let Some(own) = own
+        && !own.is_empty()
+    {
+        all.push(own);
+    }
+    if let Some(further) = further {
+        all.push(further.into());
+    }
     Some((NAME, all.join(":".as_ref())))
 }
 
@@ -142,12 +168,14 @@ fn not_for_here(exe: &Path) -> String {
 fn machine_of(exe: &Path) -> Option<String> {
     use io::Read as _;
     let mut head = [0; 20];
-    std::fs::File::open(exe).ok()?.read_exact(&mut head).ok()?;
+    let mut file = std::fs::File::open(exe).ok()?;
+    file.read_exact(&mut head).ok()?;
     if !head.starts_with(b"\x7fELF") {
         return None;
     }
     let bytes = [head[18], head[19]];
-    let number = if head[5] == 2 { u16::from_be_bytes(bytes) } else { u16::from_le_bytes(bytes) };
+    let is_big_endian = head[5] == 2;
+    let number = if is_big_endian { u16::from_be_bytes(bytes) } else { u16::from_le_bytes(bytes) };
     Some(match number {
         3 => "x86".to_owned(),
         40 => "arm".to_owned(),
@@ -188,9 +216,13 @@ struct Group(Option<u32>);
 
 impl Drop for Group {
     fn drop(&mut self) {
-        let leader = self.0.and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
-        // If the group has ended, the kernel finds no process: ids are not reused so soon.
-        let _ = leader.map(|leader| kill_process_group(leader, Signal::KILL));
+        if let Some(pid) = self.0
+            && let Ok(pid) = i32::try_from(pid)
+            && let Some(leader) = Pid::from_raw(pid)
+        {
+            // If the group has ended, the kernel finds no process: ids are not reused so soon.
+            let _ = kill_process_group(leader, Signal::KILL);
+        }
     }
 }
 
@@ -202,11 +234,13 @@ pub(super) async fn attend(
 ) -> Result<ExitStatus, String> {
     let stdout = child.stdout.take().and_then(|out| out.into_owned_fd().ok());
     let stderr = child.stderr.take().and_then(|out| out.into_owned_fd().ok());
-    let outputs: Vec<_> = [stdout.map(|out| (out, false)), stderr.map(|out| (out, true))]
-        .into_iter()
-        .flatten()
-        .map(|(out, stderr)| spawn::local(writer.clone().pass_on(out, stderr)))
-        .collect();
+    let mut outputs = Vec::new();
+    if let Some(stdout) = stdout {
+        outputs.push(spawn::local(writer.clone().pass_on(stdout, false)));
+    }
+    if let Some(stderr) = stderr {
+        outputs.push(spawn::local(writer.clone().pass_on(stderr, true)));
+    }
     let input = child.stdin.take();
     // Kills the group also if this future is dropped because the node ends.
     let group = Group(child.id());

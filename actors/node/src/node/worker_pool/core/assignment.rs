@@ -44,7 +44,8 @@ impl Worker {
 impl WorkerPoolCore {
     /// Assigns suitable workers to the waiting leases of a job, the oldest lease first.
     pub(super) fn serve(&mut self, job: JobId, effects: &mut Vec<WorkerPoolEffect>) {
-        let Some(mut waiting) = self.jobs.get_mut(&job).map(|of| std::mem::take(&mut of.waiting)) else { return };
+        let Some(job_state) = self.jobs.get_mut(&job) else { return };
+        let mut waiting = std::mem::take(&mut job_state.waiting);
         let mut unmet = None;
         waiting.retain(|(lease, need)| {
             if unmet.as_ref() == Some(need) {
@@ -57,7 +58,9 @@ impl WorkerPoolCore {
             }
             assigned.is_none()
         });
-        self.jobs.entry(job).and_modify(|of| of.waiting = waiting);
+        if let Some(job_state) = self.jobs.get_mut(&job) {
+            job_state.waiting = waiting;
+        }
     }
 
     /// The number of actors that share a worker; 0 if it is not one for sharing.
@@ -81,70 +84,121 @@ impl WorkerPoolCore {
             .map(|(id, worker)| (*id, worker))
     }
 
+    /// The first suitable worker that passes `test`.
+    fn first_suitable(&self, job: JobId, variables: &Variables, test: fn(&Worker) -> bool) -> Option<WorkerId> {
+        self.suitable(job, variables).find(|(_, worker)| test(worker)).map(|(id, _)| id)
+    }
+
+    /// The number of suitable workers that pass `test`.
+    fn count_suitable(&self, job: JobId, variables: &Variables, test: fn(&Worker) -> bool) -> usize {
+        self.suitable(job, variables).filter(|(_, worker)| test(worker)).count()
+    }
+
+    /// An idle worker that has served no lease. A worker that can end with its actor must not own objects that others need.
+    fn fresh_worker(&self, job: JobId, variables: &Variables) -> Option<WorkerId> {
+        self.first_suitable(job, variables, |worker| worker.is_idle() && !worker.used)
+    }
+
+    /// An idle worker, if possible a used one.
+    fn idle_worker(&self, job: JobId, variables: &Variables) -> Option<WorkerId> {
+        let used = self.first_suitable(job, variables, |worker| worker.is_idle() && worker.used);
+        used.or_else(|| self.fresh_worker(job, variables))
+    }
+
+    /// The worker for an actor that shares one: an idle worker while the job may have more hosts, or else the emptiest host.
+    fn shared_worker(&self, job: JobId, variables: &Variables) -> Option<WorkerId> {
+        let hosts = self.count_suitable(job, variables, |worker| worker.sharers().is_some());
+        if hosts < self.hosts_max
+            && let Some(idle) = self.idle_worker(job, variables)
+        {
+            return Some(idle);
+        }
+        let loads = self.suitable(job, variables).filter_map(|(id, worker)| {
+            let sharers = worker.sharers()?;
+            Some((sharers, id))
+        });
+        loads.min().map(|(_, id)| id)
+    }
+
     /// Gives a lease a worker, if one can serve it now.
     pub(super) fn assign(&mut self, job: JobId, lease: LeaseId, need: &Need) -> Option<WorkerId> {
-        let all = || self.suitable(job, &need.variables);
-        let first = |is: fn(&Worker) -> bool| all().find(|(_, worker)| is(worker)).map(|(id, _)| id);
-        // A worker that can end with its actor must not own objects that others need.
-        let fresh = || first(|worker| worker.is_idle() && !worker.used);
-        let idle = || first(|worker| worker.is_idle() && worker.used).or_else(fresh);
-        let hosts = || all().filter_map(|(id, worker)| Some((worker.sharers()?, id)));
+        let variables = &need.variables;
         let (id, phase) = match need.purpose {
-            LeaseFor::Tasks => (idle()?, WorkerPhase::Serving(lease)),
-            LeaseFor::Actor => (fresh()?, WorkerPhase::Hosting(lease)),
+            LeaseFor::Tasks => {
+                let id = self.idle_worker(job, variables)?;
+                (id, WorkerPhase::Serving(lease))
+            }
+            LeaseFor::Actor => {
+                let id = self.fresh_worker(job, variables)?;
+                (id, WorkerPhase::Hosting(lease))
+            }
             LeaseFor::LightActor if !need.shares && self.budget_left() > 0 => {
-                (first(|worker| worker.sharers() == Some(0)).or_else(fresh)?, WorkerPhase::Alone(lease))
+                let empty_host = self.first_suitable(job, variables, |worker| worker.sharers() == Some(0));
+                let id = empty_host.or_else(|| self.fresh_worker(job, variables))?;
+                (id, WorkerPhase::Alone(lease))
             }
             LeaseFor::LightActor => {
-                let further = (hosts().count() < self.hosts_max).then(idle).flatten();
-                (further.or_else(|| Some(hosts().min()?.1))?, WorkerPhase::Sharing(SortedSet::from([lease]), Millis(0)))
+                let id = self.shared_worker(job, variables)?;
+                (id, WorkerPhase::Sharing(SortedSet::from([lease]), Millis(0)))
             }
         };
         let worker = self.workers.get_mut(&id)?;
         worker.asked = None;
         worker.used = true;
-        match (&mut worker.phase, phase) {
-            (WorkerPhase::Sharing(leases, _), WorkerPhase::Sharing(..)) => _ = leases.insert(lease),
-            (former, phase) => *former = phase,
+        let shares = matches!(phase, WorkerPhase::Sharing(..));
+        if shares && let WorkerPhase::Sharing(leases, _) = &mut worker.phase {
+            leases.insert(lease);
+        } else {
+            worker.phase = phase;
         }
         Some(id)
     }
 
     /// The variables of each worker that a job lacks.
     fn missing(&self, job: JobId) -> Vec<Variables> {
-        let Some(of) = self.jobs.get(&job).filter(|of| of.suspended.is_none()) else { return Vec::new() };
+        let Some(job_state) = self.jobs.get(&job) else { return Vec::new() };
+        if job_state.suspended.is_some() {
+            return Vec::new();
+        }
         let none = Variables::new();
         let mut budget = self.budget_left();
         // The numbers of leases that need a whole worker, and of those that share one.
         let mut waiting = SortedMap::from([(&none, (0, 0))]);
-        for (_, need) in &of.waiting {
+        for (_, need) in &job_state.waiting {
             let (whole, shared) = waiting.entry(&need.variables).or_insert((0_usize, 0_usize));
             let is_light = need.purpose == LeaseFor::LightActor;
             if is_light && (need.shares || budget == 0) {
                 *shared += 1;
             } else {
                 *whole += 1;
-                budget -= usize::from(is_light);
+                if is_light {
+                    budget -= 1;
+                }
             }
         }
-        let lacking = |(variables, (whole, shared)): (&Variables, (usize, usize))| {
-            let count =
-                |is: fn(&Worker) -> bool| self.suitable(job, variables).filter(|(_, worker)| is(worker)).count();
-            let needed = whole + shared.min(self.hosts_max.saturating_sub(count(|worker| worker.sharers().is_some())));
-            let kept = if variables.is_empty() { self.kept(of) } else { 0 };
-            let ahead = kept.saturating_sub(count(|worker| !matches!(worker.phase, WorkerPhase::Retired(_))));
-            std::iter::repeat_n(
-                variables.clone(),
-                needed.saturating_sub(count(|worker| worker.phase == WorkerPhase::Starting)).max(ahead),
-            )
-        };
         let starting =
             self.workers.values().filter(|worker| worker.job == job && worker.phase == WorkerPhase::Starting);
-        waiting
-            .into_iter()
-            .flat_map(lacking)
-            .take((STARTING_MAX * self.hosts_max).saturating_sub(starting.count()))
-            .collect()
+        let starts_max = (STARTING_MAX * self.hosts_max).saturating_sub(starting.count());
+        let mut missing = Vec::new();
+        for (variables, (whole, shared)) in waiting {
+            let starts_left = starts_max - missing.len();
+            if starts_left == 0 {
+                break;
+            }
+            let hosts = self.count_suitable(job, variables, |worker| worker.sharers().is_some());
+            let further_hosts = shared.min(self.hosts_max.saturating_sub(hosts));
+            let starting = self.count_suitable(job, variables, |worker| worker.phase == WorkerPhase::Starting);
+            let for_leases = (whole + further_hosts).saturating_sub(starting);
+
+            let kept = if variables.is_empty() { self.kept(job_state) } else { 0 };
+            let present =
+                self.count_suitable(job, variables, |worker| !matches!(worker.phase, WorkerPhase::Retired(_)));
+            let ahead = kept.saturating_sub(present);
+
+            let starts = for_leases.max(ahead).min(starts_left);
+            missing.extend(std::iter::repeat_n(variables.clone(), starts));
+        }
+        missing
     }
 
     pub(super) fn start_missing(&mut self, job: JobId, effects: &mut Vec<WorkerPoolEffect>) {

@@ -30,7 +30,9 @@ pub(super) struct Fetch {
 impl Fetch {
     /// Frees the source for other nodes.
     fn report_end(&self, exe: ExecutableHash, has_copy: bool, effects: &mut Vec<WorkerPoolEffect>) {
-        effects.extend(self.chooser.map(|node| WorkerPoolEffect::Spread(node, exe, SpreadMessage::Ended { has_copy })));
+        if let Some(chooser) = self.chooser {
+            effects.push(WorkerPoolEffect::Spread(chooser, exe, SpreadMessage::Ended { has_copy }));
+        }
     }
 }
 
@@ -114,14 +116,16 @@ impl WorkerPoolCore {
     fn want(&mut self, worker: Option<WorkerId>, code: JobCode, effects: &mut Vec<WorkerPoolEffect>) {
         let exe = code.exe;
         if let Some(fetch) = self.fetches.get_mut(&exe) {
-            return fetch.starts.push((worker, code));
+            fetch.starts.push((worker, code));
+            return;
         }
         let from = code.driver.node;
         let chooser = self.connected.get(&from).copied();
         let fetch =
             Fetch { from, chooser, awaits_source: true, starts: vec![(worker, code)], without: SortedMap::new() };
         if chooser.is_none() {
-            return self.ask(exe, fetch, effects);
+            self.ask(exe, fetch, effects);
+            return;
         }
         self.fetches.insert(exe, fetch);
         effects.push(WorkerPoolEffect::Spread(from, exe, SpreadMessage::Wanted));
@@ -138,7 +142,10 @@ impl WorkerPoolCore {
             SpreadMessage::Wanted => self.spread.on_wanted(exe, from, self.node, effects),
             SpreadMessage::Ended { has_copy } => self.spread.on_ended(exe, from, has_copy, effects),
             SpreadMessage::Source(source) => {
-                let Some(fetch) = self.fetches.get_mut(&exe).filter(|fetch| fetch.awaits_source) else { return };
+                let Some(fetch) = self.fetches.get_mut(&exe) else { return };
+                if !fetch.awaits_source {
+                    return;
+                }
                 fetch.from = source;
                 self.on_piece(exe, effects);
             }
@@ -169,9 +176,11 @@ impl WorkerPoolCore {
     /// An executable is complete: it was fetched, or a driver has brought it.
     pub fn on_code(&mut self, exe: ExecutableHash, effects: &mut Vec<WorkerPoolEffect>) {
         self.set_failure(exe, None);
-        let starts = self.end_fetch(exe, true, effects);
-        let starts = starts.into_iter().filter_map(|(worker, code)| Some((worker?, Box::new(code))));
-        effects.extend(starts.map(|(worker, code)| WorkerPoolEffect::Start(worker, code)));
+        for (worker, code) in self.end_fetch(exe, true, effects) {
+            if let Some(worker) = worker {
+                effects.push(WorkerPoolEffect::Start(worker, Box::new(code)));
+            }
+        }
         self.start_missing_of(|code| code.exe == exe, effects);
     }
 
@@ -196,7 +205,10 @@ impl WorkerPoolCore {
     /// Another node connected.
     pub fn on_node(&mut self, node: NodeId, effects: &mut Vec<WorkerPoolEffect>) {
         self.connected.insert(node);
-        let may_help = |at: &NodeId| *at == node || (*at != self.node && !self.connected.contains(at));
+        let may_help = |driver_node: &NodeId| {
+            let is_disconnected = *driver_node != self.node && !self.connected.contains(driver_node);
+            *driver_node == node || is_disconnected
+        };
         let drivers: Vec<NodeId> = self.jobs.values().map(|job| job.code.driver.node).filter(may_help).collect();
         self.start_missing_of(|code| drivers.contains(&code.driver.node), effects);
     }
@@ -231,11 +243,12 @@ impl WorkerPoolCore {
         let Fetch { starts, without, .. } = &fetch;
         let of_drivers = || starts.iter().map(|(_, code)| code.driver.node);
         let may_have = |node: &NodeId| self.connected.contains(node) && !without.contains_key(node);
-        if let Some(from) =
-            [fetch.from].into_iter().chain(of_drivers()).chain(self.connected.iter().copied()).find(may_have)
-        {
+        let others = self.connected.iter().copied();
+        let source = std::iter::once(fetch.from).chain(of_drivers()).chain(others).find(may_have);
+        if let Some(from) = source {
             self.fetches.insert(exe, Fetch { from, awaits_source: false, ..fetch });
-            return effects.push(WorkerPoolEffect::Fetch(exe, from));
+            effects.push(WorkerPoolEffect::Fetch(exe, from));
+            return;
         }
         fetch.report_end(exe, false, effects);
         effects.push(WorkerPoolEffect::DropPieces(exe));

@@ -39,7 +39,8 @@ impl Spread {
         effects: &mut Vec<WorkerPoolEffect>,
     ) {
         let new = || Tree { free: [me; FETCHES_PER_COPY].into(), ..Tree::default() };
-        self.0.entry(exe).or_insert_with(new).waiting.push_back(by);
+        let tree = self.0.entry(exe).or_insert_with(new);
+        tree.waiting.push_back(by);
         self.assign(effects);
     }
 
