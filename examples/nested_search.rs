@@ -51,7 +51,12 @@ fn experiment(angle_deg: f64) -> Result<(f64, usize), TaskError> {
     let flights: Vec<_> = (0..SIMULATIONS).map(|wind| simulate.remote(angle_deg, wind)).collect();
     let (soon, late) = actinic::wait(&flights, ENOUGH, Duration::from_secs(10))?;
     let rt = Runtime::current()?;
-    let cancelled = late.iter().filter(|flight| rt.cancel(flight)).count();
+    let mut cancelled = 0;
+    for flight in &late {
+        if rt.cancel(flight) {
+            cancelled += 1;
+        }
+    }
     let distances = actinic::get(&soon)?;
     Ok((distances.iter().sum::<f64>() / distances.len() as f64, cancelled))
 }
@@ -63,25 +68,27 @@ fn main() -> actinic::Result<()> {
     println!("{} experiments of {SIMULATIONS} simulations each, the first {ENOUGH} count", angles.len());
 
     let experiments: Vec<_> = angles.iter().map(|&angle| experiment.remote(angle)).collect();
-    let mut best = (0.0, 0.0);
+    let mut best_angle = 0.0;
+    let mut best_distance = 0.0;
     let mut cancelled = 0;
     for (angle, (mean, _)) in angles.iter().zip(&experiments) {
         let distance = rt.get(mean)?;
-        if distance > best.1 {
-            best = (*angle, distance);
+        if distance > best_distance {
+            best_angle = *angle;
+            best_distance = distance;
         }
         println!("{angle:>5.0}°  {distance:>5.1} m  {}", "▇".repeat((distance / 1.5) as usize));
     }
     for (_, late) in &experiments {
         cancelled += rt.get(late)?;
     }
-    println!("farthest at {:.0}°: {:.1} m", best.0, best.1);
+    println!("farthest at {best_angle:.0}°: {best_distance:.1} m");
     println!(
         "{cancelled} simulations cancelled, {} of them while they ran; {:.2?} in all",
         STOPPED.load(Ordering::Relaxed),
         started.elapsed()
     );
-    assert!((33.0..=54.0).contains(&best.0), "the best angle lies below 45° or there about");
+    assert!((33.0..=54.0).contains(&best_angle), "the best angle lies below 45° or there about");
     assert!(cancelled > 0, "the slow simulations were not waited for");
     Ok(())
 }

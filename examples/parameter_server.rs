@@ -83,7 +83,8 @@ fn main() -> actinic::Result<()> {
             shards.iter().map(|(rows, values)| compute_gradient.remote(&weights, rows, values)).collect();
         weights = server.apply(gradients); // starts when the last gradient is ready
     }
-    let synchronous = distance(&rt.get(&weights)?);
+    let trained = rt.get(&weights)?;
+    let synchronous = distance(&trained);
     println!(
         "synchronous    {ROUNDS} steps of {WORKERS} gradients   off by {synchronous:.1e}   {:.2?}",
         started.elapsed()
@@ -92,7 +93,10 @@ fn main() -> actinic::Result<()> {
     let started = Instant::now();
     let server = ParameterServer::remote();
     let mut weights = server.weights();
-    let step = |weights: &_, worker: usize| compute_gradient.remote(weights, &shards[worker].0, &shards[worker].1);
+    let step = |weights: &_, worker: usize| {
+        let (rows, values) = &shards[worker];
+        compute_gradient.remote(weights, rows, values)
+    };
     let mut gradients: Vec<_> = (0..WORKERS).map(|worker| step(&weights, worker)).collect();
     for _ in 0..ROUNDS * WORKERS {
         let (ready, _) = rt.wait(&gradients, 1, None)?; // the fastest worker does not wait for the others
@@ -100,7 +104,8 @@ fn main() -> actinic::Result<()> {
         weights = server.apply(ready);
         gradients[worker] = step(&weights, worker);
     }
-    let asynchronous = distance(&rt.get(&weights)?);
+    let trained = rt.get(&weights)?;
+    let asynchronous = distance(&trained);
     println!(
         "asynchronous   {} steps of 1 gradient    off by {asynchronous:.1e}   {:.2?}",
         ROUNDS * WORKERS,

@@ -32,19 +32,22 @@ fn measure() -> Tensor<f64> {
 fn fit(points: Tensor<f64>, degree: usize) -> (usize, f64, bool) {
     let terms = degree + 1;
     let mut sums = vec![vec![0.0; terms + 1]; terms]; // the normal equations
-    for point in points.as_slice().as_chunks::<4>().0 {
-        let powers: Vec<f64> = (0..terms).map(|power| point[0].powi(power as i32)).collect();
+                                                      // Of each pair of points, the first is for the fit and the second for the test.
+    let (pairs, _) = points.as_slice().as_chunks::<4>();
+    for &[x, y, _, _] in pairs {
+        let powers: Vec<f64> = (0..terms).map(|power| x.powi(power as i32)).collect();
         for (row, &left) in sums.iter_mut().zip(&powers) {
             for (sum, right) in row.iter_mut().zip(&powers) {
                 *sum += left * right;
             }
-            row[terms] += left * point[1];
+            row[terms] += left * y;
         }
     }
     let weights = solve(sums);
-    let value = |x: f64| weights.iter().rev().fold(0.0, |sum, weight| sum * x + weight);
-    let errors = points.as_slice().as_chunks::<4>().0.iter().map(|point| (value(point[2]) - point[3]).powi(2));
-    (degree, errors.sum::<f64>() / (POINTS / 2) as f64, points.is_view())
+    let polynomial = |x: f64| weights.iter().rev().fold(0.0, |sum, weight| sum * x + weight);
+    let squared_errors = pairs.iter().map(|&[_, _, x, y]| (polynomial(x) - y).powi(2));
+    let mean_squared_error = squared_errors.sum::<f64>() / (POINTS / 2) as f64;
+    (degree, mean_squared_error, points.is_view())
 }
 
 /// Gaussian elimination. The last column is the right-hand side.
@@ -54,7 +57,10 @@ fn solve(mut rows: Vec<Vec<f64>>) -> Vec<f64> {
         let pivot = (at..count).max_by(|&a, &b| rows[a][at].abs().total_cmp(&rows[b][at].abs())).unwrap_or(at);
         rows.swap(at, pivot);
         let scaled: Vec<f64> = rows[at].iter().map(|value| value / rows[at][at]).collect();
-        for (_, row) in rows.iter_mut().enumerate().filter(|(other, _)| *other != at) {
+        for (other, row) in rows.iter_mut().enumerate() {
+            if other == at {
+                continue;
+            }
             let factor = row[at];
             for (value, subtracted) in row.iter_mut().zip(&scaled) {
                 *value -= factor * subtracted;
@@ -74,16 +80,18 @@ fn main() -> actinic::Result<()> {
     let mut models = Vec::new();
     while !running.is_empty() {
         let (ready, others) = rt.wait(&running, 1, None)?;
-        models.extend(rt.get(&ready)?);
+        let finished = rt.get(&ready)?;
+        models.extend(finished);
         running = others;
     }
-    models.sort_by_key(|model| model.0);
+    models.sort_by_key(|&(degree, _, _)| degree);
     for (degree, error, _) in &models {
         println!("degree {degree}   error {error:.4}  {}", "▇".repeat((error * 40.0) as usize));
     }
     // The simplest model with an error within 1 % of the smallest.
-    let least = models.iter().map(|model| model.1).fold(f64::MAX, f64::min);
-    let best = models.iter().find(|model| model.1 < least * 1.01).expect("the least is within 1 % of itself").0;
+    let least = models.iter().map(|&(_, error, _)| error).fold(f64::MAX, f64::min);
+    let &(best, _, _) =
+        models.iter().find(|&&(_, error, _)| error < least * 1.01).expect("the least is within 1 % of itself");
     let bytes = rt.stats().object_bytes;
     println!(
         "degree {best} is enough; {} models, {} encoded in all, {:.2?}",
@@ -93,7 +101,7 @@ fn main() -> actinic::Result<()> {
     );
 
     assert_eq!(best, 3);
-    assert!(models.iter().all(|model| model.2), "every task should have read the data in place");
+    assert!(models.iter().all(|&(_, _, was_in_place)| was_in_place), "every task should have read the data in place");
     assert!(bytes < 2 * 16 * POINTS as u64, "the data should have been encoded once");
     Ok(())
 }

@@ -42,7 +42,8 @@ struct Product {
 #[remote]
 impl Product {
     fn new(name: String) -> Self {
-        Self { available: if PRODUCTS.contains(&&*name) { STOCK } else { 0 }, reserved: 0, sold: 0 }
+        let available = if PRODUCTS.contains(&name.as_str()) { STOCK } else { 0 };
+        Self { available, reserved: 0, sold: 0 }
     }
 
     #[remote(event)]
@@ -58,7 +59,11 @@ impl Product {
     #[remote(event)]
     fn settle(&mut self, count: u32, is_sold: bool) {
         self.reserved -= count;
-        *(if is_sold { &mut self.sold } else { &mut self.available }) += count;
+        if is_sold {
+            self.sold += count;
+        } else {
+            self.available += count;
+        }
     }
 
     fn view(&self) -> Product {
@@ -134,7 +139,10 @@ impl Order {
 
     fn pay(&mut self) -> Result<Status, String> {
         self.settle(Status::Paid);
-        (self.status == Status::Paid).then_some(self.status).ok_or(format!("the order is {:?}", self.status))
+        if self.status != Status::Paid {
+            return Err(format!("the order is {:?}", self.status));
+        }
+        Ok(self.status)
     }
 
     fn expire(&mut self) {
@@ -162,7 +170,8 @@ impl Order {
 }
 
 async fn events() -> web::Result<HttpResponse> {
-    Ok(web::events(Topic::<Order>::new("orders").subscribe_async().await?))
+    let orders = Topic::<Order>::new("orders").subscribe_async().await?;
+    Ok(web::events(orders))
 }
 
 async fn serve(port: u16) -> actinic::Result<()> {
@@ -196,34 +205,43 @@ struct Service(Child);
 impl Service {
     /// Also returns its address.
     fn start(folder: &std::path::Path) -> std::io::Result<(Self, String)> {
-        let mut command = Command::new(std::env::current_exe()?);
+        let executable = std::env::current_exe()?;
+        let mut command = Command::new(executable);
         command.args(["--serve", "0"]).env("ACTINIC_STORAGE", format!("folder:{}", folder.display()));
-        let mut service = Self(command.stdout(Stdio::piped()).spawn()?);
+        let process = command.stdout(Stdio::piped()).spawn()?;
+        let mut service = Self(process);
         let mut url = String::new();
-        service.0.stdout.as_mut().map(|output| BufReader::new(output).read_line(&mut url)).transpose()?;
-        url.starts_with("http")
-            .then(|| (service, url.trim().to_owned()))
-            .ok_or(std::io::Error::other("the service has not started"))
+        if let Some(output) = &mut service.0.stdout {
+            BufReader::new(output).read_line(&mut url)?;
+        }
+        if !url.starts_with("http") {
+            return Err(std::io::Error::other("the service has not started"));
+        }
+        Ok((service, url.trim().to_owned()))
     }
 }
 
 impl Drop for Service {
     fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 
 /// Repeats each request until the service answers it.
-struct Client(ureq::Agent, parking_lot::RwLock<String>);
+struct Client {
+    agent: ureq::Agent,
+    url: parking_lot::RwLock<String>,
+}
 
 impl Client {
     /// `None` if the service refuses the request.
     fn ask<T: serde::de::DeserializeOwned>(&self, method: &str, path: &str, body: &str) -> Option<T> {
         let began = Instant::now();
         while began.elapsed() < Duration::from_secs(60) {
-            let request = ureq::http::Request::builder().method(method).uri(format!("{}{path}", self.1.read()));
+            let request = ureq::http::Request::builder().method(method).uri(format!("{}{path}", self.url.read()));
             let request = request.header("content-type", "application/json").body(body).ok()?;
-            match self.0.run(request).and_then(|mut response| response.body_mut().read_to_string()) {
+            match self.agent.run(request).and_then(|mut response| response.body_mut().read_to_string()) {
                 Ok(text) => return serde_json::from_str(&text).ok(),
                 Err(ureq::Error::StatusCode(422)) => return None,
                 Err(_) => std::thread::sleep(Duration::from_millis(10)),
@@ -237,16 +255,42 @@ impl Client {
         let product = PRODUCTS[id as usize / 3 % 3].to_owned();
         let count = 1 + id as u32 % 5;
         let pays = !id.is_multiple_of(3);
-        let wish = serde_json::json!(Wish { product, count, pay_within_ms: if pays { 60_000 } else { 200 } });
+        let pay_within_ms = if pays { 60_000 } else { 200 };
+        let wish = serde_json::json!(Wish { product, count, pay_within_ms });
         self.ask::<Status>("PUT", &format!("/orders/{id}"), &wish.to_string());
-        let payment = pays.then(|| self.ask::<Status>("POST", &format!("/orders/{id}/payment"), "")).flatten();
-        payment.map_or(0, |_| count)
+        if !pays {
+            return 0;
+        }
+        let payment = self.ask::<Status>("POST", &format!("/orders/{id}/payment"), "");
+        if payment.is_some() {
+            count
+        } else {
+            0
+        }
+    }
+
+    /// Places orders with ids from `next` until all are taken. Returns the number of items that it has bought.
+    fn buy_all(&self, next: &AtomicU64) -> u32 {
+        let mut bought = 0;
+        loop {
+            let id = next.fetch_add(1, Ordering::Relaxed);
+            if id >= ORDERS {
+                return bought;
+            }
+            bought += self.buy(id);
+        }
     }
 
     /// The sums of available, reserved and sold items.
-    fn books(&self) -> (u32, u32, u32) {
-        let products = PRODUCTS.iter().filter_map(|name| self.ask::<Product>("GET", &format!("/products/{name}"), ""));
-        products.fold((0, 0, 0), |sum, one| (sum.0 + one.available, sum.1 + one.reserved, sum.2 + one.sold))
+    fn books(&self) -> Product {
+        let mut sum = Product { available: 0, reserved: 0, sold: 0 };
+        for name in PRODUCTS {
+            let Some(product) = self.ask::<Product>("GET", &format!("/products/{name}"), "") else { continue };
+            sum.available += product.available;
+            sum.reserved += product.reserved;
+            sum.sold += product.sold;
+        }
+        sum
     }
 }
 
@@ -254,13 +298,11 @@ fn test() -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
     let (mut service, url) = Service::start(folder.path())?;
     let agent = ureq::Agent::config_builder().proxy(None).max_idle_connections(32).max_idle_connections_per_host(32);
-    let client = Client(agent.build().into(), url.into());
+    let client = Client { agent: agent.build().into(), url: url.into() };
     let next = AtomicU64::new(0);
     let began = Instant::now();
-    let orders = || std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|id| *id < ORDERS);
     let (bought, _service) = std::thread::scope(|scope| {
-        let clients: Vec<_> =
-            (0..CLIENTS).map(|_| scope.spawn(|| orders().map(|id| client.buy(id)).sum::<u32>())).collect();
+        let clients: Vec<_> = (0..CLIENTS).map(|_| scope.spawn(|| client.buy_all(&next))).collect();
         for quarter in 1..=3 {
             while next.load(Ordering::Relaxed) < quarter * ORDERS / 4 {
                 std::thread::sleep(Duration::from_millis(1));
@@ -269,16 +311,16 @@ fn test() -> Result<(), Box<dyn Error>> {
             drop(service);
             let (restarted, url) = Service::start(folder.path())?;
             service = restarted;
-            *client.1.write() = url;
+            *client.url.write() = url;
         }
         let bought: u32 = clients.into_iter().map(|client| client.join().expect("a client does not panic")).sum();
         std::io::Result::Ok((bought, service))
     })?;
     println!("{ORDERS} orders from {CLIENTS} clients in {:.1?}, with the restarts", began.elapsed());
-    while client.books().1 > 0 && began.elapsed() < Duration::from_secs(100) {
+    while client.books().reserved > 0 && began.elapsed() < Duration::from_secs(100) {
         std::thread::sleep(Duration::from_millis(50));
     }
-    let (available, reserved, sold) = client.books();
+    let Product { available, reserved, sold } = client.books();
     println!(
         "{sold} items are sold, {available} are available, {reserved} are reserved; the clients have paid for {bought}"
     );
@@ -287,8 +329,8 @@ fn test() -> Result<(), Box<dyn Error>> {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    match std::env::args().skip_while(|argument| argument != "--serve").nth(1) {
-        Some(port) => Ok(actix_web::rt::System::new().block_on(serve(port.parse()?))?),
-        None => test(),
-    }
+    let port = std::env::args().skip_while(|argument| argument != "--serve").nth(1);
+    let Some(port) = port else { return test() };
+    let port = port.parse()?;
+    Ok(actix_web::rt::System::new().block_on(serve(port))?)
 }

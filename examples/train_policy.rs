@@ -33,7 +33,8 @@ struct Rollout {
 fn random(seed: u64) -> f64 {
     // Skips to the output with the number `seed`: each step adds this constant to the state.
     let state = seed.wrapping_sub(1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-    (SplitMix64::seed_from_u64(state).next_u64() >> 11) as f64 / (1_u64 << 52) as f64 - 1.0
+    let upper_53_bits = SplitMix64::seed_from_u64(state).next_u64() >> 11;
+    upper_53_bits as f64 / (1_u64 << 52) as f64 - 1.0
 }
 
 /// The initial policy.
@@ -67,7 +68,8 @@ impl Simulator {
             let change: Policy = std::array::from_fn(|at| random(self.seed * 8 + at as u64));
             for sign in [1.0, -1.0] {
                 let change = change.map(|weight| sign * weight);
-                let steps = balance(std::array::from_fn(|at| policy[at] + 0.3 * change[at]), self.seed);
+                let changed_policy = std::array::from_fn(|at| policy[at] + 0.3 * change[at]);
+                let steps = balance(changed_policy, self.seed);
                 tried.push(Rollout { change, steps });
             }
         }
@@ -77,19 +79,20 @@ impl Simulator {
 
 /// The number of steps of 20 ms for which the pole stays up.
 fn balance(policy: Policy, seed: u64) -> u32 {
+    let first_seed = (!seed).wrapping_mul(8);
     let [mut x, mut speed, mut angle, mut turn]: [f64; 4] =
-        std::array::from_fn(|at| 0.05 * random((!seed).wrapping_mul(8).wrapping_add(at as u64)));
+        std::array::from_fn(|at| 0.05 * random(first_seed.wrapping_add(at as u64)));
     for step in 0..STEPS_MAX {
         let score = policy[0] * x + policy[1] * speed + policy[2] * angle + policy[3] * turn;
         let force = if score > 0.0 { 10.0 } else { -10.0 };
         let push = (force + 0.05 * turn * turn * angle.sin()) / 1.1;
-        let turned =
-            (9.8 * angle.sin() - angle.cos() * push) / (0.5 * (4.0 / 3.0 - 0.1 * angle.cos() * angle.cos() / 1.1));
-        let pushed = push - 0.05 * turned * angle.cos() / 1.1;
+        let effective_length = 0.5 * (4.0 / 3.0 - 0.1 * angle.cos() * angle.cos() / 1.1);
+        let angular_acceleration = (9.8 * angle.sin() - angle.cos() * push) / effective_length;
+        let acceleration = push - 0.05 * angular_acceleration * angle.cos() / 1.1;
         x += 0.02 * speed;
-        speed += 0.02 * pushed;
+        speed += 0.02 * acceleration;
         angle += 0.02 * turn;
-        turn += 0.02 * turned;
+        turn += 0.02 * angular_acceleration;
         if x.abs() > 2.4 || angle.abs() > 12_f64.to_radians() {
             return step;
         }
@@ -103,12 +106,16 @@ fn update_policy(policy: Policy, rollouts: Vec<Vec<Rollout>>) -> Policy {
     assert_eq!(actinic::gpu_ids().len(), 2, "it has two GPUs to itself while it runs");
     let tried: Vec<&Rollout> = rollouts.iter().flatten().collect();
     let mean = tried.iter().map(|rollout| f64::from(rollout.steps)).sum::<f64>() / tried.len() as f64;
-    let spread = tried.iter().map(|rollout| (f64::from(rollout.steps) - mean).powi(2)).sum::<f64>();
-    let spread = (spread / tried.len() as f64).sqrt().max(1.0);
-    std::array::from_fn(|at| {
-        let pull = tried.iter().map(|rollout| (f64::from(rollout.steps) - mean) / spread * rollout.change[at]);
-        policy[at] + 0.2 * pull.sum::<f64>() / tried.len() as f64
-    })
+    let squares = tried.iter().map(|rollout| (f64::from(rollout.steps) - mean).powi(2)).sum::<f64>();
+    let spread = (squares / tried.len() as f64).sqrt().max(1.0);
+    let mut pull: Policy = [0.0; 4];
+    for rollout in &tried {
+        let advantage = (f64::from(rollout.steps) - mean) / spread;
+        for (sum, change) in pull.iter_mut().zip(rollout.change) {
+            *sum += advantage * change;
+        }
+    }
+    std::array::from_fn(|at| policy[at] + 0.2 * pull[at] / tried.len() as f64)
 }
 
 /// The function `train_policy` of the paper, line by line.
@@ -118,13 +125,15 @@ fn train_policy() -> Result<Policy, TaskError> {
     let simulators: Vec<_> =
         (0..SIMULATORS).map(|at| Simulator::options().num_gpus(1).remote(1_000_000 * at)).collect();
     for simulator in &simulators {
-        println!("a simulator has GPU {:?}", actinic::get(&simulator.gpus())?);
+        let gpus = actinic::get(&simulator.gpus())?;
+        println!("a simulator has GPU {gpus:?}");
     }
     for round in 0..ROUNDS {
         let rollouts: Vec<ObjectRef<Vec<Rollout>>> = simulators.iter().map(|sim| sim.rollouts(&policy)).collect();
         policy = update_policy.options().num_gpus(2).remote(&policy, &rollouts);
         if round % 10 == 0 {
-            let steps: Vec<u32> = actinic::get(&rollouts)?.concat().iter().map(|rollout| rollout.steps).collect();
+            let tried = actinic::get(&rollouts)?;
+            let steps: Vec<u32> = tried.iter().flatten().map(|rollout| rollout.steps).collect();
             let mean = f64::from(steps.iter().sum::<u32>()) / steps.len() as f64;
             println!("round {:>3}   the pole stayed up for {mean:>3.0} of {STEPS_MAX} steps", round + 1);
         }

@@ -52,11 +52,15 @@ impl Supervisor {
     }
 }
 
+/// One of three parts of the points on the line `y = 7 * x`.
+fn load_part(part: u32) -> Vec<(f64, f64)> {
+    let xs = (0..1_000).map(|at| f64::from(part + 3 * at) / 3_000.0);
+    xs.map(|x| (x, 7.0 * x)).collect()
+}
+
 fn main() -> actinic::Result<()> {
     let rt = Runtime::init()?;
-    let parts: Vec<Vec<(f64, f64)>> = (0..3)
-        .map(|part| (0..1_000).map(|at| f64::from(part + 3 * at) / 3_000.0).map(|x| (x, 7.0 * x)).collect())
-        .collect();
+    let parts: Vec<_> = (0..3).map(load_part).collect();
     let parts = rt.put(parts)?; // both supervisors read the same object
 
     let rates = [0.05, 0.5];
@@ -69,6 +73,8 @@ fn main() -> actinic::Result<()> {
         println!("├── supervisor, learning rate {rate}: weight {weight:.4} (7 is right)");
         println!("│   ├── trainer\n│   ├── trainer\n│   └── trainer");
     }
-    assert!((weights[1] - 7.0).abs() < 0.01 && (weights[0] - 7.0).abs() > (weights[1] - 7.0).abs());
+    let slow_error = (weights[0] - 7.0).abs();
+    let fast_error = (weights[1] - 7.0).abs();
+    assert!(fast_error < 0.01 && slow_error > fast_error);
     Ok(())
 }

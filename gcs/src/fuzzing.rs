@@ -137,7 +137,9 @@ fn round_proposal(bytes: &[u8]) {
     let bytes = written.encode().expect("a decoded value can be encoded");
     let again = ProposalRef::decode(&bytes).expect("an encoded value can be decoded");
     assert_eq!(again.now, written.now);
-    assert!(again.writes.iter().eq(&written.writes.iter().map(|(c, r, w)| (*c, *r, &w[..])).collect::<Vec<_>>()));
+    let expected: Vec<_> =
+        written.writes.iter().map(|(client, request, write)| (*client, *request, &write[..])).collect();
+    assert!(again.writes.iter().eq(&expected));
 }
 
 fn round_log_row(bytes: &[u8]) {
@@ -195,7 +197,7 @@ fn peer_messages() -> Vec<Vec<u8>> {
     };
     let rows = vec![(Column::Nodes, Bytes::from_static(b"key"), Bytes::from_static(b"value"))];
     let end = Some(Box::new(raft(&MessageType::MsgSnapshot)));
-    // A message with every field set.
+    // A message with many empty entries.
     let mut dense = Message::default();
     dense.set_entries(vec![Entry::default(); 50_000].into());
     let mut all: Vec<PeerMessage> =

@@ -12,16 +12,18 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// Human-readable formats get a text, since neither `serde_json::Value` nor the content of a tagged enum can hold a `u128`.
 fn serialize_wide<S: Serializer>(id: &u128, serializer: S) -> Result<S::Ok, S::Error> {
-    match serializer.is_human_readable() {
-        true => serializer.collect_str(&format_args!("{id:032x}")),
-        false => serializer.serialize_u128(*id),
+    if serializer.is_human_readable() {
+        serializer.collect_str(&format_args!("{id:032x}"))
+    } else {
+        serializer.serialize_u128(*id)
     }
 }
 
 fn deserialize_wide<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u128, D::Error> {
-    match deserializer.is_human_readable() {
-        true => deserializer.deserialize_any(WideVisitor),
-        false => u128::deserialize(deserializer),
+    if deserializer.is_human_readable() {
+        deserializer.deserialize_any(WideVisitor)
+    } else {
+        u128::deserialize(deserializer)
     }
 }
 
@@ -35,8 +37,10 @@ impl de::Visitor<'_> for WideVisitor {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<u128, E> {
-        let id = u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32);
-        id.ok_or_else(|| E::invalid_value(de::Unexpected::Str(text), &self))
+        match u128::from_str_radix(text, 16) {
+            Ok(id) if text.len() == 32 => Ok(id),
+            _ => Err(E::invalid_value(de::Unexpected::Str(text), &self)),
+        }
     }
 
     /// The form of a `u128` in MessagePack. Stored states can contain it.
@@ -129,7 +133,7 @@ impl NodeId {
 pub struct JobId(pub u32);
 
 impl JobId {
-    /// The bit that marks the job of workers with detached actors. They outlive the job that has created these.
+    /// The bit that marks the job of workers with detached actors. These workers outlive the job that has created the actors.
     pub const DETACHED: u32 = 1 << 31;
 
     /// The job that has a driver.

@@ -51,17 +51,21 @@ fn step(value: Option<Value>, operation: &Operation) -> Option<Option<Value>> {
     let (expected, after) = match operation.action {
         Action::Put { value: new, overwrite } => {
             let stored = overwrite || value.is_none();
-            (Outcome::Stored(stored), if stored { Some(new) } else { value })
+            let after = if stored { Some(new) } else { value };
+            (Outcome::Stored(stored), after)
         }
         Action::Delete => (Outcome::Deleted(value.is_some()), None),
         Action::Swap { expected, new } => {
             let stored = value == expected;
-            (Outcome::Stored(stored), if stored { new } else { value })
+            let after = if stored { new } else { value };
+            (Outcome::Stored(stored), after)
         }
         Action::Get => (Outcome::Value(value), value),
     };
-    let told = operation.answered.map(|(_, outcome)| outcome);
-    told.is_none_or(|told| told == expected).then_some(after)
+    match operation.answered {
+        Some((_, outcome)) if outcome != expected => None,
+        _ => Some(after),
+    }
 }
 
 /// A call or an answer, in a linked list from which the search removes operations and restores them.
@@ -85,7 +89,8 @@ impl Events {
         let mut order: Vec<(u64, bool, usize)> = Vec::with_capacity(operations.len() * 2);
         for (at, operation) in operations.iter().enumerate() {
             order.push((operation.called, true, at));
-            order.push((operation.answered.map_or(u64::MAX, |(when, _)| when), false, at));
+            let answered_at = operation.answered.map_or(u64::MAX, |(when, _)| when);
+            order.push((answered_at, false, at));
         }
         order.sort_unstable_by_key(|(when, call, at)| (*when, *call, *at));
         let len = order.len() + 1;
@@ -147,16 +152,21 @@ pub fn check(operations: &[Operation]) -> Verdict {
         let Node { operation, call, next, .. } = events.nodes[at];
         if at != 0 && call {
             if let Some(after) = step(value, &operations[operation]) {
-                placed[operation / 64] |= 1 << (operation % 64);
-                if seen.insert((placed.clone(), after)) {
+                let word = operation / 64;
+                let bit = 1 << (operation % 64);
+                placed[word] |= bit;
+                let is_new = seen.insert((placed.clone(), after));
+                if is_new {
                     stack.push((operation, value));
-                    done += usize::from(operations[operation].answered.is_some());
+                    if operations[operation].answered.is_some() {
+                        done += 1;
+                    }
                     value = after;
                     events.take(operation);
                     at = events.nodes[0].next;
                     continue;
                 }
-                placed[operation / 64] &= !(1 << (operation % 64));
+                placed[word] &= !bit;
             }
             at = next;
             continue;
@@ -171,8 +181,12 @@ pub fn check(operations: &[Operation]) -> Verdict {
         let Some((last, before)) = stack.pop() else {
             return Verdict::Not(longest.into_iter().map(|operation| operations[operation]).collect());
         };
-        placed[last / 64] &= !(1 << (last % 64));
-        done -= usize::from(operations[last].answered.is_some());
+        let word = last / 64;
+        let bit = 1 << (last % 64);
+        placed[word] &= !bit;
+        if operations[last].answered.is_some() {
+            done -= 1;
+        }
         value = before;
         events.put_back(last);
         at = events.nodes[events.call[last]].next;

@@ -31,12 +31,16 @@ impl Quantity {
     #[must_use]
     pub fn of(units: f64) -> Self {
         let scaled = (units * Self::UNIT as f64).round();
-        match scaled {
-            _ if scaled.is_nan() => Self::NOT_A_NUMBER,
-            _ if units < 0.0 => Self::NEGATIVE,
-            // The limit leaves room for sums of a few thousand such quantities.
-            _ if scaled > (1_u64 << 50) as f64 * Self::UNIT as f64 => Self::TOO_LARGE,
-            _ => Self(scaled as u64),
+        // The limit leaves room for sums of a few thousand such quantities.
+        let scaled_max = (1_u64 << 50) as f64 * Self::UNIT as f64;
+        if scaled.is_nan() {
+            Self::NOT_A_NUMBER
+        } else if units < 0.0 {
+            Self::NEGATIVE
+        } else if scaled > scaled_max {
+            Self::TOO_LARGE
+        } else {
+            Self(scaled as u64)
         }
     }
 
@@ -137,19 +141,33 @@ impl ResourceSet {
     /// # Errors
     /// The first resource with a quantity that is negative, infinite or NaN.
     pub fn check(&self) -> Result<(), InvalidQuantity> {
-        let fault = self.0.iter().find_map(|(name, quantity)| Some((name, quantity.fault()?)));
-        fault.map_or(Ok(()), |(resource, fault)| Err(InvalidQuantity { resource: resource.to_string(), fault }))
+        for (name, quantity) in self.iter() {
+            if let Some(fault) = quantity.fault() {
+                return Err(InvalidQuantity { resource: name.to_owned(), fault });
+            }
+        }
+        Ok(())
     }
 
     /// Sets the quantity of `name`. Zero removes the entry.
     pub fn set(&mut self, name: &str, quantity: Quantity) {
         match self.place_of(name) {
-            Ok(at) if quantity.is_zero() => drop(self.0.remove(at)),
-            Ok(at) => self.0[at].1 = quantity,
+            Ok(at) if quantity.is_zero() => {
+                self.0.remove(at);
+            }
+            Ok(at) => {
+                let (_, stored) = &mut self.0[at];
+                *stored = quantity;
+            }
             Err(_) if quantity.is_zero() => {}
             Err(at) => {
-                let known = [CPU, GPU, MEMORY].into_iter().find(|known| *known == name);
-                self.0.insert(at, (known.map_or_else(|| name.to_owned().into(), Cow::Borrowed), quantity));
+                let name = match name {
+                    CPU => Cow::Borrowed(CPU),
+                    GPU => Cow::Borrowed(GPU),
+                    MEMORY => Cow::Borrowed(MEMORY),
+                    custom => Cow::Owned(custom.to_owned()),
+                };
+                self.0.insert(at, (name, quantity));
             }
         }
     }
@@ -161,7 +179,9 @@ impl ResourceSet {
     /// The quantity of `name`. Zero if it is absent.
     #[must_use]
     pub fn of(&self, name: &str) -> Quantity {
-        self.place_of(name).map(|at| self.0[at].1).unwrap_or_default()
+        let Ok(at) = self.place_of(name) else { return Quantity::default() };
+        let (_, quantity) = self.0[at];
+        quantity
     }
 
     /// All quantities, sorted by name.
@@ -190,7 +210,8 @@ impl ResourceSet {
             return Err(name.to_string());
         }
         for (name, quantity) in &demand.0 {
-            self.set(name, Quantity(self.of(name).0 - quantity.0));
+            let left = self.of(name).0 - quantity.0;
+            self.set(name, Quantity(left));
         }
         Ok(())
     }
@@ -215,7 +236,8 @@ impl ResourceSet {
     /// Adds the quantities of `other`.
     pub fn add(&mut self, other: &Self) {
         for (name, quantity) in &other.0 {
-            self.set(name, Quantity(self.of(name).0.saturating_add(quantity.0)));
+            let sum = self.of(name).0.saturating_add(quantity.0);
+            self.set(name, Quantity(sum));
         }
     }
 }

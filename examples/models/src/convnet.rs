@@ -52,14 +52,19 @@ fn side(images: &Dataset) -> usize {
 fn network(vars: &VarMap, train: &Dataset) -> Outcome<Sequential> {
     let builder = VarBuilder::from_varmap(vars, DType::F32, &Device::Cpu);
     let halving = Conv2dConfig { padding: 1, stride: 2, ..Conv2dConfig::default() };
+    let conv1 = conv2d(1, 16, 3, halving, builder.pp("conv1"))?;
+    let conv2 = conv2d(16, 32, 3, halving, builder.pp("conv2"))?;
+    let pixels_after_strides = side(train).div_ceil(4).pow(2);
+    let hidden = linear(32 * pixels_after_strides, 64, builder.pp("hidden"))?;
+    let head = linear(64, train.classes(), builder.pp("head"))?;
     Ok(candle_nn::seq()
-        .add(conv2d(1, 16, 3, halving, builder.pp("conv1"))?)
+        .add(conv1)
         .add(Activation::Relu)
-        .add(conv2d(16, 32, 3, halving, builder.pp("conv2"))?)
+        .add(conv2)
         .add_fn(|images| images.relu()?.flatten_from(1))
-        .add(linear(32 * side(train).div_ceil(4).pow(2), 64, builder.pp("hidden"))?)
+        .add(hidden)
         .add(Activation::Relu)
-        .add(linear(64, train.classes(), builder.pp("head"))?))
+        .add(head))
 }
 
 /// The images, `[samples, 1, side, side]`, and their labels.
@@ -67,20 +72,24 @@ fn tensors(all: &Dataset, samples: &[usize]) -> Outcome<(candle_core::Tensor, ca
     let chosen = all.select(samples);
     let pixels = chosen.features().to_slice().expect("invariant: the features are contiguous");
     let images = candle_core::Tensor::from_slice(pixels, (samples.len(), 1, side(all), side(all)), &Device::Cpu)?;
-    Ok((images, candle_core::Tensor::new(chosen.labels(), &Device::Cpu)?.to_dtype(DType::U32)?))
+    let labels = candle_core::Tensor::new(chosen.labels(), &Device::Cpu)?.to_dtype(DType::U32)?;
+    Ok((images, labels))
 }
 
 /// The scores of the classes for some images, and the number of images for which the best one is right.
 fn evaluate(network: &Sequential, test: &Dataset, samples: &[usize]) -> Outcome<(Vec<f32>, f64)> {
-    let mut all = Vec::new();
+    let mut all_scores = Vec::new();
     let mut right = 0.0;
     for samples in samples.chunks(BATCH) {
         let (images, labels) = tensors(test, samples)?;
         let scores = network.forward(&images)?;
-        right += scores.argmax(1)?.eq(&labels)?.to_dtype(DType::F64)?.sum_all()?.to_scalar::<f64>()?;
-        all.extend_from_slice(from_candle(&scores)?.as_slice());
+        let is_right = scores.argmax(1)?.eq(&labels)?;
+        let right_in_batch = is_right.to_dtype(DType::F64)?.sum_all()?;
+        right += right_in_batch.to_scalar::<f64>()?;
+        let scores = from_candle(&scores)?;
+        all_scores.extend_from_slice(scores.as_slice());
     }
-    Ok((all, right))
+    Ok((all_scores, right))
 }
 
 /// One step of SGD with momentum, as in PyTorch. The optimisers of candle do not expose their state for a checkpoint.
@@ -89,8 +98,11 @@ fn descend(vars: &VarMap, velocities: &VarMap, gradients: &GradStore, rate: f64)
     let velocities = velocities.data().lock().map_err(|_| "the velocities are poisoned")?;
     for (name, var) in vars.iter() {
         let gradient = gradients.get(var).ok_or("a variable has no gradient")?;
-        let velocity = ((velocities[name].detach() * MOMENTUM)? + gradient)?;
-        var.set(&(var.detach() - (&velocity * rate)?)?)?;
+        let momentum = (velocities[name].detach() * MOMENTUM)?;
+        let velocity = (momentum + gradient)?;
+        let step = (&velocity * rate)?;
+        let updated = (var.detach() - step)?;
+        var.set(&updated)?;
         velocities[name].set(&velocity)?;
     }
     Ok(())
@@ -109,7 +121,8 @@ impl State {
         let mut random = fastrand::Rng::with_seed(1);
         let mut state = Self { epochs_done: 0, weights: Weights::new(), velocities: Weights::new() };
         for name in shapes.names() {
-            let zeros = Tensor::<f32>::zeros(shapes.get::<f32>(name)?.shape());
+            let weights = shapes.get::<f32>(name)?;
+            let zeros = Tensor::<f32>::zeros(weights.shape());
             let inputs = zeros.len() / zeros.shape()[0];
             let bound = if name.ends_with("bias") { 0.0 } else { (6.0 / inputs as f32).sqrt() };
             state.weights.insert(name, &Tensor::from_fn(zeros.shape(), |_| bound * (2.0 * random.f32() - 1.0)));
@@ -136,28 +149,38 @@ impl TrainLoop for Training {
         network(&velocities, &self.train)?;
         let state = match worker.restore()? {
             Some(state) => state,
-            None => State::first(&to_weights(&vars)?)?,
+            None => {
+                let shapes = to_weights(&vars)?;
+                State::first(&shapes)?
+            }
         };
         load_weights(&vars, &state.weights)?;
         load_weights(&velocities, &state.velocities)?;
         for epoch in state.epochs_done + 1..=self.epochs {
-            let rate = LEARNING_RATE * (1.0 - (epoch - 1) as f64 / self.epochs as f64);
+            let share_done = (epoch - 1) as f64 / self.epochs as f64;
+            let rate = LEARNING_RATE * (1.0 - share_done);
             worker.barrier()?;
             let began = Instant::now();
             let mut losses = 0.0;
             for batch in worker.batches(self.train.len(), BATCH, epoch) {
                 let (images, labels) = tensors(&self.train, &batch.samples)?;
-                let loss = cross_entropy(&model.forward(&images)?, &labels)?;
+                let scores = model.forward(&images)?;
+                let loss = cross_entropy(&scores, &labels)?;
                 let mut gradients = loss.backward()?;
                 average_gradients(worker, &vars, &mut gradients, batch.weight)?;
                 descend(&vars, &velocities, &gradients, rate)?;
-                losses += f64::from(batch.weight * loss.to_scalar::<f32>()?);
+                let batch_loss = loss.to_scalar::<f32>()?;
+                losses += f64::from(batch.weight * batch_loss);
             }
             let seconds = began.elapsed().as_secs_f64();
-            let loss = worker.sum(losses)? / self.train.len().div_ceil(BATCH) as f64;
-            let (_, right) = evaluate(&model, &self.test, &worker.shard(self.test.len()).collect::<Vec<_>>())?;
+            let steps = self.train.len().div_ceil(BATCH);
+            let loss = worker.sum(losses)? / steps as f64;
+            let test_samples: Vec<_> = worker.shard(self.test.len()).collect();
+            let (_, right) = evaluate(&model, &self.test, &test_samples)?;
             let accuracy = worker.sum(right)? / self.test.len() as f64;
-            let state = State { epochs_done: epoch, weights: to_weights(&vars)?, velocities: to_weights(&velocities)? };
+            let weights = to_weights(&vars)?;
+            let velocities = to_weights(&velocities)?;
+            let state = State { epochs_done: epoch, weights, velocities };
             worker.save(epoch, &[("loss", loss), ("accuracy", accuracy), ("seconds", seconds)], &state)?;
         }
         Ok(to_weights(&vars)?)
@@ -168,11 +191,18 @@ actinic_train::register!(Training);
 impl Training {
     fn new(settings: &Settings) -> Outcome<Self> {
         let (train, test) = match &settings.images {
-            Some(folder) => (Dataset::mnist(folder, "train")?, Dataset::mnist(folder, "t10k")?),
+            Some(folder) => {
+                let train = Dataset::mnist(folder, "train")?;
+                let test = Dataset::mnist(folder, "t10k")?;
+                (train, test)
+            }
             None => Dataset::digits().split(HELD_OUT),
         };
-        if [&train, &test].iter().any(|part| part.is_empty() || part.features().ncols() != side(&train).pow(2)) {
-            return Err("both parts need images, which must be squares of one size".into());
+        let pixels = side(&train).pow(2);
+        for part in [&train, &test] {
+            if part.is_empty() || part.features().ncols() != pixels {
+                return Err("both parts need images, which must be squares of one size".into());
+            }
         }
         Ok(Self { train, test, epochs: settings.epochs })
     }
@@ -182,9 +212,11 @@ impl Training {
         let vars = VarMap::new();
         let model = network(&vars, &self.train)?;
         load_weights(&vars, weights)?;
-        let (scores, right) = evaluate(&model, &self.test, &(0..self.test.len()).collect::<Vec<_>>())?;
+        let samples: Vec<_> = (0..self.test.len()).collect();
+        let (scores, right) = evaluate(&model, &self.test, &samples)?;
+        let scores = Tensor::from_vec([self.test.len(), self.train.classes()], scores)?;
         let mut file = Weights::new();
-        file.insert("scores", &Tensor::from_vec([self.test.len(), self.train.classes()], scores)?);
+        file.insert("scores", &scores);
         file.save(folder.join("scores.safetensors"))?;
         weights.save(folder.join("model.safetensors"))?;
         Ok(right / self.test.len() as f64)
@@ -194,24 +226,29 @@ impl Training {
 pub(crate) fn run(settings: &Settings) -> Outcome {
     let training = Training::new(settings)?;
     let workers = usize::from(settings.workers);
-    let mut cluster = Cluster::with_resources(&vec![&[("CPU", 1.0)][..]; workers])?;
+    let one_cpu: &[_] = &[("CPU", 1.0)];
+    let mut cluster = Cluster::with_resources(&vec![one_cpu; workers])?;
     let _rt = Runtime::builder().address(cluster.address()).init()?;
     println!("{} images to learn from, {} to test; {workers} nodes", training.train.len(), training.test.len());
 
-    let mut victim = cluster.nodes().last_mut().filter(|_| !settings.keep_nodes);
+    let mut victim = if settings.keep_nodes { None } else { cluster.nodes().last_mut() };
     let progress = |Report { step, metrics, workers, .. }: &Report| {
         let [loss, accuracy, seconds] = ["loss", "accuracy", "seconds"].map(|name| metrics[name]);
         println!("epoch {step}: loss {loss:.4}, {:.1} % right, {seconds:.3} s, {workers} workers", 100.0 * accuracy);
-        match victim.take_if(|_| 2 * step >= settings.epochs).map(|node| (node.pid(), node.kill())) {
-            Some((pid, Ok(()))) => println!("killed the node with the process id {pid}"),
-            Some((pid, Err(error))) => eprintln!("cannot kill the node with the process id {pid}: {error}"),
-            None => {}
+        let is_half_done = 2 * step >= settings.epochs;
+        if is_half_done && let Some(node) = victim.take() {
+            let pid = node.pid();
+            match node.kill() {
+                Ok(()) => println!("killed the node with the process id {pid}"),
+                Err(error) => eprintln!("cannot kill the node with the process id {pid}: {error}"),
+            }
         }
         ControlFlow::Continue(())
     };
     let trainer = Trainer::new(workers).min_workers(workers - 1).num_cpus(1).folder(&settings.folder);
     let finished = trainer.run_with(&training, progress)?;
-    let accuracy = training.save(&finished.output.ok_or("the training was stopped")?, &settings.folder)?;
+    let weights = finished.output.ok_or("the training was stopped")?;
+    let accuracy = training.save(&weights, &settings.folder)?;
     println!("{:.1} % right; restarts: {}", 100.0 * accuracy, finished.restarts);
     println!(
         "{} has model.safetensors, and curves for TensorBoard; remove it to train anew",

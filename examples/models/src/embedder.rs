@@ -47,9 +47,11 @@ impl Pooling {
         }
         // Older models have a flag for each mode, and newer ones name it.
         let config: serde_json::Map<String, Value> = files.json(&format!("{}/config.json", modules[1].path))?;
-        let flags = config.iter().filter(|(_, is_set)| **is_set == true);
-        let flags = flags.filter_map(|(key, _)| key.strip_prefix("pooling_mode_"));
-        let modes: Vec<&str> = flags.chain(config.get("pooling_mode").and_then(Value::as_str)).collect();
+        let set_flags = config.iter().filter(|(_, is_set)| **is_set == true);
+        let mut modes: Vec<&str> = set_flags.filter_map(|(key, _)| key.strip_prefix("pooling_mode_")).collect();
+        if let Some(Value::String(mode)) = config.get("pooling_mode") {
+            modes.push(mode);
+        }
         let takes_first = match modes[..] {
             ["mean" | "mean_tokens"] => false,
             ["cls" | "cls_token"] => true,
@@ -63,12 +65,16 @@ impl Pooling {
         let pooled = if self.takes_first {
             vectors.get_on_dim(1, 0)?
         } else {
-            mask.unsqueeze(1)?.matmul(vectors)?.squeeze(1)?.broadcast_div(&mask.sum_keepdim(1)?)?
+            let sums = mask.unsqueeze(1)?.matmul(vectors)?.squeeze(1)?;
+            let token_counts = mask.sum_keepdim(1)?;
+            sums.broadcast_div(&token_counts)?
         };
         if !self.normalizes {
             return Ok(pooled);
         }
-        Ok(pooled.broadcast_div(&pooled.sqr()?.sum_keepdim(D::Minus1)?.sqrt()?.maximum(1e-12)?)?)
+        let squared_norms = pooled.sqr()?.sum_keepdim(D::Minus1)?;
+        let norms = squared_norms.sqrt()?.maximum(1e-12)?;
+        Ok(pooled.broadcast_div(&norms)?)
     }
 }
 
@@ -85,18 +91,21 @@ pub(crate) struct Embedder {
 impl Embedder {
     pub(crate) fn new(model: String) -> Result<Self, Failure> {
         let files = ModelFiles::open(&model)?;
-        let config: Config = serde_json::from_value(files.config("bert")?)?;
+        let config = files.config("bert")?;
+        let config: Config = serde_json::from_value(config)?;
         let pooling = Pooling::read(&files)?;
         let settings = files.optional_json("sentence_bert_config.json")?;
-        let of_tokenizer = files.optional_json("tokenizer_config.json")?;
-        let limit = settings["max_seq_length"].as_u64().or(of_tokenizer["model_max_length"].as_u64());
-        Ok(Self {
-            tokenizer: files.tokenizer()?,
-            bert: BertModel::load(files.weights()?, &config)?,
-            pooling,
-            tokens_max: config.max_position_embeddings.min(limit.map_or(usize::MAX, |limit| limit as usize)),
-            lowers_case: settings["do_lower_case"] == true,
-        })
+        let tokenizer_settings = files.optional_json("tokenizer_config.json")?;
+        let limit = settings["max_seq_length"].as_u64().or(tokenizer_settings["model_max_length"].as_u64());
+        let tokens_max = match limit {
+            Some(limit) => config.max_position_embeddings.min(limit as usize),
+            None => config.max_position_embeddings,
+        };
+        let tokenizer = files.tokenizer()?;
+        let weights = files.weights()?;
+        let bert = BertModel::load(weights, &config)?;
+        let lowers_case = settings["do_lower_case"] == true;
+        Ok(Self { tokenizer, bert, pooling, tokens_max, lowers_case })
     }
 
     pub(crate) fn embed(&self, texts: Vec<String>) -> Result<Vec<Embedded>, Failure> {
@@ -116,11 +125,14 @@ impl Embedder {
         accepted.sort_by_key(|(_, ids)| std::cmp::Reverse(ids.len()));
         let mut rest = &accepted[..];
         while let Some((_, longest)) = rest.first() {
-            let pass;
-            (pass, rest) = rest.split_at((PASS_TOKENS_MAX / longest.len().max(1)).clamp(1, rest.len()));
+            let texts_that_fit = PASS_TOKENS_MAX / longest.len().max(1);
+            let (pass, later) = rest.split_at(texts_that_fit.clamp(1, rest.len()));
+            rest = later;
             let vectors = self.forward(pass.iter().map(|(_, ids)| &ids[..]), longest.len())?;
             for (row, (at, ids)) in pass.iter().enumerate() {
-                answers.push((*at, Ok(Embedding { vector: from_candle(&vectors.get(row)?)?, tokens: ids.len() })));
+                let vector = vectors.get(row)?;
+                let vector = from_candle(&vector)?;
+                answers.push((*at, Ok(Embedding { vector, tokens: ids.len() })));
             }
         }
         answers.sort_by_key(|(at, _)| *at);
@@ -142,7 +154,9 @@ impl Embedder {
         }
         let ids = candle_core::Tensor::new(ids, &Device::Cpu)?.reshape(((), length))?;
         let mask = candle_core::Tensor::new(mask, &Device::Cpu)?.reshape(((), length))?.to_dtype(DType::F32)?;
-        self.pooling.apply(&self.bert.forward(&ids, &ids.zeros_like()?, Some(&mask))?, &mask)
+        let token_types = ids.zeros_like()?;
+        let vectors = self.bert.forward(&ids, &token_types, Some(&mask))?;
+        self.pooling.apply(&vectors, &mask)
     }
 }
 

@@ -35,9 +35,11 @@ fn reading<T>(path: &Path, read: impl FnOnce() -> Outcome<T>) -> Outcome<T> {
 impl ModelFiles {
     /// `model` is a folder, or else a name at the hub.
     pub(crate) fn open(model: &str) -> Outcome<Self> {
-        let source = match Path::new(model).is_dir() {
-            true => Source::Folder(model.into()),
-            false => Source::Hub(Box::new(Hub::from_env()?.snapshot(model)?)),
+        let source = if Path::new(model).is_dir() {
+            Source::Folder(model.into())
+        } else {
+            let snapshot = Hub::from_env()?.snapshot(model)?;
+            Source::Hub(Box::new(snapshot))
         };
         Ok(Self { model: model.to_owned(), source })
     }
@@ -48,7 +50,14 @@ impl ModelFiles {
             return Err(format!("the model `{}` refers to the invalid path `{file}`", self.model).into());
         }
         match &self.source {
-            Source::Folder(folder) => Ok(Some(folder.join(file)).filter(|path| path.exists())),
+            Source::Folder(folder) => {
+                let path = folder.join(file);
+                if path.exists() {
+                    Ok(Some(path))
+                } else {
+                    Ok(None)
+                }
+            }
             Source::Hub(snapshot) => snapshot.file(file),
         }
     }
@@ -58,17 +67,25 @@ impl ModelFiles {
     }
 
     pub(crate) fn optional_text(&self, file: &str) -> Outcome<Option<String>> {
-        self.find(file)?.map(|path| reading(&path, || Ok(fs::read_to_string(&path)?))).transpose()
+        let Some(path) = self.find(file)? else { return Ok(None) };
+        let text = reading(&path, || Ok(fs::read_to_string(&path)?))?;
+        Ok(Some(text))
     }
 
     pub(crate) fn json<T: DeserializeOwned>(&self, file: &str) -> Outcome<T> {
         let path = self.path(file)?;
-        reading(&path, || Ok(serde_json::from_slice(&fs::read(&path)?)?))
+        reading(&path, || {
+            let bytes = fs::read(&path)?;
+            Ok(serde_json::from_slice(&bytes)?)
+        })
     }
 
     /// `Null` if the model has no such file.
     pub(crate) fn optional_json(&self, file: &str) -> Outcome<Value> {
-        self.find(file)?.map_or(Ok(Value::Null), |_| self.json(file))
+        match self.find(file)? {
+            Some(_) => self.json(file),
+            None => Ok(Value::Null),
+        }
     }
 
     /// `config.json`, which must name this architecture.
@@ -107,7 +124,8 @@ impl ModelFiles {
         let mut tensors = HashMap::new();
         for shard in shards {
             let path = self.path(&shard)?;
-            tensors.extend(reading(&path, || Ok(candle_core::safetensors::load(&path, &Device::Cpu)?))?);
+            let shard_tensors = reading(&path, || Ok(candle_core::safetensors::load(&path, &Device::Cpu)?))?;
+            tensors.extend(shard_tensors);
         }
         Ok(VarBuilder::from_tensors(tensors, DType::F32, &Device::Cpu))
     }

@@ -58,6 +58,15 @@ fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
+/// The default of `HF_HOME`.
+fn default_home() -> Option<PathBuf> {
+    let caches = match variable("XDG_CACHE_HOME") {
+        Some(folder) => PathBuf::from(folder),
+        None => env::home_dir()?.join(".cache"),
+    };
+    Some(caches.join("huggingface"))
+}
+
 fn config(timeout: Duration) -> ConfigBuilder<AgentScope> {
     let roots = rustls_native_certs::load_native_certs().certs;
     #[allow(deprecated, reason = "the other provider of rustls, aws-lc, is a large build in C")]
@@ -85,9 +94,21 @@ fn is_hash(text: &str) -> bool {
     (1..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
+/// The commit or the etag in a header of the response for `url`.
+fn hash_in(header: Option<&str>, url: &str) -> Outcome<String> {
+    let hash = header.unwrap_or_default().trim_start_matches("W/").trim_matches('"');
+    if !is_hash(hash) {
+        return Err(format!("{url} is no file of a hub").into());
+    }
+    Ok(hash.to_owned())
+}
+
 /// Creates the folder of a file.
 fn make_parent(path: &Path) -> io::Result<()> {
-    path.parent().map_or(Ok(()), fs::create_dir_all)
+    match path.parent() {
+        Some(folder) => fs::create_dir_all(folder),
+        None => Ok(()),
+    }
 }
 
 /// Replaces a file at once. The caller holds a lock for it.
@@ -101,19 +122,26 @@ fn store(path: &Path, content: &[u8]) -> io::Result<()> {
 impl Hub {
     /// Reads `HF_ENDPOINT`, `HF_HOME`, `HF_HUB_CACHE`, `HF_TOKEN`, `HF_HUB_OFFLINE` and `HF_HUB_DOWNLOAD_TIMEOUT`.
     pub(crate) fn from_env() -> Outcome<Self> {
-        let caches = || variable("XDG_CACHE_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cache")));
-        let home = variable("HF_HOME").map(PathBuf::from).or_else(|| Some(caches()?.join("huggingface")));
-        let home = home.ok_or("this user has no home folder; set HF_HOME")?;
+        let home = match variable("HF_HOME") {
+            Some(folder) => PathBuf::from(folder),
+            None => default_home().ok_or("this user has no home folder; set HF_HOME")?,
+        };
         let token = variable("HF_TOKEN").or_else(|| fs::read_to_string(home.join("token")).ok());
-        let timeout = variable("HF_HUB_DOWNLOAD_TIMEOUT").map(|seconds| seconds.parse::<u32>()).transpose();
-        let timeout = timeout.map_err(|_| "HF_HUB_DOWNLOAD_TIMEOUT must be a whole number of seconds")?;
-        let is_true = |value: String| ["1", "on", "true", "yes"].contains(&value.to_lowercase().as_str());
+        let timeout = match variable("HF_HUB_DOWNLOAD_TIMEOUT") {
+            Some(text) => {
+                let seconds: u32 =
+                    text.parse().map_err(|_| "HF_HUB_DOWNLOAD_TIMEOUT must be a whole number of seconds")?;
+                Duration::from_secs(seconds.into())
+            }
+            None => TIMEOUT,
+        };
+        let offline = variable("HF_HUB_OFFLINE").unwrap_or_default().to_lowercase();
         Ok(Self {
             endpoint: variable("HF_ENDPOINT").unwrap_or_else(|| "https://huggingface.co".to_owned()),
             cache: variable("HF_HUB_CACHE").map_or_else(|| home.join("hub"), PathBuf::from),
             token: token.map(|token| token.trim().to_owned()),
-            is_offline: variable("HF_HUB_OFFLINE").is_some_and(is_true),
-            agent: config(timeout.map_or(TIMEOUT, |seconds| Duration::from_secs(seconds.into()))).build().into(),
+            is_offline: matches!(offline.as_str(), "1" | "on" | "true" | "yes"),
+            agent: config(timeout).build().into(),
         })
     }
 
@@ -125,9 +153,10 @@ impl Hub {
         let repository = format!("models--{}", model.replace('/', "--"));
         let reference = self.cache.join(&repository).join("refs/main");
         let cached = fs::read_to_string(&reference).ok().filter(|commit| is_hash(commit));
-        let newest = match self.is_offline {
-            true => Err("HF_HUB_OFFLINE is set".into()),
-            false => self.entry(model, "main", "config.json"),
+        let newest = if self.is_offline {
+            Err("HF_HUB_OFFLINE is set".into())
+        } else {
+            self.entry(model, "main", "config.json")
         };
         let commit = match newest {
             Ok(Some(entry)) => entry.commit,
@@ -166,7 +195,8 @@ impl Hub {
             206 if range.starts_with(&format!("bytes {len}-")) => {}
             // The next attempt starts from the beginning.
             206 | 416 => {
-                return Err(file.set_len(0).map_or_else(Into::into, |()| "the server refuses to continue".into()))
+                file.set_len(0)?;
+                return Err("the server refuses to continue".into());
             }
             status => return Err(format!("status {status}").into()),
         }
@@ -183,7 +213,12 @@ impl Hub {
         let mut failures = 0;
         while let Err(error) = self.fetch_rest(url, &mut file) {
             let len = file.metadata()?.len();
-            (len_max, failures) = if len > len_max { (len, 0) } else { (len_max, failures + 1) };
+            if len > len_max {
+                len_max = len;
+                failures = 0;
+            } else {
+                failures += 1;
+            }
             if failures == FAILURES_MAX {
                 return Err(error);
             }
@@ -207,12 +242,8 @@ impl Hub {
                     url = Uri::from_parts(parts)?.to_string();
                 }
                 (200..=399, _) => {
-                    let hash = |text: Option<&str>| {
-                        let hash = text.map(|text| text.trim_start_matches("W/").trim_matches('"').to_owned());
-                        hash.filter(|hash| is_hash(hash)).ok_or_else(|| format!("{url} is no file of a hub"))
-                    };
-                    let commit = hash(header("x-repo-commit"))?;
-                    let etag = hash(header("x-linked-etag").or(header("etag")))?;
+                    let commit = hash_in(header("x-repo-commit"), &url)?;
+                    let etag = hash_in(header("x-linked-etag").or(header("etag")), &url)?;
                     return Ok(Some(Entry { url, commit, etag }));
                 }
                 (404, _) => return Ok(None),
@@ -243,12 +274,15 @@ impl Snapshot {
         Ok(file)
     }
 
-    /// The path of a file, after its download if needed. `None` if the model lacks it, or if the cache does without the hub.
+    /// The path of a file, after its download if needed. `None` if the model lacks the file, or if the hub is offline and the cache lacks it.
     pub(crate) fn file(&self, file: &str) -> Outcome<Option<PathBuf>> {
         let folder = self.hub.cache.join(&self.repository);
         let link = folder.join("snapshots").join(&self.commit).join(file);
-        if link.exists() || self.hub.is_offline {
-            return Ok(Some(link).filter(|link| link.exists()));
+        if link.exists() {
+            return Ok(Some(link));
+        }
+        if self.hub.is_offline {
+            return Ok(None);
         }
         let Some(Entry { url, etag, .. }) = self.hub.entry(&self.model, &self.commit, file)? else { return Ok(None) };
         let download = || -> Outcome {
@@ -260,10 +294,8 @@ impl Snapshot {
             }
             if !link.is_symlink() {
                 make_parent(&link)?;
-                std::os::unix::fs::symlink(
-                    format!("{}blobs/{etag}", "../".repeat(file.split('/').count() + 1)),
-                    &link,
-                )?;
+                let to_repository = "../".repeat(file.split('/').count() + 1);
+                std::os::unix::fs::symlink(format!("{to_repository}blobs/{etag}"), &link)?;
             }
             Ok(())
         };

@@ -47,10 +47,12 @@ impl Indexer {
     /// Adds the column `embedding`. It is null for a text that is too long for the model.
     fn embed(&self, rows: RecordBatch) -> Result<RecordBatch, Failure> {
         let texts = rows["text"].as_string::<i32>().iter().map(|text| text.unwrap_or_default().to_owned());
-        let vectors =
-            self.0.embed(texts.collect())?.into_iter().map(|answer| Some(answer.ok()?.vector.as_slice().to_vec()));
-        let vectors =
-            ListArray::from_iter_primitive::<Float32Type, _, _>(vectors.map(|of| Some(of?.into_iter().map(Some))));
+        let answers = self.0.embed(texts.collect())?;
+        let vectors = answers.into_iter().map(|answer| {
+            let components = answer.ok()?.vector.as_slice().to_vec();
+            Some(components.into_iter().map(Some))
+        });
+        let vectors = ListArray::from_iter_primitive::<Float32Type, _, _>(vectors);
         let columns: [(&str, ArrayRef); 3] =
             [("source", rows["source"].clone()), ("text", rows["text"].clone()), ("embedding", Arc::new(vectors))];
         Ok(array::RecordBatch::try_from_iter(columns)?.into())
@@ -60,11 +62,12 @@ impl Indexer {
 pub(crate) fn run(settings: &Settings) -> Outcome {
     let _rt = Runtime::init()?;
     let Replicas { model, count } = Replicas::new(&settings.model, settings.actors.into())?;
+    let indexers = (0..count).map(|_| Indexer::remote(model.clone())).collect();
     let written = Dataset::read(Files::lines(&settings.input).path_column("path"))
         .block_bytes(settings.block_bytes)
         .filter(col("text").ne(""))
         .with_column("source", call("split_part", [col("path"), lit("/"), lit(-1)]))
-        .map_batches_on((0..count).map(|_| Indexer::remote(model.clone())).collect(), |actor, rows| actor.embed(rows))
+        .map_batches_on(indexers, |actor, rows| actor.embed(rows))
         .batch_rows(BATCH_MAX)
         .write(Output::parquet(&settings.output).partition_by(["source"]))?;
     println!("{} rows in {} files; {} files were kept", written.rows, written.files, written.resumed_files);

@@ -102,7 +102,9 @@ fn serve(model: &str, service: &Service, deploy: impl FnOnce(&Replicas) -> Outco
     let listener = listener.map_err(|error| format!("cannot listen at {}: {error}; use --listen", service.listen))?;
     let url = format!("http://{}/v1", listener.local_addr()?);
     let rt = Runtime::init()?;
-    let server = api::server(&rt, listener, model, deploy(&Replicas::new(model, service.replicas)?)?)?;
+    let replicas = Replicas::new(model, service.replicas)?;
+    let backend = deploy(&replicas)?;
+    let server = api::server(&rt, listener, model, backend)?;
     actix_web::rt::System::new().block_on(async {
         let stop = actinic::web::termination();
         println!("serving {model} at {url}");
@@ -114,11 +116,13 @@ fn serve(model: &str, service: &Service, deploy: impl FnOnce(&Replicas) -> Outco
 /// Prints the likeliest answer while it is written.
 fn ask(model: &str, question: String) -> Outcome {
     let _rt = Runtime::init()?;
-    let deployment = chat::deploy(&Replicas::new(model, 1)?)?;
+    let replicas = Replicas::new(model, 1)?;
+    let deployment = chat::deploy(&replicas)?;
     let prompt = Prompt { messages: vec![Message { role: "user".to_owned(), content: question }], ..Prompt::default() };
     let mut output = std::io::stdout();
     for item in futures::executor::block_on_stream(deployment.stream(prompt)) {
-        match item?? {
+        let piece_or_refusal = item?;
+        match piece_or_refusal? {
             Piece::Text(text) => write!(output, "{text}")?,
             Piece::End(_) => writeln!(output)?,
         }
@@ -138,19 +142,23 @@ fn main() -> ExitCode {
         std::env::set_var("RAYON_NUM_THREADS", threads.to_string());
     }
     let outcome = match command {
-        Command::Embed { model, service } => serve(&model, &service, |of| embedder::deploy(of).map(Backend::Embed)),
+        Command::Embed { model, service } => {
+            serve(&model, &service, |replicas| embedder::deploy(replicas).map(Backend::Embed))
+        }
         Command::Chat { model, question: Some(question), .. } => ask(&model, question),
-        Command::Chat { model, service, .. } => serve(&model, &service, |of| chat::deploy(of).map(Backend::Chat)),
+        Command::Chat { model, service, .. } => {
+            serve(&model, &service, |replicas| chat::deploy(replicas).map(Backend::Chat))
+        }
         Command::Convnet(settings) => convnet::run(&settings),
         #[cfg(feature = "data")]
         Command::Index(settings) => index::run(&settings),
         Command::Measure(settings) => measure::run(settings),
     };
-    outcome.map_or_else(
-        |error| {
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
             eprintln!("error: {error}");
             ExitCode::FAILURE
-        },
-        |()| ExitCode::SUCCESS,
-    )
+        }
+    }
 }

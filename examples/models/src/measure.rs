@@ -39,6 +39,13 @@ pub(crate) struct Settings {
     rounds: u32,
 }
 
+/// The time that one row takes in one round.
+struct Timing {
+    seconds: f64,
+    /// Without the CPU time of the clients.
+    cpu_seconds: f64,
+}
+
 fn cpu_seconds(clock: ClockId) -> f64 {
     let time = clock_gettime(clock);
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
@@ -46,7 +53,9 @@ fn cpu_seconds(clock: ClockId) -> f64 {
 
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
-    (values[(values.len() - 1) / 2] + values[values.len() / 2]) / 2.0
+    let lower = values[(values.len() - 1) / 2];
+    let upper = values[values.len() / 2];
+    (lower + upper) / 2.0
 }
 
 /// Sends all texts, in requests of `size`. Returns the CPU seconds of the clients.
@@ -54,15 +63,23 @@ fn send(url: &str, model: &str, texts: &[String], size: usize) -> Outcome<f64> {
     let next = AtomicUsize::new(0);
     let client = || -> Outcome<f64> {
         let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
-        while let Some(input) = texts.chunks(size).nth(next.fetch_add(1, Ordering::Relaxed)) {
+        loop {
+            let request = next.fetch_add(1, Ordering::Relaxed);
+            let Some(input) = texts.chunks(size).nth(request) else { break };
             let body = json!({ "model": model, "input": input, "encoding_format": "base64" }).to_string();
-            agent.post(url).content_type("application/json").send(body)?.body_mut().read_to_vec()?;
+            let mut response = agent.post(url).content_type("application/json").send(body)?;
+            response.body_mut().read_to_vec()?;
         }
         Ok(cpu_seconds(ClockId::ThreadCPUTime))
     };
     std::thread::scope(|scope| {
         let clients: Vec<_> = (0..ONGOING / size).map(|_| scope.spawn(client)).collect();
-        clients.into_iter().map(|client| client.join().map_err(|_| "a client has panicked")?).sum()
+        let mut total = 0.0;
+        for client in clients {
+            let seconds = client.join().map_err(|_| "a client has panicked")?;
+            total += seconds?;
+        }
+        Ok(total)
     })
 }
 
@@ -71,38 +88,54 @@ pub(crate) fn run(Settings { model, texts, rounds }: Settings) -> Outcome {
     let bare = Embedder::new(model.clone())?;
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let url = format!("http://{}/v1/embeddings", listener.local_addr()?);
-    let server = api::server(&rt, listener, &model, Backend::Embed(embedder::deploy(&Replicas::new(&model, 1)?)?))?;
+    let replicas = Replicas::new(&model, 1)?;
+    let deployment = embedder::deploy(&replicas)?;
+    let server = api::server(&rt, listener, &model, Backend::Embed(deployment))?;
     let handle = server.handle();
     let serving = std::thread::spawn(|| actix_web::rt::System::new().block_on(server));
 
     let clauses = PROSE.split(['.', ',', ';']).map(|clause| clause.split_whitespace().collect::<Vec<_>>());
     let clauses = clauses.filter(|words| words.len() > 4).map(|words| words.join(" "));
     let texts: Vec<String> = clauses.cycle().take(texts as usize).collect();
-    // The seconds, and the CPU seconds without those of the clients.
-    let measure = |texts: &[String], size: usize| -> Outcome<[f64; 2]> {
+    let measure = |texts: &[String], size: usize| -> Outcome<Timing> {
         let began = Instant::now();
         let mut cpu_other = cpu_seconds(ClockId::ProcessCPUTime);
         if size == 0 {
-            texts.chunks(BATCH_MAX).try_for_each(|batch| bare.embed(batch.to_vec()).map(drop))?;
+            for batch in texts.chunks(BATCH_MAX) {
+                bare.embed(batch.to_vec())?;
+            }
         } else {
             cpu_other += send(&url, &model, texts, size)?;
         }
-        Ok([began.elapsed().as_secs_f64(), cpu_seconds(ClockId::ProcessCPUTime) - cpu_other])
+        Ok(Timing {
+            seconds: began.elapsed().as_secs_f64(),
+            cpu_seconds: cpu_seconds(ClockId::ProcessCPUTime) - cpu_other,
+        })
     };
     for (_, size) in ROWS {
         measure(&texts[..texts.len().min(BATCH_MAX)], size)?;
     }
-    let round = |_| ROWS.iter().map(|(_, size)| measure(&texts, *size)).collect::<Outcome<Vec<_>>>();
-    let rounds = (0..rounds).map(round).collect::<Outcome<Vec<_>>>()?;
+    let mut timings: [Vec<Timing>; ROWS.len()] = Default::default();
+    for _ in 0..rounds {
+        for (row, (_, size)) in timings.iter_mut().zip(ROWS) {
+            let timing = measure(&texts, size)?;
+            row.push(timing);
+        }
+    }
 
-    println!("{model}: {} texts, the median of {} rounds", texts.len(), rounds.len());
+    println!("{model}: {} texts, the median of {rounds} rounds", texts.len());
     println!("{:32}{:>9}{:>14}{:>13}{:>14}", "", "texts/s", "of the model", "CPU seconds", "of the model");
-    for (row, (name, _)) in ROWS.iter().enumerate() {
-        let [seconds, cpu] = [0, 1].map(|at| median(rounds.iter().map(|round| round[row][at]).collect()));
-        let [share, cpu_share] =
-            [0, 1].map(|at| 100.0 * median(rounds.iter().map(|round| round[0][at] / round[row][at]).collect()));
+    let model_alone = &timings[0];
+    for (row, (name, _)) in timings.iter().zip(ROWS) {
+        let seconds = median(row.iter().map(|timing| timing.seconds).collect());
+        let cpu = median(row.iter().map(|timing| timing.cpu_seconds).collect());
+        let shares = model_alone.iter().zip(row).map(|(alone, timing)| alone.seconds / timing.seconds);
+        let cpu_shares = model_alone.iter().zip(row).map(|(alone, timing)| alone.cpu_seconds / timing.cpu_seconds);
+        let share = 100.0 * median(shares.collect());
+        let cpu_share = 100.0 * median(cpu_shares.collect());
         println!("{name:32}{:9.1}{share:12.1} %{cpu:13.2}{cpu_share:12.1} %", texts.len() as f64 / seconds);
     }
     actix_web::rt::System::new().block_on(handle.stop(false));
-    Ok(serving.join().map_err(|_| "the server has panicked")??)
+    let served = serving.join().map_err(|_| "the server has panicked")?;
+    Ok(served?)
 }

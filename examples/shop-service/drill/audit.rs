@@ -40,7 +40,8 @@ pub(crate) trait Client {
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
         let request =
             Request { method: Method::GET, path: path.to_owned(), idempotency_key: String::new(), body: Value::Null };
-        Ok(serde_json::from_value(self.send(request).await?)?)
+        let body = self.send(request).await?;
+        Ok(serde_json::from_value(body)?)
     }
 }
 
@@ -68,19 +69,23 @@ pub(crate) async fn buy(client: &impl Client, number: usize, wait_seconds: Optio
     let wish = Wish { product: product.name.to_owned(), count, card: card.to_owned(), wait_seconds };
     let id = client.send(post(format!("/customers/c{}/orders", number % 101), json!(wish))).await?;
     let id: String = serde_json::from_value(id)?;
-    let action = if expected == Stage::Shipped { "packed" } else { "cancel" };
-    if (expected == Stage::Shipped || number % 7 == 5) && !has_ended(&status(client, &id, is_paid_or_ended).await?) {
-        client.send(post(format!("/orders/{id}/{action}"), Value::Null)).await?;
+    let is_packed = expected == Stage::Shipped;
+    let is_cancelled = number % 7 == 5;
+    if is_packed || is_cancelled {
+        let state = status(client, &id, is_paid_or_ended).await?;
+        if !has_ended(&state) {
+            let action = if is_packed { "packed" } else { "cancel" };
+            client.send(post(format!("/orders/{id}/{action}"), Value::Null)).await?;
+        }
     }
     Ok(Receipt { id, product, count, expected })
 }
 
 pub(crate) async fn subscribe(client: &impl Client, customer: &str, card: &str) -> Outcome {
     let path = format!("/customers/{customer}/subscription");
-    client
-        .send(Request { method: Method::POST, path, idempotency_key: card.to_owned(), body: json!(card) })
-        .await
-        .map(drop)
+    let request = Request { method: Method::POST, path, idempotency_key: card.to_owned(), body: json!(card) };
+    client.send(request).await?;
+    Ok(())
 }
 
 fn has_ended(status: &Status<Stage>) -> bool {
@@ -103,9 +108,12 @@ async fn eventually<C: Client, T>(_client: &C, attempt: impl AsyncFn() -> Outcom
 }
 
 async fn status(client: &impl Client, id: &str, is_awaited: fn(&Status<Stage>) -> bool) -> Outcome<Status<Stage>> {
-    eventually(client, async || match client.get(&format!("/orders/{id}")).await? {
-        status if is_awaited(&status) => Ok(status),
-        status => Err(format!("the order {id} remains {status:?}").into()),
+    eventually(client, async || {
+        let status = client.get(&format!("/orders/{id}")).await?;
+        if !is_awaited(&status) {
+            return Err(format!("the order {id} remains {status:?}").into());
+        }
+        Ok(status)
     })
     .await
 }
@@ -126,7 +134,8 @@ pub(crate) struct Totals {
 impl Totals {
     fn add(&mut self, receipt: &Receipt, end: Stage) -> Outcome {
         let Receipt { id, product, count, expected } = receipt;
-        if end != Stage::SoldOut || product.name != "teapot" {
+        let is_sold_out_teapot = end == Stage::SoldOut && product.name == "teapot";
+        if !is_sold_out_teapot {
             same(&format!("the end of the order {id}"), &end, expected)?;
         }
         let cents = i64::from(product.cents * count);
@@ -135,13 +144,24 @@ impl Totals {
             Stage::Refunded => (vec![Stage::Paid, end], vec![cents, -cents]),
             _ => (vec![end], Vec::new()),
         };
-        self.charged_cents += payments.first().unwrap_or(&0);
-        self.refunded_cents -= payments.get(1).unwrap_or(&0);
-        *self.shipped.entry(product.name).or_default() += if end == Stage::Shipped { *count } else { 0 };
+        if let Some(charge) = payments.first() {
+            self.charged_cents += charge;
+        }
+        if let Some(refund) = payments.get(1) {
+            self.refunded_cents -= refund;
+        }
+        let shipped = self.shipped.entry(product.name).or_default();
+        if end == Stage::Shipped {
+            *shipped += count;
+        }
         if !payments.is_empty() {
             self.payments.insert(id.clone(), payments);
         }
-        self.stages.insert(id.clone(), stages).map_or(Ok(()), |_| Err(format!("two orders have the id {id}").into()))
+        let earlier = self.stages.insert(id.clone(), stages);
+        if earlier.is_some() {
+            return Err(format!("two orders have the id {id}").into());
+        }
+        Ok(())
     }
 
     fn check_provider(&self, mut payments: Vec<Payment>) -> Outcome {
@@ -160,11 +180,8 @@ impl Totals {
             let stock = client.get(&format!("/stock/{name}")).await?;
             same(&format!("the stock of {name}"), &stock, &Stock { available, reserved: 0, shipped })?;
         }
-        same_by_order(
-            "events",
-            client.events().await?.into_iter().map(|event| (event.order, event.stage)),
-            &self.stages,
-        )
+        let events = client.events().await?;
+        same_by_order("events", events.into_iter().map(|event| (event.order, event.stage)), &self.stages)
     }
 }
 
@@ -188,7 +205,10 @@ pub(crate) async fn audit(
 }
 
 fn same<T: Debug + PartialEq>(what: &str, found: &T, expected: &T) -> Outcome {
-    Ok((found == expected).then_some(()).ok_or_else(|| format!("{what}: {found:?} instead of {expected:?}"))?)
+    if found != expected {
+        return Err(format!("{what}: {found:?} instead of {expected:?}").into());
+    }
+    Ok(())
 }
 
 fn same_by_order<T: Debug + PartialEq>(
@@ -201,11 +221,10 @@ fn same_by_order<T: Debug + PartialEq>(
         found.entry(order).or_default().push(value);
     }
     let none = Vec::new();
-    found.keys().chain(expected.keys()).try_for_each(|id| {
-        same(
-            &format!("the {what} of the order {id}"),
-            found.get(id).unwrap_or(&none),
-            expected.get(id).unwrap_or(&none),
-        )
-    })
+    for id in found.keys().chain(expected.keys()) {
+        let found = found.get(id).unwrap_or(&none);
+        let expected = expected.get(id).unwrap_or(&none);
+        same(&format!("the {what} of the order {id}"), found, expected)?;
+    }
+    Ok(())
 }

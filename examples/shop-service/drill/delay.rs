@@ -21,14 +21,16 @@ pub(crate) struct Delay {
 impl Delay {
     /// `url` ends with the folder of the server's socket.
     pub(crate) fn start(url: &str) -> io::Result<Self> {
-        let socket = format!("{}/.s.PGSQL.", url.rsplit("host=").next().unwrap_or_default());
+        let folder = url.rsplit("host=").next().unwrap_or_default();
+        let socket = format!("{folder}/.s.PGSQL.");
         let listener = UnixListener::bind(format!("{socket}7432"))?;
         let ms = Arc::<AtomicU64>::default();
         let delay = Self { url: format!("{url}&port=7432"), ms: ms.clone() };
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let Ok(server) = UnixStream::connect(format!("{socket}5432")) else { continue };
-                let [client, server] = [client, server].map(Arc::new);
+                let client = Arc::new(client);
+                let server = Arc::new(server);
                 forward(client.clone(), server.clone(), Arc::default());
                 forward(server, client, ms.clone());
             }
@@ -46,15 +48,18 @@ fn forward(from: Arc<UnixStream>, to: Arc<UnixStream>, ms: Arc<AtomicU64>) {
     thread::spawn(move || {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(len @ 1..) = (&*from).read(&mut buffer) {
-            let _ = sender
-                .send((Instant::now() + Duration::from_millis(ms.load(Ordering::Relaxed)), buffer[..len].to_vec()));
+            let due = Instant::now() + Duration::from_millis(ms.load(Ordering::Relaxed));
+            let _ = sender.send((due, buffer[..len].to_vec()));
         }
     });
     thread::spawn(move || {
-        let _ = chunks.iter().try_for_each(|(due, chunk)| {
+        for (due, chunk) in &chunks {
             thread::sleep(due.saturating_duration_since(Instant::now()));
-            (&*to).write_all(&chunk)
-        });
+            let written = (&*to).write_all(&chunk);
+            if written.is_err() {
+                break;
+            }
+        }
         to.shutdown(Shutdown::Both)
     });
 }

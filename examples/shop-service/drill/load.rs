@@ -50,7 +50,9 @@ impl Load {
         let clients = self.progress.iter().enumerate().map(async |(client, progress)| {
             let mut receipts = Vec::new();
             while !self.is_ending.get() {
-                receipts.push(buy(self, receipts.len() * CLIENTS + client, Some(2)).await?);
+                let number = receipts.len() * CLIENTS + client;
+                let receipt = buy(self, number, Some(2)).await?;
+                receipts.push(receipt);
                 progress.set(receipts.len());
                 self.figures.borrow_mut().orders += 1;
                 // The pause leaves the replicas time for the orders that no client waits for.
@@ -58,7 +60,8 @@ impl Load {
             }
             Outcome::Ok(receipts)
         });
-        Ok(try_join_all(clients).await?.into_iter().flatten().collect())
+        let receipts_by_client = try_join_all(clients).await?;
+        Ok(receipts_by_client.into_iter().flatten().collect())
     }
 
     /// Waits until each client has completed this many further orders.
@@ -83,7 +86,10 @@ impl Load {
         let body = response.body().await?;
         let failure = || format!("{}: {} {}", request.path, response.status(), String::from_utf8_lossy(&body)).into();
         match response.status().as_u16() {
-            200..300 => Ok(serde_json::from_slice(&body).map_err(Into::into)),
+            200..300 => {
+                let answer = serde_json::from_slice(&body).map_err(Into::into);
+                Ok(answer)
+            }
             502..=504 => Err(failure()),
             _ => Ok(Err(failure())),
         }
@@ -95,11 +101,12 @@ impl Load {
         let mut lines = Vec::new();
         let mut unread = Vec::new();
         while lines.len() < count {
-            let chunk = tokio::time::timeout(Self::PATIENCE, response.try_next()).await??;
-            unread.extend(chunk.ok_or("the events have ended early")?);
-            let complete = unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-            let text = String::from_utf8(unread.drain(..complete).collect())?;
-            lines.extend(text.lines().filter_map(|line| Some(line.strip_prefix(prefix)?.to_owned())));
+            let received = tokio::time::timeout(Self::PATIENCE, response.try_next()).await?;
+            let chunk = received?.ok_or("the events have ended early")?;
+            unread.extend(chunk);
+            let Some(last_newline) = unread.iter().rposition(|byte| *byte == b'\n') else { continue };
+            let text = String::from_utf8(unread.drain(..=last_newline).collect())?;
+            lines.extend(text.lines().filter_map(|line| line.strip_prefix(prefix)).map(str::to_owned));
         }
         Ok(lines)
     }
@@ -126,7 +133,9 @@ impl Client for Load {
 
     async fn events(&self) -> Outcome<Vec<Event>> {
         // A stream begins with the id from which it continues, at most the number of stored events.
-        let count = self.lines(u64::MAX, "id: ", 1).await?[0].parse()?;
-        self.lines(0, "data: ", count).await?.iter().map(|line| Ok(serde_json::from_str(line)?)).collect()
+        let ids = self.lines(u64::MAX, "id: ", 1).await?;
+        let count = ids[0].parse()?;
+        let lines = self.lines(0, "data: ", count).await?;
+        lines.iter().map(|line| Ok(serde_json::from_str(line)?)).collect()
     }
 }

@@ -77,7 +77,8 @@ impl Drill<'_> {
 
         // The clients run on this thread.
         let postgres = self.postgres.clone();
-        tokio::task::spawn_blocking(move || postgres.lock().restart()).await??;
+        let restarted = tokio::task::spawn_blocking(move || postgres.lock().restart()).await?;
+        restarted?;
         self.report("a crash and a restart of PostgreSQL").await?;
 
         let stopped = self.launcher.check(NEXT).await?.len();
@@ -96,7 +97,8 @@ impl Drill<'_> {
         self.report("the full release; SIGTERM for the old replicas").await?;
         let books: Value = self.load.get("/books").await?;
         let largest = books["largest_charge_cents"].as_i64().filter(|cents| *cents > 0);
-        println!("  its new stored field: largest_charge_cents = {}", largest.ok_or("the new field is not set")?);
+        let largest = largest.ok_or("the new field is not set")?;
+        println!("  its new stored field: largest_charge_cents = {largest}");
 
         self.start(FIRST, 3).await?;
         let before = self.allow_rollback().await?;
@@ -140,9 +142,8 @@ impl Drill<'_> {
                 return Err(format!("the order {id} would stop at {changed_steps:?}").into());
             }
             let path = format!("/orders/{id}/allow-change/label");
-            self.load
-                .send(Request { method: Method::POST, path, idempotency_key: String::new(), body: Value::Null })
-                .await?;
+            let request = Request { method: Method::POST, path, idempotency_key: String::new(), body: Value::Null };
+            self.load.send(request).await?;
         }
         Ok(stopped.len())
     }
@@ -153,21 +154,24 @@ impl Drill<'_> {
         self.route();
         frozen.signal(Signal::STOP)?;
         let began = Instant::now();
-        let settle = async |count| {
-            let is_settled = async || {
-                self.operate(Service::status).await.map(|status| status.is_settled && status.replicas.len() == count)
-            };
-            until(&format!("{count} replicas share the partitions"), is_settled).await
-        };
-        settle(2).await?;
+        self.settle(2).await?;
         let taken = began.elapsed();
         frozen.signal(Signal::CONT)?;
-        settle(3).await?;
+        self.settle(3).await?;
         self.replicas.push(frozen);
         self.route();
         self.report("SIGSTOP and SIGCONT of a replica").await?;
         println!("  the others had its entities after {:.1} s", taken.as_secs_f64());
         Ok(())
+    }
+
+    /// Waits until `count` replicas share the partitions.
+    async fn settle(&self, count: usize) -> Outcome {
+        let is_settled = async || {
+            let status = self.operate(Service::status).await?;
+            Ok(status.is_settled && status.replicas.len() == count)
+        };
+        until(&format!("{count} replicas share the partitions"), is_settled).await
     }
 
     async fn slow_down(&self) -> Outcome {
@@ -178,20 +182,23 @@ impl Drill<'_> {
             self.load.advance(2)
         )?;
         self.delay.set_ms(0);
-        self.report("PostgreSQL answers 400 ms late").await.map(drop)
+        self.report("PostgreSQL answers 400 ms late").await?;
+        Ok(())
     }
 
     /// Lets the load run on, and prints the figures since the last report.
     async fn report(&self, phase: &str) -> Outcome<Figures> {
         self.load.advance(6).await?;
-        let figures @ Figures { orders, retries, slowest } = self.load.figures.take();
+        let figures = self.load.figures.take();
+        let Figures { orders, retries, slowest } = figures;
         println!("{phase:<52} {orders:>7} {retries:>8} {:>14.2} s", slowest.as_secs_f64());
         Ok(figures)
     }
 
     async fn start(&mut self, release: Release, count: usize) -> Outcome {
         for _ in 0..count {
-            self.replicas.push(self.launcher.start(release).await?);
+            let replica = self.launcher.start(release).await?;
+            self.replicas.push(replica);
             self.route();
         }
         Ok(())
@@ -213,13 +220,14 @@ impl Drill<'_> {
     /// Gives a release its share of the entities, and waits until they have moved. Returns its number of partitions.
     async fn select(&self, release: Release, percent: u8) -> Outcome<usize> {
         self.operate(move |service| service.select(release.name, percent)).await?;
-        let share = PARTITIONS * usize::from(percent);
+        let hundredths = PARTITIONS * usize::from(percent);
+        let expected = hundredths / 100..=hundredths.div_ceil(100);
         let mut partitions = 0;
         until(&format!("the release {} has {percent} % of the partitions", release.name), async || {
             let status = self.operate(Service::status).await?;
-            let replicas = status.replicas.iter();
-            partitions = replicas.filter(|one| one.release == release.name).map(|one| one.partitions).sum();
-            Ok(status.is_settled && (share / 100..=share.div_ceil(100)).contains(&partitions))
+            let replicas = status.replicas.iter().filter(|replica| replica.release == release.name);
+            partitions = replicas.map(|replica| replica.partitions).sum();
+            Ok(status.is_settled && expected.contains(&partitions))
         })
         .await?;
         Ok(partitions)
@@ -230,14 +238,22 @@ impl Drill<'_> {
         operation: impl FnOnce(&Service) -> actinic::Result<T> + Send + 'static,
     ) -> Outcome<T> {
         let storage = self.storage.clone();
-        Ok(tokio::task::spawn_blocking(move || operation(&Service::open(&storage, "default")?)).await??)
+        let running = tokio::task::spawn_blocking(move || {
+            let service = Service::open(&storage, "default")?;
+            operation(&service)
+        });
+        let outcome = running.await?;
+        Ok(outcome?)
     }
 }
 
 fn print(totals: &Totals) {
     let count = |stage| totals.stages.values().flatten().filter(|one| **one == stage).count();
-    let [paid, shipped, refunded, declined, sold_out] =
-        [Stage::Paid, Stage::Shipped, Stage::Refunded, Stage::Declined, Stage::SoldOut].map(count);
+    let paid = count(Stage::Paid);
+    let shipped = count(Stage::Shipped);
+    let refunded = count(Stage::Refunded);
+    let declined = count(Stage::Declined);
+    let sold_out = count(Stage::SoldOut);
     let orders = totals.stages.len();
     println!("\norders    {orders}: {shipped} shipped, {refunded} refunded, {declined} declined, {sold_out} sold out");
     println!("provider  {paid} charges and {refunded} refunds, each once");
@@ -254,16 +270,22 @@ async fn run() -> Outcome {
     let postgres = Postgres::start()?;
     let ledger = Arc::new(Ledger::default());
     let delay = Delay::start(&postgres.url())?;
-    let launcher = Launcher::new(delay.url.clone(), mock::serve(ledger.clone(), 5)?)?;
+    let provider = mock::serve(ledger.clone(), 5)?;
+    let launcher = Launcher::new(delay.url.clone(), provider)?;
     let load = Load::new();
     let storage = postgres.url();
     let mut drill =
         Drill { load: &load, replicas: Vec::new(), launcher, storage, delay, postgres: Arc::new(postgres.into()) };
     drill.start(FIRST, 3).await?;
     let ((), receipts) = futures::try_join!(drill.run(), load.run())?;
-    print(&audit(&load, &receipts, || ledger.payments()).await?);
+    let totals = audit(&load, &receipts, || ledger.payments()).await?;
+    print(&totals);
     let overdue = "SELECT key, owed_cents FROM subscriptions WHERE unpaid_since < now()";
-    until("only the empty card is overdue", async || Ok(drill.postgres.lock().query(overdue)? == "b|1200")).await?;
+    until("only the empty card is overdue", async || {
+        let rows = drill.postgres.lock().query(overdue)?;
+        Ok(rows == "b|1200")
+    })
+    .await?;
     println!("table     one overdue subscription, by `{overdue}`");
     drill.stop_oldest(3).await?;
     println!("\nthe drill has passed, after {:.0?}", began.elapsed());
@@ -278,8 +300,11 @@ async fn main() -> ExitCode {
         outcome = run() => outcome,
         () = termination => Err("it was interrupted".into()),
     };
-    if let Err(error) = &outcome {
-        eprintln!("the drill has failed: {error}");
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("the drill has failed: {error}");
+            ExitCode::FAILURE
+        }
     }
-    ExitCode::from(u8::from(outcome.is_err()))
 }

@@ -23,17 +23,22 @@ pub(crate) struct Postgres {
 impl Postgres {
     /// Fails with `NotFound` if PostgreSQL is not installed.
     pub(crate) fn start() -> io::Result<Self> {
-        let debian = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+        let mut folders = Vec::new();
+        if let Ok(debian_versions) = fs::read_dir("/usr/lib/postgresql") {
+            folders.extend(debian_versions.flatten().map(|version| version.path().join("bin")));
+        }
         let path = std::env::var_os("PATH").unwrap_or_default();
-        let mut folders = debian.map(|version| version.path().join("bin")).chain(std::env::split_paths(&path));
-        let missing = || io::Error::new(io::ErrorKind::NotFound, "PostgreSQL is not installed: `initdb` is missing");
-        let programs = folders.find(|folder| folder.join("initdb").exists()).ok_or_else(missing)?;
+        folders.extend(std::env::split_paths(&path));
+        let Some(programs) = folders.into_iter().find(|folder| folder.join("initdb").exists()) else {
+            return Err(io::Error::new(io::ErrorKind::NotFound, "PostgreSQL is not installed: `initdb` is missing"));
+        };
         let folder = tempfile::Builder::new().permissions(fs::Permissions::from_mode(0o700)).tempdir()?;
         if rustix::process::geteuid().is_root() {
             std::os::unix::fs::chown(folder.path(), Some(UNPRIVILEGED), Some(UNPRIVILEGED))?;
         }
         let mut server = Self { programs, folder, shell: None };
-        if !server.shell(r#""$0/initdb" --no-sync -A trust -U actinic -E UTF8 -D data"#)?.status()?.success() {
+        let status = server.shell(r#""$0/initdb" --no-sync -A trust -U actinic -E UTF8 -D data"#)?.status()?;
+        if !status.success() {
             return Err(server.failure());
         }
         server.restart()?;
@@ -48,9 +53,10 @@ impl Postgres {
     pub(crate) fn restart(&mut self) -> io::Result<()> {
         self.crash();
         let script = r#""$0/postgres" -D data -k "$PWD" -c listen_addresses= & cat >/dev/null; kill -QUIT $!; wait"#;
-        self.shell = Some(self.shell(script)?.stdin(Stdio::piped()).spawn()?);
+        let shell = self.shell(script)?.stdin(Stdio::piped()).spawn()?;
+        self.shell = Some(shell);
         let began = Instant::now();
-        while !self.shell(r#""$0/pg_isready" -q -U actinic -d postgres -h "$PWD""#)?.status()?.success() {
+        while !self.is_ready()? {
             if began.elapsed() > Duration::from_secs(60) {
                 return Err(self.failure());
             }
@@ -59,11 +65,17 @@ impl Postgres {
         Ok(())
     }
 
+    fn is_ready(&self) -> io::Result<bool> {
+        let status = self.shell(r#""$0/pg_isready" -q -U actinic -d postgres -h "$PWD""#)?.status()?;
+        Ok(status.success())
+    }
+
     /// The output of `psql`.
     #[allow(dead_code, reason = "the benchmarks share this file")]
     pub(crate) fn query(&self, sql: &str) -> io::Result<String> {
         let mut psql = self.shell(r#""$0/psql" -X -U actinic -d postgres -h "$PWD" -Atc "$1""#)?;
-        Ok(String::from_utf8_lossy(&psql.arg(sql).stdout(Stdio::piped()).output()?.stdout).trim().to_owned())
+        let output = psql.arg(sql).stdout(Stdio::piped()).output()?;
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
     /// Runs a query in a transaction, which stays open until the input of the result is closed.

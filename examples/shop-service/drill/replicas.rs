@@ -41,11 +41,13 @@ impl Launcher {
             ("SHOP_ADDRESS", "127.0.0.1:0".to_owned()),
             ("SHOP_PROVIDER", provider),
         ];
-        Ok(Self { shell: shell.spawn()?, environment })
+        let shell = shell.spawn()?;
+        Ok(Self { shell, environment })
     }
 
     fn command(&self, release: Release) -> Outcome<Command> {
-        let mut command = Command::new(std::env::current_exe()?.with_file_name(release.executable));
+        let executable = std::env::current_exe()?.with_file_name(release.executable);
+        let mut command = Command::new(executable);
         // The caller's settings could name a real cluster.
         let inherited = std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("ACTINIC_"));
         command.env_clear().envs(inherited).envs(self.environment.clone()).env("ACTINIC_RELEASE", release.name);
@@ -55,8 +57,9 @@ impl Launcher {
     /// The open runs that a release would stop.
     pub(crate) async fn check(&self, release: Release) -> Outcome<Vec<StoppedRun>> {
         let mut command = self.command(release)?;
-        let output =
-            tokio::task::spawn_blocking(move || command.arg("check").stderr(Stdio::inherit()).output()).await??;
+        let finished =
+            tokio::task::spawn_blocking(move || command.arg("check").stderr(Stdio::inherit()).output()).await?;
+        let output = finished?;
         if !output.status.success() {
             return Err(format!("the check of {} has failed: {}", release.name, output.status).into());
         }
@@ -65,12 +68,17 @@ impl Launcher {
 
     pub(crate) async fn start(&self, release: Release) -> Outcome<Replica> {
         let mut command = self.command(release)?;
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(self.shell.id().try_into()?);
+        let group = self.shell.id().try_into()?;
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(group);
         let missing = |error| format!("cannot start {}: {error}; `make shop` builds it", release.executable);
-        let mut replica = Replica { process: command.spawn().map_err(missing)?, url: String::new() };
+        let process = command.spawn().map_err(missing)?;
+        let mut replica = Replica { process, url: String::new() };
         let output = replica.process.stdout.take().ok_or("a replica has no output")?;
         let line = tokio::task::spawn_blocking(|| BufReader::new(output).lines().next()).await?;
-        replica.url = line.ok_or(format!("a replica of {} has ended at its start", release.name))??;
+        let Some(url) = line else {
+            return Err(format!("a replica of {} has ended at its start", release.name).into());
+        };
+        replica.url = url?;
         Ok(replica)
     }
 }
@@ -100,7 +108,10 @@ impl Replica {
         kill_process(Pid::from_child(&self.process), Signal::TERM)?;
         until("a replica exits after SIGTERM", async || Ok(self.process.try_wait()?.is_some())).await?;
         let status = self.process.wait()?;
-        Ok(status.success().then_some(()).ok_or(format!("the replica at {} has not drained: {status}", self.url))?)
+        if !status.success() {
+            return Err(format!("the replica at {} has not drained: {status}", self.url).into());
+        }
+        Ok(())
     }
 }
 

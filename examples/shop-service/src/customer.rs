@@ -36,13 +36,17 @@ impl Customer {
         }
         self.orders += 1;
         let id = format!("{}-{}", self.name, self.orders);
+        let wait = match wish.wait_seconds {
+            Some(seconds) => Duration::from_secs(seconds.into()),
+            None => DAY,
+        };
         fulfil(&id).start(Order {
             id: id.clone(),
             product: wish.product,
             count: wish.count,
             card: wish.card,
             cents: i64::from(product.cents) * i64::from(wish.count),
-            wait: wish.wait_seconds.map_or(DAY, |seconds| Duration::from_secs(seconds.into())),
+            wait,
         });
         Ok(id)
     }

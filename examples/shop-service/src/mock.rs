@@ -28,19 +28,27 @@ impl Ledger {
     }
 }
 
+/// Answers one request for a payment.
+fn respond(ledger: &Ledger, failure_percent: u32, request: &HttpRequest, payment: Payment) -> HttpResponse {
+    let fails = || fastrand::u32(..100) < failure_percent;
+    let Some(key) = request.headers().get("idempotency-key").and_then(|key| key.to_str().ok()) else {
+        return HttpResponse::BadRequest().body("the header Idempotency-Key is missing");
+    };
+    if fails() {
+        return HttpResponse::ServiceUnavailable().finish();
+    }
+    let is_accepted = ledger.pay(key.to_owned(), payment);
+    if fails() {
+        let broken_body = futures::stream::iter([Err::<Bytes, _>("hang up")]);
+        return HttpResponse::Ok().streaming(broken_body);
+    }
+    HttpResponse::Ok().json(is_accepted)
+}
+
 /// Serves a ledger on a free port, and returns the URL. It refuses `failure_percent` of the requests, and loses as many answers.
 pub fn serve(ledger: Arc<Ledger>, failure_percent: u32) -> io::Result<String> {
-    let pay = move |request: HttpRequest, payment: Json<Payment>| {
-        let key = request.headers().get("idempotency-key").and_then(|key| key.to_str().ok());
-        let fails = || fastrand::u32(..100) < failure_percent;
-        std::future::ready(match key {
-            None => HttpResponse::BadRequest().body("the header Idempotency-Key is missing"),
-            Some(_) if fails() => HttpResponse::ServiceUnavailable().finish(),
-            Some(key) => match ledger.pay(key.to_owned(), payment.0) {
-                _ if fails() => HttpResponse::Ok().streaming(futures::stream::iter([Err::<Bytes, _>("hang up")])),
-                is_accepted => HttpResponse::Ok().json(is_accepted),
-            },
-        })
+    let pay = move |request: HttpRequest, Json(payment): Json<Payment>| {
+        std::future::ready(respond(&ledger, failure_percent, &request, payment))
     };
     let server = HttpServer::new(move || App::new().route("/payments", post().to(pay.clone())));
     let server = server.workers(1).disable_signals().bind("127.0.0.1:0")?;

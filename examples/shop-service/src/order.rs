@@ -1,4 +1,4 @@
-//! An order, its stages, and those that learn of each stage.
+//! An order, its stages, and the messages that each stage sends.
 
 use actinic::{prelude::*, topic::DurableTopic};
 use serde::{Deserialize, Serialize};

@@ -17,12 +17,13 @@ pub struct Payment {
 }
 
 pub trait Provider: Send + Sync {
-    /// Returns whether the card was accepted. After an error that is unknown, so the caller repeats the call with the same key.
+    /// Returns whether the card was accepted. After an error the outcome is unknown, so the caller repeats the call with the same key.
     fn pay(&self, key: String, payment: Payment) -> BoxFuture<'static, Result<bool, String>>;
 }
 
 pub async fn pay(key: String, payment: Payment) -> Result<bool, String> {
-    PROVIDER.get().ok_or("no payment provider is set")?.pay(key, payment).await
+    let provider = PROVIDER.get().ok_or("no payment provider is set")?;
+    provider.pay(key, payment).await
 }
 
 pub struct Http {
@@ -41,7 +42,8 @@ impl Provider for Http {
     fn pay(&self, key: String, payment: Payment) -> BoxFuture<'static, Result<bool, String>> {
         let request = self.agent.post(&self.url).header("idempotency-key", key).content_type("application/json");
         let send = move || -> Result<bool, Box<dyn std::error::Error>> {
-            let mut response = request.send(serde_json::to_vec(&payment)?)?;
+            let body = serde_json::to_vec(&payment)?;
+            let mut response = request.send(body)?;
             Ok(serde_json::from_reader(response.body_mut().as_reader())?)
         };
         Box::pin(async move {

@@ -38,7 +38,10 @@ pub fn routes(config: &mut ServiceConfig) {
         .route("/orders/{id}/cancel", post().to(cancel))
         .route("/orders/{id}/allow-change/{step}", post().to(allow_change))
         .route("/customers/{name}/subscription", post().to(subscribe))
-        .route("/customers/{name}/invoices", get().to(|own: Of<SubscriptionHandle>| web::json(own.invoices())))
+        .route(
+            "/customers/{name}/invoices",
+            get().to(|subscription: Of<SubscriptionHandle>| web::json(subscription.invoices())),
+        )
         .route("/stock/{product}", get().to(stock))
         .route("/books", get().to(|| web::json(Books::of(()).view())))
         .route("/events", get().to(async |request: HttpRequest| web::topic_events(&request, &events()).await))
@@ -50,7 +53,8 @@ async fn place(customer: Of<CustomerHandle>, wish: Json<Wish>) -> web::Result<Js
 }
 
 async fn status(id: Path<String>) -> web::Result<HttpResponse> {
-    Ok(HttpResponse::Ok().json(fulfil(id.as_str()).status().await?))
+    let status = fulfil(id.as_str()).status().await?;
+    Ok(HttpResponse::Ok().json(status))
 }
 
 /// It needs no key, since a second signal has no effect.
@@ -66,10 +70,12 @@ async fn packed(id: Path<String>) -> web::Result<HttpResponse> {
 
 async fn cancel(id: Path<String>) -> web::Result<HttpResponse> {
     let run = fulfil(id.as_str());
-    if run.status().await? == Status::NotStarted {
+    let status = run.status().await?;
+    if status == Status::NotStarted {
         return Ok(HttpResponse::NotFound().finish());
     }
-    Ok(HttpResponse::Accepted().json(run.cancel().await?))
+    run.cancel().await?;
+    Ok(HttpResponse::Accepted().json(()))
 }
 
 /// For an operator: lets an order continue in a build that lacks one of its steps.
@@ -78,20 +84,23 @@ async fn allow_change(path: Path<(String, String)>) -> web::Result<Json<()>> {
     web::json(fulfil(id).allow_change(&step)).await
 }
 
-async fn subscribe(own: Of<SubscriptionHandle>, card: Json<String>) -> web::Result<Json<()>> {
-    web::json(own.subscribe(card.0)).await
+async fn subscribe(subscription: Of<SubscriptionHandle>, card: Json<String>) -> web::Result<Json<()>> {
+    web::json(subscription.subscribe(card.0)).await
 }
 
 async fn stock(name: Path<String>) -> web::Result<HttpResponse> {
     let Some(product) = product(&name) else { return Ok(HttpResponse::NotFound().finish()) };
-    Ok(HttpResponse::Ok().json(Stock::of(product.name).view().await?))
+    let stock = Stock::of(product.name).view().await?;
+    Ok(HttpResponse::Ok().json(stock))
 }
 
 /// Prints the open orders that this build would stop, each as a line of JSON.
 fn check() -> actinic::Result<ExitCode> {
     let storage = env::var("ACTINIC_STORAGE").unwrap_or_else(|_| "folder:actinic-data".to_owned());
-    for run in stopped_runs(&Store::open(&storage, "default")?) {
-        println!("{}", serde_json::json!(run?));
+    let store = Store::open(&storage, "default")?;
+    for run in stopped_runs(&store) {
+        let run = run?;
+        println!("{}", serde_json::json!(run));
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -30,7 +30,8 @@ pub struct Stock {
 #[remote]
 impl Stock {
     pub fn new(name: String) -> Self {
-        Self { available: product(&name).map_or(0, |product| product.first_stock), reserved: 0, shipped: 0 }
+        let available = product(&name).map_or(0, |product| product.first_stock);
+        Self { available, reserved: 0, shipped: 0 }
     }
 
     /// Returns `false`, and changes nothing, if too few items are available.

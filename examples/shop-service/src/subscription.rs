@@ -43,7 +43,8 @@ impl Subscription {
 
     /// Bills now, and then at 9:00 on the first of each month. The class is `atomic`, so an `Err` restores the former card.
     pub fn subscribe(&mut self, card: String) -> Result<(), String> {
-        if self.card.replace(card).is_some() {
+        let former_card = self.card.replace(card);
+        if former_card.is_some() {
             return Err("this customer already has a subscription".to_owned());
         }
         let monthly = Schedule::new("0 9 1 * *", "Europe/Berlin").map_err(|error| error.to_string())?;
@@ -60,7 +61,9 @@ impl Subscription {
     }
 
     fn paid(&mut self, id: String) {
-        self.invoices.entry(id).and_modify(|invoice| invoice.is_paid = true);
+        if let Some(invoice) = self.invoices.get_mut(&id) {
+            invoice.is_paid = true;
+        }
     }
 
     /// The oldest first.
@@ -74,7 +77,8 @@ impl Subscription {
 /// All invoices of a month are due at once, so the limit protects the provider.
 #[remote(workflow, max_running = 8)]
 async fn collect(steps: Steps, (customer, payment): (String, Payment)) -> Result<(), StepError> {
-    if steps.run("charge", |key| pay(key, payment.clone())).await? {
+    let is_charged = steps.run("charge", |key| pay(key, payment.clone())).await?;
+    if is_charged {
         steps.run("book", |_| Subscription::of(customer).tell().paid(payment.order)).await?;
     }
     Ok(())

@@ -14,7 +14,8 @@ type Written<T = ()> = Result<T, Boxed<Error>>;
 /// As [`write()`].
 pub fn to_vec<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::with_capacity(128);
-    write(&mut bytes, value).map(|()| bytes)
+    write(&mut bytes, value)?;
+    Ok(bytes)
 }
 
 /// Appends a value to `bytes`.
@@ -41,14 +42,20 @@ impl<'a> Writer<'a> {
     }
 
     fn header(self, len: usize, is_map: bool) -> Self {
-        let write = if is_map { encode::write_map_len } else { encode::write_array_len };
-        let _ = write(self.0, len as u32);
+        let _ = if is_map {
+            encode::write_map_len(self.0, len as u32)
+        } else {
+            encode::write_array_len(self.0, len as u32)
+        };
         self
     }
 
     fn collection(self, len: Option<usize>, is_map: bool) -> Collection<'a> {
         match len {
-            Some(len) => Collection { bytes: self.header(len, is_map).0, header_at: None, len: 0 },
+            Some(len) => {
+                let Writer(bytes) = self.header(len, is_map);
+                Collection { bytes, header_at: None, len: 0 }
+            }
             None => Collection { header_at: Some(self.0.len()), bytes: self.0, len: 0 },
         }
     }
@@ -114,7 +121,8 @@ impl<'a> ser::Serializer for Writer<'a> {
     }
 
     fn serialize_unit_struct(self, _: &str) -> Written {
-        self.serialize_tuple(0).map(drop)
+        self.serialize_tuple(0)?;
+        Ok(())
     }
 
     fn serialize_unit_variant(self, _: &str, _: u32, name: &str) -> Written {
@@ -200,7 +208,8 @@ impl Collection<'_> {
     fn finish(self, is_map: bool) -> Written {
         if let Some(at) = self.header_at {
             let items = self.bytes.split_off(at);
-            Writer(self.bytes).header(self.len, is_map).0.extend_from_slice(&items);
+            let Writer(bytes) = Writer(self.bytes).header(self.len, is_map);
+            bytes.extend_from_slice(&items);
         }
         Ok(())
     }

@@ -57,7 +57,7 @@ pub(crate) use ready::{pack_addresses, unpack_addresses};
 /// A `Ready` of Raft that the disk works on.
 struct Pending {
     number: u64,
-    /// Whether the disk must confirm it.
+    /// Whether it is durable, or needs no write.
     persisted: bool,
     entries: usize,
     /// How long it has been the oldest pending one, in ticks.
@@ -113,7 +113,8 @@ impl ReplicaCore {
         };
         let latest = entries.iter().filter_map(entry::time_of).max().unwrap_or_default();
         let log = LogCache::new(hard_state, position.members.clone(), truncated, entries);
-        let raw = RawNode::new(&raft_config, log, &slog::Logger::root(slog::Discard, slog::o!()))?;
+        let logger = slog::Logger::root(slog::Discard, slog::o!());
+        let raw = RawNode::new(&raft_config, log, &logger)?;
         let mut core = Self {
             elections: Elections::new(&config),
             leadership: Leadership::default(),
@@ -156,7 +157,8 @@ impl ReplicaCore {
         }
         self.on_election_tick();
         let mut ended = Vec::new();
-        if self.transfers.on_tick(&mut ended, effects) {
+        let has_dropped_snapshot = self.transfers.on_tick(&mut ended, effects);
+        if has_dropped_snapshot {
             self.raw.mut_store().set_snapshot(None);
         }
         for ended in ended {
@@ -187,7 +189,9 @@ impl ReplicaCore {
                     // A snapshot travels in chunks. Its Raft message comes with the last one.
                     MessageType::MsgSnapshot => {}
                     // A message that Raft refuses counts as lost.
-                    _ => drop(self.raw.step(*message)),
+                    _ => {
+                        let _ = self.raw.step(*message);
+                    }
                 }
             }
             PeerMessage::Raft(_) => {}
@@ -221,7 +225,10 @@ impl ReplicaCore {
         } else {
             match what {
                 Request::Write(write) => self.take_write(client, request, &write),
-                Request::Read(read) => return self.take_read(client, request, read, effects),
+                Request::Read(read) => {
+                    self.take_read(client, request, read, effects);
+                    None
+                }
             }
         };
         if let Some(error) = refusal {
@@ -232,9 +239,13 @@ impl ReplicaCore {
     fn take_read(&mut self, client: ClientId, request: RequestId, read: Read, effects: &mut Vec<ReplicaEffect>) {
         let is_next = self.reads.len() == 0 && !self.reads.has_write_of(client);
         let is_current = self.applied >= self.raw.raft.raft_log.committed;
-        if !(is_next && is_current && self.use_lease() && self.answer_from_cache(client, request, &read, effects)) {
-            self.reads.ask(PendingRead::Read { client, request, read });
+        if is_next && is_current && self.use_lease() {
+            let is_answered = self.answer_from_cache(client, request, &read, effects);
+            if is_answered {
+                return;
+            }
         }
+        self.reads.ask(PendingRead::Read { client, request, read });
     }
 
     /// Returns whether the value was cached.
@@ -245,7 +256,10 @@ impl ReplicaCore {
         read: &Read,
         effects: &mut Vec<ReplicaEffect>,
     ) -> bool {
-        let Some(reply) = self.reads.cache.answer(read).filter(|_| self.reads.subscribing == 0) else { return false };
+        let Some(reply) = self.reads.cache.answer(read) else { return false };
+        if self.reads.subscribing > 0 {
+            return false;
+        }
         effects.push(ReplicaEffect::Client(Effect::Reply { client, request, outcome: Ok(reply), order: Order::Now }));
         true
     }
@@ -356,17 +370,27 @@ impl ReplicaCore {
     /// back. It would ignore the first, and panic at the second.
     fn contradicted_entry(&self, message: &Message) -> Option<u64> {
         let log = &self.raw.raft.raft_log;
+        if message.term < self.raw.raft.term {
+            return None;
+        }
         match message.get_msg_type() {
-            _ if message.term < self.raw.raft.term => None,
-            MessageType::MsgHeartbeat => Some(message.commit).filter(|commit| *commit > log.last_index()),
+            MessageType::MsgHeartbeat if message.commit > log.last_index() => Some(message.commit),
             MessageType::MsgAppend => {
+                let previous = (message.index, message.log_term);
                 let entries = message.entries.iter().map(|entry| (entry.index, entry.term));
-                let all = [(message.index, message.log_term)].into_iter().chain(entries);
-                let mut committed = all.take_while(|(index, _)| *index <= log.committed);
-                // The term of a dropped entry is zero.
-                committed
-                    .find(|(index, term)| log.term(*index).is_ok_and(|own| own != 0 && own != *term))
-                    .map(|(index, _)| index)
+                for (index, term) in std::iter::once(previous).chain(entries) {
+                    if index > log.committed {
+                        break;
+                    }
+                    // The term of a dropped entry is zero.
+                    if let Ok(own_term) = log.term(index)
+                        && own_term != 0
+                        && own_term != term
+                    {
+                        return Some(index);
+                    }
+                }
+                None
             }
             _ => None,
         }
@@ -412,7 +436,7 @@ impl ReplicaCore {
         self.raw.store().sanity_check();
         assert!(self.applied <= self.position.index, "the disk applies only entries that were passed to it");
         assert!(self.position.index <= self.raw.raft.raft_log.committed, "only committed entries are applied");
-        assert!(self.pending.iter().zip(self.pending.iter().skip(1)).all(|(a, b)| a.number < b.number), "in order");
+        assert!(self.pending.iter().is_sorted_by(|earlier, later| earlier.number < later.number), "in order");
         assert!(self.leads() || self.writes.is_empty() || self.leadership.leads(), "only a leader keeps writes");
     }
 

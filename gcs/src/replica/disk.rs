@@ -59,7 +59,7 @@ pub struct DiskCore<S> {
     first: u64,
     last: u64,
     views: SortedMap<u64, (Box<dyn View>, Position)>,
-    /// The end of the log's prefix to drop once the tables are persisted, which has started.
+    /// The last entry to drop once the tables are persisted. Their persisting has started.
     dropping: Option<Truncated>,
     /// Log rows since the last flush, and the jobs that wait for it.
     batch: Batch,
@@ -74,18 +74,20 @@ impl<S: Store> DiskCore<S> {
     /// # Errors
     /// [`ReplicaFailed::Log`] if acknowledged entries are lost or damaged. Any other [`ReplicaFailed`] if the store fails.
     pub fn open(mut store: S, bootstrap: &Bootstrap, limits: ShardLimits) -> Result<(Self, Recovered), ReplicaFailed> {
-        if store.get(Column::Raft, POSITION)?.is_none() {
+        let position_row = store.get(Column::Raft, POSITION)?;
+        if position_row.is_none() {
             begin(&mut store, bootstrap)?;
         }
         let recovered = recover(&store)?;
-        remove_dropped(&mut store, recovered.truncated.0)?;
-        let first = recovered.truncated.0 + 1;
+        let (last_dropped, _term) = recovered.truncated;
+        remove_dropped(&mut store, last_dropped)?;
+        let shard = ShardCore::open(store, limits)?;
         let this = Self {
-            shard: Some(ShardCore::open(store, limits)?),
+            shard: Some(shard),
             limits,
             position: recovered.position.clone(),
-            first,
-            last: recovered.truncated.0 + recovered.entries.len() as u64,
+            first: last_dropped + 1,
+            last: last_dropped + recovered.entries.len() as u64,
             views: SortedMap::new(),
             dropping: None,
             batch: Batch::new(),
@@ -144,7 +146,8 @@ impl<S: Store> DiskCore<S> {
         }
         let flushed = self.write_log();
         self.failed = flushed.is_err();
-        if flushed? {
+        let is_synced = flushed?;
+        if is_synced {
             done.push(DiskDone::Synced);
         }
         done.extend(self.tickets.drain(..).map(DiskDone::Persisted));
@@ -210,7 +213,9 @@ impl<S: Store> DiskCore<S> {
                 self.views.insert(snapshot, (view, self.position.clone()));
                 done.push(DiskDone::Snapshot(snapshot, self.position.clone()));
             }
-            DiskJob::DropSnapshot(snapshot) => drop(self.views.remove(&snapshot)),
+            DiskJob::DropSnapshot(snapshot) => {
+                self.views.remove(&snapshot);
+            }
             DiskJob::ReadChunk { snapshot, transfer, to, after, bytes_max } => {
                 let Some((view, _)) = self.views.get(&snapshot) else { return Ok(()) };
                 let rows = view.rows(after.as_ref(), bytes_max)?;
@@ -256,31 +261,38 @@ impl<S: Store> DiskCore<S> {
     /// The report of a user's value, if `reply` contains one. Changes are reported from now on.
     fn value_of(&mut self, read: &Read, reply: Option<&Effect>) -> Option<DiskDone> {
         let Read::KeyValue(KeyValueRead::Get { namespace, key }) = read else { return None };
-        let Effect::Reply { outcome: Ok(Reply::Value(value)), .. } = reply? else { return None };
-        self.shard.as_mut()?.changed_values.get_or_insert_default();
+        let Some(Effect::Reply { outcome: Ok(Reply::Value(value)), .. }) = reply else { return None };
+        let shard = self.shard.as_mut()?;
+        shard.changed_values.get_or_insert_default();
         Some(DiskDone::Value(keys::scoped(namespace, key), value.clone()))
     }
 
-    /// Reports the values that have changed since the last report. Unless `each` is set, it reports all at once, and no later change.
+    /// Reports the values that have changed since the last report. Without `each`, it marks all values as changed and stops collecting.
     fn report_changes(&mut self, each: bool, done: &mut Vec<DiskDone>) -> Result<(), ReplicaFailed> {
         let changed = &mut self.machine()?.changed_values;
-        if each {
-            let rows = changed.as_mut().map(std::mem::take).filter(|rows| !rows.is_empty());
-            done.extend(rows.map(|rows| DiskDone::Changed(Some(rows))));
-        } else if changed.take().is_some() {
+        let Some(rows) = changed else { return Ok(()) };
+        if !each {
+            *changed = None;
             done.push(DiskDone::Changed(None));
+            return Ok(());
+        }
+        let rows = std::mem::take(rows);
+        if !rows.is_empty() {
+            done.push(DiskDone::Changed(Some(rows)));
         }
         Ok(())
     }
 
     fn append(&mut self, hard_state: Option<&HardState>, entries: &[Entry]) -> Result<(), ReplicaFailed> {
         if let Some(hard_state) = hard_state {
-            self.batch.put(Column::Raft, HARD_STATE, hard_state_row(hard_state)?);
+            let row = hard_state_row(hard_state)?;
+            self.batch.put(Column::Raft, HARD_STATE, row);
         }
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
         assert!(first.index >= self.first && first.index <= self.last + 1, "the log has no gap");
         for entry in entries {
-            self.batch.put(Column::Log, entry::row_key(entry.index), entry::row(entry)?);
+            let row = entry::row(entry)?;
+            self.batch.put(Column::Log, entry::row_key(entry.index), row);
         }
         for stale in last.index + 1..=self.last {
             self.batch.delete(Column::Log, entry::row_key(stale));
@@ -293,14 +305,17 @@ impl<S: Store> DiskCore<S> {
         let mut groups = Vec::with_capacity(entries.len());
         for entry in entries {
             let ProposalRef { now, writes } = ProposalRef::decode(&entry.data)?;
-            let decode = |(client, request, bytes)| match record::decode::<Write>(bytes) {
-                Ok(write) => Ok((client, request, write)),
-                Err(error) => Err(damaged(format!("entry {}: {error}", entry.index))),
-            };
-            groups.push((now, writes.into_iter().map(decode).collect::<Result<Vec<_>, _>>()?));
+            let mut decoded = Vec::with_capacity(writes.len());
+            for (client, request, bytes) in writes {
+                let write = record::decode::<Write>(bytes)
+                    .map_err(|error| damaged(format!("entry {}: {error}", entry.index)))?;
+                decoded.push((client, request, write));
+            }
+            groups.push((now, decoded));
         }
+        let row = position_row(&position)?;
         let mut batch = Batch::new();
-        batch.put(Column::Raft, POSITION, position_row(&position)?);
+        batch.put(Column::Raft, POSITION, row);
         self.machine()?.on_writes(groups, batch, effects)?;
         self.position = position;
         Ok(())
@@ -327,13 +342,9 @@ impl<S: Store> DiskCore<S> {
             for gone in self.first..=to {
                 batch.delete(Column::Log, entry::row_key(gone));
             }
-            if to == index {
-                batch.put(Column::Raft, TRUNCATED, encode(&Truncated { index, term })?);
-            }
-            // If the rows need several batches, the new start of the log is written first: a row before it is not a gap.
-            if self.first + (PAGE as u64) <= index {
-                batch.put(Column::Raft, TRUNCATED, encode(&Truncated { index, term })?);
-            }
+            // Already the first batch has the new start of the log: a row before the start is not a gap.
+            let row = encode(&Truncated { index, term })?;
+            batch.put(Column::Raft, TRUNCATED, row);
             self.store()?.apply(batch)?;
             self.first = to + 1;
         }
@@ -361,18 +372,23 @@ impl<S: Store> DiskCore<S> {
             batch.delete(Column::Log, entry::row_key(gone));
         }
         for entry in entries {
-            batch.put(Column::Log, entry::row_key(entry.index), entry::row(entry)?);
+            let row = entry::row(entry)?;
+            batch.put(Column::Log, entry::row_key(entry.index), row);
         }
         if let Some(hard_state) = hard_state {
-            batch.put(Column::Raft, HARD_STATE, hard_state_row(hard_state)?);
+            let row = hard_state_row(hard_state)?;
+            batch.put(Column::Raft, HARD_STATE, row);
         }
-        let truncated = Truncated { index: position.index, term: position.term };
-        batch.put(Column::Raft, TRUNCATED, encode(&truncated)?);
-        batch.put(Column::Raft, POSITION, position_row(&position)?);
-        let mut store = self.shard.take().ok_or(ReplicaFailed::Stopped)?.into_store();
+        let truncated = encode(&Truncated { index: position.index, term: position.term })?;
+        batch.put(Column::Raft, TRUNCATED, truncated);
+        let row = position_row(&position)?;
+        batch.put(Column::Raft, POSITION, row);
+        let shard = self.shard.take().ok_or(ReplicaFailed::Stopped)?;
+        let mut store = shard.into_store();
         store.install(batch)?;
         self.dropping = None;
-        self.shard = Some(ShardCore::open(store, self.limits)?);
+        let shard = ShardCore::open(store, self.limits)?;
+        self.shard = Some(shard);
         self.first = position.index + 1;
         self.last = position.index + entries.len() as u64;
         self.position = position;
@@ -393,8 +409,9 @@ impl<S: Store> DiskCore<S> {
         if self.batch.is_empty() {
             let recovered = recover(shard.store())?;
             assert_eq!(recovered.position, self.position, "the position of the tables");
-            assert_eq!(recovered.truncated.0 + 1, self.first, "the start of the log");
-            assert_eq!(recovered.truncated.0 + recovered.entries.len() as u64, self.last, "the end of the log");
+            let (last_dropped, _term) = recovered.truncated;
+            assert_eq!(last_dropped + 1, self.first, "the start of the log");
+            assert_eq!(last_dropped + recovered.entries.len() as u64, self.last, "the end of the log");
         }
         Ok(())
     }

@@ -36,8 +36,10 @@ record::records! { Proposal = "log entry" }
 
 /// The leader's time at the start of an entry. `None` for a membership change.
 pub(super) fn time_of(entry: &Entry) -> Option<Millis> {
-    let writes = entry.get_entry_type() == EntryType::EntryNormal;
-    let time = entry.data.first_chunk().filter(|_| writes)?;
+    if entry.get_entry_type() != EntryType::EntryNormal {
+        return None;
+    }
+    let time = entry.data.first_chunk()?;
     Some(Millis(u64::from_be_bytes(*time)))
 }
 

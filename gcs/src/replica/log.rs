@@ -44,11 +44,16 @@ impl LogCache {
     }
 
     pub(super) fn last(&self) -> u64 {
-        self.truncated.0 + self.entries.len() as u64
+        self.last_dropped() + self.entries.len() as u64
     }
 
     pub(super) fn first(&self) -> u64 {
-        self.truncated.0 + 1
+        self.last_dropped() + 1
+    }
+
+    fn last_dropped(&self) -> u64 {
+        let (index, _term) = self.truncated;
+        index
     }
 
     pub(super) fn len(&self) -> usize {
@@ -62,10 +67,12 @@ impl LogCache {
     /// Appends entries. They replace existing ones from the first index on.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
-        assert!(first.index > self.truncated.0, "an applied entry is not written over");
+        assert!(first.index > self.last_dropped(), "an applied entry is not written over");
         assert!(first.index <= self.last() + 1, "the log has no gap");
-        while self.last() >= first.index {
-            self.bytes -= self.entries.pop_back().map_or(0, |entry| bytes_of(&entry));
+        while self.last() >= first.index
+            && let Some(replaced) = self.entries.pop_back()
+        {
+            self.bytes -= bytes_of(&replaced);
         }
         self.bytes += entries.iter().map(bytes_of).sum::<usize>();
         self.entries.extend(entries.iter().cloned());
@@ -74,7 +81,7 @@ impl LogCache {
     /// Drops entries up to and including `index`. Returns the term of the last one dropped.
     pub(super) fn compact(&mut self, index: u64) -> Option<u64> {
         let term = self.term_of(index)?;
-        while self.truncated.0 < index {
+        while self.last_dropped() < index {
             let entry = self.entries.pop_front()?;
             self.bytes -= bytes_of(&entry);
             self.truncated = (entry.index, entry.term);
@@ -103,11 +110,13 @@ impl LogCache {
     }
 
     pub(super) fn term_of(&self, index: u64) -> Option<u64> {
-        if index == self.truncated.0 {
-            return Some(self.truncated.1);
+        let (dropped_index, dropped_term) = self.truncated;
+        if index == dropped_index {
+            return Some(dropped_term);
         }
-        let at = index.checked_sub(self.first())?;
-        Some(self.entries.get(usize::try_from(at).ok()?)?.term)
+        let offset = index.checked_sub(self.first())?;
+        let offset = usize::try_from(offset).ok()?;
+        self.entries.get(offset).map(|entry| entry.term)
     }
 
     pub(super) fn sanity_check(&self) {
@@ -144,7 +153,7 @@ impl Storage for LogCache {
     }
 
     fn term(&self, index: u64) -> Result<u64> {
-        if index < self.truncated.0 {
+        if index < self.last_dropped() {
             return Err(Error::Store(StorageError::Compacted));
         }
         self.term_of(index).ok_or(Error::Store(StorageError::Unavailable))
@@ -159,18 +168,17 @@ impl Storage for LogCache {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> Result<Snapshot> {
-        let at_least = request_index.max(self.truncated.0);
-        // A replica refuses a snapshot that does not list it as a member.
-        let knows = |members: &ConfState| members.voters.contains(&to) || members.learners.contains(&to);
-        let fits = |snapshot: &Snapshot| {
-            snapshot.get_metadata().index >= at_least && knows(snapshot.get_metadata().get_conf_state())
-        };
-        match &self.snapshot {
-            Some(snapshot) if fits(snapshot) => Ok(snapshot.clone()),
-            _ => {
-                self.snapshot_wanted.set(true);
-                Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
+        if let Some(snapshot) = &self.snapshot {
+            let metadata = snapshot.get_metadata();
+            let is_recent = metadata.index >= request_index.max(self.last_dropped());
+            // A replica refuses a snapshot that does not list it as a member.
+            let members = metadata.get_conf_state();
+            let lists_receiver = members.voters.contains(&to) || members.learners.contains(&to);
+            if is_recent && lists_receiver {
+                return Ok(snapshot.clone());
             }
         }
+        self.snapshot_wanted.set(true);
+        Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
     }
 }

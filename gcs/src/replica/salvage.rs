@@ -33,7 +33,10 @@ pub struct Salvaged {
 pub fn salvage<S: Store>(store: S) -> Result<Option<Salvaged>, ReplicaFailed> {
     let (mut disk, recovered) = DiskCore::open(store, &Bootstrap::Join, ShardLimits::default())?;
     let mut entries = recovered.entries;
-    let (index, term) = entries.last().map_or(recovered.truncated, |last| (last.index, last.term));
+    let (index, term) = match entries.last() {
+        Some(last) => (last.index, last.term),
+        None => recovered.truncated,
+    };
     if index == 0 {
         return Ok(None);
     }
@@ -42,11 +45,14 @@ pub fn salvage<S: Store>(store: S) -> Result<Option<Salvaged>, ReplicaFailed> {
     for entry in entries.iter().filter(|entry| entry.get_entry_type() == EntryType::EntryConfChange) {
         let change = parse::<ConfChange>(&entry.data).map_err(|error| ReplicaFailed::Log(error.to_string()))?;
         voters.retain(|voter| voter.0 != change.node_id);
-        voters.extend((change.get_change_type() == ConfChangeType::AddNode).then_some(ReplicaId(change.node_id)));
+        if change.get_change_type() == ConfChangeType::AddNode {
+            voters.push(ReplicaId(change.node_id));
+        }
     }
     // Only entries with writes have a time.
     entries.retain(|entry| entry.index > recovered.position.index && entry::time_of(entry).is_some());
     let position = Position { index, term, ..recovered.position };
     disk.run([DiskJob::Apply { entries, position, answer: false }], &mut Vec::new())?;
-    Ok(Some(Salvaged { rows: disk.shard().store().view()?, last: (term, index), voters, written_at }))
+    let rows = disk.shard().store().view()?;
+    Ok(Some(Salvaged { rows, last: (term, index), voters, written_at }))
 }

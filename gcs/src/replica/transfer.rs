@@ -112,14 +112,16 @@ impl Transfers {
     /// A view was taken. The previous one is dropped once its transfers end.
     pub(super) fn taken(&mut self, snapshot: u64, index: u64, effects: &mut Vec<ReplicaEffect>) {
         self.taking = false;
-        if let Some(before) = self.view.replace(Held { snapshot, index, idle: 0 }) {
+        let before = self.view.replace(Held { snapshot, index, idle: 0 });
+        if let Some(before) = before {
             self.drop_unused(before.snapshot, effects);
         }
     }
 
     fn drop_unused(&self, snapshot: u64, effects: &mut Vec<ReplicaEffect>) {
-        let used = self.outgoing.values().any(|transfer| transfer.snapshot == snapshot);
-        if !used && self.view.as_ref().is_none_or(|view| view.snapshot != snapshot) {
+        let is_being_sent = self.outgoing.values().any(|transfer| transfer.snapshot == snapshot);
+        let is_current = self.view.as_ref().is_some_and(|view| view.snapshot == snapshot);
+        if !is_being_sent && !is_current {
             effects.push(ReplicaEffect::Disk(DiskJob::DropSnapshot(snapshot)));
         }
     }
@@ -129,7 +131,8 @@ impl Transfers {
         let index = end.get_snapshot().get_metadata().index;
         let Some(view) = self.view.as_mut().filter(|view| view.index == index) else {
             self.end(to, effects);
-            return self.failed.push(Ended::Failed(to));
+            self.failed.push(Ended::Failed(to));
+            return;
         };
         view.idle = 0;
         let snapshot = view.snapshot;
@@ -140,7 +143,9 @@ impl Transfers {
             to,
             Outgoing { transfer, snapshot, end, number: 0, chunk: None, after: None, last: false, ticks: 0, again: 0 },
         );
-        if let Some(before) = before.filter(|before| before.snapshot != snapshot) {
+        if let Some(before) = before
+            && before.snapshot != snapshot
+        {
             self.drop_unused(before.snapshot, effects);
         }
         self.read(to, effects);
@@ -177,7 +182,7 @@ impl Transfers {
             sending.after = Some((*column, key.clone()));
         }
         sending.last = last;
-        let end = last.then(|| Box::new(sending.end.clone()));
+        let end = if last { Some(Box::new(sending.end.clone())) } else { None };
         let message = PeerMessage::Chunk { transfer, number: sending.number, rows, end };
         sending.chunk = Some(message.clone());
         sending.ticks = 0;
@@ -222,10 +227,14 @@ impl Transfers {
     /// The last log entry that no receiver of a snapshot needs. Zero while a view is being taken, since its index is still unknown.
     /// `matched` is the last entry that a replica is known to have.
     pub(super) fn spare(&self, matched: impl Fn(ReplicaId) -> u64) -> Option<u64> {
-        let view = self.view.as_ref().map(|view| view.index);
+        if self.taking {
+            return Some(0);
+        }
+        let sending = self.outgoing.values().map(Outgoing::index);
         let installing = self.installing.iter().filter(|(to, (index, _))| matched(**to) < *index);
-        let sent = self.outgoing.values().map(Outgoing::index).chain(installing.map(|(_, (index, _))| *index));
-        sent.chain(view).chain(self.taking.then_some(0)).min()
+        let installing = installing.map(|(_, (index, _))| *index);
+        let kept = self.view.iter().map(|view| view.index);
+        sending.chain(installing).chain(kept).min()
     }
 
     /// Counts down: repeats chunks or gives up, and drops an unused view. Returns whether the view was dropped.
@@ -251,17 +260,17 @@ impl Transfers {
             self.end(to, effects);
             ended.push(Ended::Failed(to));
         }
-        let idle = self.outgoing.is_empty();
-        match &mut self.view {
-            Some(view) if idle && view.idle < KEPT_TICKS => view.idle += 1,
-            Some(view) if idle => {
-                effects.push(ReplicaEffect::Disk(DiskJob::DropSnapshot(view.snapshot)));
-                self.view = None;
-                return true;
-            }
-            _ => {}
+        if !self.outgoing.is_empty() {
+            return false;
         }
-        false
+        let Some(view) = &mut self.view else { return false };
+        if view.idle < KEPT_TICKS {
+            view.idle += 1;
+            return false;
+        }
+        effects.push(ReplicaEffect::Disk(DiskJob::DropSnapshot(view.snapshot)));
+        self.view = None;
+        true
     }
 
     /// Ends all outgoing transfers: this replica no longer leads.
@@ -286,7 +295,7 @@ impl Transfers {
         if number == 0 && newer {
             self.incoming = Some(Incoming { from, transfer, next: 0, staged: 0, end: None });
         }
-        let known = self.incoming.as_mut().filter(|incoming| (incoming.from, incoming.transfer) == (from, transfer));
+        let known = self.incoming.as_mut().filter(|incoming| incoming.from == from && incoming.transfer == transfer);
         let Some(incoming) = known else {
             if number > 0 {
                 // This replica has restarted since the first chunk.
@@ -307,7 +316,10 @@ impl Transfers {
 
     /// The disk has staged a chunk. Returns the Raft message of the snapshot after the last one.
     pub(super) fn staged(&mut self, transfer: u64, number: u64, effects: &mut Vec<ReplicaEffect>) -> Option<Message> {
-        let incoming = self.incoming.as_mut().filter(|incoming| incoming.transfer == transfer)?;
+        let incoming = self.incoming.as_mut()?;
+        if incoming.transfer != transfer {
+            return None;
+        }
         incoming.staged = number + 1;
         effects.push(ReplicaEffect::Send { to: incoming.from, message: PeerMessage::ChunkStaged { transfer, number } });
         // The transfer itself is kept, to repeat a lost acknowledgement.

@@ -39,7 +39,8 @@ impl Change {
     /// # Errors
     /// [`RecordError`] if the row does not fit the table, or was written by a newer build.
     pub fn update(&self) -> Result<Option<Update>, RecordError> {
-        self.value.as_ref().map(|value| Update::decode(self.table, value)).transpose()
+        let Some(value) = &self.value else { return Ok(None) };
+        Update::decode(self.table, value).map(Some)
     }
 }
 
@@ -81,10 +82,12 @@ fn rows_from(store: &impl Store, mut from: u64, mut each: impl FnMut(u64, Vec<Ch
         for (key, value) in rows {
             let last = number_of(&key)?;
             let ChangedRow(changes) = record::decode(&value)?;
-            let corrupt = || ShardFailed::corrupt(Column::Changes, &key);
-            let first = last.checked_sub(changes.len() as u64).ok_or_else(corrupt)?.checked_add(1);
             // A row contains at least one change, and there is room for further numbers.
-            let first = first.filter(|first| *first <= last && last < COUNT_MAX).ok_or_else(corrupt)?;
+            let count = changes.len() as u64;
+            if count == 0 || count > last || last >= COUNT_MAX {
+                return Err(ShardFailed::corrupt(Column::Changes, &key));
+            }
+            let first = last - count + 1;
             from = last + 1;
             each(first, changes);
         }
@@ -98,15 +101,23 @@ impl ChangeLog {
     /// Loads the history in `store`. The next change gets the number `next`.
     pub(super) fn open(store: &impl Store, next: u64, len_max: u64) -> Result<Self, ShardFailed> {
         let mut rows = VecDeque::new();
-        rows_from(store, 0, |first, changes| rows.push_back((first, first + changes.len() as u64 - 1)))?;
-        if let Some((_, last)) = rows.back().filter(|(_, last)| *last >= next) {
+        rows_from(store, 0, |first, changes| {
+            let last = first + changes.len() as u64 - 1;
+            rows.push_back((first, last));
+        })?;
+        if let Some((_, last)) = rows.back()
+            && *last >= next
+        {
             return Err(ShardFailed::corrupt(Column::Changes, &keys::number(*last)));
         }
         Ok(Self { rows, next, len_max: len_max.max(1), pending: ChangedRow::default() })
     }
 
     fn first(&self) -> u64 {
-        self.rows.front().map_or(self.next - self.pending.0.len() as u64, |(first, _)| *first)
+        match self.rows.front() {
+            Some((first, _)) => *first,
+            None => self.next - self.pending.0.len() as u64,
+        }
     }
 
     /// The number of the last change. Zero before the first.
@@ -130,9 +141,13 @@ impl ChangeLog {
             return Ok(());
         }
         let last = self.last();
-        batch.put(Column::Changes, keys::number(last), record::encode(&pending)?);
-        self.rows.push_back((last + 1 - pending.0.len() as u64, last));
-        while let Some((_, end)) = self.rows.front().copied().filter(|(_, end)| last - end >= self.len_max) {
+        let row = record::encode(&pending)?;
+        batch.put(Column::Changes, keys::number(last), row);
+        let first = last + 1 - pending.0.len() as u64;
+        self.rows.push_back((first, last));
+        while let Some(&(_, end)) = self.rows.front()
+            && last - end >= self.len_max
+        {
             batch.delete(Column::Changes, keys::number(end));
             self.rows.pop_front();
         }
@@ -157,11 +172,12 @@ impl ChangeLog {
         let mut ordered: Vec<_> = last.into_iter().collect();
         ordered.sort_unstable_by_key(|(_, number)| *number);
         let table = filter.table;
-        let change = |(key, sequence): (Bytes, u64)| {
+        let mut changes = Vec::with_capacity(ordered.len());
+        for (key, sequence) in ordered {
             let value = store.get(table.column(), &key)?;
-            Ok(Change { sequence, table, key, value })
-        };
-        ordered.into_iter().map(change).collect()
+            changes.push(Change { sequence, table, key, value });
+        }
+        Ok(changes)
     }
 
     /// Checks that the index fits the rows.

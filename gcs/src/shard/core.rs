@@ -264,7 +264,8 @@ impl<S: Store> ShardCore<S> {
     /// As [`ShardCore::on_request`].
     pub fn on_tick(&mut self, now: Millis, effects: &mut Vec<Effect>) -> Result<(), ShardFailed> {
         self.guarded(|core| {
-            for (key, value) in core.store.scan(Column::Leases, b"", b"", usize::MAX)? {
+            let leases = core.store.scan(Column::Leases, b"", b"", usize::MAX)?;
+            for (key, value) in leases {
                 let Lease { until } = record::decode(&value)?;
                 let id = key.as_ref().try_into().map_err(|_| ShardFailed::corrupt(Column::Leases, &key))?;
                 if until < now {
@@ -341,7 +342,9 @@ impl<S: Store> ShardCore<S> {
                         state.applied += 1;
                         let remembered = Remembered { applied: state.applied, outcome };
                         let outcome = remembered.outcome.clone().map_err(RequestError::Refused);
-                        if !matches!((&write, &outcome), (Write::Node(NodeWrite::Heartbeat { .. }), Ok(_))) {
+                        let is_accepted_heartbeat =
+                            matches!(write, Write::Node(NodeWrite::Heartbeat { .. })) && outcome.is_ok();
+                        if !is_accepted_heartbeat {
                             self.requests.remember(client, request, remembered);
                         }
                         (outcome, Order::AfterDurable(state.applied))
@@ -354,11 +357,13 @@ impl<S: Store> ShardCore<S> {
         }
         let (mut batch, _) = txn.finish();
         if let Some(changed) = &mut self.changed_values {
-            changed.extend(batch.ops().iter().filter(|op| op.column() == Column::KeyValue).map(|op| op.key().clone()));
+            let value_ops = batch.ops().iter().filter(|op| op.column() == Column::KeyValue);
+            changed.extend(value_ops.map(|op| op.key().clone()));
         }
         if state.applied > self.applied {
             let counters = Counters { applied: state.applied, next_change: self.changes.last() + 1 };
-            batch.put(Column::Meta, COUNTERS, record::encode(&counters)?);
+            let row = record::encode(&counters)?;
+            batch.put(Column::Meta, COUNTERS, row);
         }
         batch.append(own);
         if !batch.is_empty() {
@@ -370,9 +375,9 @@ impl<S: Store> ShardCore<S> {
         effects.append(&mut state.replies);
         let order = self.order();
         for (change, subscribers) in state.changes {
-            let notify =
-                |(client, subscription)| Effect::Notify { client, subscription, change: change.clone(), order };
-            effects.extend(subscribers.into_iter().map(notify));
+            for (client, subscription) in subscribers {
+                effects.push(Effect::Notify { client, subscription, change: change.clone(), order });
+            }
         }
         Ok(())
     }

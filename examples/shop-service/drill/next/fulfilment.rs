@@ -20,12 +20,14 @@ pub async fn fulfil(mut steps: Steps, order: Order) -> Result<Stage, StepError> 
     let cancellable = steps.clone();
     let steps = steps.shielded();
 
-    if !steps.idempotent().run("reserve", |_| Stock::of(&order.product).reserve(order.count)).await? {
+    let is_reserved = steps.idempotent().run("reserve", |_| Stock::of(&order.product).reserve(order.count)).await?;
+    if !is_reserved {
         return steps.run("sold out", |_| record(&order, Stage::SoldOut)).await;
     }
 
     let payment = |cents| Payment { order: order.id.clone(), card: order.card.clone(), cents };
-    if !steps.run("charge", |key| pay(key, payment(order.cents))).await? {
+    let is_charged = steps.run("charge", |key| pay(key, payment(order.cents))).await?;
+    if !is_charged {
         return steps.run("declined", |_| record(&order, Stage::Declined)).await;
     }
     steps.run("paid", |_| record(&order, Stage::Paid)).await?;
@@ -37,9 +39,17 @@ pub async fn fulfil(mut steps: Steps, order: Order) -> Result<Stage, StepError> 
         return steps.run("ship", |_| record(&order, Stage::Shipped)).await;
     }
 
-    let refund = async |key| pay(key, payment(-order.cents)).await?.then_some(()).ok_or("it is declined".to_owned());
+    let refund = async |key| {
+        let is_accepted = pay(key, payment(-order.cents)).await?;
+        if is_accepted {
+            Ok(())
+        } else {
+            Err("it is declined".to_owned())
+        }
+    };
     let restock = |_| Stock::of(&order.product).tell().release(order.count);
     let (refunded, restocked) = futures::join!(steps.run("refund", refund), steps.run("restock", restock));
-    refunded.and(restocked)?;
+    refunded?;
+    restocked?;
     steps.run("refunded", |_| record(&order, Stage::Refunded)).await
 }

@@ -6,7 +6,7 @@ use crate::subscription::{unpaid, Subscription, FEE_CENTS};
 
 pub(crate) fn subscriptions() -> Table<Subscription> {
     Table::new("subscriptions")
-        .column("owed_cents", |own| FEE_CENTS * unpaid(own).count() as i64)
-        .column("unpaid_since", |own| unpaid(own).map(|invoice| invoice.issued).min())
-        .column("invoices", |own| own.invoices().len())
+        .column("owed_cents", |subscription| FEE_CENTS * unpaid(subscription).count() as i64)
+        .column("unpaid_since", |subscription| unpaid(subscription).map(|invoice| invoice.issued).min())
+        .column("invoices", |subscription| subscription.invoices().len())
 }

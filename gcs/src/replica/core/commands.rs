@@ -58,7 +58,8 @@ impl ReplicaCore {
             }
             MembershipChange::Remove(id) if *id == self.config.id => return Err(MembershipError::Leader),
             MembershipChange::Remove(id) => {
-                if addresses.remove(id).is_none() {
+                let former_address = addresses.remove(id);
+                if former_address.is_none() {
                     return Err(MembershipError::Invalid("it is not a member"));
                 }
                 (ConfChangeType::RemoveNode, id)
@@ -82,8 +83,12 @@ impl ReplicaCore {
         let raft = &self.raw.raft;
         let others = self.position.members.voters.iter().copied().filter(|id| *id != self.config.id.0);
         let matched = |id: &u64| raft.prs().get(*id).map_or(0, |progress| progress.matched);
-        if let Some(to) = to.map(|to| to.0).or_else(|| others.max_by_key(matched)) {
-            self.raw.transfer_leader(to);
+        let successor = match to {
+            Some(to) => Some(to.0),
+            None => others.max_by_key(matched),
+        };
+        if let Some(successor) = successor {
+            self.raw.transfer_leader(successor);
         }
     }
 

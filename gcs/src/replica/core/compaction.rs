@@ -9,7 +9,7 @@
 use raft::ProgressState;
 
 use super::ReplicaCore;
-use crate::replica::{DiskJob, ReplicaEffect};
+use crate::replica::{DiskJob, ReplicaEffect, ReplicaId};
 
 /// The size of a log with entries for other replicas, in relation to its usual size.
 const HELD_FACTOR: usize = 16;
@@ -22,9 +22,16 @@ impl ReplicaCore {
         if log.len() <= config.log_entries_max && log.bytes() <= config.log_bytes_max {
             return;
         }
-        let index = (log.first() + log.len() as u64 / 2).min(self.applied);
-        let is_held = || self.spare().is_some_and(|spare| spare < index);
-        if index < log.first() || (log.bytes() <= HELD_FACTOR * config.log_bytes_max && is_held()) {
+        let middle = log.first() + log.len() as u64 / 2;
+        let index = middle.min(self.applied);
+        if index < log.first() {
+            return;
+        }
+        let may_hold_entries = log.bytes() <= HELD_FACTOR * config.log_bytes_max;
+        if may_hold_entries
+            && let Some(spare) = self.spare()
+            && spare < index
+        {
             return;
         }
         if let Some(term) = self.raw.mut_store().compact(index) {
@@ -36,19 +43,27 @@ impl ReplicaCore {
     fn spare(&self) -> Option<u64> {
         let first = self.raw.store().first();
         let replicas = self.raw.raft.prs();
-        let of_snapshots = self.transfers.spare(|to| replicas.get(to.0).map_or(u64::MAX, |progress| progress.matched));
-        let follows = |id: u64| id != self.config.id.0 && !self.leadership.is_silent(id, self.config.election_ticks);
-        let of_followers =
-            replicas.iter().filter(|(id, _)| self.leads() && follows(**id)).filter_map(|(_, progress)| {
-                match progress.state {
-                    ProgressState::Replicate => Some(progress.matched),
-                    // Raft sends the entry `next_idx` next, and lowers the index if the replica lacks the one before it.
-                    ProgressState::Probe => Some(progress.next_idx.saturating_sub(1)),
-                    ProgressState::Snapshot => None,
-                }
-            });
-        // A replica that needs entries from before the log gets a snapshot.
-        of_followers.filter(|index| *index + 1 >= first).chain(of_snapshots).min()
+        let matched = |to: ReplicaId| replicas.get(to.0).map_or(u64::MAX, |progress| progress.matched);
+        let mut spare = self.transfers.spare(matched);
+        if !self.leads() {
+            return spare;
+        }
+        for (&id, progress) in replicas.iter() {
+            if id == self.config.id.0 || self.leadership.is_silent(id, self.config.election_ticks) {
+                continue;
+            }
+            let index = match progress.state {
+                ProgressState::Replicate => progress.matched,
+                // Raft sends the entry `next_idx` next, and lowers the index if the replica lacks the one before it.
+                ProgressState::Probe => progress.next_idx.saturating_sub(1),
+                ProgressState::Snapshot => continue,
+            };
+            let needs_snapshot = index + 1 < first;
+            if !needs_snapshot && spare.is_none_or(|lowest| index < lowest) {
+                spare = Some(index);
+            }
+        }
+        spare
     }
 }
 

@@ -79,7 +79,12 @@ impl ReplicaCore {
         self.elections.out = SortedSet::from([peer.0]);
         self.elections.stands_in = None;
         self.stand_in_turn();
-        for (_, (_, message)) in std::mem::take(&mut self.elections.early) {
+        self.process_early_requests();
+    }
+
+    fn process_early_requests(&mut self) {
+        let early = std::mem::take(&mut self.elections.early);
+        for (_ticks, message) in early.into_values() {
             self.on_candidate(message);
         }
     }
@@ -88,26 +93,32 @@ impl ReplicaCore {
     pub(super) fn on_candidate(&mut self, message: Message) {
         let raft = &self.raw.raft;
         let from = message.from;
-        let real = message.get_msg_type() == MessageType::MsgRequestVote;
-        let newer = message.term > raft.term;
+        let is_real_vote = message.get_msg_type() == MessageType::MsgRequestVote;
+        let has_newer_term = message.term > raft.term;
         // A candidate by leadership transfer sets the context. Its request is never delayed.
-        if newer && self.in_lease() && message.context.is_empty() {
+        if has_newer_term && self.in_lease() && message.context.is_empty() {
             if raft.state == StateRole::Follower && self.position.members.voters.contains(&from) {
                 self.elections.early.insert(from, (EARLY_TICKS, message));
             }
             return;
         }
         let leader = raft.leader_id;
-        let asked = message.term;
+        let requested_term = message.term;
         let lags = !raft.raft_log.is_up_to_date(message.index, message.log_term);
-        if self.raw.step(message).is_err() || !newer {
+        let stepped = self.raw.step(message);
+        if stepped.is_err() || !has_newer_term {
             return;
         }
         let raft = &self.raw.raft;
+        let has_granted_vote = is_real_vote && raft.term == requested_term && raft.vote == from;
         if lags && raft.state == StateRole::Follower {
-            self.elections.out.extend([from, leader].into_iter().filter(|id| *id != raft::INVALID_ID));
+            for id in [from, leader] {
+                if id != raft::INVALID_ID {
+                    self.elections.out.insert(id);
+                }
+            }
             self.stand_in_turn();
-        } else if real && raft.term == asked && raft.vote == from {
+        } else if has_granted_vote {
             // If that replica neither wins nor ends, the election timeout decides.
             self.elections.stands_in = None;
         }
@@ -116,8 +127,9 @@ impl ReplicaCore {
     /// Stands at once, or after the replicas of lower ids that can win.
     fn stand_in_turn(&mut self) {
         let me = self.config.id.0;
-        let may_win = |id: &&u64| **id < me && !self.elections.out.contains(id);
-        let turn = RANK_TICKS * self.position.members.voters.iter().filter(may_win).count();
+        let voters = &self.position.members.voters;
+        let rank = voters.iter().filter(|&&id| id < me && !self.elections.out.contains(&id)).count();
+        let turn = RANK_TICKS * rank;
         if turn == 0 {
             self.elections.stands_in = None;
             self.campaign();
@@ -138,16 +150,15 @@ impl ReplicaCore {
             });
             return;
         }
-        self.elections.stands_in = match self.elections.stands_in {
+        match self.elections.stands_in {
             Some(0) => {
                 self.campaign();
-                None
+                self.elections.stands_in = None;
             }
-            ticks => ticks.map(|ticks| ticks - 1),
-        };
-        for (_, (_, message)) in std::mem::take(&mut self.elections.early) {
-            self.on_candidate(message);
+            Some(ticks) => self.elections.stands_in = Some(ticks - 1),
+            None => {}
         }
+        self.process_early_requests();
     }
 
     /// Whether Raft still withholds its vote, because it received a message of the leader within the election timeout.

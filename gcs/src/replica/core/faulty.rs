@@ -53,14 +53,11 @@ impl ReplicaCore {
     /// The last entry that a majority has, of any term.
     fn counted(&self) -> u64 {
         let progress = self.raw.raft.prs();
-        let mut matched: Vec<u64> = self
-            .position
-            .members
-            .voters
-            .iter()
-            .map(|id| progress.get(*id).map_or(0, |progress| progress.matched))
-            .collect();
+        let voters = &self.position.members.voters;
+        let mut matched: Vec<u64> =
+            voters.iter().map(|id| progress.get(*id).map_or(0, |progress| progress.matched)).collect();
         matched.sort_unstable();
-        matched.get((matched.len().max(1) - 1) / 2).copied().unwrap_or(0)
+        let lower_median = matched.len().saturating_sub(1) / 2;
+        matched.get(lower_median).copied().unwrap_or(0)
     }
 }

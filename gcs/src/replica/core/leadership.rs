@@ -33,9 +33,9 @@ impl Leadership {
         self.leads
     }
 
-    /// Raft's present view. If it is new, returns whether this replica has led until now and does not any more.
+    /// Records the leader that Raft reports. Returns `None` if nothing has changed, otherwise whether this replica has lost the leadership.
     pub(super) fn on_leader(&mut self, now: Millis, leader: Option<ReplicaId>, leads: bool) -> Option<bool> {
-        if (leader, leads) == (self.leader, self.leads) {
+        if leader == self.leader && leads == self.leads {
             return None;
         }
         let led = self.leads && !leads;

@@ -123,14 +123,19 @@ impl Reads {
         if self.confirming.len() >= ROUNDS_MAX || !self.waiting.iter().any(|(after, _)| *after <= proposed) {
             return None;
         }
-        let (now, later) = std::mem::take(&mut self.waiting).into_iter().partition(|(after, _)| *after <= proposed);
+        let (reads, later): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.waiting).into_iter().partition(|(after, _)| *after <= proposed);
         self.waiting = later;
-        let now: Vec<(u64, PendingRead)> = now;
-        let after = now.iter().map(|(after, _)| *after).max().unwrap_or(0);
-        let entry = self.written.entries.iter().find(|(last, _)| *last >= after).filter(|_| after > 0);
-        let needed = entry.map_or(0, |(_, index)| *index);
+        let last_write = reads.iter().map(|(after, _)| *after).max().unwrap_or(0);
+        let mut needed = 0;
+        if last_write > 0
+            && let Some((_, index)) = self.written.entries.iter().find(|(last, _)| *last >= last_write)
+        {
+            needed = *index;
+        }
+        let reads = reads.into_iter().map(|(_, asked)| asked).collect();
         self.rounds += 1;
-        self.confirming.insert(self.rounds, (needed, now.into_iter().map(|(_, asked)| asked).collect()));
+        self.confirming.insert(self.rounds, (needed, reads));
         Some(self.rounds)
     }
 
@@ -150,8 +155,8 @@ impl Reads {
     /// Removes and returns the reads that the rows can answer, once the disk was told to apply up to `index`.
     pub(super) fn take_ready(&mut self, index: u64) -> Vec<PendingRead> {
         let mut ready = Vec::new();
-        while self.confirmed.front().is_some_and(|(needed, _)| *needed <= index) {
-            ready.extend(self.confirmed.pop_front().map(|(_, asked)| asked).unwrap_or_default());
+        while let Some((_, asked)) = self.confirmed.pop_front_if(|(needed, _)| *needed <= index) {
+            ready.extend(asked);
         }
         self.len -= ready.len();
         ready
@@ -160,7 +165,8 @@ impl Reads {
     /// Removes and returns all reads.
     pub(super) fn take_all(&mut self) -> Vec<PendingRead> {
         let mut all: Vec<PendingRead> = self.confirmed.drain(..).flat_map(|(_, asked)| asked).collect();
-        all.extend(std::mem::take(&mut self.confirming).into_values().flat_map(|(_, asked)| asked));
+        let confirming = std::mem::take(&mut self.confirming);
+        all.extend(confirming.into_values().flat_map(|(_, asked)| asked));
         all.extend(self.waiting.drain(..).map(|(_, asked)| asked));
         self.len = 0;
         self.written = Written::default();
@@ -175,9 +181,9 @@ impl Reads {
         for (_, asked) in &mut self.confirmed {
             asked.retain(&keep);
         }
-        self.len = self.waiting.len()
-            + self.confirming.values().map(|(_, asked)| asked.len()).sum::<usize>()
-            + self.confirmed.iter().map(|(_, asked)| asked.len()).sum::<usize>();
+        let confirming: usize = self.confirming.values().map(|(_, asked)| asked.len()).sum();
+        let confirmed: usize = self.confirmed.iter().map(|(_, asked)| asked.len()).sum();
+        self.len = self.waiting.len() + confirming + confirmed;
     }
 
     pub(super) fn forget(&mut self, client: ClientId) {
@@ -186,6 +192,9 @@ impl Reads {
 
     pub(super) fn forget_subscription(&mut self, client: ClientId, subscription: SubscriptionId) {
         let ended = (client, subscription);
-        self.retain(|asked| !matches!(asked, PendingRead::Subscribe { client, subscription, .. } if (*client, *subscription) == ended));
+        self.retain(|asked| match asked {
+            PendingRead::Subscribe { client, subscription, .. } => (*client, *subscription) != ended,
+            PendingRead::Read { .. } => true,
+        });
     }
 }

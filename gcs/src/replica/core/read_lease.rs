@@ -39,9 +39,16 @@ impl Round {
     }
 
     pub(super) fn decode(context: &[u8]) -> Option<Self> {
-        let number = |at: usize| Some(u64::from_be_bytes(*context.get(8 * at..)?.first_chunk()?));
-        let lease_ms = u16::from_be_bytes(*context.get(24..)?.first_chunk()?);
-        Some(Self { term: number(0)?, number: number(1)?, began: Millis(number(2)?), lease_ms })
+        let (term, rest) = context.split_first_chunk()?;
+        let (number, rest) = rest.split_first_chunk()?;
+        let (began, rest) = rest.split_first_chunk()?;
+        let lease_ms = rest.first_chunk()?;
+        Some(Self {
+            term: u64::from_be_bytes(*term),
+            number: u64::from_be_bytes(*number),
+            began: Millis(u64::from_be_bytes(*began)),
+            lease_ms: u16::from_be_bytes(*lease_ms),
+        })
     }
 }
 
@@ -58,7 +65,8 @@ impl ReadLease {
     /// A majority has answered this round.
     pub(super) fn on_confirmed(&mut self, round: &Round) {
         let until = round.began.after(round.lease_ms.into());
-        if round.lease_ms > 0 && (round.term, until) > (self.term, self.until) {
+        let is_later = (round.term, until) > (self.term, self.until);
+        if round.lease_ms > 0 && is_later {
             self.term = round.term;
             self.until = until;
         }
@@ -106,9 +114,13 @@ impl Promise {
 
     /// The timer for a new promise.
     pub(super) fn take_timer(&mut self) -> Option<ReplicaEffect> {
+        if !self.needs_timer {
+            return None;
+        }
+        self.needs_timer = false;
         // One millisecond for the resolution of the leader's clock, and a quarter for its rate.
         let after_ms = ((u64::from(self.lease_ms) + 1) * 5).div_ceil(4);
-        std::mem::take(&mut self.needs_timer).then_some(ReplicaEffect::Timer { number: self.number, after_ms })
+        Some(ReplicaEffect::Timer { number: self.number, after_ms })
     }
 }
 
@@ -126,10 +138,10 @@ impl ReplicaCore {
     }
 
     pub(super) fn on_heartbeat(&mut self, message: Message) {
-        let round = Round::decode(&message.context).filter(|_| message.term >= self.raw.raft.term);
+        let gives_promise = message.term >= self.raw.raft.term;
         #[cfg(any(test, feature = "suite"))]
-        let round = round.filter(|_| !self.has_fault(crate::replica::Fault::VoteDuringLease));
-        if let Some(round) = round {
+        let gives_promise = gives_promise && !self.has_fault(crate::replica::Fault::VoteDuringLease);
+        if gives_promise && let Some(round) = Round::decode(&message.context) {
             self.elections.promise.give(round.lease_ms);
         }
         // A message that Raft refuses counts as lost.
@@ -152,7 +164,8 @@ impl ReplicaCore {
         let began = self.clock.now();
         let lease_ms = self.config.read_lease_ms;
         self.reads.lease.renews_at = began.after(lease_ms.div_ceil(2).into());
-        self.raw.read_index(Round { term: self.raw.raft.term, number, began, lease_ms }.encode());
+        let round = Round { term: self.raw.raft.term, number, began, lease_ms };
+        self.raw.read_index(round.encode());
     }
 }
 

@@ -52,8 +52,11 @@ impl ReplicaCore {
     /// # Errors
     /// [`ReplicaFailed`] if the replica must stop. Effects that were added before remain valid.
     pub fn poll(&mut self, effects: &mut Vec<ReplicaEffect>) -> Result<(), ReplicaFailed> {
-        let polled = self.failure.take().map_or_else(|| self.drain(effects), Err);
-        self.failure = polled.is_err().then_some(ReplicaFailed::Stopped);
+        let polled = match self.failure.take() {
+            Some(failure) => Err(failure),
+            None => self.drain(effects),
+        };
+        self.failure = if polled.is_err() { Some(ReplicaFailed::Stopped) } else { None };
         polled
     }
 
@@ -72,7 +75,9 @@ impl ReplicaCore {
             self.tell_of_leader(effects);
         }
         self.answer_reads(effects);
-        effects.extend(self.elections.promise.take_timer());
+        if let Some(timer) = self.elections.promise.take_timer() {
+            effects.push(timer);
+        }
         if self.raw.store().take_snapshot_wanted() {
             self.transfers.want(effects);
         }
@@ -81,13 +86,14 @@ impl ReplicaCore {
 
     /// Proposes the next entry: the writes that arrived during the last log write.
     fn propose(&mut self) -> Result<(), ReplicaFailed> {
-        while self.leads() && !self.writes.is_empty() && !self.pending.iter().any(|pending| pending.entries > 0) {
-            let room = self.raw.raft.lead_transferee.is_none();
-            if !room {
+        while self.leads() && !self.writes.is_empty() && !self.is_writing_entries() {
+            let is_transferring_leadership = self.raw.raft.lead_transferee.is_some();
+            if is_transferring_leadership {
                 return Ok(());
             }
             let Some((taken, data)) = self.encode_batch()? else { return Ok(()) };
-            if self.raw.propose(Vec::new(), data).is_err() {
+            let proposed = self.raw.propose(Vec::new(), data);
+            if proposed.is_err() {
                 // Too many entries are uncommitted, because there is no majority. The writes wait; once their number reaches its
                 // limit, clients get `Busy`.
                 return Ok(());
@@ -100,6 +106,10 @@ impl ReplicaCore {
             }
         }
         Ok(())
+    }
+
+    fn is_writing_entries(&self) -> bool {
+        self.pending.iter().any(|pending| pending.entries > 0)
     }
 
     /// Encodes the next entry, and returns how many of the oldest writes it contains. They stay in the queue for now.
@@ -118,7 +128,8 @@ impl ReplicaCore {
         }
         let now = self.clock.next_entry();
         let proposal = Proposal { now, writes: self.writes.iter().take(take).cloned().collect() };
-        Ok(Some((take, proposal.encode()?)))
+        let data = proposal.encode()?;
+        Ok(Some((take, data)))
     }
 
     fn begin_reads(&mut self) {
@@ -145,14 +156,16 @@ impl ReplicaCore {
         let number = ready.number();
         let must_sync = ready.must_sync();
         let mut held = ready.take_persisted_messages();
-        if self.pending.front().is_none_or(|oldest| oldest.ticks < STALL_TIMEOUTS * self.config.election_ticks) {
+        let is_stalled =
+            self.pending.front().is_some_and(|oldest| oldest.ticks >= STALL_TIMEOUTS * self.config.election_ticks);
+        if !is_stalled {
             let answers = held.extract_if(.., |message| message.get_msg_type() == MessageType::MsgHeartbeatResponse);
             self.send(answers.collect(), effects);
         }
         #[cfg(any(test, feature = "suite"))]
         self.send_too_early(&mut held, effects);
         let entries = ready.take_entries();
-        let snapshot = Some(ready.snapshot().clone()).filter(|snapshot| !snapshot.is_empty());
+        let snapshot = if ready.snapshot().is_empty() { None } else { Some(ready.snapshot().clone()) };
         let hard_state = ready.hs().cloned();
         let committed = ready.take_committed_entries();
         let reads = ready.take_read_states();
@@ -164,18 +177,14 @@ impl ReplicaCore {
         }
         let persist = self.remember(hard_state, entries, snapshot, (number, must_sync))?;
         self.raw.advance_append_async(ready);
-        let pending = Pending {
-            number,
-            persisted: persist.is_none(),
-            entries: match &persist {
-                Some(DiskJob::Append { entries, .. }) => entries.len(),
-                _ => 0,
-            },
-            ticks: 0,
-            held,
+        let entries = match &persist {
+            Some(DiskJob::Append { entries, .. }) => entries.len(),
+            _ => 0,
         };
-        self.pending.push_back(pending);
-        effects.extend(persist.map(ReplicaEffect::Disk));
+        self.pending.push_back(Pending { number, persisted: persist.is_none(), entries, ticks: 0, held });
+        if let Some(job) = persist {
+            effects.push(ReplicaEffect::Disk(job));
+        }
         self.release(effects);
         self.apply(committed, effects)?;
         #[cfg(any(test, feature = "suite"))]
@@ -201,11 +210,12 @@ impl ReplicaCore {
         }
         if let Some(snapshot) = snapshot {
             let metadata = snapshot.get_metadata();
+            let addresses = unpack_addresses(&snapshot.data)?;
             let position = Position {
                 index: metadata.index,
                 term: metadata.term,
                 members: metadata.get_conf_state().clone(),
-                addresses: unpack_addresses(&snapshot.data)?,
+                addresses,
             };
             log.restart(position.index, position.term, position.members.clone());
             log.append(&entries);
@@ -214,14 +224,18 @@ impl ReplicaCore {
         }
         log.append(&entries);
         // The commit index alone need not be stored: the leader sends it again.
-        let keep = must_sync || !entries.is_empty();
-        let hard_state = if keep { Some(log.initial_state()?.hard_state) } else { None };
-        Ok(keep.then_some(DiskJob::Append { ticket, hard_state, entries, must_sync }))
+        if !must_sync && entries.is_empty() {
+            return Ok(None);
+        }
+        let hard_state = log.initial_state()?.hard_state;
+        Ok(Some(DiskJob::Append { ticket, hard_state: Some(hard_state), entries, must_sync }))
     }
 
     pub(super) fn on_persisted(&mut self, ticket: u64, effects: &mut Vec<ReplicaEffect>) {
         for pending in &mut self.pending {
-            pending.persisted |= pending.number <= ticket;
+            if pending.number <= ticket {
+                pending.persisted = true;
+            }
         }
         self.release(effects);
     }
@@ -229,8 +243,7 @@ impl ReplicaCore {
     /// Sends messages once their entries and votes are durable, in order.
     fn release(&mut self, effects: &mut Vec<ReplicaEffect>) {
         let mut last = None;
-        while self.pending.front().is_some_and(|pending| pending.persisted) {
-            let Some(pending) = self.pending.pop_front() else { break };
+        while let Some(pending) = self.pending.pop_front_if(|pending| pending.persisted) {
             last = Some(pending.number);
             self.work.entries += pending.entries as u64;
             self.send(pending.held, effects);
@@ -328,7 +341,10 @@ impl ReplicaCore {
 
     fn tell_of_leader(&mut self, effects: &mut Vec<ReplicaEffect>) {
         let raft = &self.raw.raft;
-        let leader = Some(raft.leader_id).filter(|id| *id != raft::INVALID_ID).map(ReplicaId);
+        let leader = match raft.leader_id {
+            raft::INVALID_ID => None,
+            id => Some(ReplicaId(id)),
+        };
         let leads = self.leads();
         let Some(led) = self.leadership.on_leader(self.clock.now(), leader, leads) else { return };
         if led {
@@ -344,14 +360,15 @@ impl ReplicaCore {
             effects.push(ReplicaEffect::Refuse { client, request, error: RequestError::NotLeader { leader } });
         }
         for asked in self.reads.take_all() {
-            effects.push(match asked {
+            let refusal = match asked {
                 PendingRead::Read { client, request, .. } => {
                     ReplicaEffect::Refuse { client, request, error: RequestError::NotLeader { leader } }
                 }
                 PendingRead::Subscribe { client, subscription, .. } => {
                     ReplicaEffect::RefuseSubscription { client, subscription }
                 }
-            });
+            };
+            effects.push(refusal);
         }
         self.transfers.stop_sending(effects);
         effects.push(ReplicaEffect::Disk(DiskJob::EndSubscriptions));

@@ -13,21 +13,21 @@ pub struct ReplicaStatus {
     pub leader: Option<ReplicaId>,
     /// Whether this replica leads.
     pub leads: bool,
-    /// The last entry in the log, the last committed one, and the last one that the disk has applied.
+    /// The last entry in the log.
     pub last: u64,
-    /// See `last`.
+    /// The last committed entry.
     pub committed: u64,
-    /// See `last`.
+    /// The last entry that the disk has applied.
     pub applied: u64,
-    /// Entries of the log in memory, and their size.
+    /// The number of log entries in memory.
     pub log_entries: usize,
-    /// See `log_entries`.
+    /// The size of the log entries in memory.
     pub log_bytes: usize,
-    /// Writes that are not in an entry yet.
+    /// Writes that are not in an entry yet, and reads that wait at the leader.
     pub waiting: usize,
-    /// The members with a vote, and those without.
+    /// The members with a vote.
     pub voters: Vec<ReplicaId>,
-    /// See `voters`.
+    /// The members without a vote.
     pub learners: Vec<ReplicaId>,
     /// At the leader: the last log index that each replica is known to have.
     pub matched: Vec<(ReplicaId, u64)>,
@@ -41,9 +41,15 @@ pub struct ReplicaStatus {
 /// those of the leader's [`ReplicaStatus`].
 #[must_use]
 pub fn can_spare(leaving: ReplicaId, voters: &[ReplicaId], matched: &[(ReplicaId, u64)], committed: u64) -> bool {
-    let others = || voters.iter().filter(|voter| **voter != leaving);
-    let is_current = |voter: &&ReplicaId| matched.iter().any(|(id, index)| id == *voter && *index >= committed);
-    others().filter(is_current).count() > others().count() / 2
+    let mut others = 0;
+    let mut current = 0;
+    for voter in voters.iter().filter(|voter| **voter != leaving) {
+        others += 1;
+        if matched.iter().any(|(id, index)| id == voter && *index >= committed) {
+            current += 1;
+        }
+    }
+    current > others / 2
 }
 
 /// Counters of a replica since it was opened.
@@ -65,9 +71,10 @@ impl ReplicaCore {
         let ids = |ids: &[u64]| ids.iter().copied().map(ReplicaId).collect();
         let mut matched: Vec<_> = raft.prs().iter().map(|(id, progress)| (ReplicaId(*id), progress.matched)).collect();
         matched.sort_unstable();
-        let is_silent = |(id, _): &(ReplicaId, u64)| self.leadership.is_silent(id.0, self.config.election_ticks);
+        let replicas = matched.iter().map(|(id, _)| *id);
+        let silent = replicas.filter(|id| self.leadership.is_silent(id.0, self.config.election_ticks)).collect();
         ReplicaStatus {
-            silent: matched.iter().filter(|replica| is_silent(replica)).map(|(id, _)| *id).collect(),
+            silent,
             id: self.config.id,
             term: raft.term,
             leader: self.leadership.leader(),

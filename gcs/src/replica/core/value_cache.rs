@@ -41,13 +41,15 @@ impl ValueCache {
         }
         self.row.clear();
         keys::put_scoped(namespace, key, &mut self.row);
-        let (_, value) = self.sets[set_of(&self.row)].iter().find(|(row, _)| *row == self.row)?;
+        let set = &self.sets[set_of(&self.row)];
+        let (_, value) = set.iter().find(|(row, _)| *row == self.row)?;
         Some(Reply::Value(value.clone()))
     }
 
     pub(super) fn insert(&mut self, row: Bytes, value: Option<Bytes>) {
         self.remove(&row);
-        if row.len() + value.as_ref().map_or(0, Bytes::len) > ROW_BYTES_MAX {
+        let value_bytes = value.as_ref().map_or(0, Bytes::len);
+        if row.len() + value_bytes > ROW_BYTES_MAX {
             return;
         }
         self.sets.resize_with(SETS, Vec::new);

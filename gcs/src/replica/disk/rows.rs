@@ -49,7 +49,8 @@ pub(super) fn encode<R: record::Record>(row: &R) -> Result<Bytes, ReplicaFailed>
 }
 
 pub(super) fn hard_state_row(hard_state: &HardState) -> Result<Bytes, ReplicaFailed> {
-    Ok(Bytes::from(hard_state.write_to_bytes().map_err(|error| damaged(error.to_string()))?))
+    let bytes = hard_state.write_to_bytes().map_err(|error| damaged(error.to_string()))?;
+    Ok(Bytes::from(bytes))
 }
 
 pub(super) fn position_row(position: &Position) -> Result<Bytes, ReplicaFailed> {
@@ -74,10 +75,13 @@ pub(super) fn begin<S: Store>(store: &mut S, bootstrap: &Bootstrap) -> Result<()
     };
     hard_state.term = at;
     hard_state.commit = at;
+    let hard_state = hard_state_row(&hard_state)?;
+    let truncated = encode(&Truncated { index: at, term: at })?;
+    let position = position_row(&Position { index: at, term: at, members, addresses })?;
     let mut batch = Batch::new();
-    batch.put(Column::Raft, HARD_STATE, hard_state_row(&hard_state)?);
-    batch.put(Column::Raft, TRUNCATED, encode(&Truncated { index: at, term: at })?);
-    batch.put(Column::Raft, POSITION, position_row(&Position { index: at, term: at, members, addresses })?);
+    batch.put(Column::Raft, HARD_STATE, hard_state);
+    batch.put(Column::Raft, TRUNCATED, truncated);
+    batch.put(Column::Raft, POSITION, position);
     store.apply(batch)?;
     store.sync()?;
     Ok(())
@@ -89,10 +93,12 @@ fn own_row<S: Store>(store: &S, key: &[u8], name: &str) -> Result<Bytes, Replica
 
 pub(super) fn recover<S: Store>(store: &S) -> Result<Recovered, ReplicaFailed> {
     let unreadable = |error: record::RecordError| damaged(error.to_string());
-    let row: PositionRow = record::decode(&own_row(store, POSITION, "position")?).map_err(unreadable)?;
-    let truncated: Truncated = record::decode(&own_row(store, TRUNCATED, "truncated")?).map_err(unreadable)?;
-    let mut hard_state =
-        parse::<HardState>(&own_row(store, HARD_STATE, "hard_state")?).map_err(|error| damaged(error.to_string()))?;
+    let bytes = own_row(store, POSITION, "position")?;
+    let row: PositionRow = record::decode(&bytes).map_err(unreadable)?;
+    let bytes = own_row(store, TRUNCATED, "truncated")?;
+    let truncated: Truncated = record::decode(&bytes).map_err(unreadable)?;
+    let bytes = own_row(store, HARD_STATE, "hard_state")?;
+    let mut hard_state = parse::<HardState>(&bytes).map_err(|error| damaged(error.to_string()))?;
     let members = parse::<ConfState>(&row.members).map_err(|error| damaged(error.to_string()))?;
     if !may_be(&members) {
         return Err(damaged(format!("invalid members: {members:?}")));
@@ -129,8 +135,9 @@ fn may_be(members: &ConfState) -> bool {
     let voters = &members.voters;
     let learners = &members.learners;
     let ids: SortedSet<u64> = voters.iter().chain(learners).copied().collect();
-    let in_between = members.auto_leave || !members.voters_outgoing.is_empty() || !members.learners_next.is_empty();
-    !in_between && !ids.contains(&0) && ids.len() == voters.len() + learners.len()
+    let is_joint = members.auto_leave || !members.voters_outgoing.is_empty() || !members.learners_next.is_empty();
+    let are_distinct = ids.len() == voters.len() + learners.len();
+    !is_joint && !ids.contains(&0) && are_distinct
 }
 
 /// Removes the rows up to entry `index`, which were dropped from the log. A crash can interrupt their removal.
@@ -162,7 +169,8 @@ fn log_after<S: Store>(store: &S, index: u64) -> Result<Vec<Entry>, ReplicaFaile
             if key != entry::row_key(next) {
                 return Err(damaged(format!("entry {next} is missing")));
             }
-            entries.push(entry::parse_row(next, &row)?);
+            let entry = entry::parse_row(next, &row)?;
+            entries.push(entry);
         }
         if !full {
             return Ok(entries);
