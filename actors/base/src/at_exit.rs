@@ -15,7 +15,8 @@ unsafe extern "C" {
 
 /// Only the first call has an effect. Without glibc, the code is unknown, and `hook` gets 0.
 pub fn register(hook: fn(i32)) {
-    if HOOK.set((hook, std::process::id())).is_ok() {
+    let is_first = HOOK.set((hook, std::process::id())).is_ok();
+    if is_first {
         install();
     }
 }
@@ -39,7 +40,10 @@ fn install() {
 }
 
 fn run(code: c_int) {
-    let Some((hook, _)) = HOOK.get().filter(|(_, process)| *process == std::process::id()) else { return };
+    let Some((hook, registered_by)) = HOOK.get() else { return };
+    if *registered_by != std::process::id() {
+        return;
+    }
     // The exiting thread has dropped its thread-locals.
     if let Ok(thread) = std::thread::Builder::new().spawn(move || hook(code)) {
         let _ = thread.join();

@@ -52,8 +52,8 @@ extern "C" fn start(argc: c_int, argv: *const *const c_char, envp: *const *const
 
 /// Returns only if this process has no role.
 pub fn play_role() {
-    for start in inventory::iter::<Start> {
-        start.0();
+    for Start(run_role) in inventory::iter::<Start> {
+        run_role();
     }
 }
 
@@ -76,18 +76,21 @@ pub(crate) fn has_more_rights_than_its_caller() -> bool {
 fn run_what_is_left(argc: c_int, argv: *const *const c_char, envp: *const *const c_char) {
     let first = std::ptr::addr_of!(__init_array_start) as usize;
     let end = std::ptr::addr_of!(__init_array_end) as usize;
-    let mut passed = false;
+    let mut is_after_start = false;
     for at in (first..end).step_by(size_of::<usize>()) {
         // SAFETY: the linker puts both symbols around a table of aligned pointers that does not change after the program was
         // loaded.
         let entry = unsafe { *(at as *const usize) };
-        if passed && entry != 0 && entry != usize::MAX {
+        let is_function = entry != 0 && entry != usize::MAX;
+        if is_after_start && is_function {
             // SAFETY: each entry of the table is a function of this type, or of one with fewer parameters, which the calling
             // convention allows. Each is called once and in order, as by the C runtime.
             let constructor = unsafe { std::mem::transmute::<usize, Constructor>(entry) };
             constructor(argc, argv, envp);
         }
-        passed |= entry == start as Constructor as usize;
+        if entry == start as Constructor as usize {
+            is_after_start = true;
+        }
     }
 }
 

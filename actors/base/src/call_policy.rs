@@ -35,8 +35,11 @@ impl CallPolicy {
 
     /// The pause after this many failures. `None` if no attempt is left. The defaults give up after about eight minutes.
     pub fn pause_after(self, failures: u32) -> Option<Duration> {
+        if failures >= self.max_attempts.unwrap_or(20) {
+            return None;
+        }
         let first = self.backoff.unwrap_or(Duration::from_millis(50));
-        (failures < self.max_attempts.unwrap_or(20))
-            .then(|| first.saturating_mul(1 << failures.saturating_sub(1).min(10)))
+        let doublings = failures.saturating_sub(1).min(10);
+        Some(first.saturating_mul(1 << doublings))
     }
 }

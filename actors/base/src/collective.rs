@@ -102,45 +102,58 @@ impl<P: Clone, W> GroupCore<P, W> {
 
     pub fn on_join(&mut self, rank: usize) -> Vec<(W, Received<P>)> {
         let size = self.joined.len();
-        match self.joined.get_mut(rank).map(|joined| std::mem::replace(joined, true)) {
-            Some(false) => Vec::new(),
-            Some(true) => self.on_failure(CollectiveError::JoinedTwice(rank)),
-            None => self.on_failure(CollectiveError::NoSuchRank { rank, size }),
+        let Some(has_joined) = self.joined.get_mut(rank) else {
+            return self.on_failure(CollectiveError::NoSuchRank { rank, size });
+        };
+        if *has_joined {
+            return self.on_failure(CollectiveError::JoinedTwice(rank));
         }
+        *has_joined = true;
+        Vec::new()
     }
 
     pub fn on_arrival(&mut self, rank: usize, arrival: Arrival<P, W>) -> Vec<(W, Received<P>)> {
         let step = arrival.step;
-        let latest = self.arrived.get(&rank).map(|latest| latest.step);
-        let other = self.arrived.iter().find(|(_, other)| other.step == step);
-        let mismatch = other.filter(|(_, first)| first.operation != arrival.operation).map(|(other, first)| {
-            CollectiveError::Mismatch {
-                first: (*other, first.operation.clone()),
-                second: (rank, arrival.operation.clone()),
-            }
-        });
-        let repeated = (latest == Some(step)).then_some(CollectiveError::JoinedTwice(rank));
-        let mut answers = repeated.or(mismatch).map(|failure| self.on_failure(failure)).unwrap_or_default();
+        let latest_step = self.arrived.get(&rank).map(|latest| latest.step);
+        let mut answers = if latest_step == Some(step) {
+            self.on_failure(CollectiveError::JoinedTwice(rank))
+        } else if let Some(mismatch) = self.mismatch_of(rank, &arrival) {
+            self.on_failure(mismatch)
+        } else {
+            Vec::new()
+        };
         if let Some(failure) = self.failure_at(step) {
             answers.push((arrival.waiter, Err(failure)));
             return answers;
         }
-        let outdated = if step <= self.completed || latest > Some(step) {
-            Some(arrival)
-        } else {
-            self.arrived.insert(rank, arrival)
-        };
-        answers.extend(outdated.map(|outdated| (outdated.waiter, Ok(Vec::new()))));
-        if self.arrived.len() == self.joined.len() && self.arrived.values().all(|arrival| arrival.parts.is_some()) {
+        let is_late = step <= self.completed || latest_step > Some(step);
+        let outdated = if is_late { Some(arrival) } else { self.arrived.insert(rank, arrival) };
+        if let Some(outdated) = outdated {
+            answers.push((outdated.waiter, Ok(Vec::new())));
+        }
+        let have_all_arrived = self.arrived.len() == self.joined.len();
+        if have_all_arrived && self.arrived.values().all(|arrival| arrival.parts.is_some()) {
             answers.extend(self.complete());
         }
         answers
     }
 
+    /// The error if another rank has arrived at the same step with another operation.
+    fn mismatch_of(&self, rank: usize, arrival: &Arrival<P, W>) -> Option<CollectiveError> {
+        let (other_rank, other) = self.arrived.iter().find(|(_, other)| other.step == arrival.step)?;
+        if other.operation == arrival.operation {
+            return None;
+        }
+        Some(CollectiveError::Mismatch {
+            first: (*other_rank, other.operation.clone()),
+            second: (rank, arrival.operation.clone()),
+        })
+    }
+
     /// A step has completed without this actor.
     pub fn on_completed(&mut self, step: u64) -> Vec<(W, Received<P>)> {
         self.completed = self.completed.max(step);
-        self.answer(|_, arrived| (arrived <= step).then(|| Ok(Vec::new())))
+        self.answer(|_, arrived_at| if arrived_at <= step { Some(Ok(Vec::new())) } else { None })
     }
 
     /// Answers and removes each arrival for which `of_step` returns an answer.
@@ -149,7 +162,9 @@ impl<P: Clone, W> GroupCore<P, W> {
         for (rank, arrival) in std::mem::take(&mut self.arrived) {
             match of_step(self, arrival.step) {
                 Some(answer) => answers.push((arrival.waiter, answer)),
-                None => drop(self.arrived.insert(rank, arrival)),
+                None => {
+                    self.arrived.insert(rank, arrival);
+                }
             }
         }
         answers
@@ -159,7 +174,7 @@ impl<P: Clone, W> GroupCore<P, W> {
         let mut received = vec![Vec::new(); self.joined.len()];
         let mut waiters = Vec::new();
         for (sender, arrival) in std::mem::take(&mut self.arrived) {
-            for (target, part) in arrival.parts.into_iter().flatten() {
+            for (target, part) in arrival.parts.unwrap_or_default() {
                 match target {
                     Target::Rank(rank) => received[rank].push(part),
                     Target::Others => {
@@ -178,12 +193,17 @@ impl<P: Clone, W> GroupCore<P, W> {
     /// A rank has waited for the whole timeout. If its step has completed meanwhile, nothing fails.
     pub fn on_timeout(&mut self, rank: usize, timeout: Duration) -> Vec<(W, Received<P>)> {
         let Some(Arrival { step, operation, .. }) = self.arrived.get(&rank) else { return Vec::new() };
-        let others = || (0..self.joined.len()).filter(|other| *other != rank);
-        let mut missing: Vec<usize> =
-            others().filter(|other| self.arrived.get(other).is_none_or(|other| other.step < *step)).collect();
+        let others = (0..self.joined.len()).filter(|other| *other != rank);
+        let mut missing = Vec::new();
+        for other in others.clone() {
+            let is_behind = self.arrived.get(&other).is_none_or(|arrival| arrival.step < *step);
+            if is_behind {
+                missing.push(other);
+            }
+        }
         if missing.is_empty() {
             // All ranks have begun the step, and any of them may have stalled since, so all others count as missing.
-            missing.extend(others());
+            missing.extend(others);
         }
         self.on_failure(CollectiveError::TimedOut { operation: operation.clone(), missing, timeout })
     }

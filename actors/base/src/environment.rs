@@ -13,7 +13,11 @@ pub const UPLOAD_FOLDER: &str = "ACTINIC_UPLOAD_FOLDER";
 /// The value of a variable; `None` in a program with more rights than its caller.
 #[must_use]
 pub fn variable(name: &str) -> Option<OsString> {
-    std::env::var_os(name).filter(|_| !has_more_rights_than_its_caller())
+    let value = std::env::var_os(name)?;
+    if has_more_rights_than_its_caller() {
+        return None;
+    }
+    Some(value)
 }
 
 /// Removes the role of this process from its environment, so that its child processes are ordinary programs.

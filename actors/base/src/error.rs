@@ -281,10 +281,13 @@ impl TaskError {
         let mut cause = inner.map(|inner| Cause::Source(inner.origin().clone()));
         for source in sources(error.as_ref()) {
             let text = shortened(&source.to_string(), ERROR_BYTES_MAX);
-            if !message.contains(&text) && !causes.iter().any(|cause| cause.contains(&text)) {
+            let is_repeated = message.contains(&text) || causes.iter().any(|cause| cause.contains(&text));
+            if !is_repeated {
                 causes.push(text);
             }
-            if let (None, Some(inner)) = (&cause, source.downcast_ref::<Self>()) {
+            if cause.is_none()
+                && let Some(inner) = source.downcast_ref::<Self>()
+            {
                 cause = Some(Cause::Source(inner.origin().clone()));
             }
         }
@@ -314,11 +317,15 @@ impl TaskError {
             Some(Cause::PassedOn { of, through, more }) => (of.clone(), through.clone(), *more),
             _ => (self.clone(), Vec::new(), 0),
         };
-        let full = through.len() >= THROUGH_MAX;
-        match through.last_mut() {
-            Some((last, times)) if last == task && more == 0 => *times = times.saturating_add(1),
-            _ if full => more = more.saturating_add(1),
-            _ => through.push((task.to_owned(), 1)),
+        if more == 0
+            && let Some((last_task, times)) = through.last_mut()
+            && last_task == task
+        {
+            *times = times.saturating_add(1);
+        } else if through.len() >= THROUGH_MAX {
+            more = more.saturating_add(1);
+        } else {
+            through.push((task.to_owned(), 1));
         }
         let message = of.to_string();
         let causes = Vec::new();
@@ -349,11 +356,16 @@ impl TaskError {
     /// It also finds `E` within an error of `anyhow` or `eyre`. Between processes, that needs `register_error!(E)`.
     #[must_use]
     pub fn downcast_ref<E: Error + 'static>(&self) -> Option<&E> {
-        let own = self.0.value.as_ref().and_then(|value| value.downcast_ref());
-        own.or_else(|| match &self.0.cause {
-            Some(Cause::PassedOn { of: inner, .. } | Cause::Source(inner)) => inner.downcast_ref(),
+        if let Some(value) = &self.0.value
+            && let Some(own) = value.downcast_ref()
+        {
+            return Some(own);
+        }
+        match &self.0.cause {
+            Some(Cause::PassedOn { of, .. }) => of.downcast_ref(),
+            Some(Cause::Source(inner)) => inner.downcast_ref(),
             None => None,
-        })
+        }
     }
 
     /// Whether the first failure is an error of `anyhow` or `eyre`. Its text may come from any library.

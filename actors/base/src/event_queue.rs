@@ -77,9 +77,17 @@ impl<E> EventQueue<E> {
         // Pairs with the fence in `disconnect`: either this thread sees the flag, or a later drain sees the event.
         fence(Ordering::SeqCst);
         if self.closed.load(Ordering::Relaxed) {
-            return self.drop_all();
+            self.drop_all();
+            return;
         }
-        if due == Due::Now && !self.rung.swap(true, Ordering::AcqRel) {
+        if due == Due::Now {
+            self.ring_unless_rung();
+        }
+    }
+
+    fn ring_unless_rung(&self) {
+        let was_rung = self.rung.swap(true, Ordering::AcqRel);
+        if !was_rung {
             self.ring();
         }
     }
@@ -114,8 +122,8 @@ impl<E> EventQueue<E> {
 
     /// Notifies the actor if events wait.
     pub fn flush(&self) {
-        if !self.queue.is_empty() && !self.rung.swap(true, Ordering::AcqRel) {
-            self.ring();
+        if !self.queue.is_empty() {
+            self.ring_unless_rung();
         }
     }
 }

@@ -32,8 +32,10 @@ impl FormatVersion {
     /// # Errors
     /// If the version is newer, or the mark is no number.
     pub fn check_mark(self, mark: &[u8]) -> io::Result<()> {
-        let found = String::from_utf8_lossy(mark).trim().parse();
-        self.check(found.map_err(|_| io::Error::other("its format is not a number; restore it from a backup"))?)
+        let Ok(found) = String::from_utf8_lossy(mark).trim().parse() else {
+            return Err(io::Error::other("its format is not a number; restore it from a backup"));
+        };
+        self.check(found)
     }
 
     /// Checks the file `_format` of a folder. The folder need not exist.
@@ -42,8 +44,9 @@ impl FormatVersion {
     /// As [`FormatVersion::check_mark`], or that of the system.
     pub fn check_folder(self, folder: &Path) -> io::Result<()> {
         match fs::read(folder.join(MARK_FILE)) {
+            Ok(mark) => self.check_mark(&mark),
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(()),
-            mark => self.check_mark(&mark?),
+            Err(error) => Err(error),
         }
     }
 
@@ -52,9 +55,8 @@ impl FormatVersion {
     /// # Errors
     /// If the version is newer.
     pub fn split(self, record: &[u8]) -> io::Result<(u8, &[u8])> {
-        match record {
-            [version @ 1..128, body @ ..] => self.check((*version).into()).map(|()| (*version, body)),
-            _ => Ok((1, record)),
-        }
+        let [version @ 1..128, body @ ..] = record else { return Ok((1, record)) };
+        self.check(u32::from(*version))?;
+        Ok((*version, body))
     }
 }

@@ -6,33 +6,57 @@ use std::{path::Path, process::Command, sync::LazyLock};
 pub const VISIBLE_DEVICES: &str = "CUDA_VISIBLE_DEVICES";
 
 /// The names of this process's GPUs for [`VISIBLE_DEVICES`], in the order of their indices.
-pub static DEVICES: LazyLock<Vec<String>> =
-    LazyLock::new(|| detect(std::env::var(VISIBLE_DEVICES).ok().as_deref(), "/dev".as_ref(), WSL_LISTER.as_ref()));
+pub static DEVICES: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let visible = std::env::var(VISIBLE_DEVICES).ok();
+    detect(visible.as_deref(), Path::new("/dev"), Path::new(WSL_LISTER))
+});
 
 /// The program with which WSL 2 lists its GPUs. There, the one file `dxg` stands for all of them.
 const WSL_LISTER: &str = "/usr/lib/wsl/lib/nvidia-smi";
 
 /// Without the variable, there is a file `nvidiaN` for each GPU. A container has only those of its own, and CUDA numbers them from 0.
 fn detect(visible: Option<&str>, folder: &Path, wsl_lister: &Path) -> Vec<String> {
-    let is_number = |text: &str| text.parse::<u32>().is_ok();
     if let Some(visible) = visible {
         // CUDA ignores the list from its first invalid entry on, such as -1.
         let is_valid = |name: &&str| is_number(name) || name.starts_with("GPU-") || name.starts_with("MIG-");
         return visible.split(',').map(str::trim).take_while(is_valid).map(str::to_owned).collect();
     }
-    let files = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let gpus = files.filter(|file| file.file_name().to_string_lossy().strip_prefix("nvidia").is_some_and(is_number));
-    let listed = folder.join("dxg").exists().then(|| Command::new(wsl_lister).arg("-L").output().ok()).flatten();
-    let listed = listed.map(|output| output.stdout).unwrap_or_default();
-    let of_wsl = listed.split(|byte| *byte == b'\n').filter(|line| line.starts_with(b"GPU "));
-    (0..gpus.count().max(of_wsl.count())).map(|index| index.to_string()).collect()
+    let of_wsl = if folder.join("dxg").exists() { count_of_wsl(wsl_lister) } else { 0 };
+    let count = count_device_files(folder).max(of_wsl);
+    (0..count).map(|index| index.to_string()).collect()
+}
+
+fn is_number(text: &str) -> bool {
+    text.parse::<u32>().is_ok()
+}
+
+fn count_device_files(folder: &Path) -> usize {
+    let Ok(files) = std::fs::read_dir(folder) else { return 0 };
+    files.flatten().filter(|file| is_device_file(&file.file_name().to_string_lossy())).count()
+}
+
+fn is_device_file(name: &str) -> bool {
+    name.strip_prefix("nvidia").is_some_and(is_number)
+}
+
+fn count_of_wsl(lister: &Path) -> usize {
+    let Ok(output) = Command::new(lister).arg("-L").output() else { return 0 };
+    let lines = output.stdout.split(|byte| *byte == b'\n');
+    lines.filter(|line| line.starts_with(b"GPU ")).count()
 }
 
 /// The value of [`VISIBLE_DEVICES`] for these indices. `None` if there are none, or if they are only logical.
 #[must_use]
 pub fn visible(indices: &[u32], devices: &[String]) -> Option<String> {
-    let names: Option<Vec<&str>> = indices.iter().map(|index| Some(devices.get(*index as usize)?.as_str())).collect();
-    names.filter(|names| !names.is_empty()).map(|names| names.join(","))
+    if indices.is_empty() {
+        return None;
+    }
+    let mut names = Vec::new();
+    for index in indices {
+        let name = devices.get(*index as usize)?;
+        names.push(name.as_str());
+    }
+    Some(names.join(","))
 }
 
 #[cfg(test)]

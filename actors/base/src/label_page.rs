@@ -62,7 +62,8 @@ impl LogLabel {
 
     /// The current name. `None` before the first task.
     pub fn look(&self) -> Option<String> {
-        if !self.printed.swap(true, Ordering::Relaxed) {
+        let has_printed_before = self.printed.swap(true, Ordering::Relaxed);
+        if !has_printed_before {
             // After an error the first lines may have the wrong label.
             let _ = self.file.write_at(&1_u64.to_ne_bytes(), 8 * PRINTED as u64);
         }
@@ -93,8 +94,11 @@ impl Drop for LogLabel {
 /// Decodes the name in a copy of the page. The content is not trusted, since the worker can write anything to it.
 pub fn name_in(page: &[u8; PAGE_BYTES]) -> Option<String> {
     let length = usize::try_from(word(page, LENGTH)).unwrap_or(0).min(NAME_BYTES_MAX);
+    if length == 0 {
+        return None;
+    }
     let name = &page[8 * NAME..8 * NAME + length];
-    (length > 0).then(|| String::from_utf8_lossy(name).into_owned())
+    Some(String::from_utf8_lossy(name).into_owned())
 }
 
 fn word(bytes: &[u8; PAGE_BYTES], at: usize) -> u64 {

@@ -58,7 +58,8 @@ pub const fn padded<const LEN: usize>(path: &str) -> [u8; LEN] {
     let mut bytes = [b' '; LEN];
     let (start, rest) = bytes.split_at_mut(name.len());
     start.copy_from_slice(name.as_bytes());
-    rest.split_at_mut(module.len()).0.copy_from_slice(module);
+    let (after_name, _padding) = rest.split_at_mut(module.len());
+    after_name.copy_from_slice(module);
     bytes
 }
 

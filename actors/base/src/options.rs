@@ -55,9 +55,12 @@ impl TaskOptions {
     #[must_use]
     pub fn retries(&self, retries: u32, error: Option<&TaskError>) -> bool {
         let Some(predicate) = &self.retry_exceptions else { return false };
-        let is_loss = |error: &TaskError| matches!(error.kind(), crate::error::TaskErrorKind::WorkerLost { .. });
-        retries < self.max_retries.unwrap_or(MAX_RETRIES_DEFAULT)
-            && error.is_none_or(|error| is_loss(error) || (error.is_exception() && predicate(error)))
+        if retries >= self.max_retries.unwrap_or(MAX_RETRIES_DEFAULT) {
+            return false;
+        }
+        let Some(error) = error else { return true };
+        let is_loss = matches!(error.kind(), crate::error::TaskErrorKind::WorkerLost { .. });
+        is_loss || (error.is_exception() && predicate(error))
     }
 
     /// The demand of the task: the given one, or one CPU.
@@ -94,7 +97,8 @@ impl TaskOptions {
     /// Whether the task needs one CPU and has no constraint on its node.
     #[must_use]
     pub fn is_plain(&self) -> bool {
-        self.runs_anywhere() && self.demand.as_ref().is_none_or(|demand| demand.iter().eq([(CPU, Quantity::ONE)]))
+        let one_cpu = [(CPU, Quantity::ONE)];
+        self.runs_anywhere() && self.demand.as_ref().is_none_or(|demand| demand.iter().eq(one_cpu))
     }
 
     /// Whether the task needs no resource and has no constraint on its node.
@@ -217,9 +221,10 @@ impl ActorOptions {
     /// The limits of concurrent calls: of methods without a concurrency group, then of each group.
     #[must_use]
     pub fn concurrency_limits(&self, has_async_readers: bool) -> Vec<usize> {
-        let default = self.max_concurrency.unwrap_or(if has_async_readers { ASYNC_CONCURRENCY_DEFAULT } else { 1 });
+        let default = if has_async_readers { ASYNC_CONCURRENCY_DEFAULT } else { 1 };
+        let ungrouped = self.max_concurrency.unwrap_or(default);
         let groups = self.concurrency_groups.iter().map(|(_, limit)| *limit);
-        std::iter::once(default).chain(groups).collect()
+        std::iter::once(ungrouped).chain(groups).collect()
     }
 
     /// Whether synchronous methods without a concurrency group run one at a time, although `async` ones run concurrently. If there

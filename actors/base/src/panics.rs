@@ -35,7 +35,8 @@ pub fn lose_worker(reason: &str) -> ! {
     if GUARDED.get() == 0 {
         panic!("{reason}");
     }
-    panic::resume_unwind(Box::new(Loss(shortened(reason, ERROR_BYTES_MAX))))
+    let loss = Loss(shortened(reason, ERROR_BYTES_MAX));
+    panic::resume_unwind(Box::new(loss))
 }
 
 thread_local! {
@@ -80,23 +81,30 @@ impl Drop for Reinstall {
 fn precede_hook() {
     let former = panic::take_hook();
     // The second call returns the default hook.
-    let passes_all = !std::ptr::eq(&*former, &*panic::take_hook());
+    let default = panic::take_hook();
+    let is_of_program = !std::ptr::eq(&*former, &*default);
+    drop(default);
     let reinstall = Reinstall;
     panic::set_hook(Box::new(move |info| {
         let _owned = &reinstall;
         let is_guarded = GUARDED.try_with(Cell::get).unwrap_or(0) > 0;
-        let location = || info.location().map(|at| format!("{}:{}:{}", at.file(), at.line(), at.column()));
         if is_guarded {
-            let _ = LOCATION.try_with(|kept| kept.replace(location()));
+            let _ = LOCATION.try_with(|kept| kept.replace(location_of(info)));
         }
         if let Some(witness) = WITNESS.get() {
             let message = message_of(info.payload());
-            witness(&Panic { message, location: location().unwrap_or_default(), is_loss: false });
+            witness(&Panic { message, location: location_of(info).unwrap_or_default(), is_loss: false });
         }
-        if (passes_all || !is_guarded) && !IS_QUIET.get() {
+        let is_passed_on = is_of_program || !is_guarded;
+        if is_passed_on && !IS_QUIET.get() {
             former(info);
         }
     }));
+}
+
+fn location_of(info: &panic::PanicHookInfo<'_>) -> Option<String> {
+    let at = info.location()?;
+    Some(format!("{}:{}:{}", at.file(), at.line(), at.column()))
 }
 
 /// Runs `f` and catches a panic.
@@ -126,7 +134,7 @@ fn describe(payload: Box<dyn Any + Send>) -> Panic {
     if NO_ARBITER.iter().any(|text| message.starts_with(text)) {
         message.push_str("; Actix needs an arbiter: run this code in an actor with `#[remote(arbiter)]` on its type");
     }
-    let location = LOCATION.try_with(RefCell::take).ok().flatten();
+    let location = LOCATION.try_with(RefCell::take).unwrap_or(None);
     // The payload may be of a user's type, and its drop may panic again.
     if let Err(second) = panic::catch_unwind(AssertUnwindSafe(|| drop(payload))) {
         std::mem::forget(second);

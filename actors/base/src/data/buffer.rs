@@ -121,11 +121,11 @@ impl Serialize for Bytes {
 
 impl<'de> Deserialize<'de> for Bytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let payload = if context::is_decoding() {
+        let payload::Payload(bytes) = if context::is_decoding() {
             deserializer.deserialize_any(payload::PayloadVisitor)?
         } else {
             deserializer.deserialize_byte_buf(payload::PayloadVisitor)?
         };
-        Ok(Self(payload.0))
+        Ok(Self(bytes))
     }
 }

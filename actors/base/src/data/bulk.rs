@@ -71,13 +71,13 @@ impl<'de, T: Element> de::Visitor<'de> for EitherForm<T> {
     }
 
     fn visit_map<A: de::MapAccess<'de>>(self, mut map: A) -> Result<Vec<T>, A::Error> {
-        let (code, numbers): (u8, Payload) =
-            map.next_entry()?.ok_or_else(|| de::Error::invalid_length(0, &"one entry"))?;
+        let Some((code, Payload(bytes))) = map.next_entry::<u8, Payload>()? else {
+            return Err(de::Error::invalid_length(0, &"one entry"));
+        };
         if DType::from_code(code) != Some(T::DTYPE) {
             return Err(de::Error::invalid_value(de::Unexpected::Unsigned(code.into()), &self));
         }
-        raw::to_numbers(&numbers.0)
-            .ok_or_else(|| de::Error::invalid_length(numbers.0.len(), &"bytes that are whole elements"))
+        raw::to_numbers(&bytes).ok_or_else(|| de::Error::invalid_length(bytes.len(), &"bytes that are whole elements"))
     }
 
     fn visit_seq<A: de::SeqAccess<'de>>(self, sequence: A) -> Result<Vec<T>, A::Error> {

@@ -186,7 +186,10 @@ pub fn encode(value: &dyn Encodable) -> Result<Encoded, CodecError> {
 ///
 /// [`CodecError::Encode`].
 pub fn encode_owned<T: Serialize + 'static>(mut value: T) -> Result<Encoded, CodecError> {
-    raw::take(&mut value).map_or_else(|| structured(&value), |raw| Ok(raw.encode()))
+    match raw::take(&mut value) {
+        Some(raw) => Ok(raw.encode()),
+        None => structured(&value),
+    }
 }
 
 /// Encodes a value if it is larger than `limit` bytes, otherwise only measures it. A small value needs no allocation, because the
@@ -214,11 +217,13 @@ pub fn encode_if_larger(value: &dyn Encodable, limit: usize) -> Result<Measured,
 ///
 /// [`CodecError::Encode`].
 pub fn take_if_larger(value: &mut dyn Encodable, limit: usize) -> Result<Measured, CodecError> {
-    match raw::view(value).map(|raw| raw.size_bytes()) {
-        Some(size_bytes) if size_bytes <= limit => Ok(Measured::Small(size_bytes)),
-        Some(_) => Ok(Measured::Large(raw::take(value).expect("invariant: it has a buffer").encode())),
-        None => measure_structured(value, limit),
+    let Some(raw) = raw::view(value) else { return measure_structured(value, limit) };
+    let size_bytes = raw.size_bytes();
+    if size_bytes <= limit {
+        return Ok(Measured::Small(size_bytes));
     }
+    let taken = raw::take(value).expect("invariant: it has a buffer");
+    Ok(Measured::Large(taken.encode()))
 }
 
 /// Decodes a value. Bulk types within it are views of the buffers in `parts`, and keep them alive.
@@ -228,24 +233,25 @@ pub fn take_if_larger(value: &mut dyn Encodable, limit: usize) -> Result<Measure
 /// Any [`CodecError`] other than `Encode`.
 pub fn decode<T: DeserializeOwned + 'static>(parts: &Parts) -> Result<T, CodecError> {
     let mut slot = None::<T>;
-    match raw::has_form(TypeId::of::<T>()) {
-        true => raw::decode(parts, &mut slot),
-        false => decode_structured(parts, TypeId::of::<T>(), &mut |reader| {
-            slot = Some(reader.read()?);
+    let decoded = if raw::has_form(TypeId::of::<T>()) {
+        raw::decode(parts, &mut slot)
+    } else {
+        decode_structured(parts, TypeId::of::<T>(), &mut |reader| {
+            let value = reader.read()?;
+            slot = Some(value);
             Ok(())
-        }),
-    }?;
+        })
+    };
+    decoded?;
     Ok(slot.expect("invariant: decoding without an error fills the slot"))
 }
 
-/// Checks that a value can be decoded as far as its nesting goes.
+/// Checks that a value is not nested too deeply to be decoded.
 ///
 /// # Errors
-/// Why it cannot, for users.
+/// A message for users, if it is.
 pub fn check_nesting(parts: &Parts) -> Result<(), String> {
-    // Few values have so many bytes that can begin an array or a map.
-    let mut openings = parts.meta.iter().filter(|byte| matches!(byte, 0x80..=0x9f | 0xdc..=0xdf));
-    if parts.meta.starts_with(&[raw::RAW_MARKER]) || openings.nth(usize::from(reader::DEPTH_MAX) - 1).is_none() {
+    if parts.meta.starts_with(&[raw::RAW_MARKER]) || !reader::may_reach_depth(&parts.meta, reader::DEPTH_MAX) {
         return Ok(());
     }
     match Reader::new(&parts.meta, true).read::<serde::de::IgnoredAny>() {
@@ -264,10 +270,13 @@ fn decode_structured(
     if let [raw::RAW_MARKER, kind, ..] = *parts.meta {
         return Err(CodecError::Kind { expected: 0, found: Some(kind) });
     }
-    let _decoding = (!raw::is_scalar(of)).then(|| context::Decoding::begin(parts));
+    let _decoding = if raw::is_scalar(of) { None } else { Some(context::Decoding::begin(parts)) };
     let mut reader = Reader::new(&parts.meta, true);
     read(&mut reader)?;
-    reader.bytes.is_empty().then_some(()).ok_or(CodecError::TrailingBytes)
+    if !reader.bytes.is_empty() {
+        return Err(CodecError::TrailingBytes);
+    }
+    Ok(())
 }
 
 /// For the `Serialize` implementations of object references: registers the reference and returns its index. `None` if this codec is
@@ -339,18 +348,21 @@ fn measure_structured(value: &dyn Encodable, limit: usize) -> Result<Measured, C
     let mut scratch = SCRATCH.try_with(Cell::take).unwrap_or_default();
     scratch.clear();
     let encoding = context::Encoding::begin();
-    let result = value.write_meta(&mut scratch);
-    let measured = result.map(|()| {
-        let size_bytes = scratch.len() + encoding.buffer_bytes();
-        if size_bytes <= limit {
-            return Measured::Small(size_bytes);
-        }
-        let context::Collected { buffers, refs } = encoding.finish();
-        let meta = if scratch.len() <= SCRATCH_BYTES_MAX { scratch.clone() } else { std::mem::take(&mut scratch) };
-        Measured::Large(Encoded { meta, buffers, refs })
-    });
+    let written = value.write_meta(&mut scratch);
+    let measured = written.map(|()| finish_measuring(encoding, &mut scratch, limit));
     if scratch.capacity() <= SCRATCH_BYTES_MAX {
         let _ = SCRATCH.try_with(|kept| kept.set(scratch));
     }
     Ok(measured?)
+}
+
+/// Ends an encode that has written its `meta` into `scratch`.
+fn finish_measuring(encoding: context::Encoding, scratch: &mut Vec<u8>, limit: usize) -> Measured {
+    let size_bytes = scratch.len() + encoding.buffer_bytes();
+    if size_bytes <= limit {
+        return Measured::Small(size_bytes);
+    }
+    let context::Collected { buffers, refs } = encoding.finish();
+    let meta = if scratch.len() <= SCRATCH_BYTES_MAX { scratch.clone() } else { std::mem::take(scratch) };
+    Measured::Large(Encoded { meta, buffers, refs })
 }

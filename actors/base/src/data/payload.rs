@@ -44,8 +44,10 @@ impl<'de> de::Visitor<'de> for PayloadVisitor {
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, content: D) -> Result<Payload, D::Error> {
         let BufferIndex(index) = BufferIndex::from_newtype(content)?;
-        let missing = || de::Error::custom(format_args!("the out-of-band buffer {index} is missing"));
-        context::buffer(index).map(Payload).ok_or_else(missing)
+        match context::buffer(index) {
+            Some(buffer) => Ok(Payload(buffer)),
+            None => Err(de::Error::custom(format_args!("the out-of-band buffer {index} is missing"))),
+        }
     }
 
     fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Payload, E> {

@@ -63,10 +63,8 @@ impl<'de> Deserialize<'de> for RecordBatch {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let stream = Bytes::deserialize(deserializer)?.into_inner();
         // Arrow checks its input, but panics for some damaged streams.
-        catch_unwind(|| read_stream(stream))
-            .map_err(|_| de::Error::custom(Damaged))?
-            .map_err(de::Error::custom)
-            .map(Self)
+        let Ok(batch) = catch_unwind(|| read_stream(stream)) else { return Err(de::Error::custom(Damaged)) };
+        batch.map(Self).map_err(de::Error::custom)
     }
 }
 

@@ -24,7 +24,14 @@ impl Shape {
         if index.len() != self.0.len() {
             return None;
         }
-        self.0.iter().zip(index).try_fold(0, |offset, (extent, at)| (at < extent).then(|| offset * extent + at))
+        let mut offset = 0;
+        for (extent, at) in self.0.iter().zip(index) {
+            if at >= extent {
+                return None;
+            }
+            offset = offset * extent + at;
+        }
+        Some(offset)
     }
 }
 

@@ -101,13 +101,12 @@ impl<T: Element> Tensor<T> {
     pub fn from_fn(shape: impl Into<Shape>, mut value: impl FnMut(&[usize]) -> T) -> Self {
         let shape = shape.into();
         let mut index = vec![0; shape.len()];
-        let values = (0..count(&shape))
-            .map(|_| {
-                let element = value(&index);
-                advance(&mut index, &shape);
-                element
-            })
-            .collect();
+        let len = count(&shape);
+        let mut values = Vec::with_capacity(len);
+        for _ in 0..len {
+            values.push(value(&index));
+            advance(&mut index, &shape);
+        }
         Self::from_checked(shape, values)
     }
 
@@ -283,11 +282,12 @@ impl<T: Element, D: Dimension> From<Array<T, D>> for Tensor<T> {
         let shape = Shape::from(array.shape());
         if array.is_standard_layout() {
             let (values, offset) = array.into_raw_vec_and_offset();
+            let offset = offset.unwrap_or(0);
             // A sliced array owns more elements than it shows.
-            if offset.unwrap_or(0) == 0 && shape.element_count() == Some(values.len()) {
+            if offset == 0 && shape.element_count() == Some(values.len()) {
                 return Self::from_checked(shape, values);
             }
-            let shown = offset.unwrap_or(0)..offset.unwrap_or(0) + count(&shape);
+            let shown = offset..offset + count(&shape);
             return Self::from_checked(shape, values[shown].to_vec());
         }
         let values = array.iter().copied().collect();

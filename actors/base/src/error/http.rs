@@ -40,23 +40,30 @@ impl PublicError {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error")
     }
 
+    fn timed_out() -> Self {
+        Self::new(StatusCode::GATEWAY_TIMEOUT, "the request has timed out, and may still take effect")
+    }
+
     #[must_use]
     pub fn of(error: &TaskError) -> Self {
-        let late = || Self::new(StatusCode::GATEWAY_TIMEOUT, "the request has timed out, and may still take effect");
-        match (error.kind(), error.origin().kind()) {
-            (kind, _) if KnownCause::UnloadableState.explains(kind) => Self::internal(),
-            (K::ActorDied { .. }, _) => Self { is_logged: true, ..Self::not_run() },
-            _ if error.is_safe_to_retry() => Self::not_run(),
-            (_, K::Failed { .. }) if inventory::iter::<ServerFault>().any(|is_fault| is_fault.0(error)) => {
-                Self::internal()
-            }
-            (_, K::Failed { message, .. }) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, message),
-            (_, K::Cancelled { .. }) if error.downcast_ref::<RunCancelled>().is_some() => {
+        if KnownCause::UnloadableState.explains(error.kind()) {
+            return Self::internal();
+        }
+        if matches!(error.kind(), K::ActorDied { .. }) {
+            return Self { is_logged: true, ..Self::not_run() };
+        }
+        if error.is_safe_to_retry() {
+            return Self::not_run();
+        }
+        match error.origin().kind() {
+            K::Failed { .. } if is_server_fault(error) => Self::internal(),
+            K::Failed { message, .. } => Self::new(StatusCode::UNPROCESSABLE_ENTITY, message),
+            K::Cancelled { .. } if error.downcast_ref::<RunCancelled>().is_some() => {
                 Self::new(StatusCode::CONFLICT, &RunCancelled.to_string())
             }
-            (_, K::TimedOut { .. }) => late(),
-            (_, origin) if KnownCause::TimeLimit.explains(origin) => late(),
-            (_, K::ActorUnavailable { .. } | K::WorkerLost { .. } | K::ObjectLost { .. } | K::OwnerDied { .. }) => {
+            K::TimedOut { .. } => Self::timed_out(),
+            origin if KnownCause::TimeLimit.explains(origin) => Self::timed_out(),
+            K::ActorUnavailable { .. } | K::WorkerLost { .. } | K::ObjectLost { .. } | K::OwnerDied { .. } => {
                 Self::lost()
             }
             _ => Self::internal(),
@@ -76,6 +83,10 @@ impl PublicError {
         }
         response.content_type(header::ContentType::json()).body(self.json())
     }
+}
+
+fn is_server_fault(error: &TaskError) -> bool {
+    inventory::iter::<ServerFault>().any(|ServerFault(is_fault)| is_fault(error))
 }
 
 impl ResponseError for TaskError {

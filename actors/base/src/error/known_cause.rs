@@ -1,7 +1,8 @@
 //! [`KnownCause`]: the causes of errors on which the runtime itself acts.
 //!
 //! An error carries its cause as a *mark* within a text field of its kind. Errors travel between the builds of neighbouring releases,
-//! and are stored as answers, so a new field or variant could not be read by an older build.
+//! and are stored as answers, so a new field or variant could not be read by an older build. The same holds for the warnings and details
+//! in the reports of nodes.
 //!
 //! Invariant: a mark never changes. To reword such an error, change the text around the mark, or its `Display`.
 
@@ -29,6 +30,12 @@ pub enum KnownCause {
     PlannedEnd,
     /// The spill file of an object is missing or damaged, so its node needs another copy.
     LostFile,
+    /// A node has left its cluster in order.
+    LeftCluster,
+    /// A report lacks the rows of the control store, which has not answered.
+    SilentControlStore,
+    /// Work waits, because no node has the resources that it demands.
+    FitsNowhere,
 }
 
 /// What surrounds the name of a task or method in a [`KnownCause::TimeLimit`].
@@ -48,6 +55,9 @@ impl KnownCause {
             Self::RefusedRow => "a table has refused a row",
             Self::PlannedEnd => "the grace time of its node is over",
             Self::LostFile => "its spill file is lost",
+            Self::LeftCluster => "it has left the cluster",
+            Self::SilentControlStore => "the control store does not answer",
+            Self::FitsNowhere => "fits on no node",
         }
     }
 
@@ -55,8 +65,11 @@ impl KnownCause {
     #[must_use]
     pub fn is_in(self, reason: &str) -> bool {
         match self {
-            Self::TimeLimit | Self::RefusedRow | Self::LostFile => reason.starts_with(self.mark()),
-            Self::RepeatedCrashes | Self::EarlyMessage => reason == self.mark(),
+            Self::TimeLimit | Self::RefusedRow | Self::LostFile | Self::SilentControlStore => {
+                reason.starts_with(self.mark())
+            }
+            Self::FitsNowhere => reason.ends_with(self.mark()),
+            Self::RepeatedCrashes | Self::EarlyMessage | Self::LeftCluster => reason == self.mark(),
             Self::UnloadableState | Self::FailedConstructor | Self::PanicInStart | Self::Drain | Self::PlannedEnd => {
                 reason.contains(self.mark())
             }
@@ -86,24 +99,36 @@ impl KnownCause {
     /// The error of a task or method that has exceeded its time limit.
     #[must_use]
     pub fn time_limit(subject: &str, limit_ms: usize) -> TaskErrorKind {
-        TaskErrorKind::LimitExceeded { what: [TIME_LIMIT.0, subject, TIME_LIMIT.1].concat(), limit: limit_ms }
+        let (before, after) = TIME_LIMIT;
+        TaskErrorKind::LimitExceeded { what: [before, subject, after].concat(), limit: limit_ms }
     }
 }
 
 /// The text of [`TaskErrorKind::LimitExceeded`].
 pub(super) fn limit_text(what: &str, limit: &usize) -> String {
-    match what.strip_prefix(TIME_LIMIT.0).and_then(|rest| rest.strip_suffix(TIME_LIMIT.1)) {
-        Some(subject) => format!("{subject} exceeded its time limit of {limit} ms, and may have run in part"),
-        None if KnownCause::RepeatedCrashes.is_in(what) => {
-            format!("this message is not tried again, after {limit} crashes of its process while it ran")
-        }
-        None => format!("limit reached: {what} (at most {limit})"),
+    let (before, after) = TIME_LIMIT;
+    if let Some(rest) = what.strip_prefix(before)
+        && let Some(subject) = rest.strip_suffix(after)
+    {
+        format!("{subject} exceeded its time limit of {limit} ms, and may have run in part")
+    } else if KnownCause::RepeatedCrashes.is_in(what) {
+        format!("this message is not tried again, after {limit} crashes of its process while it ran")
+    } else {
+        format!("limit reached: {what} (at most {limit})")
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::{KnownCause::*, *};
+
+    #[test]
+    fn the_reports_of_released_builds_are_recognised() {
+        assert!(LeftCluster.is_in("it has left the cluster"));
+        assert!(SilentControlStore.is_in("the control store does not answer: no leader"));
+        assert!(FitsNowhere.is_in("driver 1: 2 GPU fits on no node"));
+        assert!(!FitsNowhere.is_in("bundle 1 fits on no node: there are no nodes"));
+    }
 
     #[test]
     fn the_errors_of_released_builds_are_recognised() {

@@ -38,8 +38,13 @@ impl Error for OpaqueError {
 
 /// The values that a downcast can find: `error` itself, or the whole chain of an opaque error.
 pub(super) fn typed_parts(error: &AnyError) -> impl Iterator<Item = &(dyn Error + 'static)> {
-    let inner = error.downcast_ref().map(OpaqueError::inner);
-    std::iter::once(inner.unwrap_or(error) as _).chain(inner.into_iter().flat_map(|inner| super::sources(inner)))
+    let opaque = error.downcast_ref::<OpaqueError>();
+    let first: &(dyn Error + 'static) = match opaque {
+        Some(opaque) => opaque.inner(),
+        None => error,
+    };
+    let sources = opaque.map(|opaque| super::sources(opaque.inner()));
+    std::iter::once(first).chain(sources.into_iter().flatten())
 }
 
 /// Boxes an error of the type `E`. The order of method resolution chooses how.

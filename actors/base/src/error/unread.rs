@@ -18,7 +18,7 @@ use crate::{
 
 /// The rate limits for other errors and for panics. They are separate, so that other errors cannot hide a panic.
 static LINES: LazyLock<[LogRateLimit; 2]> =
-    LazyLock::new(|| [(); 2].map(|()| LogRateLimit::new(10, Duration::from_secs(10))));
+    LazyLock::new(|| std::array::from_fn(|_| LogRateLimit::new(10, Duration::from_secs(10))));
 
 /// Whether any code has read an error. Several calls can share one error, and then share these flags.
 #[derive(Default)]
@@ -64,22 +64,25 @@ impl TaskError {
 
 impl Drop for Failure {
     fn drop(&mut self) {
+        let is_due = *self.reading.is_due.get_mut();
+        if !is_due {
+            return;
+        }
         if let TaskErrorKind::ActorDied { actor, method, .. } = &self.kind {
-            if *self.reading.is_due.get_mut() && !report::is_built_in(actor) {
+            if !report::is_built_in(actor) {
                 let text = || format!("dead letter, reported once for each method: {}", self.kind);
                 report::warn_once_for(method, text);
             }
             return;
         }
         let is_panic = matches!(self.kind, TaskErrorKind::Panicked { .. });
-        let Some(omitted) =
-            self.reading.is_due.get_mut().then(|| LINES[usize::from(is_panic)].on_event(Instant::now())).flatten()
-        else {
-            return;
-        };
+        let [error_lines, panic_lines] = &*LINES;
+        let rate_limit = if is_panic { panic_lines } else { error_lines };
+        let Some(omitted) = rate_limit.on_event(Instant::now()) else { return };
         let error = shortened(&self.kind.to_string(), REASON_BYTES_MAX);
         if tracing::enabled!(target: crate::log_target!(), tracing::Level::ERROR) {
-            return crate::log!(error, error, omitted, "unread error");
+            crate::log!(error, error, omitted, "unread error");
+            return;
         }
         let more = if omitted > 0 { format!(" ({omitted} earlier ones are not shown)") } else { String::new() };
         let _ = writeln!(std::io::stderr(), "actinic: unread error{more}: {error}");

@@ -48,9 +48,25 @@ impl ErrorCodec {
         Self {
             type_name: type_name::<E>(),
             encode: |error| error.downcast_ref::<E>().map(codec::to_vec),
-            decode: |bytes| Some(Box::new(codec::from_slice::<E>(bytes).ok()?)),
+            decode: |bytes| {
+                let error = codec::from_slice::<E>(bytes).ok()?;
+                Some(Box::new(error))
+            },
             warning: Once::new(),
         }
+    }
+
+    /// `None` if the error has another type, or cannot be sent. `mark` precedes the name of the type.
+    fn try_encode(&self, error: &(dyn Error + 'static), mark: &str) -> Option<Encoded> {
+        let encoded = (self.encode)(error)?;
+        match encoded {
+            Ok(bytes) if bytes.len() <= ENCODED_BYTES_MAX => {
+                return Some(Encoded { type_name: [mark, self.type_name].concat(), bytes });
+            }
+            Ok(_) => self.warn(&format!("it has over {ENCODED_BYTES_MAX} bytes")),
+            Err(error) => self.warn(&error.to_string()),
+        }
+        None
     }
 
     /// Warns once that this type is sent as text only. It prints, since a worker has no `tracing` subscriber, but its error output appears
@@ -138,9 +154,20 @@ impl ErrorValue {
     }
 
     pub(super) fn downcast_ref<E: Error + 'static>(&self) -> Option<&E> {
-        let value = self.value.get_or_init(|| self.encoded.get()?.as_ref()?.decode()).as_deref();
+        let value = self.value.get_or_init(|| self.encoded_form()?.decode()).as_deref();
         self.warn_if_unregistered(value, type_name::<E>());
-        typed_parts(value?).find_map(<dyn Error>::downcast_ref)
+        let value = value?;
+        typed_parts(value).find_map(<dyn Error>::downcast_ref)
+    }
+
+    /// The plain value, if it exists already.
+    fn plain_form(&self) -> Option<&AnyError> {
+        self.value.get()?.as_deref()
+    }
+
+    /// The encoded value, if it exists already.
+    fn encoded_form(&self) -> Option<&Encoded> {
+        self.encoded.get()?.as_ref()
     }
 
     fn warn_if_unregistered(&self, value: Option<&AnyError>, sought: &str) {
@@ -151,35 +178,42 @@ impl ErrorValue {
     }
 
     pub(super) fn is_opaque(&self) -> bool {
-        self.value.get().into_iter().flatten().any(|value| value.is::<OpaqueError>())
-            || self.encoded.get().into_iter().flatten().any(|encoded| encoded.type_name.starts_with(OPAQUE))
+        if self.plain_form().is_some_and(|value| value.is::<OpaqueError>()) {
+            return true;
+        }
+        self.encoded_form().is_some_and(|encoded| encoded.type_name.starts_with(OPAQUE))
     }
 
     pub(super) fn encode(&self) {
         self.encoded.get_or_init(|| {
-            let value = self.value.get()?.as_ref()?;
-            let mark = if value.is::<OpaqueError>() { OPAQUE } else { "" };
-            let encode = |codec: &ErrorCodec, part| {
-                let why = match (codec.encode)(part)? {
-                    Ok(bytes) if bytes.len() > ENCODED_BYTES_MAX => format!("it has over {ENCODED_BYTES_MAX} bytes"),
-                    Ok(bytes) => return Some(Encoded { type_name: [mark, codec.type_name].concat(), bytes }),
-                    Err(error) => error.to_string(),
-                };
-                codec.warn(&why);
-                None
-            };
-            let first =
-                || typed_parts(&**value).find_map(|part| codecs().values().find_map(|codec| encode(codec, part)));
-            let only_mark = || (!mark.is_empty()).then(|| Encoded { type_name: mark.to_owned(), bytes: Vec::new() });
-            panics::catch(first).ok().flatten().or_else(only_mark)
+            let value = self.plain_form()?;
+            let is_opaque = value.is::<OpaqueError>();
+            let mark = if is_opaque { OPAQUE } else { "" };
+            match panics::catch(|| encode_first_part(value, mark)) {
+                Ok(Some(encoded)) => Some(encoded),
+                _ if is_opaque => Some(Encoded { type_name: OPAQUE.to_owned(), bytes: Vec::new() }),
+                _ => None,
+            }
         });
     }
+}
+
+/// Encodes the first part of `error` that a registered codec accepts.
+fn encode_first_part(error: &AnyError, mark: &str) -> Option<Encoded> {
+    for part in typed_parts(error) {
+        for codec in codecs().values() {
+            if let Some(encoded) = codec.try_encode(part, mark) {
+                return Some(encoded);
+            }
+        }
+    }
+    None
 }
 
 impl Encoded {
     fn decode(&self) -> Option<Box<AnyError>> {
         let codec = codecs().get(self.type_name.trim_start_matches(OPAQUE))?;
-        panics::catch(|| (codec.decode)(&self.bytes)).ok().flatten()
+        panics::catch(|| (codec.decode)(&self.bytes)).unwrap_or(None)
     }
 }
 
@@ -192,7 +226,7 @@ impl Drop for ErrorValue {
 impl Serialize for ErrorValue {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.encode();
-        self.encoded.get().and_then(Option::as_ref).serialize(serializer)
+        self.encoded_form().serialize(serializer)
     }
 }
 

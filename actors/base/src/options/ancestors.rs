@@ -13,7 +13,9 @@ pub struct Ancestors(Vec<(Option<u32>, ResourceSet)>);
 
 impl Ancestors {
     pub(super) fn add(&mut self, bundle: Option<u32>, demand: &ResourceSet) {
-        self.0.extend((!demand.is_empty()).then(|| (bundle, demand.clone())));
+        if !demand.is_empty() {
+            self.0.push((bundle, demand.clone()));
+        }
     }
 
     /// Why a child can never start, if each bundle that is large enough lacks room for it. `index` is the bundle that it has named.
@@ -24,21 +26,23 @@ impl Ancestors {
         demand: &ResourceSet,
         is_actor: bool,
     ) -> Option<String> {
-        let suitable = |index: Option<u32>, demand| {
-            let all = (0..).zip(bundles.clone());
-            all.filter(move |(at, bundle)| index.is_none_or(|index| index == *at) && bundle.covers(demand))
-        };
-        // An actor with a choice of bundles may be in another one.
-        let certain = self.0.iter().filter_map(|(index, demand)| {
-            let mut places = suitable(*index, demand);
-            places.next().filter(|_| places.next().is_none()).map(|(at, _)| (at, demand))
-        });
-        let certain: Vec<_> = certain.collect();
+        // An actor with a choice of bundles may be in another one, so only those with a single choice count.
+        let mut certain = Vec::new();
+        for (named_bundle, ancestor_demand) in &self.0 {
+            let mut choices = suitable_bundles(bundles.clone(), *named_bundle, ancestor_demand);
+            let Some((at, _)) = choices.next() else { continue };
+            let has_other_choice = choices.next().is_some();
+            if !has_other_choice {
+                certain.push((at, ancestor_demand));
+            }
+        }
         let mut held = ResourceSet::new();
-        for (at, bundle) in suitable(index, demand) {
+        for (at, bundle) in suitable_bundles(bundles, index, demand) {
             held = ResourceSet::new();
-            for (_, demand) in certain.iter().filter(|(of, _)| *of == at) {
-                held.add(demand);
+            for (ancestor_at, ancestor_demand) in &certain {
+                if *ancestor_at == at {
+                    held.add(ancestor_demand);
+                }
             }
             if !is_actor {
                 held.set(CPU, Quantity::default());
@@ -49,11 +53,24 @@ impl Ancestors {
                 return None;
             }
         }
-        (!held.is_empty()).then(|| {
-            format!(
-                "its placement group has no room for it beside the actors above it, which keep {held}; \
-                 add a bundle, or give it a scheduling strategy so that it is not captured"
-            )
-        })
+        if held.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "its placement group has no room for it beside the actors above it, which keep {held}; \
+             add a bundle, or give it a scheduling strategy so that it is not captured"
+        ))
     }
+}
+
+/// The bundles that are large enough for `demand`, with their indices. If one is `named`, the others are left out.
+fn suitable_bundles<'a>(
+    bundles: impl Iterator<Item = &'a ResourceSet>,
+    named: Option<u32>,
+    demand: &ResourceSet,
+) -> impl Iterator<Item = (u32, &'a ResourceSet)> {
+    (0..).zip(bundles).filter(move |(at, bundle)| {
+        let is_allowed = named.is_none() || named == Some(*at);
+        is_allowed && bundle.covers(demand)
+    })
 }

@@ -46,7 +46,8 @@ impl RunSettings {
     #[must_use]
     pub fn of(labels: &LabelSelector) -> Self {
         let Some(LabelMatch::NotIn(texts)) = labels.0.get(KEY) else { return Self::default() };
-        texts.first().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+        let Some(text) = texts.first() else { return Self::default() };
+        serde_json::from_str(text).unwrap_or_default()
     }
 
     pub fn change(labels: &mut LabelSelector, change: impl FnOnce(&mut Self)) {
@@ -77,16 +78,21 @@ impl RunSettings {
     /// Why the variables cannot be set. `has_process`: the work runs in a worker of a cluster.
     #[must_use]
     pub fn refusal(&self, has_process: bool) -> Option<String> {
-        let is_invalid =
-            |(name, value): &(&String, &String)| name.is_empty() || name.contains(['=', '\0']) || value.contains('\0');
-        if self.variables.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > VARIABLES_BYTES_MAX {
+        let size_bytes: usize = self.variables.iter().map(|(name, value)| name.len() + value.len()).sum();
+        if size_bytes > VARIABLES_BYTES_MAX {
             return Some(format!("its variables exceed {VARIABLES_BYTES_MAX} bytes"));
         }
-        if let Some((name, _)) = self.variables.iter().find(is_invalid) {
-            return Some(format!("the variable {name:?} has an empty name, a '=' in its name, or a zero byte"));
+        for (name, value) in &self.variables {
+            let is_invalid = name.is_empty() || name.contains(['=', '\0']) || value.contains('\0');
+            if is_invalid {
+                return Some(format!("the variable {name:?} has an empty name, a '=' in its name, or a zero byte"));
+            }
         }
-        let advice = "`env_var` needs a worker process; connect to a cluster, such as `Cluster::local(1)`";
-        (!has_process && !self.variables.is_empty()).then(|| advice.to_owned())
+        if !has_process && !self.variables.is_empty() {
+            let advice = "`env_var` needs a worker process; connect to a cluster, such as `Cluster::local(1)`";
+            return Some(advice.to_owned());
+        }
+        None
     }
 
     /// Why a captured child can never start in these bundles: see [`Ancestors`].
@@ -98,7 +104,11 @@ impl RunSettings {
         demand: &ResourceSet,
         is_actor: bool,
     ) -> Option<String> {
-        self.ancestors.as_ref().filter(|_| self.captures)?.refusal(bundles, index, demand, is_actor)
+        if !self.captures {
+            return None;
+        }
+        let ancestors = self.ancestors.as_ref()?;
+        ancestors.refusal(bundles, index, demand, is_actor)
     }
 }
 

@@ -115,7 +115,8 @@ impl PlacementCore {
 
     /// Removes a node. Its bundles must be placed again, and its leases return nothing. Returns whether the node existed.
     pub fn remove_node(&mut self, node: NodeId, effects: &mut Vec<PlacementEffect>) -> bool {
-        if self.nodes.remove(&node).is_none() {
+        let removed = self.nodes.remove(&node);
+        if removed.is_none() {
             return false;
         }
         self.lose_bundles(node, effects);
@@ -162,7 +163,9 @@ impl PlacementCore {
     pub fn release(&mut self, lease: Lease, effects: &mut Vec<PlacementEffect>) {
         match lease.origin {
             Origin::Node { epoch } => {
-                if let Some(node) = self.nodes.get_mut(&lease.node).filter(|node| node.epoch == epoch) {
+                if let Some(node) = self.nodes.get_mut(&lease.node)
+                    && node.epoch == epoch
+                {
                     node.resources.release(lease.allocation);
                     self.retry_due = true;
                 }
@@ -185,7 +188,9 @@ impl PlacementCore {
     /// # Errors
     /// Why none could.
     pub fn can_ever_fit(&self, demand: &ResourceSet) -> Result<(), Infeasible> {
-        let mut largest: Option<(String, Quantity, Quantity)> = None;
+        if self.nodes.is_empty() {
+            return Err(Infeasible::NoNodes);
+        }
         for node in self.nodes.values() {
             match node.resources.can_ever_fit(demand) {
                 Ok(()) => return Ok(()),
@@ -197,24 +202,21 @@ impl PlacementCore {
         for (name, asked) in demand.iter() {
             let mut alone = ResourceSet::new();
             alone.set(name, asked);
-            let mut most = Quantity::default();
-            let lacking = self.nodes.values().all(|node| match node.resources.can_ever_fit(&alone) {
-                Err(Infeasible::Total { total, .. }) => {
-                    most = most.max(total);
-                    true
-                }
-                _ => false,
-            });
-            if lacking {
-                largest = Some((name.to_owned(), asked, most));
-                break;
+            if let Some(total) = self.largest_total_below(&alone) {
+                return Err(Infeasible::Total { resource: name.to_owned(), asked, total });
             }
         }
-        Err(match largest {
-            _ if self.nodes.is_empty() => Infeasible::NoNodes,
-            Some((resource, asked, total)) => Infeasible::Total { resource, asked, total },
-            None => Infeasible::Together { demand: demand.clone() },
-        })
+        Err(Infeasible::Together { demand: demand.clone() })
+    }
+
+    /// For a demand of one resource: the largest total of a node, if every node has too little of it.
+    fn largest_total_below(&self, demand: &ResourceSet) -> Option<Quantity> {
+        let mut largest = Quantity::default();
+        for node in self.nodes.values() {
+            let Err(Infeasible::Total { total, .. }) = node.resources.can_ever_fit(demand) else { return None };
+            largest = largest.max(total);
+        }
+        Some(largest)
     }
 
     /// Why no node has enough free resources for `demand`.
@@ -223,7 +225,10 @@ impl PlacementCore {
             return Refusal::Infeasible(never);
         }
         let busy = self.nodes.values().filter_map(|node| match node.resources.refusal(demand) {
-            Refusal::Busy { resource, asked, free } => Some((asked.0.saturating_sub(free.0), resource, asked, free)),
+            Refusal::Busy { resource, asked, free } => {
+                let shortfall = asked.0.saturating_sub(free.0);
+                Some((shortfall, resource, asked, free))
+            }
             _ => None,
         });
         let (_, resource, asked, free) =

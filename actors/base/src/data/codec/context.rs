@@ -58,12 +58,15 @@ pub(super) struct Encoding {
 impl Encoding {
     pub(super) fn begin() -> Self {
         ENCODING.with_borrow_mut(|context| {
-            let context = &mut **context;
-            Self {
-                outer_active: std::mem::replace(&mut context.active, true),
-                outer_buffers_base: std::mem::replace(&mut context.buffers_base, context.buffers.len()),
-                outer_refs_base: std::mem::replace(&mut context.refs_base, context.refs.len()),
-            }
+            let outer = Self {
+                outer_active: context.active,
+                outer_buffers_base: context.buffers_base,
+                outer_refs_base: context.refs_base,
+            };
+            context.active = true;
+            context.buffers_base = context.buffers.len();
+            context.refs_base = context.refs.len();
+            outer
         })
     }
 
@@ -102,10 +105,12 @@ fn collected() -> Collected {
 }
 
 fn split_off<T>(list: &mut Vec<T>, base: usize) -> Vec<T> {
-    match base {
-        _ if list.len() == base => Vec::new(),
-        0 => std::mem::take(list),
-        _ => list.split_off(base),
+    if list.len() == base {
+        Vec::new()
+    } else if base == 0 {
+        std::mem::take(list)
+    } else {
+        list.split_off(base)
     }
 }
 
@@ -117,7 +122,8 @@ pub(super) struct Decoding {
 impl Decoding {
     pub(super) fn begin(parts: &Parts) -> Self {
         let inner = Referable { buffers: parts.buffers.iter().cloned().collect(), refs: Arc::clone(&parts.refs) };
-        Self { outer: replace_decoding(Some(inner)) }
+        let outer = replace_decoding(Some(inner));
+        Self { outer }
     }
 }
 
@@ -141,7 +147,8 @@ pub(super) struct Outside {
 impl Outside {
     pub(super) fn begin() -> Self {
         let encoding = ENCODING.with_borrow_mut(|context| std::mem::replace(&mut context.active, false));
-        Self { encoding, decoding: replace_decoding(None) }
+        let decoding = replace_decoding(None);
+        Self { encoding, decoding }
     }
 }
 
@@ -181,7 +188,10 @@ pub(crate) fn push_buffer(buffer: impl FnOnce() -> Bytes) -> Option<u32> {
 
 /// The out-of-band buffer at `index`. `None` outside of a decode, or if it is missing.
 pub(crate) fn buffer(index: u32) -> Option<Bytes> {
-    DECODING.with_borrow(|context| context.as_ref()?.buffers.get(index as usize).cloned())
+    DECODING.with_borrow(|context| {
+        let referable = context.as_ref()?;
+        referable.buffers.get(index as usize).cloned()
+    })
 }
 
 pub(super) fn push_ref(object: AnyRef) -> Option<u32> {
@@ -195,7 +205,10 @@ pub(super) fn push_ref(object: AnyRef) -> Option<u32> {
 }
 
 pub(super) fn find_ref(index: u32) -> Option<AnyRef> {
-    DECODING.with_borrow(|context| context.as_ref()?.refs.get(index as usize).cloned())
+    DECODING.with_borrow(|context| {
+        let referable = context.as_ref()?;
+        referable.refs.get(index as usize).cloned()
+    })
 }
 
 fn push<T>(list: &mut Vec<T>, base: usize, item: T) -> Option<u32> {

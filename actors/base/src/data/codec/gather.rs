@@ -15,7 +15,9 @@ type Error = rmp_serde::decode::Error;
 ///
 /// Any [`CodecError`] other than `Encode`.
 pub fn decode_all<T: DeserializeOwned + 'static>(elements: &[Parts]) -> Result<T, CodecError> {
-    Ok(Reader::new(&[], true).run(|reader| T::deserialize(Elements { parts: elements.iter(), reader }))?)
+    let mut reader = Reader::new(&[], true);
+    let vector = reader.run(|reader| T::deserialize(Elements { parts: elements.iter(), reader }))?;
+    Ok(vector)
 }
 
 struct Elements<'r, 'de> {

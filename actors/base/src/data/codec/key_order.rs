@@ -17,7 +17,12 @@ pub fn in_key_order<R>(is_requested: bool, encode: impl FnOnce() -> R) -> R {
             IS_REQUESTED.set(self.0);
         }
     }
-    let _restore = is_requested.then(|| Restore(IS_REQUESTED.replace(true)));
+    let _restore = if is_requested {
+        let was_requested = IS_REQUESTED.replace(true);
+        Some(Restore(was_requested))
+    } else {
+        None
+    };
     encode()
 }
 
@@ -28,11 +33,13 @@ pub(super) fn applies_to(type_name: &str) -> bool {
 }
 
 fn is_hashed(type_name: &str) -> bool {
-    type_name.split('<').next().is_some_and(|path| path.ends_with("::HashMap") || path.ends_with("::HashSet"))
+    let Some(path) = type_name.split('<').next() else { return false };
+    path.ends_with("::HashMap") || path.ends_with("::HashSet")
 }
 
 fn item<'a>(bytes: &'a [u8], starts: &[usize], at: usize) -> &'a [u8] {
-    &bytes[starts[at]..starts.get(at + 1).copied().unwrap_or(bytes.len())]
+    let end = starts.get(at + 1).copied().unwrap_or(bytes.len());
+    &bytes[starts[at]..end]
 }
 
 /// The indices of the items that begin at `starts`, in the order of their bytes. The last one ends with `bytes`.
@@ -44,7 +51,9 @@ pub(super) fn order_of(bytes: &[u8], starts: &[usize]) -> Vec<usize> {
 
 /// Sorts the items that begin at `starts` by their bytes, in place.
 pub(super) fn sort_items(bytes: &mut [u8], starts: &[usize]) {
-    let sorted = Vec::from_iter(order_of(bytes, starts).into_iter().map(|at| item(bytes, starts, at))).concat();
+    let order = order_of(bytes, starts);
+    let items: Vec<&[u8]> = order.into_iter().map(|at| item(bytes, starts, at)).collect();
+    let sorted = items.concat();
     let first = bytes.len() - sorted.len();
     bytes[first..].copy_from_slice(&sorted);
 }

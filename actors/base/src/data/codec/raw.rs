@@ -30,7 +30,7 @@ pub(super) struct OwnedRaw {
     bytes: Bytes,
 }
 
-/// The vector types with their codes, which must never change, and how each is decoded.
+/// Calls the macro `$apply` with the element types of vectors and their codes, which must never change.
 macro_rules! vectors {
     ($apply:ident) => {
         $apply! {
@@ -93,15 +93,18 @@ pub(super) fn is_scalar(of: TypeId) -> bool {
 
 /// Takes the buffer out of the value, if it has one of these types.
 pub(super) fn take(any: &mut dyn Any) -> Option<OwnedRaw> {
-    if let Some(text) = any.downcast_mut::<String>().map(std::mem::take) {
+    if let Some(text) = any.downcast_mut::<String>() {
+        let text = std::mem::take(text);
         return Some(OwnedRaw { kind: TEXT, bytes: text.into() });
     }
-    if let Some(truths) = any.downcast_mut::<Vec<bool>>().map(std::mem::take) {
+    if let Some(truths) = any.downcast_mut::<Vec<bool>>() {
+        let truths = std::mem::take(truths);
         return Some(OwnedRaw { kind: BOOL, bytes: Bytes::from_owner(AsBytes(truths)) });
     }
     macro_rules! take_as {
         ($($number:ty => $kind:literal),* $(,)?) => {$(
-            if let Some(numbers) = any.downcast_mut::<Vec<$number>>().map(std::mem::take) {
+            if let Some(numbers) = any.downcast_mut::<Vec<$number>>() {
+                let numbers = std::mem::take(numbers);
                 return Some(OwnedRaw { kind: $kind, bytes: Bytes::from_owner(AsBytes(numbers)) });
             }
         )*};
@@ -145,16 +148,15 @@ fn encode_inline(kind: u8, bytes: &[u8]) -> Encoded {
 /// Decodes the result of [`view`] or [`take`] into an `Option` of one of these types.
 pub(super) fn decode(parts: &Parts, any: &mut dyn Any) -> Result<(), CodecError> {
     if let Some(slot) = any.downcast_mut::<Option<String>>() {
-        contents(parts, TEXT).and_then(|bytes| {
-            *slot = Some(std::str::from_utf8(bytes).map_err(CodecError::Text)?.to_owned());
-            Ok(())
-        })
+        let bytes = contents(parts, TEXT)?;
+        let text = std::str::from_utf8(bytes).map_err(CodecError::Text)?;
+        *slot = Some(text.to_owned());
+        Ok(())
     } else if let Some(slot) = any.downcast_mut::<Option<Vec<bool>>>() {
-        contents(parts, BOOL).and_then(|bytes| {
-            let truths = bytemuck::checked::try_cast_slice(bytes).map_err(|_| CodecError::NotATruthValue)?;
-            *slot = Some(truths.to_vec());
-            Ok(())
-        })
+        let bytes = contents(parts, BOOL)?;
+        let truths = bytemuck::checked::try_cast_slice(bytes).map_err(|_| CodecError::NotATruthValue)?;
+        *slot = Some(truths.to_vec());
+        Ok(())
     } else {
         decode_numbers(parts, any).expect("invariant: the type has this form")
     }
@@ -164,15 +166,19 @@ fn decode_numbers(parts: &Parts, any: &mut dyn Any) -> Option<Result<(), CodecEr
     macro_rules! decode_as {
         ($($number:ty => $kind:literal),* $(,)?) => {$(
             if let Some(slot) = any.downcast_mut::<Option<Vec<$number>>>() {
-                return Some(contents(parts, $kind).and_then(|bytes| {
-                    *slot = Some(to_numbers(bytes).ok_or(CodecError::PartialElement { len_bytes: bytes.len() })?);
-                    Ok(())
-                }));
+                return Some(decode_vector(parts, $kind, slot));
             }
         )*};
     }
     vectors!(decode_as);
     None
+}
+
+fn decode_vector<T: bytemuck::Pod>(parts: &Parts, kind: u8, slot: &mut Option<Vec<T>>) -> Result<(), CodecError> {
+    let bytes = contents(parts, kind)?;
+    let numbers = to_numbers(bytes).ok_or(CodecError::PartialElement { len_bytes: bytes.len() })?;
+    *slot = Some(numbers);
+    Ok(())
 }
 
 /// Copies bytes into a vector of numbers. `None` if the length does not fit.
@@ -199,7 +205,8 @@ pub(super) fn visit<'de, V: de::Visitor<'de>, E: de::Error>(parts: &Parts, visit
     let kind = parts.meta.get(1).copied().unwrap_or(u8::MAX);
     let bytes = contents(parts, kind).map_err(E::custom)?;
     if kind == TEXT {
-        return visitor.visit_str(std::str::from_utf8(bytes).map_err(E::custom)?);
+        let text = std::str::from_utf8(bytes).map_err(E::custom)?;
+        return visitor.visit_str(text);
     }
     if kind == BOOL {
         return visitor.visit_seq(SeqDeserializer::new(bytes.iter().map(|byte| *byte != 0)));

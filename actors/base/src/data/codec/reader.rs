@@ -16,6 +16,13 @@ use super::writer::{MARK, NIL};
 /// The depth at which arrays and maps are refused.
 pub(super) const DEPTH_MAX: u16 = 1_024;
 
+/// Whether at least `depth` of the bytes can begin an array or a map. This cheap test rules out that depth for most values.
+#[inline]
+pub(super) fn may_reach_depth(bytes: &[u8], depth: u16) -> bool {
+    let mut openings = bytes.iter().filter(|byte| matches!(byte, 0x80..=0x9f | 0xdc..=0xdf));
+    openings.nth(usize::from(depth) - 1).is_some()
+}
+
 /// Takes a value from the start of the bytes, if it is to be presented as this text.
 type TakeAsText = fn(&mut &[u8]) -> Option<String>;
 
@@ -76,12 +83,11 @@ impl<'de> Reader<'de> {
         let bytes = self.bytes;
         loop {
             let result = read(self);
-            match self.suspect.take() {
-                Some(visitor) if result.is_err() && !self.adding_some.contains(&visitor) => {
-                    self.adding_some.push(visitor)
-                }
-                _ => return result,
+            let Some(suspect) = self.suspect.take() else { return result };
+            if result.is_ok() || self.adding_some.contains(&suspect) {
+                return result;
             }
+            self.adding_some.push(suspect);
             self.bytes = bytes;
         }
     }
@@ -116,7 +122,9 @@ impl<'de> Reader<'de> {
 
     #[inline]
     fn take_prefix<const N: usize>(&mut self, prefix: [u8; N]) -> bool {
-        self.bytes.strip_prefix(&prefix).map(|rest| self.bytes = rest).is_some()
+        let Some(rest) = self.bytes.strip_prefix(&prefix) else { return false };
+        self.bytes = rest;
+        true
     }
 
     #[inline]
@@ -125,8 +133,11 @@ impl<'de> Reader<'de> {
             return Ok(None);
         }
         self.has_untyped = true;
-        let [somes] = self.take_array()?;
-        Ok(Some(Somes(somes.saturating_sub(self.adding_some.contains(&visitor).into()))))
+        let [mut somes] = self.take_array()?;
+        if self.adding_some.contains(&visitor) {
+            somes = somes.saturating_sub(1);
+        }
+        Ok(Some(Somes(somes)))
     }
 
     fn binary(&mut self) -> Result<&'de [u8], Error> {
@@ -136,7 +147,11 @@ impl<'de> Reader<'de> {
 
     fn wide(&mut self) -> Result<i128, Error> {
         match self.peek()? {
-            Marker::Bin8 => self.binary()?.try_into().map(i128::from_be_bytes).map_err(|_| Error::LengthMismatch(16)),
+            Marker::Bin8 => {
+                let bytes = self.binary()?;
+                let bytes = bytes.try_into().map_err(|_| Error::LengthMismatch(16))?;
+                Ok(i128::from_be_bytes(bytes))
+            }
             _ => Ok(decode::read_int(&mut self.bytes)?),
         }
     }
@@ -185,21 +200,29 @@ impl<'de> Reader<'de> {
     #[inline]
     fn header(&mut self) -> Result<ValueHeader<'de>, Error> {
         use Marker as M;
-        Ok(match self.peek()? {
-            M::FixStr(len) => ValueHeader::Text(std::str::from_utf8(&self.take(1 + u32::from(len))?[1..])?),
+        let header = match self.peek()? {
+            M::FixStr(len) => {
+                let with_marker = self.take(1 + u32::from(len))?;
+                let text = std::str::from_utf8(&with_marker[1..])?;
+                ValueHeader::Text(text)
+            }
             M::Str8 | M::Str16 | M::Str32 => {
                 let len = decode::read_str_len(&mut self.bytes)?;
-                ValueHeader::Text(std::str::from_utf8(self.take(len)?)?)
+                let bytes = self.take(len)?;
+                let text = std::str::from_utf8(bytes)?;
+                ValueHeader::Text(text)
             }
             M::Bin8 | M::Bin16 | M::Bin32 => ValueHeader::Binary(self.binary()?),
             M::FixArray(_) | M::Array16 | M::Array32 => ValueHeader::Array(decode::read_array_len(&mut self.bytes)?),
             M::FixMap(_) | M::Map16 | M::Map32 => ValueHeader::Map(decode::read_map_len(&mut self.bytes)?),
             M::FixExt1 | M::FixExt2 | M::FixExt4 | M::FixExt8 | M::FixExt16 | M::Ext8 | M::Ext16 | M::Ext32 => {
                 let meta = decode::read_ext_meta(&mut self.bytes)?;
-                ValueHeader::Extension(meta.typeid, self.take(meta.size)?)
+                let data = self.take(meta.size)?;
+                ValueHeader::Extension(meta.typeid, data)
             }
             _ => ValueHeader::Scalar,
-        })
+        };
+        Ok(header)
     }
 
     fn value<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
@@ -216,7 +239,8 @@ impl<'de> Reader<'de> {
     fn sequence<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
         match self.peek()? {
             Marker::Bin8 | Marker::Bin16 | Marker::Bin32 => {
-                visitor.visit_seq(SeqDeserializer::new(self.binary()?.iter().copied()))
+                let bytes = self.binary()?;
+                visitor.visit_seq(SeqDeserializer::new(bytes.iter().copied()))
             }
             _ => self.value(visitor),
         }
@@ -300,10 +324,12 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
             self.suspect = Some(type_name::<V>());
             return somes.deserialize_any(visitor);
         }
-        match self.take_as_text.and_then(|take| take(&mut self.bytes)) {
-            Some(text) => visitor.visit_string(text),
-            None => self.value(visitor),
+        if let Some(take_as_text) = self.take_as_text
+            && let Some(text) = take_as_text(&mut self.bytes)
+        {
+            return visitor.visit_string(text);
         }
+        self.value(visitor)
     }
 
     #[inline]
@@ -323,24 +349,30 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
             return visitor.visit_none();
         }
         self.note(|places| &mut places.optional);
-        match self.take_mark(type_name::<V>())? {
-            Some(somes) => somes.deserialize_option(visitor).inspect_err(|_| self.suspect = Some(type_name::<V>())),
-            None => visitor.visit_some(self),
+        let Some(somes) = self.take_mark(type_name::<V>())? else { return visitor.visit_some(self) };
+        let result = somes.deserialize_option(visitor);
+        if result.is_err() {
+            self.suspect = Some(type_name::<V>());
         }
+        result
     }
 
     fn deserialize_i128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_i128(self.wide()?)
+        let number = self.wide()?;
+        visitor.visit_i128(number)
     }
 
     fn deserialize_u128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_u128(self.wide()? as u128)
+        let number = self.wide()?;
+        visitor.visit_u128(number as u128)
     }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
-        match self.take_prefix([Marker::FixArray(0).to_u8()]) {
-            true => visitor.visit_unit(),
-            false => self.value(visitor),
+        let is_empty_array = self.take_prefix([Marker::FixArray(0).to_u8()]);
+        if is_empty_array {
+            visitor.visit_unit()
+        } else {
+            self.value(visitor)
         }
     }
 
@@ -414,8 +446,10 @@ struct Variant<'r, 'de> {
 impl<'r, 'de> Variant<'r, 'de> {
     #[inline]
     fn content(self) -> Result<&'r mut Reader<'de>, Error> {
-        let missing = || de::Error::invalid_type(de::Unexpected::UnitVariant, &"a variant with content");
-        self.has_content.then_some(self.reader).ok_or_else(missing)
+        if !self.has_content {
+            return Err(de::Error::invalid_type(de::Unexpected::UnitVariant, &"a variant with content"));
+        }
+        Ok(self.reader)
     }
 }
 
@@ -424,7 +458,8 @@ impl<'de> de::EnumAccess<'de> for Variant<'_, 'de> {
     type Variant = Self;
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
-        Ok((seed.deserialize(&mut *self.reader)?, self))
+        let variant = seed.deserialize(&mut *self.reader)?;
+        Ok((variant, self))
     }
 }
 
@@ -440,7 +475,8 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(self.content()?)
+        let content = self.content()?;
+        seed.deserialize(content)
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
@@ -484,8 +520,8 @@ impl<'de> de::Deserializer<'de> for Somes {
 
 /// Serde's form of an extension is a newtype around a pair.
 fn visit_extension<'de, V: Visitor<'de>>(kind: i8, data: &'de [u8], visitor: V) -> Result<V::Value, Error> {
-    visitor
-        .visit_newtype_struct(SeqDeserializer::new([ExtensionPart::Kind(kind), ExtensionPart::Data(data)].into_iter()))
+    let pair = [ExtensionPart::Kind(kind), ExtensionPart::Data(data)];
+    visitor.visit_newtype_struct(SeqDeserializer::new(pair.into_iter()))
 }
 
 enum ExtensionPart<'de> {

@@ -33,7 +33,10 @@ impl Serialize for BufferIndex {
 
 fn index_of<'de, D: Deserializer<'de>>(extension: i8, content: D) -> Result<u32, D::Error> {
     let (found, IndexBytes(index)) = <(i8, IndexBytes)>::deserialize(content)?;
-    (found == extension).then_some(index).ok_or_else(|| de::Error::custom("a MessagePack extension has another type"))
+    if found != extension {
+        return Err(de::Error::custom("a MessagePack extension has another type"));
+    }
+    Ok(index)
 }
 
 /// The data of the extension.

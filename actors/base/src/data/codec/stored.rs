@@ -25,7 +25,7 @@ use serde::{
 
 use super::{
     raw::RAW_MARKER,
-    reader::Reader,
+    reader::{may_reach_depth, Reader},
     unknown_fields::without_duplicate,
     writer::{shape_of, Writer},
 };
@@ -62,10 +62,10 @@ pub enum StoredValueError {
 pub fn write_key<T: Serialize>(key: &T, into: &mut Vec<u8>) -> Result<(), StoredValueError> {
     let mut writer = Writer::new(into, false);
     key.serialize(&mut writer)?;
-    match writer.has_marks {
-        true => Err(StoredValueError::AmbiguousKey),
-        false => Ok(()),
+    if writer.has_marks {
+        return Err(StoredValueError::AmbiguousKey);
     }
+    Ok(())
 }
 
 /// Appends a value, and reads it back.
@@ -76,18 +76,24 @@ pub fn write<T: Serialize + DeserializeOwned>(value: &T, into: &mut Vec<u8>) -> 
     let start = into.len();
     let mut writer = Writer::new(into, false);
     value.serialize(&mut writer)?;
-    let first = (!writer.has_marks).then(|| loads_unchanged(value, &into[start..]).ok()).flatten();
-    if first == Some(true) {
-        return Ok(());
-    }
-    let mut second = vec![RAW_MARKER, VERSION];
-    super::write(value, &mut second)?;
-    let is_unchanged = match (first, loads_unchanged(value, &second)) {
-        (Some(_), Ok(false) | Err(_)) => false,
-        (_, loaded) => {
-            into.splice(start.., second);
-            loaded?
+    let mut does_version_1_load = false;
+    if !writer.has_marks
+        && let Ok(is_unchanged) = loads_unchanged(value, &into[start..])
+    {
+        if is_unchanged {
+            return Ok(());
         }
+        does_version_1_load = true;
+    }
+    let mut version_2 = vec![RAW_MARKER, VERSION];
+    super::write(value, &mut version_2)?;
+    let version_2_is_unchanged = loads_unchanged(value, &version_2);
+    let keeps_version_1 = does_version_1_load && !matches!(version_2_is_unchanged, Ok(true));
+    let is_unchanged = if keeps_version_1 {
+        false
+    } else {
+        into.splice(start.., version_2);
+        version_2_is_unchanged?
     };
     if !is_unchanged {
         warn_of_ambiguity(std::any::type_name::<T>());
@@ -100,7 +106,8 @@ pub fn write<T: Serialize + DeserializeOwned>(value: &T, into: &mut Vec<u8>) -> 
 #[cold]
 fn warn_of_ambiguity(name: &'static str) {
     static WARNED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
-    if WARNED.lock().insert(name) {
+    let is_first = WARNED.lock().insert(name);
+    if is_first {
         let _ = writeln!(
             std::io::stderr(),
             "actinic: a stored value of {name} will load as another one; check its untagged enums, and its flattened or skipped fields"
@@ -109,8 +116,8 @@ fn warn_of_ambiguity(name: &'static str) {
 }
 
 fn loads_unchanged<T: Serialize + DeserializeOwned>(value: &T, bytes: &[u8]) -> Result<bool, StoredValueError> {
-    // A deeper value could exhaust the stack of a load. Few values have so many bytes that can begin an array or a map.
-    if bytes.iter().filter(|byte| matches!(byte, 0x80..=0x9f | 0xdc..=0xdf)).nth(usize::from(DEPTH_MAX) - 1).is_some() {
+    // A deeper value could exhaust the stack of a load.
+    if may_reach_depth(bytes, DEPTH_MAX) {
         let mut reader = reader_of(bytes)?;
         reader.depth_left = DEPTH_MAX;
         reader.read::<IgnoredAny>().map_err(|_| StoredValueError::TooDeep)?;
@@ -122,7 +129,10 @@ fn loads_unchanged<T: Serialize + DeserializeOwned>(value: &T, bytes: &[u8]) -> 
         return Ok(true);
     }
     let len_of = |value: &T| super::to_vec(value).map_or(0, |bytes| bytes.len());
-    (len_of(&loaded) >= len_of(value)).then_some(false).ok_or(StoredValueError::Changed)
+    if len_of(&loaded) < len_of(value) {
+        return Err(StoredValueError::Changed);
+    }
+    Ok(false)
 }
 
 /// Reads a value or a key of any version.
@@ -145,11 +155,16 @@ pub(super) fn load<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Loaded), Sto
     let mut mended: Option<Vec<u8>> = None;
     loop {
         let bytes = mended.as_deref().unwrap_or(bytes);
-        match read_with(bytes, false)? {
-            (Ok(value), Reader { has_ignored, has_untyped, .. }) => {
-                return Ok((value, Loaded { has_ignored, has_untyped, mended }))
+        let (result, reader) = read_with(bytes, false)?;
+        match result {
+            Ok(value) => {
+                let Reader { has_ignored, has_untyped, .. } = reader;
+                return Ok((value, Loaded { has_ignored, has_untyped, mended }));
             }
-            (Err(error), reader) => mended = Some(without_duplicate(bytes, &error, &reader).ok_or(error)?),
+            Err(error) => {
+                let shorter = without_duplicate(bytes, &error, &reader).ok_or(error)?;
+                mended = Some(shorter);
+            }
         }
     }
 }
@@ -159,16 +174,23 @@ pub(super) fn read_with<T: DeserializeOwned>(
     bytes: &[u8],
     notes_places: bool,
 ) -> Result<(Result<T, decode::Error>, Reader<'_>), StoredValueError> {
-    let read = |take_as_text| {
+    let read = |take_as_text| -> Result<_, StoredValueError> {
         let mut reader = reader_of(bytes)?;
         reader.take_as_text = take_as_text;
-        reader.places = notes_places.then(Box::default);
-        Ok((reader.read(), reader))
+        if notes_places {
+            reader.places = Some(Box::default());
+        }
+        let result = reader.read::<T>();
+        Ok((result, reader))
     };
-    match read(None)? {
-        first @ (Ok(_), _) => Ok(first),
-        first => read(Some(take_address)).map(|second| if second.0.is_ok() { second } else { first }),
+    let (result, reader) = read(None)?;
+    if result.is_err() {
+        let (second_result, second_reader) = read(Some(take_address))?;
+        if second_result.is_ok() {
+            return Ok((second_result, second_reader));
+        }
     }
+    Ok((result, reader))
 }
 
 /// The mark of the version, and the value.
@@ -181,7 +203,9 @@ pub(super) fn split(bytes: &[u8]) -> Result<(&'static [u8], &[u8]), StoredValueE
 }
 
 fn reader_of(bytes: &[u8]) -> Result<Reader<'_>, StoredValueError> {
-    split(bytes).map(|(prefix, value)| Reader::new(value, !prefix.is_empty()))
+    let (prefix, value) = split(bytes)?;
+    let is_human_readable = !prefix.is_empty();
+    Ok(Reader::new(value, is_human_readable))
 }
 
 /// Version 1 has addresses in their compact form. Within tagged, untagged and flattened types, serde reads only their text.

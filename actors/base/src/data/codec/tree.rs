@@ -35,18 +35,24 @@ impl<'a> Node<'a> {
     fn take(rest: &mut &'a [u8], depth_left: u16) -> Option<Self> {
         let start = *rest;
         let depth_left = depth_left.checked_sub(1)?;
-        let content = match Marker::from_u8(*rest.first()?) {
+        let marker = *rest.first()?;
+        let content = match Marker::from_u8(marker) {
             Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
                 let mut items = Vec::new();
-                for _ in 0..decode::read_array_len(rest).ok()? {
-                    items.push(Self::take(rest, depth_left)?);
+                let len = decode::read_array_len(rest).ok()?;
+                for _ in 0..len {
+                    let item = Self::take(rest, depth_left)?;
+                    items.push(item);
                 }
                 Content::Array(items)
             }
             Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
                 let mut entries = Vec::new();
-                for _ in 0..decode::read_map_len(rest).ok()? {
-                    entries.push((Self::take(rest, depth_left)?.bytes, Self::take(rest, depth_left)?));
+                let len = decode::read_map_len(rest).ok()?;
+                for _ in 0..len {
+                    let key = Self::take(rest, depth_left)?;
+                    let value = Self::take(rest, depth_left)?;
+                    entries.push((key.bytes, value));
                 }
                 Content::Map(entries)
             }
@@ -57,7 +63,8 @@ impl<'a> Node<'a> {
                 Content::Leaf
             }
         };
-        Some(Self { bytes: &start[..start.len() - rest.len()], place: start.len(), content })
+        let len_bytes = start.len() - rest.len();
+        Some(Self { bytes: &start[..len_bytes], place: start.len(), content })
     }
 
     /// Appends its present content.
@@ -83,19 +90,33 @@ impl<'a> Node<'a> {
 
     /// A hash of its present content. It ignores the order within maps, which a `HashMap` does not keep.
     pub(super) fn hash(&self) -> u64 {
-        let mix = |bytes: &[u8], node: &Self| xxh3_64_with_seed(bytes, node.hash());
         match &self.content {
             Content::Leaf => xxh3_64(self.bytes),
-            Content::Array(items) => items.iter().fold(0, |hash, item| mix(&hash.to_le_bytes(), item)),
-            Content::Map(entries) => entries.iter().fold(1, |hash, (key, value)| hash.wrapping_add(mix(key, value))),
+            Content::Array(items) => {
+                let mut hash = 0_u64;
+                for item in items {
+                    hash = xxh3_64_with_seed(&hash.to_le_bytes(), item.hash());
+                }
+                hash
+            }
+            Content::Map(entries) => {
+                let mut hash = 1_u64;
+                for (key, value) in entries {
+                    hash = hash.wrapping_add(xxh3_64_with_seed(key, value.hash()));
+                }
+                hash
+            }
         }
     }
 
     /// Whether it is `nil`, `false`, zero, or has no elements.
     pub(super) fn is_empty(&self) -> bool {
-        match self.bytes {
-            [0xC0 | 0xC2 | 0x00 | 0x80 | 0x90 | 0xA0] | [0xC4, 0] => true,
-            [0xCA | 0xCB, float @ ..] => float.iter().all(|byte| *byte == 0),
+        let [marker, rest @ ..] = self.bytes else { return false };
+        match Marker::from_u8(*marker) {
+            Marker::Null | Marker::False | Marker::FixPos(0) => rest.is_empty(),
+            Marker::FixMap(0) | Marker::FixArray(0) | Marker::FixStr(0) => rest.is_empty(),
+            Marker::Bin8 => rest == [0],
+            Marker::F32 | Marker::F64 => rest.iter().all(|byte| *byte == 0),
             _ => false,
         }
     }

@@ -55,8 +55,12 @@ impl UnknownFields {
     ) -> Result<(T, Option<Box<Self>>), StoredValueError> {
         let (value, loaded) = stored::load::<T>(bytes)?;
         let is_buffered = is_flattened && loaded.has_untyped;
-        let find = || Self::find(&value, loaded.mended.as_deref().unwrap_or(bytes), is_buffered);
-        let unknown = (loaded.has_ignored || is_buffered).then(find).flatten();
+        let unknown = if loaded.has_ignored || is_buffered {
+            let bytes = loaded.mended.as_deref().unwrap_or(bytes);
+            Self::find(&value, bytes, is_buffered)
+        } else {
+            None
+        };
         Ok((value, unknown))
     }
 
@@ -64,12 +68,17 @@ impl UnknownFields {
     fn find<T: Serialize + DeserializeOwned>(value: &T, bytes: &[u8], is_buffered: bool) -> Option<Box<Self>> {
         let (prefix, body) = stored::split(bytes).ok()?;
         let mut root = Node::parse(body)?;
-        let mut places = *stored::read_with::<T>(bytes, true).ok()?.1.places?;
+        let (_, reader) = stored::read_with::<T>(bytes, true).ok()?;
+        let mut places = *reader.places?;
         if is_buffered {
-            places.ignored.extend(ignored_in_buffer(value, prefix, &root)?);
+            let ignored = ignored_in_buffer(value, prefix, &root)?;
+            places.ignored.extend(ignored);
         }
         let root = Kept::take(&mut root, &places);
-        (!root.is_empty()).then(|| Box::new(Self { root, prefix }))
+        if root.is_empty() {
+            return None;
+        }
+        Some(Box::new(Self { root, prefix }))
     }
 
     /// Adds the fields to `written`, the stored form of `value`. Returns the new bytes, and the fields that remain.
@@ -84,17 +93,27 @@ impl UnknownFields {
         has_gap: bool,
     ) -> Option<(Vec<u8>, Option<Box<Self>>)> {
         let (prefix, body) = stored::split(written).ok()?;
-        let converted = if prefix == self.prefix { None } else { Some(body_of(value, self.prefix)?) };
-        let mut root = Node::parse(converted.as_deref().unwrap_or(body))?;
+        let converted;
+        let body = if prefix == self.prefix {
+            body
+        } else {
+            converted = body_of(value, self.prefix)?;
+            &converted
+        };
+        let mut root = Node::parse(body)?;
         let kept = self.root.add_to(&mut root, has_gap);
         if kept.is_empty() {
             return Some((written.to_vec(), None));
         }
         let mut merged = self.prefix.to_vec();
         root.write(&mut merged);
-        let shape = |bytes| shape_of(&stored::read::<T>(bytes).ok()?);
-        let is_same = shape(&merged)? == shape(written)?;
-        is_same.then(|| (merged, Some(Box::new(Self { root: kept, prefix: self.prefix }))))
+        let merged_shape = loaded_shape::<T>(&merged)?;
+        let written_shape = loaded_shape::<T>(written)?;
+        if merged_shape != written_shape {
+            return None;
+        }
+        let remaining = Box::new(Self { root: kept, prefix: self.prefix });
+        Some((merged, Some(remaining)))
     }
 }
 
@@ -106,7 +125,9 @@ impl Kept {
     /// Removes the ignored fields from `node`.
     fn take(node: &mut Node<'_>, places: &Places) -> Self {
         let mut kept = Self::default();
-        if places.ignored.range(node.place + 1 - node.bytes.len()..node.place).next().is_none() {
+        let inner_places = node.place + 1 - node.bytes.len()..node.place;
+        let contains_ignored = places.ignored.range(inner_places).next().is_some();
+        if !contains_ignored {
             return kept;
         }
         match &mut node.content {
@@ -119,14 +140,15 @@ impl Kept {
                 kept.items.retain(|_, equal| !equal.iter().all(Self::is_empty));
             }
             Content::Map(entries) => {
-                for (key, value) in entries.extract_if(.., |(_, value)| places.ignored.contains(&value.place)) {
+                let ignored = entries.extract_if(.., |(_, value)| places.ignored.contains(&value.place));
+                for (key, value) in ignored {
                     kept.fields.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value.bytes)));
                 }
                 for (key, value) in entries {
                     let inner = Self::take(value, places);
                     if !inner.is_empty() {
                         let is_removable = places.keyed.contains(&node.place) || places.optional.contains(&value.place);
-                        let removable = is_removable.then(|| value.hash());
+                        let removable = if is_removable { Some(value.hash()) } else { None };
                         kept.entries.insert(Bytes::copy_from_slice(key), Self { removable, ..inner });
                     }
                 }
@@ -137,7 +159,10 @@ impl Kept {
 
     /// Adds the unknown fields to `node`. Returns those that were added, because their struct still exists.
     fn add_to<'a>(&'a self, node: &mut Node<'a>, has_gap: bool) -> Self {
-        let mut kept = Self { removable: self.removable.map(|_| node.hash()), ..Self::default() };
+        let mut kept = Self::default();
+        if self.removable.is_some() {
+            kept.removable = Some(node.hash());
+        }
         if has_gap && kept.removable != self.removable {
             return kept;
         }
@@ -145,32 +170,49 @@ impl Kept {
             Content::Leaf => {}
             Content::Array(items) => {
                 let mut by_hash: BTreeMap<u64, Vec<&mut Node<'a>>> = BTreeMap::new();
-                for item in items.iter_mut().filter(|_| !self.items.is_empty()) {
-                    by_hash.entry(item.hash()).or_default().push(item);
+                if !self.items.is_empty() {
+                    for item in items {
+                        by_hash.entry(item.hash()).or_default().push(item);
+                    }
                 }
                 for (hash, before) in &self.items {
+                    let Some(equal) = by_hash.remove(hash) else { continue };
                     // If one of several equal elements is gone, it could be any of them.
-                    let Some(equal) = by_hash.remove(hash).filter(|equal| equal.len() >= before.len()) else {
+                    if equal.len() < before.len() {
                         continue;
-                    };
-                    let add =
-                        |(at, item)| before.get(at).map_or_else(Self::default, |of: &'a Self| of.add_to(item, has_gap));
-                    kept.items.insert(*hash, equal.into_iter().enumerate().map(add).collect());
+                    }
+                    let mut added = Vec::with_capacity(equal.len());
+                    for (at, item) in equal.into_iter().enumerate() {
+                        match before.get(at) {
+                            Some(unknown) => added.push(unknown.add_to(item, has_gap)),
+                            None => added.push(Self::default()),
+                        }
+                    }
+                    kept.items.insert(*hash, added);
                 }
                 kept.items.retain(|_, equal| !equal.iter().all(Self::is_empty));
             }
             Content::Map(entries) => {
                 for (key, value) in entries.iter_mut() {
-                    let inner =
-                        self.entries.get_key_value(*key).map(|(key, of)| (key.clone(), of.add_to(value, has_gap)));
-                    kept.entries.extend(inner.filter(|(_, inner)| !inner.is_empty()));
+                    let Some((key, unknown)) = self.entries.get_key_value(*key) else { continue };
+                    let added = unknown.add_to(value, has_gap);
+                    if !added.is_empty() {
+                        kept.entries.insert(key.clone(), added);
+                    }
                 }
                 // A field with `skip_deserializing` is ignored, and yet written.
-                let missing: Vec<_> =
-                    self.fields.iter().filter(|(key, _)| entries.iter().all(|(own, _)| key != own)).collect();
+                let mut missing = Vec::new();
+                for field in &self.fields {
+                    let (key, _) = field;
+                    let is_written = entries.iter().any(|(written_key, _)| key == written_key);
+                    if !is_written {
+                        missing.push(field);
+                    }
+                }
                 if !missing.is_empty() {
                     let empty: Vec<_> = entries.extract_if(.., |(_, value)| value.is_empty()).collect();
-                    entries.extend(missing.iter().map(|(key, value)| (&key[..], Node::leaf(value))).chain(empty));
+                    let unknown = missing.iter().map(|(key, value)| (&key[..], Node::leaf(value)));
+                    entries.extend(unknown.chain(empty));
                 }
                 kept.fields = missing.into_iter().cloned().collect();
             }
@@ -179,10 +221,17 @@ impl Kept {
     }
 }
 
+/// The shape of the value that loads from `bytes`.
+fn loaded_shape<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<u64> {
+    let value = stored::read::<T>(bytes).ok()?;
+    shape_of(&value)
+}
+
 /// The value in the encoding that begins with `prefix`, without the prefix itself.
 fn body_of<T: Serialize>(value: &T, prefix: &[u8]) -> Option<Vec<u8>> {
     let mut body = Vec::new();
-    value.serialize(&mut Writer::new(&mut body, !prefix.is_empty())).ok()?;
+    let is_human_readable = !prefix.is_empty();
+    value.serialize(&mut Writer::new(&mut body, is_human_readable)).ok()?;
     Some(body)
 }
 
@@ -190,18 +239,34 @@ fn body_of<T: Serialize>(value: &T, prefix: &[u8]) -> Option<Vec<u8>> {
 /// So each field that `value` does not write is tested: it is unknown if its content does not matter.
 fn ignored_in_buffer<T: Serialize + DeserializeOwned>(value: &T, prefix: &[u8], root: &Node<'_>) -> Option<Vec<usize>> {
     let body = body_of(value, prefix)?;
-    let written: BTreeSet<&[u8]> = Node::parse(&body)?.entries().iter().map(|(key, _)| *key).collect();
-    let is_ignored = |tested: &[u8]| {
-        let entries = root.entries().iter();
-        let entries = entries
-            .map(|(key, node)| (*key, Node::leaf(if *key == tested { UNREADABLE } else { node.bytes })))
-            .collect();
-        let mut bytes = prefix.to_vec();
-        Node { content: Content::Map(entries), ..Node::leaf(&[]) }.write(&mut bytes);
-        stored::read::<T>(&bytes).is_ok_and(|loaded| shape_of(&loaded) == shape_of(value))
-    };
-    let ignored = root.entries().iter().filter(|(key, _)| !written.contains(key) && is_ignored(key));
-    Some(ignored.map(|(_, node)| node.place).collect())
+    let written = Node::parse(&body)?;
+    let written_keys: BTreeSet<&[u8]> = written.entries().iter().map(|(key, _)| *key).collect();
+    let mut ignored = Vec::new();
+    for (key, node) in root.entries() {
+        if written_keys.contains(key) {
+            continue;
+        }
+        let spoiled = with_unreadable_field(prefix, root, key);
+        if let Ok(loaded) = stored::read::<T>(&spoiled)
+            && shape_of(&loaded) == shape_of(value)
+        {
+            ignored.push(node.place);
+        }
+    }
+    Some(ignored)
+}
+
+/// The stored form of `root`, with [`UNREADABLE`] as the value of the key `tested`.
+fn with_unreadable_field(prefix: &[u8], root: &Node<'_>, tested: &[u8]) -> Vec<u8> {
+    let mut entries = Vec::with_capacity(root.entries().len());
+    for (key, node) in root.entries() {
+        let value = if *key == tested { UNREADABLE } else { node.bytes };
+        entries.push((*key, Node::leaf(value)));
+    }
+    let map = Node { content: Content::Map(entries), ..Node::leaf(&[]) };
+    let mut bytes = prefix.to_vec();
+    map.write(&mut bytes);
+    bytes
 }
 
 /// Removes the second name of a field, at which `reader` has failed. `None` for any other error.
@@ -213,25 +278,30 @@ pub(super) fn without_duplicate(bytes: &[u8], error: &Error, reader: &Reader<'_>
     let name = message.strip_prefix("duplicate field `")?.strip_suffix('`')?;
     let (prefix, body) = stored::split(bytes).ok()?;
     let mut root = Node::parse(body)?;
-    let keys_of = |entries: &[(&[u8], Node<'_>)]| entries.iter().map(|(key, _)| key.to_vec()).collect::<Vec<_>>();
     // A flattened type fails only after its last field.
-    let named = rmp_serde::to_vec(name).ok()?;
-    let mut found = root.entries().iter().position(|(key, _)| *key == named).map(|at| (0, keys_of(root.entries()), at));
+    let encoded_name = rmp_serde::to_vec(name).ok()?;
+    let in_root = root.entries().iter().position(|(key, _)| *key == encoded_name);
+    let mut found = in_root.map(|at| (0, keys_of(root.entries()), at));
     root.each_map(0, &mut |entries, depth| {
         if let Some(at) = entries.iter().position(|(_, value)| value.place == reader.bytes.len()) {
             found = Some((depth, keys_of(entries), at));
         }
     });
     let (of_depth, keys, at) = found?;
-    // All structs of a collection at once, since each failure costs a whole read.
+    // Mends all structs of a collection at once, since each failure costs a whole read.
     root.each_map(0, &mut |entries, depth| {
-        if depth == of_depth && entries.iter().map(|(key, _)| *key).eq(keys.iter().map(Vec::as_slice)) {
+        let own_keys = entries.iter().map(|(key, _)| *key);
+        if depth == of_depth && own_keys.eq(keys.iter().map(Vec::as_slice)) {
             entries.remove(at);
         }
     });
     let mut mended = prefix.to_vec();
     root.write(&mut mended);
     Some(mended)
+}
+
+fn keys_of(entries: &[(&[u8], Node<'_>)]) -> Vec<Vec<u8>> {
+    entries.iter().map(|(key, _)| key.to_vec()).collect()
 }
 
 #[cfg(test)]

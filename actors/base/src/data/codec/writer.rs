@@ -30,7 +30,8 @@ pub(super) struct Writer<'a> {
 pub(super) fn shape_of<T: Serialize>(value: &T) -> Option<u64> {
     let mut bytes = Vec::new();
     let mut writer = Writer { shape: Some(0), ..Writer::new(&mut bytes, false) };
-    value.serialize(&mut writer).ok().and(writer.shape)
+    value.serialize(&mut writer).ok()?;
+    writer.shape
 }
 
 impl<'a> Writer<'a> {
@@ -66,7 +67,10 @@ impl<'a> Writer<'a> {
     fn begin(&mut self, name: &str, is_map: bool, len: Option<usize>) -> Result<Collection<'_, 'a>, Error> {
         self.add_to_shape(name);
         let header_at = match len {
-            Some(len) => write_header(self.bytes, is_map, len).map(|()| None)?,
+            Some(len) => {
+                write_header(self.bytes, is_map, len)?;
+                None
+            }
             None => Some(self.bytes.len()),
         };
         Ok(Collection { writer: self, is_map, header_at, len: 0 })
@@ -102,12 +106,12 @@ impl<'a> Writer<'a> {
     /// The bytes from `start` on are a pair of a type and data, which is serde's form of an extension.
     fn convert_to_extension(&mut self, start: usize) -> Result<(), Error> {
         let mut pair = &self.bytes[start..];
-        let header = (
-            rmp::decode::read_array_len(&mut pair),
-            rmp::decode::read_int(&mut pair),
-            rmp::decode::read_bin_len(&mut pair),
-        );
-        let (Ok(2), Ok(kind), Ok(len)) = header else { return Err(Error::InvalidDataModel("expected i8 and bytes")) };
+        let array_len = rmp::decode::read_array_len(&mut pair);
+        let kind = rmp::decode::read_int(&mut pair);
+        let len = rmp::decode::read_bin_len(&mut pair);
+        let (Ok(2), Ok(kind), Ok(len)) = (array_len, kind, len) else {
+            return Err(Error::InvalidDataModel("expected i8 and bytes"));
+        };
         let data = self.bytes.len() - pair.len()..self.bytes.len();
         encode::write_ext_meta(self.bytes, len, kind)?;
         self.bytes.extend_from_within(data.clone());
@@ -121,7 +125,11 @@ type WriteKey<'f, 'a> = &'f dyn Fn(usize, &mut Writer<'a>) -> Result<(), Error>;
 
 #[inline]
 fn exact_len((least, most): (usize, Option<usize>)) -> Option<usize> {
-    most.filter(|most| *most == least)
+    if most == Some(least) {
+        most
+    } else {
+        None
+    }
 }
 
 #[inline]
@@ -129,12 +137,21 @@ fn checked_len(len: usize) -> Result<u32, Error> {
     u32::try_from(len).map_err(|_| Error::InvalidDataModel("a length exceeds 32 bits"))
 }
 
+/// Passes a text or bytes through, if MessagePack can express their length.
+#[inline]
+fn within_len_max<T: AsRef<[u8]> + ?Sized>(value: &T) -> Result<&T, Error> {
+    checked_len(value.as_ref().len())?;
+    Ok(value)
+}
+
 #[inline]
 fn write_header(bytes: &mut Vec<u8>, is_map: bool, len: usize) -> Result<(), Error> {
-    match is_map {
-        true => encode::write_map_len(bytes, checked_len(len)?)?,
-        false => encode::write_array_len(bytes, checked_len(len)?)?,
-    };
+    let len = checked_len(len)?;
+    if is_map {
+        encode::write_map_len(bytes, len)?;
+    } else {
+        encode::write_array_len(bytes, len)?;
+    }
     Ok(())
 }
 
@@ -178,14 +195,15 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
         serialize_f32(value: f32) => write_f32(value);
         serialize_f64(value: f64) => write_f64(value);
         serialize_char(value: char) => write_str(value.encode_utf8(&mut [0; 4]));
-        serialize_str(value: &str) => write_str(checked_len(value.len()).map(|_| value)?);
-        serialize_bytes(value: &[u8]) => write_bin(checked_len(value.len()).map(|_| value)?);
+        serialize_str(value: &str) => write_str(within_len_max(value)?);
+        serialize_bytes(value: &[u8]) => write_bin(within_len_max(value)?);
     }
 
     #[inline]
     fn serialize_bool(self, value: bool) -> Result<(), Error> {
         self.add_to_shape("bool");
-        self.bytes.push(if value { rmp::Marker::True } else { rmp::Marker::False }.to_u8());
+        let marker = if value { rmp::Marker::True } else { rmp::Marker::False };
+        self.bytes.push(marker.to_u8());
         Ok(())
     }
 
@@ -272,16 +290,17 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
     }
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<(), Error> {
-        let mut starts = key_order::applies_to(type_name::<I>()).then(Vec::new);
+        let is_sorted = key_order::applies_to(type_name::<I>());
+        let mut starts = Vec::new();
         let items = items.into_iter();
         let mut sequence = self.serialize_seq(exact_len(items.size_hint()))?;
         for item in items {
-            if let Some(starts) = &mut starts {
+            if is_sorted {
                 starts.push(sequence.writer.bytes.len());
             }
             ser::SerializeSeq::serialize_element(&mut sequence, &item)?;
         }
-        if let Some(starts) = starts {
+        if is_sorted {
             key_order::sort_items(sequence.writer.bytes, &starts);
         }
         sequence.finish()
@@ -292,9 +311,14 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
         let mut map = self.serialize_map(exact_len(entries.size_hint()))?;
         if key_order::applies_to(type_name::<I>()) {
             let entries: Vec<(K, V)> = entries.collect();
+            let order = map.writer.order_of(entries.len(), &|at, writer| {
+                let (key, _) = &entries[at];
+                key.serialize(writer)
+            })?;
             // The values are written in order, too, since their buffers and references get numbers.
-            for at in map.writer.order_of(entries.len(), &|at, writer| entries[at].0.serialize(writer))? {
-                ser::SerializeMap::serialize_entry(&mut map, &entries[at].0, &entries[at].1)?;
+            for at in order {
+                let (key, value) = &entries[at];
+                ser::SerializeMap::serialize_entry(&mut map, key, value)?;
             }
         } else {
             for (key, value) in entries {

@@ -54,8 +54,14 @@ impl<T: Element> Tensor<T> {
     #[must_use]
     pub fn argmax(&self) -> Option<usize> {
         let mut elements = self.as_slice().iter().enumerate();
-        let first = elements.next()?;
-        Some(elements.fold(first, |best, next| if next.1 > best.1 { next } else { best }).0)
+        let (mut largest_at, mut largest) = elements.next()?;
+        for (at, element) in elements {
+            if element > largest {
+                largest_at = at;
+                largest = element;
+            }
+        }
+        Some(largest_at)
     }
 
     /// The transpose of a matrix. Vectors and single numbers are unchanged.
@@ -69,8 +75,9 @@ impl<T: Element> Tensor<T> {
         if self.ndim() < 2 {
             return self.clone();
         }
-        let view = self.view();
-        Self::from_checked(Shape::from([self.shape[1], self.shape[0]]), view.t().iter().copied().collect())
+        let transposed_shape = Shape::from([self.shape[1], self.shape[0]]);
+        let values = self.view().t().iter().copied().collect();
+        Self::from_checked(transposed_shape, values)
     }
 
     /// The product of two vectors (a single number), of a matrix and a vector (a vector), or of two matrices (a matrix).
@@ -89,9 +96,9 @@ impl<T: Element> Tensor<T> {
     ///
     /// [`TensorError::Mismatch`].
     pub fn try_dot(&self, other: &Self) -> Result<Self, TensorError> {
-        let inner = self.shape.last().copied();
-        let fits = (1..=2).contains(&self.ndim()) && (1..=2).contains(&other.ndim());
-        if !fits || inner != other.shape.first().copied() {
+        let are_vectors_or_matrices = (1..=2).contains(&self.ndim()) && (1..=2).contains(&other.ndim());
+        let inner_extents_agree = self.shape.last() == other.shape.first();
+        if !are_vectors_or_matrices || !inner_extents_agree {
             return Err(self.mismatch("multiply", other));
         }
         Ok(match (self.ndim(), other.ndim()) {

@@ -52,7 +52,8 @@ impl<'de, T: Element> Deserialize<'de> for Tensor<T> {
         if context::is_decoding() {
             return deserializer.deserialize_any(EitherForm(PhantomData));
         }
-        from_portable(Portable::deserialize(deserializer)?)
+        let portable = Portable::deserialize(deserializer)?;
+        from_portable(portable)
     }
 }
 
@@ -84,11 +85,12 @@ impl<'de, T: Element> de::Visitor<'de> for EitherForm<T> {
             .ok_or_else(|| de::Error::invalid_value(de::Unexpected::Unsigned(code.into()), &"a dtype"))?;
         check_dtype::<T>(dtype).map_err(de::Error::custom)?;
         let shape: Vec<usize> = tuple.next_element()?.ok_or_else(|| missing(1))?;
-        let numbers: Payload = tuple.next_element()?.ok_or_else(|| missing(2))?;
-        Tensor::from_bytes(Shape::from(shape), numbers.0).map_err(de::Error::custom)
+        let Payload(bytes) = tuple.next_element()?.ok_or_else(|| missing(2))?;
+        Tensor::from_bytes(Shape::from(shape), bytes).map_err(de::Error::custom)
     }
 
     fn visit_map<A: de::MapAccess<'de>>(self, map: A) -> Result<Tensor<T>, A::Error> {
-        from_portable(Portable::deserialize(de::value::MapAccessDeserializer::new(map))?)
+        let portable = Portable::deserialize(de::value::MapAccessDeserializer::new(map))?;
+        from_portable(portable)
     }
 }
