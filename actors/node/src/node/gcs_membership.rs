@@ -91,7 +91,8 @@ pub struct GcsMembers {
 impl GcsMembers {
     /// Reads the row; empty if it does not exist.
     pub(super) fn read(gcs: &RemoteGcs) -> Result<Self, VotersError> {
-        gcs.kv_get(NAMESPACE, KEY)?.map_or_else(|| Ok(Self::default()), |row| Self::decode(&row))
+        let Some(row) = gcs.kv_get(NAMESPACE, KEY)? else { return Ok(Self::default()) };
+        Self::decode(&row)
     }
 
     /// The key of the row in its column.
@@ -105,15 +106,18 @@ impl GcsMembers {
     }
 
     fn encode(&self) -> Bytes {
-        let mark = Vec::from_iter((self.voters.len() > 1).then_some(SHARDED));
-        [mark, actinic_gcs::msgpack::to_vec(self).expect("invariant: numbers and texts can be encoded")].concat().into()
+        let mark = if self.voters.len() > 1 { vec![SHARDED] } else { Vec::new() };
+        let body = actinic_gcs::msgpack::to_vec(self).expect("invariant: numbers and texts can be encoded");
+        [mark, body].concat().into()
     }
 
     /// Replaces the voters of one shard, unless another leader has changed the row meanwhile.
     fn replace_voters(gcs: &RemoteGcs, shard: usize, voters: Addresses) -> Result<(), VotersError> {
         let Some(stored) = gcs.kv_get(NAMESPACE, KEY)? else { return Ok(()) };
         let mut row = Self::decode(&stored)?;
-        if let Some(listed) = row.voters.get_mut(shard).filter(|listed| **listed != voters) {
+        if let Some(listed) = row.voters.get_mut(shard)
+            && *listed != voters
+        {
             *listed = voters;
             gcs.kv_compare_and_swap(NAMESPACE, KEY, Some(stored), Some(row.encode()))?;
         }
@@ -162,17 +166,19 @@ impl ReplicaHome {
 
     /// The first replica of each shard of a new cluster.
     pub(super) fn founded(&self, founder: &Addresses, shards: usize) -> Vec<ShardSpec> {
-        let first = |shard| ShardSpec { bootstrap: Bootstrap::Found(founder.clone()), ..self.shard_spec(shard) };
-        (0..shards).map(first).collect()
+        (0..shards)
+            .map(|shard| ShardSpec { bootstrap: Bootstrap::Found(founder.clone()), ..self.shard_spec(shard) })
+            .collect()
     }
 
     fn shard_spec(&self, shard: usize) -> ShardSpec {
         let id = replica_of(self.node);
+        let seed = (self.node.0 >> 64) as u64 ^ shard as u64;
         let mut replica = ReplicaConfig {
             // The group replaces the replica while its node is down, and may add it again after a restart.
             may_return: true,
             election_ticks: (self.election_timeout.as_millis() / REPLICA_TICK.as_millis()) as usize,
-            ..ReplicaConfig::new(id, (self.node.0 >> 64) as u64 ^ shard as u64)
+            ..ReplicaConfig::new(id, seed)
         };
         if actinic_actors_base::environment::variable("ACTINIC_READ_LEASES").is_some_and(|value| value == "0") {
             replica.read_lease_ms = 0;
@@ -249,22 +255,27 @@ impl LocalReplicas {
         }
         match server.open(self.home.shard_spec(shard)) {
             Ok(()) => actinic_actors_base::log!(info, shard, "started a replica of the control store"),
-            Err(error) if self.failures.on_event(Instant::now()).is_some() => {
-                actinic_actors_base::log!(
-                    error,
-                    shard,
-                    error = sentence(&error),
-                    "cannot start a replica of the control store"
-                );
+            Err(error) => {
+                let should_log = self.failures.on_event(Instant::now()).is_some();
+                if should_log {
+                    actinic_actors_base::log!(
+                        error,
+                        shard,
+                        error = sentence(&error),
+                        "cannot start a replica of the control store"
+                    );
+                }
             }
-            Err(_) => {}
         }
     }
 }
 
 /// Starts an empty replica on this node. The leader fills it.
 pub(super) fn hold(shared: &Arc<NodeShared>, shard: usize) {
-    let Some(server) = shared.replicas.server().filter(|server| server.shard(shard).is_none()) else { return };
+    let Some(server) = shared.replicas.server() else { return };
+    if server.shard(shard).is_some() {
+        return;
+    }
     let shared = shared.clone();
     spawn::blocking(move || {
         shared.replicas.open(&server, shard);
@@ -277,20 +288,23 @@ pub(super) async fn hand_over(shared: &NodeShared) {
         return;
     }
     shared.replicas.is_ending.store(true, Ordering::Release);
-    let is_only_voter = || {
-        let replicas = shared.replicas.server().map(|server| server.status().replicas).unwrap_or_default();
-        replicas.into_values().flatten().any(|status| status.voters == [status.id])
-    };
     let began = Instant::now();
-    while !shared.sessions.connected().is_empty() && is_only_voter() {
+    while !shared.sessions.connected().is_empty() && is_only_voter(shared) {
         if began.elapsed() > HAND_OVER_MAX {
-            return actinic_actors_base::log!(
+            actinic_actors_base::log!(
                 error,
                 "the control store ends with this node: no other node has copied it in time"
             );
+            return;
         }
         actix_rt::time::sleep(LOOK / 10).await;
     }
+}
+
+/// Whether this node has the only vote of some shard.
+fn is_only_voter(shared: &NodeShared) -> bool {
+    let replicas = shared.replicas.server().map(|server| server.status().replicas).unwrap_or_default();
+    replicas.into_values().flatten().any(|status| status.voters == [status.id])
 }
 
 /// What a node keeps about the group of a shard. Only the leader's node uses `core`.
@@ -323,7 +337,12 @@ pub(super) fn start(shared: Arc<NodeShared>) -> std::io::Result<GcsMembership> {
                 tend(&shared, &server, shard, cores.entry(shard).or_default());
             }
             let is_changing = cores.values().any(|group| group.changing_until.is_some());
-            may_have_permit = is_changing || (may_have_permit && !permit_row::return_change(&shared));
+            if is_changing {
+                may_have_permit = true;
+            } else if may_have_permit {
+                let is_returned = permit_row::return_change(&shared);
+                may_have_permit = !is_returned;
+            }
         }
     })?;
     Ok(GcsMembership { _end: end })
@@ -346,7 +365,8 @@ fn report_progress(shared: &NodeShared, server: &GcsServer, groups: &mut SortedM
 fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGroup) {
     // A node ends itself if its replica has crashed. Otherwise the other nodes would count on the vote of that replica.
     if server.shard(shard).is_some_and(|replica| !replica.connected()) {
-        return shared.lifecycle.fence(Fenced::ReplicaCrashed);
+        shared.lifecycle.fence(Fenced::ReplicaCrashed);
+        return;
     }
     let status = server.replica(shard);
     if let Some(status) = &status {
@@ -354,10 +374,16 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
     }
     let Some(status) = status.filter(|status| status.leads) else {
         group.changing_until = None;
-        return group.core.on_lost();
+        group.core.on_lost();
+        return;
     };
-    group.learning_since = status.learners.first().map(|_| group.learning_since.unwrap_or_else(Instant::now));
-    if group.learning_since.take_if(|since| since.elapsed() > SLOW_LEARNER).is_some() {
+    if status.learners.is_empty() {
+        group.learning_since = None;
+    } else if group.learning_since.is_none() {
+        group.learning_since = Some(Instant::now());
+    }
+    if group.learning_since.is_some_and(|since| since.elapsed() > SLOW_LEARNER) {
+        group.learning_since = None;
         actinic_actors_base::log!(
             warn,
             shard,
@@ -403,8 +429,8 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
     if needs_permit {
         // A change without an answer in time may still be committed.
         group.changing_until = Some(server.replica(shard).map_or(status.last, |after| after.last));
-    } else if is_written {
-        group.changing_until.take_if(|last| status.applied >= *last);
+    } else if is_written && group.changing_until.is_some_and(|last| status.applied >= last) {
+        group.changing_until = None;
     }
 }
 
@@ -416,9 +442,14 @@ fn record_election(
     status: &ReplicaStatus,
     led_term: &mut Option<u64>,
 ) {
-    let Some(leader) = status.leader.filter(|_| *led_term != Some(status.term)) else { return };
+    let Some(leader) = status.leader else { return };
+    if *led_term == Some(status.term) {
+        return;
+    }
     let Some(address) = server.members(shard).remove(&leader) else { return };
-    if led_term.replace(status.term).is_some() || status.leads {
+    let had_leader = led_term.is_some();
+    *led_term = Some(status.term);
+    if had_leader || status.leads {
         shared.addresses.state(StateEvent::Event(EventRow {
             occurred_at_us: now_us(),
             severity: "INFO".to_owned(),

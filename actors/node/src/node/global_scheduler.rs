@@ -149,7 +149,8 @@ impl GlobalScheduler {
     }
 
     fn place_groups(&mut self) {
-        if std::mem::take(&mut self.has_more_room) {
+        if self.has_more_room {
+            self.has_more_room = false;
             self.groups.on_resources_freed();
         }
         let core = &self.core;
@@ -170,10 +171,11 @@ impl GlobalScheduler {
                 PlacementGroupEffect::RecordHome(group, home) => {
                     let namespace = CLUSTER_NAMESPACE.into();
                     let key = GroupHome::key(group).into();
-                    self.shared.gcs.record(match home {
+                    let write = match home {
                         Some(home) => KeyValueWrite::Put { namespace, key, value: home.encode(), overwrite: true },
                         None => KeyValueWrite::Delete { namespace, key },
-                    });
+                    };
+                    self.shared.gcs.record(write);
                 }
                 PlacementGroupEffect::RecordPlaced(group, nodes) => self.shared.gcs.group_placed(group, nodes),
                 PlacementGroupEffect::RecordLost(group, node) => self.shared.gcs.group_lost_node(group, node),
@@ -261,11 +263,14 @@ impl Handler<GlobalSchedulerEvent> for GlobalScheduler {
         match event {
             GlobalSchedulerEvent::Spilled(spilled) => self.core.on_spilled(self.shared.now(), *spilled),
             GlobalSchedulerEvent::Load(node, load) => {
-                self.has_more_room |= self.core.is_freer(node, &load);
+                if self.core.is_freer(node, &load) {
+                    self.has_more_room = true;
+                }
                 self.on_load(node, load);
             }
             GlobalSchedulerEvent::LoadsAfter { from, after } => {
-                return self.shared.router.to_node(from, &NodeToNode::Loads(self.core.loads_after(after)));
+                self.shared.router.to_node(from, &NodeToNode::Loads(self.core.loads_after(after)));
+                return;
             }
             GlobalSchedulerEvent::Loads(loads) => {
                 for (node, load) in loads {
@@ -293,7 +298,8 @@ impl Handler<GlobalSchedulerEvent> for GlobalScheduler {
             }
             event => self.on_group(event),
         }
-        if !std::mem::replace(&mut self.pass_due, true) {
+        if !self.pass_due {
+            self.pass_due = true;
             ctx.notify(Pass);
         }
     }
@@ -303,9 +309,10 @@ impl Handler<GetOverview> for GlobalScheduler {
     type Result = Overview;
 
     fn handle(&mut self, _: GetOverview, _: &mut Context<Self>) -> Overview {
-        let status = |(spec, load): (&NodeSpec, &NodeLoad)| NodeStatus { spec: spec.clone(), load: load.clone() };
         let unschedulable = self.core.unschedulable().into_iter().chain(self.groups.waiting()).collect();
-        Overview { nodes: self.core.nodes().map(status).collect(), unschedulable }
+        let nodes =
+            self.core.nodes().map(|(spec, load)| NodeStatus { spec: spec.clone(), load: load.clone() }).collect();
+        Overview { nodes, unschedulable }
     }
 }
 

@@ -5,7 +5,7 @@
 //! - A refused connection receives the reason.
 
 use std::{
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -48,7 +48,8 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
             match listener.accept().await {
                 Ok((stream, _)) => {
                     let hello = greet(stream, shared.clone());
-                    if pending_handshakes.admit((), hello).is_some()
+                    let closed = pending_handshakes.admit((), hello);
+                    if closed.is_some()
                         && let Some(others) = pace.on_event(Instant::now())
                     {
                         actinic_actors_base::log!(
@@ -59,7 +60,8 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
                     }
                 }
                 Err(error) => {
-                    if pace.on_event(Instant::now()).is_some() {
+                    let should_log = pace.on_event(Instant::now()).is_some();
+                    if should_log {
                         actinic_actors_base::log!(error, %error, "cannot accept connections on the node's socket");
                     }
                     tokio::time::sleep(ACCEPT_AGAIN).await;
@@ -78,7 +80,7 @@ async fn greet(mut stream: UnixStream, shared: Arc<NodeShared>) {
 
 async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: Arc<NodeShared>) {
     let sender = FrameSender::new();
-    let let_in = match read_hello {
+    let admitted = match read_hello {
         Ok(hello) => match hello.caller {
             Caller::Driver { exe, namespace, entrypoint, cwd, env, functions, share } => {
                 let pid = stream.peer_cred().ok().and_then(|peer| peer.pid());
@@ -96,14 +98,20 @@ async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: A
                 driver(&shared, pid, exe, code, entrypoint).await
             }
             Caller::Worker { worker } => known_worker(&shared, worker),
-            Caller::Status => return reply(stream, NodeToWorker::Status(Box::new(status(&shared).await))),
+            Caller::Status => {
+                let status = status(&shared).await;
+                reply(stream, NodeToWorker::Status(Box::new(status)));
+                return;
+            }
             Caller::Stop => {
                 reply(stream, NodeToWorker::Status(Box::default()));
-                return shared.lifecycle.stop();
+                shared.lifecycle.stop();
+                return;
             }
             Caller::Drain { node, is_on } => {
                 shared.to_drainer(node, DrainMessage::Request(is_on));
-                return reply(stream, NodeToWorker::Status(Box::default()));
+                reply(stream, NodeToWorker::Status(Box::default()));
+                return;
             }
             Caller::ObserveDrain(node) => {
                 if let Ok(stream) = stream.into_std() {
@@ -111,22 +119,23 @@ async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: A
                 }
                 return;
             }
-            Caller::State(want) => match shared.addresses.report(want).await {
-                Some(report) => return reply(stream, NodeToWorker::State(StateMessage::Report { number: 0, report })),
-                None => return,
-            },
+            Caller::State(want) => {
+                if let Some(report) = shared.addresses.report(want).await {
+                    reply(stream, NodeToWorker::State(StateMessage::Report { number: 0, report }));
+                }
+                return;
+            }
             Caller::Process(_) => Err("this is a node's socket, not a process's".to_owned()),
         },
         Err(why) => Err(why),
     };
-    match let_in {
-        Ok(code) => {
-            let process = code.0;
-            let welcome = welcome(&shared, process, &code.1);
+    match admitted {
+        Ok((process, code)) => {
+            let welcome = welcome(&shared, process, &code);
             // Send `Accepted` before the process is in the router. Otherwise another message could arrive first, as an invalid reply.
             let _ = sender.send(&NodeToWorker::Accepted(Box::new(welcome)));
             shared.router.add_process(process.worker, sender.clone());
-            let handler = WorkerHandler::new(shared, process, code.1);
+            let handler = WorkerHandler::new(shared, process, code);
             Connection::start_on(unix_halves(stream), sender, handler);
         }
         Err(why) => {
@@ -166,11 +175,26 @@ fn known_worker(shared: &NodeShared, worker: WorkerId) -> Admitted {
 /// The executable of the driver with this process id, even if its file was replaced in the meantime. Falls back to the path that the driver
 /// has `sent`: a driver in another container may have no id here, and under qemu the id leads to the emulator.
 fn executable_of(pid: Option<i32>, sent: &str) -> PathBuf {
-    let running = pid.filter(|pid| *pid > 0).map(|pid| PathBuf::from(format!("/proc/{pid}/exe")));
-    // The folders can differ between containers.
-    let name = |path: &str| path.trim_end_matches(" (deleted)").rsplit('/').next().map(str::to_owned);
-    let is_driver = |path: &PathBuf| path.read_link().is_ok_and(|file| name(&file.to_string_lossy()) == name(sent));
-    running.filter(|path| path.exists() && (sent.is_empty() || is_driver(path))).unwrap_or_else(|| PathBuf::from(sent))
+    if let Some(pid) = pid
+        && pid > 0
+    {
+        let running = PathBuf::from(format!("/proc/{pid}/exe"));
+        if running.exists() && (sent.is_empty() || links_to(&running, sent)) {
+            return running;
+        }
+    }
+    PathBuf::from(sent)
+}
+
+/// Whether `link` leads to a file with the name of `path`. The folders can differ between containers.
+fn links_to(link: &Path, path: &str) -> bool {
+    let Ok(file) = link.read_link() else { return false };
+    file_name(&file.to_string_lossy()) == file_name(path)
+}
+
+/// The last part of a path, without the mark that Linux appends for a deleted file.
+fn file_name(path: &str) -> Option<&str> {
+    path.trim_end_matches(" (deleted)").rsplit('/').next()
 }
 
 /// Accepts a driver: stores its executable and registers its job, and adds id and namespace to `code`.
@@ -195,7 +219,8 @@ async fn driver(
         }
         Ok::<_, String>(code)
     });
-    let code = taken.await.map_err(|error| error.to_string())??;
+    let registered = taken.await.map_err(|error| error.to_string())?;
+    let code = registered?;
     shared.processes.insert(worker, &code);
     shared.addresses.state(StateEvent::DriverStarted(worker, pid.filter(|pid| *pid > 0)));
     let ahead = shared.spec.resources.of(actinic_gcs::resources::CPU).units() as usize;
@@ -208,42 +233,50 @@ const AHEAD_MAX: usize = 16;
 
 /// Registers a job, and sets its id and, unless the driver named one, its namespace.
 fn enter_job(shared: &NodeShared, code: &mut JobCode, entrypoint: String, pid: Option<i32>) -> Result<(), GcsError> {
-    code.job = match shared.gcs.write(JobWrite::NextId)? {
-        Reply::JobId(job) => job,
-        _ => return Err(GcsError::Closed),
-    };
+    let reply = shared.gcs.write(JobWrite::NextId)?;
+    let Reply::JobId(job) = reply else { return Err(GcsError::Closed) };
+    code.job = job;
     if code.namespace.is_empty() {
         code.namespace = anonymous_namespace(code.job);
     }
-    let spec = JobSpec {
+    let mut spec = JobSpec {
         id: code.job,
         driver_node: shared.spec.id,
         namespace: code.namespace.as_str().into(),
         entrypoint,
         executable: None,
-        metadata: pid.map(|pid| ("pid".to_owned(), pid.to_string())).into_iter().collect(),
+        metadata: Default::default(),
     };
+    if let Some(pid) = pid {
+        spec.metadata.insert("pid".to_owned(), pid.to_string());
+    }
     shared.gcs.write(JobWrite::Add(Box::new(spec)))?;
     Ok(())
 }
 
 fn welcome(shared: &NodeShared, process: ProcessId, code: &JobCode) -> HelloReply {
+    let token = if shared.card.token.is_empty() { None } else { Some(shared.card.token.clone()) };
+    let previous = if let Some(previous) = &shared.membership.previous
+        && let Some(token) = &shared.lifecycle.options.previous_token
+    {
+        let identity = previous.tls.identity().map(|identity| identity.to_pem().to_owned());
+        Some((token.clone(), identity))
+    } else {
+        None
+    };
     HelloReply {
         process,
         code: code.clone(),
         listen: shared.folder.process_socket(process.worker).to_string_lossy().into_owned(),
         cluster: shared.membership.cluster,
-        token: (!shared.card.token.is_empty()).then(|| shared.card.token.clone()),
+        token,
         tls_files: shared.tls_files.clone(),
         gcs: shared.gcs_addresses(),
         // The router must have a session with the head, since a lost head is declared dead only some seconds later.
         head: shared.head_node().filter(|head| shared.router.has_node(*head)).unwrap_or(shared.spec.id),
         identity: shared.membership.tls.identity().map(|identity| identity.to_pem().to_owned()),
         host: shared.processes.host(),
-        previous: shared.membership.previous.as_ref().and_then(|previous| {
-            let identity = previous.tls.identity().map(|identity| identity.to_pem().to_owned());
-            Some((shared.lifecycle.options.previous_token.clone()?, identity))
-        }),
+        previous,
     }
 }
 

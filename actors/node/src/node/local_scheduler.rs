@@ -211,18 +211,19 @@ impl LocalScheduler {
     }
 
     fn enforce(&self, lease: LeaseId, worker: ProcessId) {
-        let Some((cgroups, demand)) = self.shared.processes.cgroups.as_ref().zip(self.core.demand_of(lease)) else {
-            return;
-        };
+        let Some(cgroups) = &self.shared.processes.cgroups else { return };
+        let Some(demand) = self.core.demand_of(lease) else { return };
         if let Err(error) = cgroups.limit(worker.worker, demand) {
             actinic_actors_base::log!(warn, %error, %worker, "cannot set the limits of a worker's cgroup");
         }
     }
 
     fn spill(&self, spilled: Box<SpilledDemand>) {
-        match self.shared.scheduler_node() {
-            node if node == self.shared.spec.id => self.shared.global(GlobalSchedulerEvent::Spilled(spilled)),
-            node => self.shared.router.to_node(node, &NodeToNode::Spilled(spilled)),
+        let node = self.shared.scheduler_node();
+        if node == self.shared.spec.id {
+            self.shared.global(GlobalSchedulerEvent::Spilled(spilled));
+        } else {
+            self.shared.router.to_node(node, &NodeToNode::Spilled(spilled));
         }
     }
 
@@ -284,9 +285,10 @@ impl LocalScheduler {
         }
         self.reported = NodeLoad { revision: load.revision + 1, ..load };
         self.reported_to = None;
-        match node == self.shared.spec.id {
-            true => self.shared.global(GlobalSchedulerEvent::Load(node, self.reported.clone())),
-            false => self.shared.router.to_node(node, &NodeToNode::Load(self.reported.clone())),
+        if node == self.shared.spec.id {
+            self.shared.global(GlobalSchedulerEvent::Load(node, self.reported.clone()));
+        } else {
+            self.shared.router.to_node(node, &NodeToNode::Load(self.reported.clone()));
         }
     }
 
@@ -297,9 +299,11 @@ impl LocalScheduler {
         let me = self.shared.spec.id;
         let in_charge = self.shared.scheduler_node();
         let view = self.shared.cluster_view();
-        let known = load == self.reported && self.reported_to == Some(in_charge);
-        if (known && self.same < SAME_MAX) || self.same < skipped_reports_min(view.nodes.len()) {
-            self.same += if self.ticks.is_slow() { IDLE_PERIOD.div_duration_f32(REPORT) as u32 } else { 1 };
+        let is_known = load == self.reported && self.reported_to == Some(in_charge);
+        let is_redundant = is_known && self.same < SAME_MAX;
+        if is_redundant || self.same < skipped_reports_min(view.nodes.len()) {
+            let skipped = if self.ticks.is_slow() { IDLE_PERIOD.div_duration_f32(REPORT) as u32 } else { 1 };
+            self.same += skipped;
         } else {
             self.same = 0;
             self.reported_to = Some(in_charge);
@@ -310,7 +314,10 @@ impl LocalScheduler {
             }
         }
         self.turn = self.shared.router.node_after(self.turn);
-        if let Some(other) = self.turn.filter(|other| *other != in_charge && view.topology == Topology::Mesh) {
+        if let Some(other) = self.turn
+            && other != in_charge
+            && view.topology == Topology::Mesh
+        {
             self.shared.router.to_node(other, &NodeToNode::Load(self.reported.clone()));
         }
     }
@@ -406,7 +413,8 @@ impl Handler<LocalSchedulerEvent> for LocalScheduler {
             LocalSchedulerEvent::DrainObstacles(obstacles) => self.drain_obstacles = obstacles,
         }
         self.carry_out();
-        if !std::mem::replace(&mut self.pass_due, true) {
+        if !self.pass_due {
+            self.pass_due = true;
             ctx.notify(Pass);
         }
     }

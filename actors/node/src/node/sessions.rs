@@ -54,7 +54,7 @@ use super::{
 };
 
 /// The reason for the end of a session if the other node was stopped in order.
-pub(super) const LEFT: &str = "it has left the cluster";
+pub(super) const LEFT: &str = actinic_actors_base::error::KnownCause::LeftCluster.mark();
 /// Time limit for connecting to another node.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Pause after the first attempt to resume a session. It doubles after each further one.

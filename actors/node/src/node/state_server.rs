@@ -18,6 +18,7 @@ use std::{
 };
 
 use actinic_actors_base::{
+    error::KnownCause,
     sorted::{SortedMap, SortedSet},
     spawn,
     text::shortened,
@@ -420,7 +421,7 @@ impl ServerState {
         report.merge(own, want);
         let view = self.shared.cluster_view();
         report.gcs = gcs.unwrap_or_else(|why| {
-            report.warnings.push(format!("the control store does not answer: {why}"));
+            report.warnings.push(format!("{}: {why}", KnownCause::SilentControlStore.mark()));
             GcsRows { nodes: view.nodes.clone(), ..GcsRows::default() }
         });
         report.gcs.replicas = self.shared.gcs_status();

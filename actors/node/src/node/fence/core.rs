@@ -60,11 +60,14 @@ impl FenceCore {
         // One shard stores the leases. Which one is not known here, so all must be without a possible majority.
         let may_have_leader = shards.is_empty() || shards.iter().any(|(voters, unknown)| *unknown > voters / 2);
         self.was_cut_off = self.is_overdue() && (self.was_cut_off || may_have_leader);
-        match self.is_overdue() {
-            false => LeaseHealth::Good,
-            true if self.waited_ms > wait_ms_max => LeaseHealth::Abandoned,
-            true if self.was_cut_off => LeaseHealth::CutOff,
-            true => LeaseHealth::Waits,
+        if !self.is_overdue() {
+            LeaseHealth::Good
+        } else if self.waited_ms > wait_ms_max {
+            LeaseHealth::Abandoned
+        } else if self.was_cut_off {
+            LeaseHealth::CutOff
+        } else {
+            LeaseHealth::Waits
         }
     }
 }

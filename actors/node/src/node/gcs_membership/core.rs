@@ -57,7 +57,11 @@ pub fn replica_of(node: NodeId) -> ReplicaId {
 #[must_use]
 pub fn voters_for(wanted: usize, nodes: usize) -> usize {
     let most = wanted.min(nodes).max(1);
-    most - usize::from(most.is_multiple_of(2))
+    if most.is_multiple_of(2) {
+        most - 1
+    } else {
+        most
+    }
 }
 
 /// The nodes of the cluster, as the leader's node has last read them.
@@ -106,9 +110,15 @@ impl GcsMembershipCore {
 
     /// Whether a learner does not answer for too long.
     fn is_lost(&mut self, learner: ReplicaId, is_silent: bool) -> bool {
-        let before = self.silent.take().filter(|(silent, _)| *silent == learner).map_or(0, |(_, rounds)| rounds);
-        self.silent = is_silent.then_some((learner, before + 1));
-        is_silent && before + 1 >= SILENT_ROUNDS_MAX
+        let rounds = match self.silent.take() {
+            Some((silent, rounds)) if silent == learner => rounds + 1,
+            _ => 1,
+        };
+        if !is_silent {
+            return false;
+        }
+        self.silent = Some((learner, rounds));
+        rounds >= SILENT_ROUNDS_MAX
     }
 
     /// The next steps for the leader with this `status`.
@@ -125,7 +135,10 @@ impl GcsMembershipCore {
             return steps;
         }
         self.calm_rounds = 0;
-        group.intended_leader().map(MembershipStep::Transfer).into_iter().collect()
+        match group.intended_leader() {
+            Some(leader) => vec![MembershipStep::Transfer(leader)],
+            None => Vec::new(),
+        }
     }
 
     fn change_members(&mut self, group: &RaftGroup<'_>) -> Vec<MembershipStep> {
@@ -133,21 +146,31 @@ impl GcsMembershipCore {
         if let Some(step) = group.voters().filter(is_gone).find_map(|voter| group.removal(voter)) {
             return vec![step];
         }
-        match group.status.learners.first() {
-            Some(learner) => vec![self.tend_learner(group, *learner)],
-            None if group.lacks_voters() && group.free().next().is_some() => self.add_learner(group),
-            None => group.surplus().into_iter().find_map(|voter| group.removal(voter)).into_iter().collect(),
+        if let Some(learner) = group.status.learners.first() {
+            return vec![self.tend_learner(group, *learner)];
+        }
+        if group.lacks_voters() && group.free().next().is_some() {
+            return self.add_learner(group);
+        }
+        match group.surplus().into_iter().find_map(|voter| group.removal(voter)) {
+            Some(step) => vec![step],
+            None => Vec::new(),
         }
     }
 
     fn tend_learner(&mut self, group: &RaftGroup<'_>, learner: ReplicaId) -> MembershipStep {
         let removal = MembershipStep::Change(MembershipChange::Remove(learner));
-        let Some((node, address)) = group.fit_node(learner).filter(|_| group.lacks_voters()) else { return removal };
+        let Some((node, address)) = group.fit_node(learner) else { return removal };
+        if !group.lacks_voters() {
+            return removal;
+        }
         let matched = group.matched(learner);
         if group.keeps_up(learner) && matched > self.added_after {
             return MembershipStep::Change(MembershipChange::AddVoter(learner, address.clone()));
         }
-        if self.is_lost(learner, matched == 0 && !group.answers(learner)) && group.free().next().is_some() {
+        let is_silent = matched == 0 && !group.answers(learner);
+        let is_lost = self.is_lost(learner, is_silent);
+        if is_lost && group.free().next().is_some() {
             self.refused.insert(*node);
             self.silent = None;
             return removal;
@@ -164,7 +187,8 @@ impl GcsMembershipCore {
         let Some((node, address)) = group.free().find(|(node, _)| !self.refused.contains(node)) else {
             return Vec::new();
         };
-        if self.requested.insert(*node) {
+        let is_first_request = self.requested.insert(*node);
+        if is_first_request {
             return vec![MembershipStep::Hold(*node)];
         }
         self.added_after = group.status.last;
@@ -186,13 +210,20 @@ struct RaftGroup<'a> {
 impl<'a> RaftGroup<'a> {
     fn new(status: &'a ReplicaStatus, roster: &'a Roster<'a>) -> Self {
         let has_folders = roster.nodes.iter().any(|(node, _)| roster.in_folders.contains(&replica_of(*node)));
-        let is_fit = |replica| match has_folders {
-            true => roster.in_folders.contains(&replica),
-            false => !roster.is_ending || replica != status.id,
-        };
         let mut seen = SortedSet::new();
-        let fit = roster.nodes.iter().filter(|(node, _)| is_fit(replica_of(*node)) && seen.insert(replica_of(*node)));
-        let mut fit: Vec<_> = fit.collect();
+        let mut fit = Vec::new();
+        for listed @ (node, _) in roster.nodes {
+            let replica = replica_of(*node);
+            let is_ending = roster.is_ending && replica == status.id;
+            let is_fit = if has_folders { roster.in_folders.contains(&replica) } else { !is_ending };
+            if !is_fit {
+                continue;
+            }
+            let is_new = seen.insert(replica);
+            if is_new {
+                fit.push(listed);
+            }
+        }
         fit.order_by_key(|(node, _)| roster.spread.other_votes(replica_of(*node)));
         Self { status, roster, has_folders, fit }
     }
@@ -219,8 +250,12 @@ impl<'a> RaftGroup<'a> {
 
     /// The other voter that should lead, if it can.
     fn intended_leader(&self) -> Option<ReplicaId> {
-        let leader = self.roster.spread.leader().filter(|_| self.roster.spread.lists(&self.status.voters))?;
-        (leader != self.status.id && self.fit_node(leader).is_some() && self.keeps_up(leader)).then_some(leader)
+        let leader = self.roster.spread.leader()?;
+        if !self.roster.spread.lists(&self.status.voters) || leader == self.status.id {
+            return None;
+        }
+        let can_lead = self.fit_node(leader).is_some() && self.keeps_up(leader);
+        can_lead.then_some(leader)
     }
 
     /// Whether one of the voters should move to another node. Only votes in folders move, since an ending node loses the others.
@@ -245,11 +280,13 @@ impl<'a> RaftGroup<'a> {
     }
 
     fn aim(&self) -> usize {
-        voters_for(self.roster.wanted, self.fit.len() + self.voters().filter(|voter| self.is_absent(*voter)).count())
+        let absent_voters = self.voters().filter(|voter| self.is_absent(*voter)).count();
+        voters_for(self.roster.wanted, self.fit.len() + absent_voters)
     }
 
     fn lacks_voters(&self) -> bool {
-        self.voters().filter(|voter| self.fit_node(*voter).is_some()).count() < self.aim() || self.moves_a_voter()
+        let fit_voters = self.voters().filter(|voter| self.fit_node(*voter).is_some()).count();
+        fit_voters < self.aim() || self.moves_a_voter()
     }
 
     /// The voters of which one should be removed, in the order of preference.
@@ -258,7 +295,8 @@ impl<'a> RaftGroup<'a> {
         let mut surplus: Vec<ReplicaId> = self.voters().filter(is_unfit).collect();
         let others = self.status.voters.len() - surplus.len();
         // A group of two keeps its second copy.
-        if others > self.aim().max(2).min(self.roster.wanted) {
+        let voters_to_keep = self.aim().max(2).min(self.roster.wanted);
+        if others > voters_to_keep {
             surplus.extend(self.voters().filter(|voter| self.is_absent(*voter)));
         }
         if others > self.roster.wanted {

@@ -1,6 +1,6 @@
 //! Reads and changes the row of [`Permits`]. Each function blocks until the control store has answered.
 
-use actinic_gcs::{msgpack, tables::keys::CLUSTER_NAMESPACE as NAMESPACE};
+use actinic_gcs::{msgpack, tables::keys::CLUSTER_NAMESPACE as NAMESPACE, NodeId};
 use bytes::Bytes;
 
 use super::{
@@ -11,6 +11,15 @@ use crate::node::{ClusterView, NodeShared};
 
 const KEY: &[u8] = b"permits";
 
+/// Whether the control store answers that `node` is dead or unknown.
+fn is_dead(shared: &NodeShared, node: NodeId) -> bool {
+    match shared.gcs.node_info(node) {
+        Ok(Some(info)) => !info.is_alive(),
+        Ok(None) => true,
+        Err(_) => false,
+    }
+}
+
 /// Applies `change` to the permits of living nodes, until no other node has changed the row meanwhile.
 fn update<T>(
     shared: &NodeShared,
@@ -18,17 +27,24 @@ fn update<T>(
 ) -> Result<T, VotersError> {
     loop {
         let stored = shared.gcs.kv_get(NAMESPACE, KEY)?;
-        let before: Permits = stored.as_deref().and_then(|row| msgpack::from_message(row).ok()).unwrap_or_default();
+        let before: Permits = match &stored {
+            Some(row) => msgpack::from_message(row).unwrap_or_default(),
+            None => Permits::default(),
+        };
         // A node that this view lists keeps its permit, since the same view counts its replicas.
         let view = shared.cluster_view();
         let mut permits = before.clone();
         permits.retain(|holder| {
-            let is_dead = || shared.gcs.node_info(holder).is_ok_and(|info| info.is_none_or(|info| !info.is_alive()));
-            view.nodes.iter().any(|info| info.spec.id == holder) || !is_dead()
+            let is_listed = view.nodes.iter().any(|info| info.spec.id == holder);
+            is_listed || !is_dead(shared, holder)
         });
         let outcome = change(&mut permits, &view)?;
         let row = Bytes::from(msgpack::to_vec(&permits).expect("invariant: ids can be encoded"));
-        if permits == before || shared.gcs.kv_compare_and_swap(NAMESPACE, KEY, stored, Some(row))? {
+        if permits == before {
+            return Ok(outcome);
+        }
+        let is_swapped = shared.gcs.kv_compare_and_swap(NAMESPACE, KEY, stored, Some(row))?;
+        if is_swapped {
             return Ok(outcome);
         }
     }

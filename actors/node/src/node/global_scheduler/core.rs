@@ -37,6 +37,7 @@ use std::{
 };
 
 use actinic_actors_base::{
+    error::KnownCause,
     options::SchedulingStrategy,
     placement::explain::list_first,
     sorted::{OrderBy, SortedMap, SortedSet},
@@ -103,9 +104,11 @@ impl PendingDemand {
 
     /// Whether it may be placed on a node.
     fn may_use(&self, known: &NodeEstimate) -> bool {
-        (self.needs_placement_at_home() || known.id() != self.last.owner.node)
-            && known.can_hold(&self.last.spec)
-            && known.is_fit(self.last.code.job)
+        let is_home = known.id() == self.last.owner.node;
+        if is_home && !self.needs_placement_at_home() {
+            return false;
+        }
+        known.can_hold(&self.last.spec) && known.is_fit(self.last.code.job)
     }
 
     /// The number of leases that are not placed yet.
@@ -141,11 +144,14 @@ impl GlobalSchedulerCore {
 
     /// A node reported its load.
     pub fn on_load(&mut self, node: NodeId, load: NodeLoad) {
-        if let Some(known) = self.nodes.get_mut(&node).filter(|known| load.revision >= known.load.revision) {
-            match load.contention.inheriting.is_empty() {
-                true => self.inheriting.remove(&node),
-                false => self.inheriting.insert(node),
-            };
+        if let Some(known) = self.nodes.get_mut(&node)
+            && load.revision >= known.load.revision
+        {
+            if load.contention.inheriting.is_empty() {
+                self.inheriting.remove(&node);
+            } else {
+                self.inheriting.insert(node);
+            }
             known.on_load(load);
         }
     }
@@ -210,29 +216,35 @@ impl GlobalSchedulerCore {
     /// One pass over the demands: by priority, then those with the fewest placed leases, then the oldest.
     /// Call it once after a batch of events.
     pub fn place(&mut self, now: Millis, effects: &mut Vec<GlobalSchedulerEffect>) {
-        let order =
-            |asked: &PendingDemand| (Reverse(asked.last.priority()), asked.placed.values().sum::<u32>(), asked.since);
-        let planned = self.effort.plan(now, self.nodes.len(), &self.asked).into_iter();
-        let mut planned: Vec<_> =
-            planned.filter_map(|(key, comparison)| Some((order(self.asked.get(&key)?), key, comparison))).collect();
+        let mut planned = Vec::new();
+        for (key, comparison) in self.effort.plan(now, self.nodes.len(), &self.asked) {
+            let Some(asked) = self.asked.get(&key) else { continue };
+            let placed_leases: u32 = asked.placed.values().sum();
+            let rank = (Reverse(asked.last.priority()), placed_leases, asked.since);
+            planned.push((rank, key, comparison));
+        }
         planned.order();
         let mut kinds = Kinds::default();
         let mut holders = None;
         let has_actors =
             planned.iter().any(|(_, (owner, _), comparison)| owner.is_manager() && *comparison == Comparison::AllNodes);
-        let mut actors = place::WaitingActors::of(self.asked.values().take_while(|_| has_actors));
+        let mut actors =
+            if has_actors { place::WaitingActors::of(self.asked.values()) } else { place::WaitingActors::default() };
         for (_, key, comparison) in planned {
-            let Some(asked) = self.asked.get_mut(&key).filter(|asked| now.0 < asked.received_at.0 + FORGET_MS) else {
+            let Some(asked) = self.asked.get_mut(&key) else { continue };
+            let has_expired = now.0 >= asked.received_at.0 + FORGET_MS;
+            if has_expired {
                 self.asked.remove(&key);
                 continue;
-            };
+            }
             let before = asked.placed.clone();
             shrink(asked);
             leave_start_failure(asked, &self.nodes);
             fall_back(asked, &self.nodes);
             if comparison == Comparison::AllNodes {
                 leave_full_node(asked, &self.nodes);
-                if std::mem::take(&mut asked.may_shift) {
+                if asked.may_shift {
+                    asked.may_shift = false;
                     place::shift(asked, &mut self.nodes);
                     place::move_unserved(asked, &mut self.nodes);
                 }
@@ -273,15 +285,18 @@ impl GlobalSchedulerCore {
     /// The reported resources of each node. Demands that were placed since do not count, because a group comes before them.
     #[must_use]
     pub fn resources(&self) -> SortedMap<NodeId, ReportedResources> {
-        let resources = |known: &NodeEstimate| ReportedResources::of(&known.load, &known.spec.resources);
-        self.nodes.iter().map(|(node, known)| (*node, resources(known))).collect()
+        self.nodes
+            .iter()
+            .map(|(node, known)| (*node, ReportedResources::of(&known.load, &known.spec.resources)))
+            .collect()
     }
 
     /// Demands that no node can serve at present, as texts for users.
     #[must_use]
     pub fn unschedulable(&self) -> Vec<String> {
         let waiting = self.asked.values().filter(|asked| is_unschedulable(asked, &self.nodes));
-        let waits = waiting.map(|asked| format!("{}: {} fits on no node", asked.last.owner, asked.last.spec));
+        let waits = waiting
+            .map(|asked| format!("{}: {} {}", asked.last.owner, asked.last.spec, KnownCause::FitsNowhere.mark()));
         let start_failures = self.nodes.values().flat_map(|known| {
             let of_node = known.load.start_failures.iter();
             of_node.map(|(job, why)| format!("node {} starts no workers of job {job}: {why}", known.id()))
@@ -320,7 +335,12 @@ fn notify_nodes(
 }
 
 fn is_unschedulable(asked: &PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) -> bool {
-    asked.last.want > 0 && !nodes.values().any(|known| known.can_hold(&asked.last.spec))
+    asked.last.want > 0 && !is_met(&asked.last.spec, nodes)
+}
+
+/// Whether some node has the resources and labels of a class.
+fn is_met(spec: &ClassSpec, nodes: &SortedMap<NodeId, NodeEstimate>) -> bool {
+    nodes.values().any(|known| known.can_hold(spec))
 }
 
 /// Notifies the owner, once, of a demand that no node could serve for [`HOPELESS_MS`].
@@ -352,13 +372,12 @@ fn note_unschedulable(
 /// Replaces labels that no node meets by the first fallback that one does. Withdraws leases from the nodes of a later fallback.
 fn fall_back(asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) {
     let SchedulingStrategy::LabelFallback(fallbacks) = &asked.last.spec.strategy else { return };
-    let is_met = |spec: &ClassSpec| nodes.values().any(|known| known.can_hold(spec));
-    if !is_met(&asked.last.spec) {
+    if !is_met(&asked.last.spec, nodes) {
         let settings = actinic_actors_base::options::RunSettings::of(&asked.last.spec.labels);
         let mut specs = fallbacks
             .iter()
             .map(|labels| ClassSpec { labels: settings.with_conditions(labels), ..asked.last.spec.clone() });
-        let Some(spec) = specs.find(is_met) else { return };
+        let Some(spec) = specs.find(|spec| is_met(spec, nodes)) else { return };
         asked.last.spec = spec;
         asked.has_fallen_back = true;
     }
@@ -368,8 +387,10 @@ fn fall_back(asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>)
 /// Withdraws the demand of an actor from a full node, if another node has room. Other actors may occupy the full node for ever.
 fn leave_full_node(asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) {
     let SpilledDemand { owner, code, spec, .. } = &asked.last;
-    let is_full =
-        |node: &NodeId| nodes.get(node).is_some_and(|known| known.load.waiting > 0 && !known.has_room(&spec.demand));
+    let is_full = |node: &NodeId| {
+        let Some(known) = nodes.get(node) else { return false };
+        known.load.waiting > 0 && !known.has_room(&spec.demand)
+    };
     let has_room =
         |known: &NodeEstimate| known.can_hold(spec) && known.is_fit(code.job) && known.free_slots(&spec.demand) > 0;
     if owner.is_manager() && asked.placed.keys().any(is_full) && nodes.values().any(has_room) {
@@ -401,9 +422,14 @@ fn note_start_failure(
     }
     asked.last.want = 0;
     asked.start_failed_since = None;
-    let able = nodes.values().filter(|known| known.can_hold(&asked.last.spec));
-    let reasons = able.filter_map(|known| Some((known.id(), known.load.start_failures.get(&asked.last.code.job)?)));
-    let reasons: Vec<String> = reasons.map(|(node, why)| format!("node {node}: {why}")).collect();
+    let mut reasons = Vec::new();
+    for known in nodes.values() {
+        if known.can_hold(&asked.last.spec)
+            && let Some(why) = known.load.start_failures.get(&asked.last.code.job)
+        {
+            reasons.push(format!("node {}: {why}", known.id()));
+        }
+    }
     let text =
         format!("no node that has {} can start its workers; {}", asked.last.spec, list_first(reasons.into_iter()));
     effects.push(GlobalSchedulerEffect::Infeasible(asked.last.owner, asked.last.class, text));
@@ -418,7 +444,8 @@ fn shrink(asked: &mut PendingDemand) {
     let mut fullest: BinaryHeap<_> = asked.placed.iter().map(|(node, count)| (*count, *node)).collect();
     for _ in 0..over {
         if let Some(mut first) = fullest.peek_mut() {
-            first.0 -= 1;
+            let (count, _) = &mut *first;
+            *count -= 1;
         }
     }
     asked.placed = fullest.into_iter().map(|(count, node)| (node, count)).collect();

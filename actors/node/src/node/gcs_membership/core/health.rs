@@ -36,10 +36,14 @@ impl ProgressWatch {
             if is_closed { RECOVERY_ROUNDS } else { self.recovery_rounds_left.saturating_sub(1) };
         let has_leader = status.is_some_and(|status| status.leader.is_some());
         self.leaderless_rounds = if has_leader { 0 } else { self.leaderless_rounds.saturating_add(1) };
-        let leading = status.filter(|status| status.leads).map(|status| (status.term, self.lagging(status)));
-        if leading.is_none() {
+        let leading = if let Some(status) = status
+            && status.leads
+        {
+            Some((status.term, self.lagging(status)))
+        } else {
             self.goals.clear();
-        }
+            None
+        };
         let is_working = self.recovery_rounds_left == 0 && self.leaderless_rounds < PATIENCE_ROUNDS;
         ReplicaReport { shard, is_working, leading }
     }

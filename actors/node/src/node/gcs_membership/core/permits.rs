@@ -54,33 +54,34 @@ pub struct Quorums<'a> {
 }
 
 impl Quorums<'_> {
+    /// Whether each shard has a majority of healthy voters without the replicas that are `gone`.
+    fn survives_without(&self, gone: &[ReplicaId]) -> bool {
+        self.voters.iter().zip(self.healthy).all(|(voters, healthy)| {
+            let left = voters.keys().filter(|voter| healthy.contains(*voter) && !gone.contains(voter));
+            left.count() > voters.len() / 2
+        })
+    }
+
     /// Whether each shard keeps a majority without `node`, and without the `leaving` nodes.
     ///
     /// # Errors
     /// The most lasting hindrance.
     pub fn can_spare(&self, node: NodeId, leaving: &[NodeId]) -> Result<(), Hindrance> {
         let own = replica_of(node);
-        let shards = || self.voters.iter().zip(self.healthy);
-        let survives_without = |gone: &[ReplicaId]| {
-            shards().all(|(voters, healthy)| {
-                let left = voters.keys().filter(|voter| healthy.contains(*voter) && !gone.contains(voter));
-                left.count() > voters.len() / 2
-            })
-        };
         // A node that has just started knows no voters yet.
-        if self.voters.is_empty() || !survives_without(&[]) {
+        if self.voters.is_empty() || !self.survives_without(&[]) {
             return Err(Hindrance::NoMajority);
         }
         if self.voters.iter().any(|voters| voters.len() < 3 && voters.contains_key(&own)) {
             return Err(Hindrance::TooFewVoters);
         }
         let mut gone = vec![own];
-        if !survives_without(&gone) {
+        if !self.survives_without(&gone) {
             return Err(Hindrance::UnhealthyVoters);
         }
         for other in leaving.iter().filter(|other| **other != node) {
             gone.push(replica_of(*other));
-            if !survives_without(&gone) {
+            if !self.survives_without(&gone) {
                 return Err(Hindrance::OtherLeaves(*other));
             }
         }
@@ -100,9 +101,10 @@ impl Permits {
     /// # Errors
     /// Why the node must stay.
     pub fn request_leave(&mut self, node: NodeId, quorums: &Quorums<'_>) -> Result<(), Hindrance> {
-        let verdict = match self.changing.is_empty() {
-            true => quorums.can_spare(node, &self.leaving),
-            false => Err(Hindrance::VotersChange),
+        let verdict = if self.changing.is_empty() {
+            quorums.can_spare(node, &self.leaving)
+        } else {
+            Err(Hindrance::VotersChange)
         };
         if verdict.is_err() {
             self.return_leave(node);

@@ -26,9 +26,8 @@ fn votes(replica: ReplicaId, shards: &[Addresses]) -> usize {
 impl Spread<'_> {
     /// Whether the list is current for this shard.
     pub(super) fn lists(&self, voters: &[ReplicaId]) -> bool {
-        let is_same =
-            |listed: &Addresses| listed.len() == voters.len() && voters.iter().all(|id| listed.contains_key(id));
-        self.voters.get(self.shard).is_some_and(is_same)
+        let Some(listed) = self.voters.get(self.shard) else { return false };
+        listed.len() == voters.len() && voters.iter().all(|id| listed.contains_key(id))
     }
 
     /// The number of other shards in which a node votes.
@@ -39,15 +38,31 @@ impl Spread<'_> {
 
     /// Whether this shard evens out the most by moving a vote to another of the `fit` nodes.
     pub(super) fn is_next_to_move(&self, fit: &[ReplicaId], wanted: usize) -> bool {
-        let is_whole = |voters: &Addresses| voters.len() == wanted && voters.keys().all(|voter| fit.contains(voter));
-        let gap = |(shard, voters): (usize, &Addresses)| {
-            let most = voters.keys().map(|voter| votes(*voter, self.voters)).max()?;
-            let free = fit.iter().filter(|node| !voters.contains_key(node));
-            let least = free.map(|node| votes(*node, self.voters)).min()?;
-            (most >= least + 2).then(|| (most - least, shard))
-        };
-        self.voters.iter().all(is_whole)
-            && self.voters.iter().enumerate().filter_map(gap).max().is_some_and(|(_, shard)| shard == self.shard)
+        for voters in self.voters {
+            let is_whole = voters.len() == wanted && voters.keys().all(|voter| fit.contains(voter));
+            if !is_whole {
+                return false;
+            }
+        }
+        let mut widest_gap = None;
+        for (shard, voters) in self.voters.iter().enumerate() {
+            if let Some(gap) = self.gap(voters, fit) {
+                widest_gap = widest_gap.max(Some((gap, shard)));
+            }
+        }
+        widest_gap.is_some_and(|(_, shard)| shard == self.shard)
+    }
+
+    /// How many more votes the busiest of `voters` has than the least busy other `fit` node. `None` if a move would not even them out.
+    fn gap(&self, voters: &Addresses, fit: &[ReplicaId]) -> Option<usize> {
+        let most = voters.keys().map(|voter| votes(*voter, self.voters)).max()?;
+        let free = fit.iter().filter(|node| !voters.contains_key(node));
+        let least = free.map(|node| votes(*node, self.voters)).min()?;
+        if most >= least + 2 {
+            Some(most - least)
+        } else {
+            None
+        }
     }
 
     /// The voter that should lead this shard. `None` if the cluster has only one shard, which any voter may lead.
@@ -57,10 +72,17 @@ impl Spread<'_> {
             let rank = |voter: &ReplicaId| {
                 let led = leaders.iter().filter(|leader| *leader == voter).count();
                 // The first shard has the leases and the actors, too. A node that votes in later shards can lead one of those.
-                (led, leaders.first() == Some(voter), votes(*voter, &self.voters[shard + 1..]), Reverse(*voter))
+                let leads_first_shard = leaders.first() == Some(voter);
+                let later_votes = votes(*voter, &self.voters[shard + 1..]);
+                (led, leads_first_shard, later_votes, Reverse(*voter))
             };
-            leaders.push(voters.keys().copied().min_by_key(rank)?);
+            let leader = voters.keys().copied().min_by_key(rank)?;
+            leaders.push(leader);
         }
-        leaders.get(self.shard).copied().filter(|_| self.voters.len() > 1)
+        if self.voters.len() > 1 {
+            leaders.get(self.shard).copied()
+        } else {
+            None
+        }
     }
 }

@@ -164,21 +164,32 @@ impl Inputs {
     #[must_use]
     pub fn new(work: &Workload, nodes: &SortedMap<NodeId, NodeEstimate>) -> Self {
         let bytes = work.inputs.clone();
-        let memory_of = |node: &NodeId| nodes.get(node).and_then(|known| known.spec.shared_memory);
-        let memory = bytes.on.iter().filter_map(|(node, _)| Some((*node, memory_of(node)?))).collect();
+        let mut memory = SortedMap::new();
+        for (node, _) in &bytes.on {
+            if let Some(known) = nodes.get(node)
+                && let Some(shared_memory) = known.spec.shared_memory
+            {
+                memory.insert(*node, shared_memory);
+            }
+        }
         Self { bytes, memory }
     }
 
     /// Bytes that a node would have to fetch.
     #[must_use]
     pub fn missing_at(&self, spec: &NodeSpec) -> u64 {
-        let shares =
-            |node: &NodeId| spec.shared_memory.is_some() && self.memory.get(node) == spec.shared_memory.as_ref();
-        self.bytes.total.saturating_sub(self.bytes.at_any(|node| node == spec.id || shares(&node)))
+        let present = self.bytes.at_any(|node| node == spec.id || self.shares_memory(node, spec));
+        self.bytes.total.saturating_sub(present)
+    }
+
+    /// Whether `holder`, a node that stores inputs, has the same shared memory as `reader`.
+    fn shares_memory(&self, holder: NodeId, reader: &NodeSpec) -> bool {
+        reader.shared_memory.is_some_and(|memory| self.memory.get(&holder) == Some(&memory))
     }
 }
 
 /// How many times `demand` fits into these quantities.
 fn slots(of: impl Fn(&str) -> Quantity, demand: &ResourceSet) -> u64 {
-    demand.iter().map(|(name, asked)| of(name).0 / asked.0.max(1)).min().unwrap_or(u64::from(u32::MAX))
+    let by_resource = demand.iter().map(|(name, asked)| of(name).0 / asked.0.max(1));
+    by_resource.min().unwrap_or(u64::from(u32::MAX))
 }

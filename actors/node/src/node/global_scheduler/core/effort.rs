@@ -56,7 +56,8 @@ impl Effort {
         if nodes <= EXACT_NODES_MAX {
             return demands.keys().map(|key| (*key, Comparison::AllNodes)).collect();
         }
-        if self.reviewed_at.is_some_and(|at| now.since(at) < (nodes / NODES_PER_MS) as u64) {
+        let review_interval_ms = (nodes / NODES_PER_MS) as u64;
+        if self.reviewed_at.is_some_and(|at| now.since(at) < review_interval_ms) {
             return arrived.into_iter().map(|key| (key, Comparison::Sample)).collect();
         }
         self.reviewed_at = Some(now);
@@ -81,7 +82,9 @@ impl Effort {
         let mut next = nodes.range(from..).chain(nodes.range(..from)).map(|(node, _)| *node);
         let with_inputs = demand.last.work.inputs.on.iter().map(|(node, _)| *node);
         let sample = next.by_ref().take(len).chain(with_inputs).collect();
-        self.cursor = next.next().or(self.cursor);
+        if let Some(first_unsampled) = next.next() {
+            self.cursor = Some(first_unsampled);
+        }
         sample
     }
 }

@@ -55,7 +55,7 @@ impl Kinds {
     pub(super) fn service(&mut self, asked: &PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) -> Service {
         let spec = &asked.last.spec;
         let job = asked.last.code.job;
-        let known = self.services.iter().find(|(of, by, _)| *by == job && of == spec);
+        let known = self.services.iter().find(|(known_spec, known_job, _)| *known_job == job && known_spec == spec);
         if let Some((_, _, service)) = known {
             return *service;
         }
@@ -82,7 +82,8 @@ impl Kinds {
         let last = &asked.last;
         self.unplaced.iter().any(|other| {
             other.since <= asked.since
-                && (other.home, other.job) == (last.owner.node, last.code.job)
+                && other.home == last.owner.node
+                && other.job == last.code.job
                 && other.spec == last.spec
                 && other.inputs == last.work.inputs
         })

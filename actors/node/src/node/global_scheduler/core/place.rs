@@ -37,7 +37,7 @@ pub(super) fn grow(
     kinds: &mut Kinds,
     sample: Option<&SortedSet<NodeId>>,
 ) {
-    let missing = asked.missing();
+    let mut missing = asked.missing();
     if missing == 0 || kinds.is_in_vain(asked) {
         return;
     }
@@ -47,27 +47,28 @@ pub(super) fn grow(
     let at_home = home_us(now, asked, &inputs, nodes);
     let per_lease = asked.last.work.tasks.div_ceil(u64::from(asked.last.want.max(1))).max(1);
     let work_us = asked.last.work.task_us.saturating_mul(per_lease);
-    let ranked = |known: &NodeEstimate| asked.may_use(known).then(|| Reverse(rank(asked, &inputs, known)));
+    let is_usable = |known: &&NodeEstimate| asked.may_use(known);
+    let ranked = |known: &NodeEstimate| Reverse(rank(asked, &inputs, known));
     let mut best: BinaryHeap<Reverse<Rank>> = match sample {
-        Some(sample) => sample.iter().filter_map(|node| ranked(nodes.get(node)?)).collect(),
-        None => nodes.values().filter_map(ranked).collect(),
+        Some(sample) => sample.iter().filter_map(|node| nodes.get(node)).filter(is_usable).map(ranked).collect(),
+        None => nodes.values().filter(is_usable).map(ranked).collect(),
     };
-    for _ in 0..missing {
-        let next = best
-            .pop()
-            .and_then(|Reverse((is_unpreferred, .., node))| Some((is_unpreferred, node, nodes.get_mut(&node)?)));
-        let next = next.filter(|(.., known)| everywhere || is_worth_it(asked, &inputs, known, at_home));
-        if sample.is_some()
-            && next
-                .as_ref()
-                .is_none_or(|(is_unpreferred, _, known)| *is_unpreferred || known.free_slots(&spec.demand) == 0)
-        {
-            return;
+    while missing > 0 {
+        let Some(Reverse((is_unpreferred, .., node))) = best.pop() else { break };
+        let Some(known) = nodes.get_mut(&node) else { break };
+        if !everywhere && !is_worth_it(asked, &inputs, known, at_home) {
+            break;
         }
-        let Some((_, node, known)) = next else { return kinds.on_unplaced(asked) };
+        if sample.is_some() && (is_unpreferred || known.free_slots(&spec.demand) == 0) {
+            break;
+        }
         *asked.placed.entry(node).or_insert(0) += 1;
+        missing -= 1;
         known.promise(&spec.demand, work_us);
         best.push(Reverse(rank(asked, &inputs, known)));
+    }
+    if missing > 0 && sample.is_none() {
+        kinds.on_unplaced(asked);
     }
 }
 
@@ -75,23 +76,40 @@ pub(super) fn grow(
 pub(super) fn shift(asked: &mut PendingDemand, nodes: &mut SortedMap<NodeId, NodeEstimate>) {
     let SpilledDemand { owner, code, spec, work, .. } = &asked.last;
     let is_spread = spec.strategy == SchedulingStrategy::Spread;
-    if owner.is_manager() || !(is_spread || work.inputs.is_empty()) {
+    let may_move = is_spread || work.inputs.is_empty();
+    if owner.is_manager() || !may_move {
         return;
     }
-    let queued = |(node, placed): (&NodeId, &u32)| Some((*node, queued_on(nodes.get(node)?, spec, *placed)));
-    let mut donors: Vec<_> = asked.placed.iter().filter_map(queued).filter(|(_, queued)| *queued > 0).collect();
-    for (node, known) in nodes.iter_mut().filter(|(node, _)| is_spread || asked.has_fallen_back || **node != owner.node)
-    {
+    let mut donors = Vec::new();
+    for (node, placed) in &asked.placed {
+        let Some(known) = nodes.get(node) else { continue };
+        let queued = queued_on(known, spec, *placed);
+        if queued > 0 {
+            donors.push((*node, queued));
+        }
+    }
+    let may_be_own = is_spread || asked.has_fallen_back;
+    for (node, known) in nodes {
         if donors.is_empty() {
             return;
         }
+        if *node == owner.node && !may_be_own {
+            continue;
+        }
         let is_able = known.load.waiting == 0 && known.can_hold(spec) && known.is_fit(code.job);
-        while let Some((donor, queued)) = donors.last_mut().filter(|_| is_able && known.free_slots(&spec.demand) > 0) {
+        if !is_able {
+            continue;
+        }
+        while let Some((donor, queued)) = donors.last_mut()
+            && known.free_slots(&spec.demand) > 0
+        {
             asked.placed.entry(*donor).and_modify(|placed| *placed -= 1);
             *asked.placed.entry(*node).or_insert(0) += 1;
             known.promise(&spec.demand, work.task_us);
             *queued -= 1;
-            donors.pop_if(|(_, queued)| *queued == 0);
+            if *queued == 0 {
+                donors.pop();
+            }
         }
     }
 }
@@ -99,13 +117,18 @@ pub(super) fn shift(asked: &mut PendingDemand, nodes: &mut SortedMap<NodeId, Nod
 /// Moves leases away from nodes that grant none of them. Actors may keep such a node full for ever.
 pub(super) fn move_unserved(asked: &mut PendingDemand, nodes: &mut SortedMap<NodeId, NodeEstimate>) {
     let SpilledDemand { owner, code, class, spec, work, .. } = &asked.last;
-    let is_unserved =
-        |node: &NodeId| nodes.get(node).is_some_and(|known| known.load.unserved.contains(&(*owner, *class)));
-    let donors: Vec<_> = asked.placed.keys().copied().filter(is_unserved).collect();
+    let mut donors = Vec::new();
+    for node in asked.placed.keys() {
+        let is_unserved = nodes.get(node).is_some_and(|known| known.load.unserved.contains(&(*owner, *class)));
+        if is_unserved {
+            donors.push(*node);
+        }
+    }
     let may_be_own = asked.needs_placement_at_home();
-    let is_other = |node: NodeId| !donors.contains(&node) && (may_be_own || node != owner.node);
-    let mut able =
-        nodes.values_mut().filter(|known| is_other(known.id()) && known.can_hold(spec) && known.is_fit(code.job));
+    let mut able = nodes.values_mut().filter(|known| {
+        let is_receiver = !donors.contains(&known.id()) && (may_be_own || known.id() != owner.node);
+        is_receiver && known.can_hold(spec) && known.is_fit(code.job)
+    });
     for donor in &donors {
         if asked.placed[donor] == 0 {
             continue;
@@ -129,7 +152,8 @@ fn queued_on(known: &NodeEstimate, spec: &ClassSpec, placed: u32) -> u32 {
 
 /// The jobs that hold resources on any node.
 pub(super) fn jobs_with_resources(nodes: &SortedMap<NodeId, NodeEstimate>) -> SortedSet<JobId> {
-    nodes.values().flat_map(|known| known.load.holders.iter().chain(&known.load.pinned)).map(|(job, ..)| *job).collect()
+    let holdings = nodes.values().flat_map(|known| known.load.holders.iter().chain(&known.load.pinned));
+    holdings.map(|(job, ..)| *job).collect()
 }
 
 /// Places missing and queued leases on nodes where other jobs hold more than their share. These nodes then recall leases.
@@ -139,42 +163,40 @@ pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &SortedMap<No
     if now.since(asked.since) < CLAIM_AFTER_MS {
         return;
     }
-    // Actors and bundles may never end, so a few tasks must not wait for them.
-    let has_backlog = |known: &NodeEstimate| u64::from(asked.last.want) > known.slots(&spec.demand);
-    let surplus = |(node, placed): (&NodeId, &u32)| {
-        let known = nodes.get(node)?;
-        let kept = match claimable(known, asked, has_backlog(known)) {
-            0 if known.load.unserved.contains(&(asked.last.owner, asked.last.class)) => 0,
-            0 => known.slots(&spec.demand),
-            share => share.max(placed - queued_on(known, spec, *placed)).into(),
-        };
-        Some((*node, u64::from(*placed).checked_sub(kept)? as u32))
-    };
-    let donors: Vec<_> = asked.placed.iter().filter_map(surplus).collect();
+    let mut donors = Vec::new();
+    for (node, placed) in &asked.placed {
+        if let Some(known) = nodes.get(node)
+            && let Some(surplus) = surplus_on(known, asked, *placed)
+        {
+            donors.push((*node, surplus));
+        }
+    }
     let missing = asked.missing();
     let mut claimed = 0;
     let movable = missing + donors.iter().map(|(_, surplus)| surplus).sum::<u32>();
     // Each actor has a class of its own, and begins at another node.
     let first = asked.last.class.0 as usize % nodes.len().max(1);
     // The owner's node gets an inherited priority only with a placed demand.
-    let home = nodes.get_key_value(&asked.last.owner.node);
-    let home = home.filter(|_| asked.needs_placement_at_home() || asked.last.inherited_priority.is_some());
-    let others = || {
-        let all = nodes.iter().skip(first).chain(nodes.iter().take(first));
-        all.filter(|(node, _)| **node != asked.last.owner.node).chain(home)
-    };
-    for ((node, known), with_pinned) in
-        [false, true].into_iter().flat_map(|with_pinned| others().map(move |node| (node, with_pinned)))
-    {
+    let may_be_own = asked.needs_placement_at_home() || asked.last.inherited_priority.is_some();
+    let owner_node = asked.last.owner.node;
+    let home = if may_be_own { nodes.get_key_value(&owner_node) } else { None };
+    for with_pinned in [false, true] {
         if claimed == movable {
             break;
         }
-        let placed = asked.placed.get(node).copied().unwrap_or(0);
-        let more =
-            claimable(known, asked, with_pinned && has_backlog(known)).saturating_sub(placed).min(movable - claimed);
-        if more > 0 && known.can_hold(spec) && known.is_fit(code.job) {
-            asked.placed.insert(*node, placed + more);
-            claimed += more;
+        let rotated = nodes.iter().skip(first).chain(nodes.iter().take(first));
+        let home_last = rotated.filter(|(node, _)| **node != owner_node).chain(home);
+        for (node, known) in home_last {
+            if claimed == movable {
+                break;
+            }
+            let placed = asked.placed.get(node).copied().unwrap_or(0);
+            let share = claimable(known, asked, with_pinned && has_backlog(known, asked));
+            let more = share.saturating_sub(placed).min(movable - claimed);
+            if more > 0 && known.can_hold(spec) && known.is_fit(code.job) {
+                asked.placed.insert(*node, placed + more);
+                claimed += more;
+            }
         }
     }
     let mut moved = claimed.saturating_sub(missing);
@@ -182,6 +204,28 @@ pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &SortedMap<No
         asked.placed.entry(donor).and_modify(|placed| *placed -= surplus.min(moved));
         moved = moved.saturating_sub(surplus);
     }
+}
+
+/// Whether a demand has more leases than fit on a node. Only then does it claim resources of actors and bundles: these may never end,
+/// so a few tasks must not wait for them.
+fn has_backlog(known: &NodeEstimate, asked: &PendingDemand) -> bool {
+    u64::from(asked.last.want) > known.slots(&asked.last.spec.demand)
+}
+
+/// How many of the leases that are `placed` on a node may move to another one. `None` if the node should keep more than it has.
+fn surplus_on(known: &NodeEstimate, asked: &PendingDemand, placed: u32) -> Option<u32> {
+    let SpilledDemand { owner, class, spec, .. } = &asked.last;
+    let share = claimable(known, asked, has_backlog(known, asked));
+    let kept = if share > 0 {
+        let running = placed - queued_on(known, spec, placed);
+        u64::from(share.max(running))
+    } else if known.load.unserved.contains(&(*owner, *class)) {
+        0
+    } else {
+        known.slots(&spec.demand)
+    };
+    let surplus = u64::from(placed).checked_sub(kept)?;
+    Some(surplus as u32)
 }
 
 /// The number of waiting actors of each job, by the node on which they are placed.
@@ -196,8 +240,12 @@ impl WaitingActors {
         let SpilledDemand { owner, code, spec, want, .. } = &asked.last;
         use SchedulingStrategy::{Default, LabelFallback, Spread};
         let is_anywhere = matches!(spec.strategy, Default | Spread | LabelFallback(_));
+        let is_movable_actor = owner.is_manager() && *want > 0 && is_anywhere;
+        if !is_movable_actor {
+            return None;
+        }
         let node = asked.placed.iter().find(|(_, placed)| **placed > 0).map(|(node, _)| *node);
-        (owner.is_manager() && *want > 0 && is_anywhere).then_some((code.job, node))
+        Some((code.job, node))
     }
 
     pub(super) fn of<'a>(all: impl Iterator<Item = &'a PendingDemand>) -> Self {
@@ -208,27 +256,38 @@ impl WaitingActors {
         counts
     }
 
+    fn count(&self, job: JobId, node: Option<NodeId>) -> u32 {
+        self.0.get(&(job, node)).copied().unwrap_or(0)
+    }
+
     /// Moves an actor from a long queue to a node with other jobs. A node gives shares only to the jobs that wait on it.
     ///
     /// An actor in a short queue moves only to a node with a better [`Prospect`].
     pub(super) fn spread(&mut self, now: Millis, asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) {
-        let count = |key: &_| self.0.get(key).copied().unwrap_or(0);
-        let Some((job, from)) = Self::key(asked).filter(|_| now.since(asked.since) >= CLAIM_AFTER_MS) else { return };
-        let present = from.and_then(|from| nodes.get(&from));
-        let is_queue_long = count(&(job, from)) > Self::ON_NODE;
-        let waiting = present.filter(|known| known.load.waiting > 0);
-        let prospect = waiting.map_or(Prospect::BelowShare, |known| Prospect::of(known, asked));
-        if present.is_some_and(|known| known.load.free.covers(&asked.last.spec.demand))
-            || (!is_queue_long && prospect == Prospect::BelowShare)
-        {
+        let Some((job, from)) = Self::key(asked) else { return };
+        if now.since(asked.since) < CLAIM_AFTER_MS {
             return;
         }
-        let is_better = |known: &NodeEstimate| match is_queue_long {
-            true => claimable(known, asked, true) > 0,
-            false => Prospect::of(known, asked) > prospect,
+        let present = from.and_then(|from| nodes.get(&from));
+        let is_queue_long = self.count(job, from) > Self::ON_NODE;
+        let prospect = match present {
+            Some(known) if known.load.waiting > 0 => Prospect::of(known, asked),
+            _ => Prospect::BelowShare,
         };
+        let fits_at_present = present.is_some_and(|known| known.load.free.covers(&asked.last.spec.demand));
+        let is_served_soon = !is_queue_long && prospect == Prospect::BelowShare;
+        if fits_at_present || is_served_soon {
+            return;
+        }
         let target = nodes.iter().find(|(node, known)| {
-            asked.may_use(known) && count(&(job, Some(**node))) < Self::ON_NODE && is_better(known)
+            if !asked.may_use(known) || self.count(job, Some(**node)) >= Self::ON_NODE {
+                return false;
+            }
+            if is_queue_long {
+                claimable(known, asked, true) > 0
+            } else {
+                Prospect::of(known, asked) > prospect
+            }
         });
         let Some((target, _)) = target else { return };
         for placed in asked.placed.values_mut() {
@@ -256,23 +315,28 @@ impl Prospect {
         if claimable(known, asked, false) == 0 {
             return Self::NothingToRecall;
         }
-        let load = &known.load;
-        let total = &known.spec.resources;
-        let share_of = |job: JobId| -> u128 {
-            let held = load.holders.iter().chain(&load.pinned).filter(|(other, ..)| *other == job);
-            held.map(|(_, share, held)| share.dominant_share(held, total)).sum()
-        };
-        let own = (Reverse(asked.last.priority()), share_of(asked.last.code.job));
-        let is_beaten = |(job, share, _): &(JobId, JobShare, _)| {
-            let left = share_of(*job).saturating_sub(share.dominant_share(&asked.last.spec.demand, total));
-            *job != asked.last.code.job && own < (Reverse(share.priority), left)
-        };
-        if own.1 == 0 || load.holders.iter().any(is_beaten) {
-            Self::BelowShare
-        } else {
-            Self::AtShare
+        let own_job = asked.last.code.job;
+        let own_share = held_share(known, own_job);
+        if own_share == 0 {
+            return Self::BelowShare;
         }
+        let own_rank = (Reverse(asked.last.priority()), own_share);
+        for (job, share, _) in &known.load.holders {
+            let recalled_share = share.dominant_share(&asked.last.spec.demand, &known.spec.resources);
+            let left_share = held_share(known, *job).saturating_sub(recalled_share);
+            let rank_after_recall = (Reverse(share.priority), left_share);
+            if *job != own_job && own_rank < rank_after_recall {
+                return Self::BelowShare;
+            }
+        }
+        Self::AtShare
     }
+}
+
+/// The dominant share of a node that a job holds, with its actors and bundles.
+fn held_share(known: &NodeEstimate, job: JobId) -> u128 {
+    let holdings = known.load.holders.iter().chain(&known.load.pinned).filter(|(other, ..)| *other == job);
+    holdings.map(|(_, share, held)| share.dominant_share(held, &known.spec.resources)).sum()
 }
 
 /// The number of leases that would be the share of a demand's job on a node. Zero if no other job would have to return any.
@@ -280,18 +344,19 @@ impl Prospect {
 fn claimable(known: &NodeEstimate, asked: &PendingDemand, with_pinned: bool) -> u32 {
     let job = asked.last.code.job;
     let own = JobShare { priority: asked.last.priority(), ..asked.last.code.share };
-    let pinned = || known.load.pinned.iter().filter(|_| with_pinned);
-    let holders = || known.load.holders.iter().chain(pinned()).filter(|(_, share, _)| share.priority <= own.priority);
-    if holders().all(|(other, ..)| *other == job) {
+    let pinned = if with_pinned { known.load.pinned.as_slice() } else { &[] };
+    let holders = known.load.holders.iter().chain(pinned).filter(|(_, share, _)| share.priority <= own.priority);
+    if holders.clone().all(|(other, ..)| *other == job) {
         return 0;
     }
-    let rivals = holders().filter(|(other, share, _)| *other != job && share.priority == own.priority);
+    let rivals = holders.clone().filter(|(other, share, _)| *other != job && share.priority == own.priority);
     let rivals: SortedMap<_, _> = rivals.map(|(other, share, _)| (other, f64::from(share.weight.get()))).collect();
     let weight = f64::from(own.weight.get());
     let part = weight / (weight + rivals.values().sum::<f64>());
     let leases = asked.last.spec.demand.iter().map(|(name, each)| {
-        let held = holders().map(|(.., held)| held.of(name).units()).sum::<f64>() + known.load.free.of(name).units();
-        (held / each.units()).floor() * part
+        let held: f64 = holders.clone().map(|(.., held)| held.of(name).units()).sum();
+        let available = held + known.load.free.of(name).units();
+        (available / each.units()).floor() * part
     });
     leases.reduce(f64::min).map_or(0, |leases| leases.ceil() as u32)
 }
@@ -299,30 +364,34 @@ fn claimable(known: &NodeEstimate, asked: &PendingDemand, with_pinned: bool) -> 
 /// The nodes on which a demand is placed, and others that have room for it; no more than [`SPREAD_NODES_MAX`].
 pub(super) fn spread_nodes(asked: &PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) -> Vec<NodeId> {
     let spec = &asked.last.spec;
-    let has_room = |known: &NodeEstimate| {
-        known.can_hold(spec) && known.is_fit(asked.last.code.job) && known.has_room(&spec.demand)
-    };
-    let others = nodes.iter().filter(|(id, known)| !asked.placed.contains_key(id) && has_room(known));
-    asked.placed.keys().chain(others.map(|(id, _)| id)).take(SPREAD_NODES_MAX).copied().collect()
+    let with_room = nodes.iter().filter(|(id, known)| {
+        !asked.placed.contains_key(id)
+            && known.can_hold(spec)
+            && known.is_fit(asked.last.code.job)
+            && known.has_room(&spec.demand)
+    });
+    let others = with_room.map(|(id, _)| id);
+    asked.placed.keys().chain(others).take(SPREAD_NODES_MAX).copied().collect()
 }
 
 fn rank(asked: &PendingDemand, inputs: &Inputs, known: &NodeEstimate) -> Rank {
     let spec = &asked.last.spec;
     let free = known.free_slots(&spec.demand);
-    let unloved = !(free > 0 && spec.prefers(&known.spec.labels));
+    let is_preferred = free > 0 && spec.prefers(&known.spec.labels);
+    let is_unpreferred = !is_preferred && spec.has_preference();
     let queue = known.queue(&spec.demand);
     let blocks_gpus = blocks_gpus(&known.spec.resources, &spec.demand);
     if spec.strategy == SchedulingStrategy::Spread {
         let placed = asked.placed.get(&known.id()).copied().unwrap_or(0);
         // Of nodes with equally many leases, those without room come last.
         let queue = if free > 0 { queue } else { queue.saturating_add(u64::from(u32::MAX)) };
-        return (unloved && spec.has_preference(), u64::from(placed), queue, blocks_gpus, u64::MAX - free, known.id());
+        return (is_unpreferred, u64::from(placed), queue, blocks_gpus, u64::MAX - free, known.id());
     }
     // Without known durations, the queue length decides. At a microsecond per task it is negligible against other costs.
     let wait = known.wait_us(&spec.demand).unwrap_or(queue);
     let cost = wait.saturating_add(known.transfer_us(inputs));
     let queue = if free > 0 { 0 } else { queue };
-    (unloved && spec.has_preference(), cost, queue, blocks_gpus, u64::MAX - free, known.id())
+    (is_unpreferred, cost, queue, blocks_gpus, u64::MAX - free, known.id())
 }
 
 /// Estimated time until the tasks would start on the owner's node; `None` if it can never serve them.
@@ -332,8 +401,11 @@ fn home_us(
     inputs: &Inputs,
     nodes: &SortedMap<NodeId, NodeEstimate>,
 ) -> Option<u64> {
-    let can = |known: &&NodeEstimate| known.can_hold(&asked.last.spec) && known.is_fit(asked.last.code.job);
-    let known = nodes.get(&asked.last.owner.node).filter(can)?;
+    let known = nodes.get(&asked.last.owner.node)?;
+    let is_able = known.can_hold(&asked.last.spec) && known.is_fit(asked.last.code.job);
+    if !is_able {
+        return None;
+    }
     // A demand that has waited is expected to wait as long again.
     let waited = now.0.saturating_sub(asked.since.0).saturating_mul(1_000);
     let wait = known.wait_us(&asked.last.spec.demand).unwrap_or(0).max(waited);
@@ -348,6 +420,7 @@ fn is_worth_it(asked: &PendingDemand, inputs: &Inputs, known: &NodeEstimate, at_
     if known.free_slots(demand) > 0 {
         return transfer <= at_home;
     }
-    let there = known.wait_us(demand).map(|wait| wait.saturating_add(transfer).saturating_add(MARGIN_US));
-    there.is_some_and(|there| there < at_home)
+    let Some(wait) = known.wait_us(demand) else { return false };
+    let there = wait.saturating_add(transfer).saturating_add(MARGIN_US);
+    there < at_home
 }

@@ -20,7 +20,7 @@ use super::{
     bundles::group_of,
     fair_share::{summed_by_job, EXPECT_MS_MAX, URGENT_EXPECT_MS_MAX},
     room::REPEAT_MS_MAX,
-    GrantedLease, LocalSchedulerCore,
+    LocalSchedulerCore,
 };
 
 /// The number of different waiting demands that are examined.
@@ -59,8 +59,10 @@ impl LocalSchedulerCore {
         resources: ResourceSet,
         Outlook { obstacle, patience_ms }: Outlook,
     ) {
-        let known = self.groups.waiting.get(&job.id).filter(|known| known.id == id);
-        let (since, fits_since) = known.map_or((now, None), |known| (known.since, known.fits_since));
+        let (since, fits_since) = match self.groups.waiting.get(&job.id) {
+            Some(known) if known.id == id => (known.since, known.fits_since),
+            _ => (now, None),
+        };
         // The wait begins again when the lasting work has ended.
         let since = if obstacle.is_some() { now } else { since };
         let is_blocked_elsewhere = obstacle == Some(Obstacle::Elsewhere);
@@ -76,7 +78,11 @@ impl LocalSchedulerCore {
         let Some(node) = self.placement.node(self.node) else { return };
         self.groups.waiting.retain(|_, group| {
             let fits = !group.is_blocked_elsewhere && node.free().covers(&group.resources);
-            group.fits_since = fits.then(|| group.fits_since.unwrap_or(now));
+            if fits {
+                group.fits_since.get_or_insert(now);
+            } else {
+                group.fits_since = None;
+            }
             now < group.expires
         });
     }
@@ -94,13 +100,16 @@ impl LocalSchedulerCore {
 
     /// The pinned resources of each job and those that its blocked tasks keep, for global schedulers.
     pub(super) fn pinned_by_job(&self) -> Vec<(JobId, JobShare, ResourceSet)> {
+        let pinned = self.pinned().map(|pinned| (pinned.job, pinned.share, pinned.resources));
         let blocked = self.leases.values().filter(|lease| {
-            lease.lends && !lease.rest.demand().is_empty() && lease.bundle.is_none() && !lease.key.owner.is_manager()
+            let is_task_outside_bundle = lease.bundle.is_none() && !lease.key.owner.is_manager();
+            lease.lends && !lease.rest.demand().is_empty() && is_task_outside_bundle
         });
-        let blocked = blocked.filter_map(|lease| {
-            self.wanted.get(&lease.key).map(|wanted| (wanted.code.job, wanted.code.share, lease.rest.demand()))
+        let kept = blocked.filter_map(|lease| {
+            let wanted = self.wanted.get(&lease.key)?;
+            Some((wanted.code.job, wanted.code.share, lease.rest.demand()))
         });
-        summed_by_job(self.pinned().map(|pinned| (pinned.job, pinned.share, pinned.resources)).chain(blocked))
+        summed_by_job(pinned.chain(kept))
     }
 
     /// The age up to which an actor or a bundle is recent.
@@ -110,12 +119,18 @@ impl LocalSchedulerCore {
 
     /// The resources of lasting work. That includes tasks long after their recall.
     pub(super) fn lasting(&self, now: Millis) -> ResourceSet {
-        let pinned = self.pinned().filter(|pinned| now.since(pinned.since) > self.recent_ms());
-        let is_long = |at| now.since(at) > self.recalls.task_patience.ms(URGENT_EXPECT_MS_MAX);
-        let tasks = self.recallable_leases().filter(|(_, lease, _)| lease.recalled.is_some_and(is_long));
         let mut lasting = ResourceSet::new();
-        for held in pinned.map(|pinned| pinned.resources).chain(tasks.map(|(.., held)| held)) {
-            lasting.add(held);
+        for pinned in self.pinned() {
+            if now.since(pinned.since) > self.recent_ms() {
+                lasting.add(pinned.resources);
+            }
+        }
+        for (_, lease, held) in self.recallable_leases() {
+            if let Some(recalled_at) = lease.recalled
+                && now.since(recalled_at) > self.recalls.task_patience.ms(URGENT_EXPECT_MS_MAX)
+            {
+                lasting.add(held);
+            }
         }
         lasting
     }
@@ -127,20 +142,35 @@ impl LocalSchedulerCore {
 
     /// The demands and groups of other jobs for which this job must leave room. `pins` is false for its tasks.
     pub(super) fn protected_from(&self, now: Millis, job: JobId, priority: i32, pins: bool) -> Vec<ResourceSet> {
-        let waiting_groups =
-            || self.groups.waiting.iter().filter(|(rival, group)| self.is_promising(now, **rival, group));
-        let groups = waiting_groups().filter_map(|(rival, group)| {
+        let mut waiters = Vec::new();
+        let mut has_urgent_group = false;
+        for (group_job, group) in &self.groups.waiting {
+            if !self.is_promising(now, *group_job, group) {
+                continue;
+            }
             let hold_ms = if pins { group.patience_ms } else { REPEAT_MS_MAX };
-            let is_held = group.fits_since.map_or(pins, |since| now.since(since) < hold_ms);
-            is_held.then_some(((*rival, group.share.priority), &group.resources, group.since))
-        });
-        let demands = self.wanted.active().take_while(|_| pins).filter_map(|(key, wanted)| {
-            let is_here = wanted.unmet() > 0 && group_of(wanted).is_none() && self.is_for_here(now, key, wanted);
-            let rival = (wanted.code.job, wanted.code.share.priority);
-            is_here.then_some((rival, &wanted.spec.demand, wanted.unmet_since.unwrap_or(now)))
-        });
-        let mut waiters: Vec<_> =
-            groups.chain(demands).filter(|(rival, ..)| self.precedes(*rival, (job, priority), pins)).collect();
+            let is_held = match group.fits_since {
+                Some(since) => now.since(since) < hold_ms,
+                None => pins,
+            };
+            let rival = (*group_job, group.share.priority);
+            if is_held && self.precedes(rival, (job, priority), pins) {
+                waiters.push((rival, &group.resources, group.since));
+            }
+            let has_just_fitted = group.fits_since.is_some_and(|since| now.since(since) < REPEAT_MS_MAX);
+            if group.share.priority > priority && has_just_fitted {
+                has_urgent_group = true;
+            }
+        }
+        if pins {
+            for (key, wanted) in self.wanted.active() {
+                let is_here = wanted.unmet() > 0 && group_of(wanted).is_none() && self.is_for_here(now, key, wanted);
+                let rival = (wanted.code.job, wanted.code.share.priority);
+                if is_here && self.precedes(rival, (job, priority), pins) {
+                    waiters.push((rival, &wanted.spec.demand, wanted.unmet_since.unwrap_or(now)));
+                }
+            }
+        }
         waiters.dedup_by_key(|(rival, demand, _)| (*rival, *demand));
         waiters.truncate(WAITERS_MAX);
         waiters.retain(|(rival, demand, since)| {
@@ -148,25 +178,26 @@ impl LocalSchedulerCore {
             let stays_fragmented = expected.of(GPU).is_zero() && self.lacks_only_whole_gpus(demand);
             expected.covers(&self.lacking(demand)) && !stays_fragmented
         });
-        // Further groups of a higher priority are announced only after this one.
-        let is_urgent = |group: &&WaitingGroup| {
-            group.share.priority > priority && group.fits_since.is_some_and(|since| now.since(since) < REPEAT_MS_MAX)
-        };
-        let all_free = waiting_groups()
-            .map(|(_, group)| group)
-            .find(is_urgent)
-            .and(self.placement.node(self.node))
-            .map(|node| node.free());
-        waiters.into_iter().map(|(_, demand, _)| demand).chain(all_free).cloned().collect()
+        let mut protected: Vec<ResourceSet> = waiters.into_iter().map(|(_, demand, _)| demand.clone()).collect();
+        // All free resources are protected then, since further groups of a higher priority are announced only after the urgent one.
+        if has_urgent_group && let Some(node) = self.placement.node(self.node) {
+            protected.push(node.free().clone());
+        }
+        protected
     }
 
     /// Whether a hold may help a group. After a long wait without new actors or bundles here, other nodes probably keep it waiting.
     fn is_promising(&self, now: Millis, job: JobId, group: &WaitingGroup) -> bool {
+        if group.is_blocked_elsewhere {
+            return false;
+        }
         let waited_ms = now.since(group.since);
-        let has_turnover =
-            |begin: u64| self.pinned().any(|pinned| pinned.job != job && pinned.since >= group.since.after(begin / 2));
-        !group.is_blocked_elsewhere
-            && (waited_ms < group.patience_ms || starvation::reserved_since(waited_ms).is_some_and(has_turnover))
+        if waited_ms < group.patience_ms {
+            return true;
+        }
+        let Some(reserved_since_ms) = starvation::reserved_since(waited_ms) else { return false };
+        let recent_since = group.since.after(reserved_since_ms / 2);
+        self.pinned().any(|pinned| pinned.job != job && pinned.since >= recent_since)
     }
 
     /// Whether the free fractions of GPUs are enough in sum, but not on one device.
@@ -177,22 +208,30 @@ impl LocalSchedulerCore {
 
     /// The resources that other jobs will probably free for a job that has waited so long.
     fn expected_by(&self, now: Millis, (job, priority): (JobId, i32), waited_ms: u64) -> ResourceSet {
-        let recent_ms =
-            starvation::reserved_since(waited_ms).map_or(0, |begin| waited_ms - begin / 2).max(self.recent_ms());
-        let recent = self.pinned().filter(|pinned| now.since(pinned.since) <= recent_ms);
+        let since_previous_reservation_ms = match starvation::reserved_since(waited_ms) {
+            Some(reserved_since_ms) => waited_ms - reserved_since_ms / 2,
+            None => 0,
+        };
+        let recent_ms = since_previous_reservation_ms.max(self.recent_ms());
         let short_ms = self.recalls.task_patience.ms(EXPECT_MS_MAX).min(PATIENCE_MS_MAX);
-        let is_short = |lease: &GrantedLease| lease.recalled.is_none_or(|at| now.since(at) <= short_ms);
-        let tasks = self.recallable_leases().filter(|(_, lease, _)| is_short(lease));
-        let tasks = tasks.filter_map(|(_, lease, _)| self.wanted.get(&lease.key));
         let mut expected = ResourceSet::new();
         for ending in self.loans.of_retired.values() {
             expected.add(ending.demand());
         }
-        let recent = recent.map(|pinned| (pinned.job, pinned.share, pinned.resources));
-        let tasks = tasks.map(|wanted| (wanted.code.job, wanted.code.share, &wanted.spec.demand));
-        for (other, share, resources) in recent.chain(tasks) {
-            if other != job && share.priority <= priority {
-                expected.add(resources);
+        for pinned in self.pinned() {
+            let is_recent = now.since(pinned.since) <= recent_ms;
+            if is_recent && pinned.job != job && pinned.share.priority <= priority {
+                expected.add(pinned.resources);
+            }
+        }
+        for (_, lease, _) in self.recallable_leases() {
+            let is_short = lease.recalled.is_none_or(|at| now.since(at) <= short_ms);
+            if is_short
+                && let Some(wanted) = self.wanted.get(&lease.key)
+                && wanted.code.job != job
+                && wanted.code.share.priority <= priority
+            {
+                expected.add(&wanted.spec.demand);
             }
         }
         expected
@@ -208,10 +247,17 @@ impl LocalSchedulerCore {
     /// Whether a new actor or group may cause recalls. It may not if only jobs with a better claim run tasks on the missing resources.
     pub(super) fn may_displace_tasks(&self, job: JobId, priority: i32, demand: &ResourceSet) -> bool {
         let lacking = self.lacking(demand);
-        let holders =
-            self.recallable_leases().filter(|(.., held)| lacking.iter().any(|(name, _)| !held.of(name).is_zero()));
-        let mut holders = holders.filter_map(|(_, lease, _)| Some(&self.wanted.get(&lease.key)?.code)).peekable();
-        holders.peek().is_none()
-            || holders.any(|code| !self.precedes((code.job, code.share.priority), (job, priority), true))
+        let mut has_holders = false;
+        for (_, lease, held) in self.recallable_leases() {
+            let holds_lacking = lacking.iter().any(|(name, _)| !held.of(name).is_zero());
+            if holds_lacking && let Some(wanted) = self.wanted.get(&lease.key) {
+                let holder = (wanted.code.job, wanted.code.share.priority);
+                if !self.precedes(holder, (job, priority), true) {
+                    return true;
+                }
+                has_holders = true;
+            }
+        }
+        !has_holders
     }
 }

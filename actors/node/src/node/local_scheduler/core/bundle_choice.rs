@@ -41,21 +41,31 @@ impl BundleChoices {
         self.full.retain(|(key, _)| demands.get(key).is_some_and(|wanted| wanted.unmet() > 0));
         self.starting.retain(|(_, key), granted_at| {
             let Some(wanted) = demands.get(key) else { return false };
-            *granted_at = granted_at.or((wanted.awaited == 0).then_some(now));
+            if granted_at.is_none() && wanted.awaited == 0 {
+                *granted_at = Some(now);
+            }
             may_return(now, *granted_at)
         });
     }
 
     /// The [`undecided`] entry of this node, if it applies.
     pub(super) fn mark(&self, now: Millis, node: NodeId) -> Option<(ProcessId, ClassId)> {
-        self.starting.values().any(|granted_at| may_return(now, *granted_at)).then(|| undecided(node))
+        let is_undecided = self.starting.values().any(|granted_at| may_return(now, *granted_at));
+        is_undecided.then(|| undecided(node))
     }
 
     /// Whether an actor waits for any bundle, and no lease of its group is about to return.
     pub(super) fn has_no_room(&self, now: Millis, wanted: &ClassDemand) -> bool {
         let Some((group, None)) = group_of(wanted) else { return false };
-        wanted.unmet_since.is_some_and(|since| now.since(since) >= LOCALITY_MS)
-            && !self.starting.iter().any(|((of, _), granted_at)| *of == group && may_return(now, *granted_at))
+        let has_waited = wanted.unmet_since.is_some_and(|since| now.since(since) >= LOCALITY_MS);
+        if !has_waited {
+            return false;
+        }
+        let expects_return = self
+            .starting
+            .iter()
+            .any(|((other_group, _), granted_at)| *other_group == group && may_return(now, *granted_at));
+        !expects_return
     }
 }
 
@@ -64,7 +74,9 @@ impl LocalSchedulerCore {
     pub fn on_unserved(&mut self, now: Millis, node: NodeId, demands: &[(ProcessId, ClassId)]) {
         let keys = demands.iter().map(|&(owner, class)| (DemandKey { owner, class, placed: true }, node));
         self.groups.choices.full.extend(keys);
-        self.groups.choices.undecided_at.extend(demands.contains(&undecided(node)).then_some((node, now)));
+        if demands.contains(&undecided(node)) {
+            self.groups.choices.undecided_at.insert(node, now);
+        }
     }
 
     /// Allocates resources from a bundle of this node. Also returns the bundle's id in the placement core.
@@ -76,15 +88,22 @@ impl LocalSchedulerCore {
         demand: &ResourceSet,
     ) -> Option<(PlacementGroupId, Lease)> {
         let compares_nodes = key.owner.is_manager() && index.is_none();
-        let limit = compares_nodes.then(|| self.best_elsewhere(now, key, group)).flatten();
-        let is_open = |place| self.groups.kept.get(&place).is_none_or(|(starving, _)| *starving == key);
-        let taken = (self.groups.places((group, index), demand).into_iter())
-            .filter(|(misfit, place)| limit.is_none_or(|limit| *misfit <= limit) && is_open(*place))
-            .find_map(|(_, place)| Some((place, self.placement.allocate_in_group(place, Some(0), demand).ok()?)))?;
-        if compares_nodes {
-            self.groups.choices.starting.insert((group, key), None);
+        let limit = if compares_nodes { self.best_elsewhere(now, key, group) } else { None };
+        for (misfit, place) in self.groups.places((group, index), demand) {
+            if limit.is_some_and(|limit| misfit > limit) {
+                continue;
+            }
+            let is_kept_for_other = self.groups.kept.get(&place).is_some_and(|(starving, _)| *starving != key);
+            if is_kept_for_other {
+                continue;
+            }
+            let Ok(lease) = self.placement.allocate_in_group(place, Some(0), demand) else { continue };
+            if compares_nodes {
+                self.groups.choices.starting.insert((group, key), None);
+            }
+            return Some((place, lease));
         }
-        Some(taken)
+        None
     }
 
     /// The least misfit on the other nodes that may have room for an actor.
@@ -93,7 +112,9 @@ impl LocalSchedulerCore {
         let demand = &wanted.spec.demand;
         let is_recent = wanted.unmet_since.is_none_or(|since| now.since(since) < LOST_MS_MAX);
         // A demand from a third node can overtake the location of its group.
-        let Some(site) = self.groups.sites.get(&group) else { return is_recent.then(|| misfit(demand, demand)) };
+        let Some(site) = self.groups.sites.get(&group) else {
+            return if is_recent { Some(misfit(demand, demand)) } else { None };
+        };
         let BundleChoices { full, undecided_at, .. } = &self.groups.choices;
         let may_serve = |node: NodeId| {
             self.peers.is_connected(node)

@@ -18,7 +18,8 @@ impl LocalSchedulerCore {
             .filter_map(|(key, wanted)| {
                 let group = group_of(wanted)?;
                 let since = wanted.unmet_since?;
-                let begin = since.after(starvation::reserved_since(now.since(since))?);
+                let reserved_since_ms = starvation::reserved_since(now.since(since))?;
+                let begin = since.after(reserved_since_ms);
                 Some((since, *key, begin, group, &wanted.spec.demand))
             })
             .collect();
@@ -29,13 +30,16 @@ impl LocalSchedulerCore {
         let mut leases = self.recallable_in_bundles();
         let mut recalled = Vec::new();
         for (since, key, begin, group, demand) in due {
-            let needed = |(_, place)| Some((place, self.leases_to_end(place, leases.get(&place)?, demand, begin)?));
-            let Some((place, needed)) = self.groups.places(group, demand).into_iter().find_map(needed) else {
-                continue;
-            };
+            let found = self.groups.places(group, demand).into_iter().find_map(|(_, place)| {
+                let running = leases.get(&place)?;
+                let needed = self.leases_to_end(place, running, demand, begin)?;
+                Some((place, needed))
+            });
+            let Some((place, needed)) = found else { continue };
             leases.remove(&place);
             recalled.extend(needed.into_iter().filter(|number| self.recalls.candidates().contains(number)));
-            self.groups.kept.insert(place, (key, since.after(starvation::next_change(now.since(since)))));
+            let kept_until = since.after(starvation::next_change(now.since(since)));
+            self.groups.kept.insert(place, (key, kept_until));
         }
         for number in recalled {
             self.recall_lease(now, number, effects);
@@ -45,8 +49,9 @@ impl LocalSchedulerCore {
     /// The leases of running tasks in each bundle.
     fn recallable_in_bundles(&self) -> SortedMap<PlacementGroupId, Vec<u64>> {
         let mut leases: SortedMap<_, Vec<_>> = SortedMap::new();
-        for (number, lease) in self.leases.iter().filter(|(_, lease)| !lease.key.owner.is_manager() && !lease.lends) {
-            if let Some(place) = lease.bundle {
+        for (number, lease) in &self.leases {
+            let is_running_task = !lease.key.owner.is_manager() && !lease.lends;
+            if is_running_task && let Some(place) = lease.bundle {
                 leases.entry(place).or_default().push(*number);
             }
         }
@@ -64,13 +69,22 @@ impl LocalSchedulerCore {
         let mut free = self.placement.free_in_group(place, None)?;
         let mut needed = Vec::new();
         for number in leases {
-            let lease = self.leases.get(number).filter(|lease| lease.recalled.is_none_or(|at| at >= begin));
-            let Some(held) = lease.and_then(|lease| Some(&self.wanted.get(&lease.key)?.spec.demand)) else { continue };
-            if held.iter().any(|(name, _)| free.of(name) < demand.of(name)) {
+            let Some(lease) = self.leases.get(number) else { continue };
+            if lease.recalled.is_some_and(|at| at < begin) {
+                continue;
+            }
+            let Some(wanted) = self.wanted.get(&lease.key) else { continue };
+            let held = &wanted.spec.demand;
+            let holds_lacking = held.iter().any(|(name, _)| free.of(name) < demand.of(name));
+            if holds_lacking {
                 free.add(held);
                 needed.push(*number);
             }
         }
-        (free.covers(demand) && !needed.is_empty()).then_some(needed)
+        if free.covers(demand) && !needed.is_empty() {
+            Some(needed)
+        } else {
+            None
+        }
     }
 }

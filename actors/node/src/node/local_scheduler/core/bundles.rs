@@ -70,7 +70,9 @@ impl Groups {
         (group, bundle): (PlacementGroupId, Option<u32>),
         demand: &ResourceSet,
     ) -> Vec<(Misfit, PlacementGroupId)> {
-        let of_group = self.bundles.range((group, bundle.unwrap_or(0))..=(group, bundle.unwrap_or(u32::MAX)));
+        let first = (group, bundle.unwrap_or(0));
+        let last = (group, bundle.unwrap_or(u32::MAX));
+        let of_group = self.bundles.range(first..=last);
         let committed = of_group.filter(|(_, held)| held.committed);
         let mut places: Vec<_> = committed.map(|(_, held)| (misfit(&held.resources, demand), held.place)).collect();
         places.order_by_key(|(misfit, _)| *misfit);
@@ -131,7 +133,12 @@ impl LocalSchedulerCore {
     /// The node that needs a changed load at once, since its next placement group may wait for the released resources.
     #[must_use]
     pub fn urgent_load_receiver(&self, now: Millis) -> Option<NodeId> {
-        self.groups.handover.filter(|(_, until)| now < *until).map(|(node, _)| node)
+        let (node, until) = self.groups.handover?;
+        if now < until {
+            Some(node)
+        } else {
+            None
+        }
     }
 
     /// Another node, or this one, sent a message about a placement group.
@@ -145,8 +152,13 @@ impl LocalSchedulerCore {
         match frame {
             PlacementGroupMessage::Prepare { group, round, bundles, job } => {
                 // The request may be older than the drain, which may be about to end the node.
-                let is_admitted =
-                    !self.is_draining() && (self.keeps_room_for_group(group) || self.admit(now, group, job, &bundles));
+                let is_admitted = if self.is_draining() {
+                    false
+                } else if self.keeps_room_for_group(group) {
+                    true
+                } else {
+                    self.admit(now, group, job, &bundles)
+                };
                 let taken = is_admitted && self.prepare(now, from, group, job, &bundles);
                 effects
                     .push(LocalSchedulerEffect::Group(from, PlacementGroupMessage::Prepared { group, round, taken }));
@@ -160,10 +172,10 @@ impl LocalSchedulerCore {
                 self.on_group_waits(now, group, job, resources, outlook)
             }
             PlacementGroupMessage::Commit(group) => {
-                let ours =
-                    self.groups.bundles.iter_mut().filter(|((of, _), bundle)| *of == group && bundle.home == from);
-                for (_, bundle) in ours {
-                    bundle.committed = true;
+                for ((of, _), bundle) in &mut self.groups.bundles {
+                    if *of == group && bundle.home == from {
+                        bundle.committed = true;
+                    }
                 }
             }
             PlacementGroupMessage::Release(group, bundles) => {
@@ -198,7 +210,8 @@ impl LocalSchedulerCore {
     /// The bundles of a detached group outlast the connection to its home, which may have changed, or have placed them elsewhere.
     fn follow_site(&mut self, now: Millis, site: &Site) {
         for key in self.groups.committed(site.group) {
-            let is_here = site.bundles.get(key.1 as usize).is_some_and(|(_, node)| *node == Some(self.node));
+            let (_, index) = key;
+            let is_here = site.bundles.get(index as usize).is_some_and(|(_, node)| *node == Some(self.node));
             match self.groups.bundles.get_mut(&key) {
                 Some(bundle) if is_here => bundle.home = site.home,
                 _ => self.release_bundle(now, key),
@@ -281,8 +294,13 @@ impl LocalSchedulerCore {
         self.groups.end_wait(group);
         self.groups.gone.insert(group, ());
         self.revoke(group, effects);
-        let of_it = self.wanted.iter().filter(|(_, wanted)| group_of(wanted).is_some_and(|(of, _)| of == group));
-        for key in of_it.map(|(key, _)| *key).collect::<Vec<DemandKey>>() {
+        let mut keys = Vec::new();
+        for (key, wanted) in self.wanted.iter() {
+            if group_of(wanted).is_some_and(|(of, _)| of == group) {
+                keys.push(*key);
+            }
+        }
+        for key in keys {
             if let Some(wanted) = self.wanted.change(&key) {
                 wanted.want = wanted.held;
                 if !key.placed {
@@ -310,8 +328,12 @@ impl LocalSchedulerCore {
 
     /// Releases bundles that were not committed in time.
     pub(super) fn forget_uncommitted(&mut self, now: Millis) {
-        let late = |bundle: &Bundle| !bundle.committed && now.0 >= bundle.since.0 + PREPARED_MS_MAX;
-        let late: Vec<_> = self.groups.bundles.iter().filter(|(_, bundle)| late(bundle)).map(|(key, _)| *key).collect();
+        let late = self
+            .groups
+            .bundles
+            .iter()
+            .filter(|(_, bundle)| !bundle.committed && now.0 >= bundle.since.0 + PREPARED_MS_MAX);
+        let late: Vec<_> = late.map(|(key, _)| *key).collect();
         for key in late {
             self.release_bundle(now, key);
         }
@@ -362,31 +384,37 @@ impl LocalSchedulerCore {
     /// # Errors
     /// No bundle can ever serve the demand.
     fn shares(&self, key: DemandKey, wanted: &ClassDemand) -> Result<SortedMap<NodeId, u32>, String> {
-        let Some((group, bundle)) = group_of(wanted).filter(|_| wanted.want > 0) else { return Ok(SortedMap::new()) };
+        let Some((group, bundle)) = group_of(wanted) else { return Ok(SortedMap::new()) };
+        if wanted.want == 0 {
+            return Ok(SortedMap::new());
+        }
         if self.groups.gone.contains(&group) {
             return Err(GROUP_REMOVED.to_owned());
         }
         // The location follows once the group is placed.
         let Some(site) = self.groups.sites.get(&group) else { return Ok(SortedMap::new()) };
-        let wide = |demand: &ResourceSet| demand.covers(&wanted.spec.demand);
-        let candidates: Vec<&(ResourceSet, Option<NodeId>)> = match bundle {
-            None => site.bundles.iter().filter(|(demand, _)| wide(demand)).collect(),
-            Some(index) => match site.bundles.get(index as usize) {
-                None => {
+        let allowed = match bundle {
+            None => site.bundles.as_slice(),
+            Some(index) => {
+                let Some(chosen) = site.bundles.get(index as usize) else {
                     return Err(format!(
                         "its placement group has {} bundles and none of index {index}",
                         site.bundles.len()
-                    ))
-                }
-                Some(bundle) => [bundle].into_iter().filter(|(demand, _)| wide(demand)).collect(),
-            },
+                    ));
+                };
+                std::slice::from_ref(chosen)
+            }
         };
+        let candidates: Vec<_> =
+            allowed.iter().filter(|(resources, _)| resources.covers(&wanted.spec.demand)).collect();
         if candidates.is_empty() {
             return Err("no bundle that it can use is large enough".to_owned());
         }
         let settings = RunSettings::of(&wanted.spec.labels);
         let all = site.bundles.iter().map(|(bundle, _)| bundle);
-        settings.group_refusal(all, bundle, &wanted.spec.demand, key.owner.is_manager()).map_or(Ok(()), Err)?;
+        if let Some(why) = settings.group_refusal(all, bundle, &wanted.spec.demand, key.owner.is_manager()) {
+            return Err(why);
+        }
         let mut capacities: SortedMap<NodeId, u128> = SortedMap::new();
         for (bundle, node) in candidates {
             let Some(node) = node else { continue };

@@ -21,6 +21,11 @@ impl ClassDemand {
     fn is_over(&self) -> bool {
         self.want == 0 && self.held == 0 && self.spilled.is_empty()
     }
+
+    /// Whether it requests leases, but was not repeated in time.
+    fn is_late(&self, now: Millis) -> bool {
+        self.want > 0 && self.until.is_some_and(|until| now >= until)
+    }
 }
 
 #[derive(Default)]
@@ -55,17 +60,19 @@ impl Demands {
         self.all.entry(key).or_insert_with(|| {
             *self.classes.entry(key.owner).or_insert(0) += 1;
             let wanted = make();
-            self.jobs.entry(wanted.code.job).or_insert((wanted.code.share, 0)).1 += 1;
+            let (_, count) = self.jobs.entry(wanted.code.job).or_insert((wanted.code.share, 0));
+            *count += 1;
             wanted
         })
     }
 
     pub(super) fn set_work(&mut self, key: &DemandKey, work: Workload) {
         let Some(wanted) = self.all.get_mut(key) else { return };
-        match work.task_us > 0 {
-            true => self.timed.insert(*key),
-            false => self.timed.remove(key),
-        };
+        if work.task_us > 0 {
+            self.timed.insert(*key);
+        } else {
+            self.timed.remove(key);
+        }
         wanted.work = work;
     }
 
@@ -80,7 +87,9 @@ impl Demands {
     pub(super) fn inherited_priorities(&self, now: Millis) -> SortedMap<JobId, InheritedPriority> {
         let mut highest = SortedMap::new();
         for (key, inherited) in &self.inheriting {
-            if let Some(wanted) = self.all.get(key).filter(|wanted| wanted.until.is_some_and(|until| now < until)) {
+            if let Some(wanted) = self.all.get(key)
+                && wanted.until.is_some_and(|until| now < until)
+            {
                 let of_job = highest.entry(wanted.code.job).or_insert(*inherited);
                 *of_job = *inherited.max(of_job);
             }
@@ -132,9 +141,9 @@ impl Demands {
     /// As [`Demands::remove_owner`], but a demand with leases remains until they end.
     pub(super) fn withdraw_owner(&mut self, owner: ProcessId) {
         for key in self.keys_of(owner) {
-            match self.change(&key).filter(|wanted| wanted.held > 0) {
-                Some(wanted) => wanted.want = 0,
-                None => self.remove(&key),
+            match self.change(&key) {
+                Some(wanted) if wanted.held > 0 => wanted.want = 0,
+                _ => self.remove(&key),
             }
         }
     }
@@ -150,18 +159,18 @@ impl Demands {
 
     /// Demands that a pass must examine.
     pub(super) fn active(&self) -> impl Iterator<Item = (&DemandKey, &ClassDemand)> {
-        self.active.iter().filter_map(|key| Some((key, self.all.get(key)?)))
+        self.active.iter().filter_map(|key| self.all.get_key_value(key))
     }
 
     /// Demands with a known task duration.
     pub(super) fn timed(&self) -> impl Iterator<Item = (&DemandKey, &ClassDemand)> {
-        self.timed.iter().filter_map(|key| Some((key, self.all.get(key)?)))
+        self.timed.iter().filter_map(|key| self.all.get_key_value(key))
     }
 
     /// Placed demands that were not repeated in time need no more leases. They are removed once they hold none.
     pub(super) fn forget_late(&mut self, now: Millis) {
-        let is_late = |wanted: &ClassDemand| wanted.want > 0 && wanted.until.is_some_and(|until| now >= until);
-        let late: Vec<DemandKey> = self.active().filter(|(_, wanted)| is_late(wanted)).map(|(key, _)| *key).collect();
+        let late: Vec<DemandKey> =
+            self.active().filter(|(_, wanted)| wanted.is_late(now)).map(|(key, _)| *key).collect();
         for key in late {
             if let Some(wanted) = self.all.get_mut(&key) {
                 wanted.want = 0;

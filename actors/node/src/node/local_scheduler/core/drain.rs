@@ -28,15 +28,13 @@ impl LocalSchedulerCore {
     /// Recalls the leases of tasks, and requests actors to move. Returns the leases and bundles that are left, with a text for users.
     pub fn vacate(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) -> Vec<(Option<LeaseId>, String)> {
         let reserved = self.groups.reserved();
-        let waits =
-            |(group, count)| (None, format!("{count} bundles of placement group {group} wait for room on other nodes"));
-        let mut left: Vec<_> = self.groups.bundle_counts().into_iter().map(waits).collect();
-        left.extend(
-            self.recalls
-                .expiry
-                .owners()
-                .map(|owner| (None, format!("process {owner} does not return a lease; is it suspended?"))),
-        );
+        let mut left = Vec::new();
+        for (group, count) in self.groups.bundle_counts() {
+            left.push((None, format!("{count} bundles of placement group {group} wait for room on other nodes")));
+        }
+        for owner in self.recalls.expiry.owners() {
+            left.push((None, format!("process {owner} does not return a lease; is it suspended?")));
+        }
         for number in self.leases.keys().copied().collect::<Vec<u64>>() {
             let lease = LeaseId { node: self.node, number };
             let granted = &self.leases[&number];
@@ -46,18 +44,20 @@ impl LocalSchedulerCore {
             let owner = granted.key.owner;
             let has_worker = granted.worker.is_some();
             let demand = self.wanted.get(&granted.key).map(|wanted| &wanted.spec.demand);
-            let text = match demand.filter(|demand| owner.is_manager() && !self.peers.has_room_for(demand)) {
-                Some(demand) => format!("an actor needs {demand}, which no other node has"),
-                None if owner.is_manager() => {
-                    effects.extend(has_worker.then_some(LocalSchedulerEffect::Vacate(owner, lease)));
-                    "an actor is about to move".to_owned()
+            let text = if !owner.is_manager() {
+                if has_worker && granted.recalled.is_none() {
+                    self.recall_lease(now, number, effects);
                 }
-                None => {
-                    if has_worker && granted.recalled.is_none() {
-                        self.recall_lease(now, number, effects);
-                    }
-                    format!("tasks of process {owner} are running")
+                format!("tasks of process {owner} are running")
+            } else if let Some(demand) = demand
+                && !self.peers.has_room_for(demand)
+            {
+                format!("an actor needs {demand}, which no other node has")
+            } else {
+                if has_worker {
+                    effects.push(LocalSchedulerEffect::Vacate(owner, lease));
                 }
+                "an actor is about to move".to_owned()
             };
             left.push((Some(lease), text));
         }

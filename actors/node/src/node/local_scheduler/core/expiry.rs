@@ -42,29 +42,32 @@ impl LocalSchedulerCore {
             return;
         }
         self.recalls.expiry.next_probe = now.after(PROBE_MS);
-        effects.extend(self.recallable_leases().filter_map(|(number, granted, _)| {
-            Some(LocalSchedulerEffect::Probe(granted.worker?, LeaseId { node: self.node, number }))
-        }));
+        for (number, granted, _) in self.recallable_leases() {
+            if let Some(worker) = granted.worker {
+                effects.push(LocalSchedulerEffect::Probe(worker, LeaseId { node: self.node, number }));
+            }
+        }
     }
 
     /// The worker of a lease has had no task between two probes.
     pub fn on_quiet(&self, lease: LeaseId, effects: &mut Vec<LocalSchedulerEffect>) {
         let Some(granted) = self.leases.get(&lease.number) else { return };
-        effects.extend(granted.worker.map(|worker| LocalSchedulerEffect::ProbeOwner {
-            owner: granted.key.owner,
-            worker,
-            lease,
-        }));
+        let Some(worker) = granted.worker else { return };
+        effects.push(LocalSchedulerEffect::ProbeOwner { owner: granted.key.owner, worker, lease });
     }
 
     /// The worker of a probed lease accepts no more tasks under it.
     pub fn on_expired(&mut self, now: Millis, lease: LeaseId, effects: &mut Vec<LocalSchedulerEffect>) {
         let Some(granted) = self.leases.get(&lease.number) else { return };
-        let (owner, Some(worker)) = (granted.key.owner, granted.worker) else { return };
-        let held = self.of_process.range((owner, 0)..=(owner, u64::MAX)).map(|(_, number)| *number);
-        let is_owned = |number: &u64| self.leases.get(number).is_some_and(|other| other.key.owner == owner);
-        let unrecalled: Vec<_> =
-            held.filter(|number| is_owned(number) && self.recalls.candidates().contains(number)).collect();
+        let Some(worker) = granted.worker else { return };
+        let owner = granted.key.owner;
+        let mut unrecalled = Vec::new();
+        for (_, number) in self.of_process.range((owner, 0)..=(owner, u64::MAX)) {
+            let is_owned = self.leases.get(number).is_some_and(|other| other.key.owner == owner);
+            if is_owned && self.recalls.candidates().contains(number) {
+                unrecalled.push(*number);
+            }
+        }
         for number in unrecalled {
             self.recall_lease(now, number, effects);
         }

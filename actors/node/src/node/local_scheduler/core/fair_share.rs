@@ -75,9 +75,11 @@ pub(super) struct Rank {
 impl Rank {
     /// Whether this claim justifies a recall that leaves another job with the claim `left`.
     fn beats(self, left: Self, may_take_turn: bool) -> bool {
-        match (self.priority, self.share) == (left.priority, left.share) {
-            true => may_take_turn && self.past_use.saturating_add(self.share * ROTATION_MS) <= left.past_use,
-            false => self < left,
+        let is_tie = self.priority == left.priority && self.share == left.share;
+        if is_tie {
+            may_take_turn && self.past_use.saturating_add(self.share * ROTATION_MS) <= left.past_use
+        } else {
+            self < left
         }
     }
 }
@@ -107,7 +109,10 @@ impl Usage {
     fn next_priority(&self, is_actor: bool) -> i32 {
         let may_inherit = if is_actor { !self.has_new_actor } else { self.running == 0 };
         let inherited = self.priority_from_holders.max(self.priority_from_demands);
-        inherited.filter(|_| may_inherit).unwrap_or(self.share.priority)
+        match inherited {
+            Some(priority) if may_inherit => priority,
+            _ => self.share.priority,
+        }
     }
 }
 
@@ -133,7 +138,8 @@ impl Shares {
     /// The state of each job. Unless `is_total`, only jobs with tasks count.
     pub(super) fn activities(&self, is_total: bool) -> impl Iterator<Item = (JobId, Activity)> + '_ {
         self.jobs.iter().map(move |(job, usage)| {
-            let share = self.rank(*job, is_total).share.max((usage.running > 0).into());
+            let share_min = if usage.running > 0 { 1 } else { 0 };
+            let share = self.rank(*job, is_total).share.max(share_min);
             let waits = usage.has_waiting_tasks || (is_total && usage.waits);
             let has_tasks = usage.has_waiting_tasks || usage.running > 0;
             (*job, Activity { priority: usage.share.priority, share, waits, has_tasks })
@@ -160,12 +166,14 @@ impl Shares {
 
     /// The earliest end of a deferral, or the next comparison of past use.
     pub(super) fn next_due(&self, now: Millis) -> Option<Millis> {
-        let comparison = self
-            .activities(true)
-            .filter(|(_, activity)| activity.is_active())
-            .nth(1)
-            .map(|_| now.after(RECALL_AFTER_MS));
-        self.deferred.values().copied().chain(comparison).min()
+        let deferral_ends = self.deferred.values().copied();
+        let active_jobs = self.activities(true).filter(|(_, activity)| activity.is_active());
+        let has_rivals = active_jobs.take(2).count() == 2;
+        if has_rivals {
+            deferral_ends.chain([now.after(RECALL_AFTER_MS)]).min()
+        } else {
+            deferral_ends.min()
+        }
     }
 
     /// The priority of the next actor or task of a job that competes with others.
@@ -182,7 +190,7 @@ impl Shares {
     pub(super) fn inheriting(&self) -> Vec<(JobId, i32)> {
         self.jobs
             .iter()
-            .filter_map(|(job, usage)| Some((*job, usage.priority_from_holders?)))
+            .filter_map(|(job, usage)| usage.priority_from_holders.map(|priority| (*job, priority)))
             .take(HOLDERS_MAX)
             .collect()
     }
@@ -199,10 +207,15 @@ impl Shares {
     pub(super) fn on_granted(&mut self, job: JobId, demand: &ResourceSet, is_actor: bool) {
         if let Some(usage) = self.jobs.get_mut(&job) {
             usage.held.add(demand);
-            usage.running += usize::from(!is_actor);
-            usage.has_new_actor |= is_actor && !demand.is_empty();
+            if !is_actor {
+                usage.running += 1;
+            } else if !demand.is_empty() {
+                usage.has_new_actor = true;
+            }
         }
-        if let Some(reserved) = self.reserved.as_mut().filter(|reserved| reserved.job == job) {
+        if let Some(reserved) = &mut self.reserved
+            && reserved.job == job
+        {
             let _ = reserved.resources.take(demand);
         }
     }
@@ -217,7 +230,8 @@ impl Shares {
     /// The resources that a job must leave to another one.
     pub(super) fn reserved_against(&self, job: JobId, is_actor: bool) -> Option<&ResourceSet> {
         let reserved = self.reserved.as_ref()?;
-        (reserved.job != job && reserved.priority >= self.next_priority(job, is_actor)).then_some(&reserved.resources)
+        let must_leave = reserved.job != job && reserved.priority >= self.next_priority(job, is_actor);
+        must_leave.then_some(&reserved.resources)
     }
 }
 
@@ -241,6 +255,23 @@ struct Victim<'a> {
     gives_turn: bool,
 }
 
+impl Victim<'_> {
+    /// Whether it holds a resource of which `demand` needs more than is `available`.
+    fn holds_lacking(&self, demand: &ResourceSet, available: &ResourceSet) -> bool {
+        self.demand.iter().any(|(name, _)| available.of(name) < demand.of(name))
+    }
+}
+
+/// How soon a lease will probably end; the smallest is the soonest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum ExpectedEnd {
+    JustRecalled,
+    NotRecalled,
+    RecalledLongAgo,
+    /// Recalled long ago, and its worker already yields.
+    Yielding,
+}
+
 impl LocalSchedulerCore {
     pub(super) fn priority_of(&self, key: &DemandKey) -> i32 {
         self.wanted.get(key).map_or(0, |wanted| wanted.code.share.priority)
@@ -248,19 +279,20 @@ impl LocalSchedulerCore {
 
     /// Whether a demand must wait for the turn of its job.
     pub(super) fn is_ahead(&self, key: &DemandKey) -> bool {
-        self.wanted.get(key).is_some_and(|ClassDemand { code, spec, .. }| match key.owner.is_manager() {
-            true => {
-                self.wanted.has_several_jobs() && !self.may_displace_tasks(code.job, code.share.priority, &spec.demand)
-            }
-            false => self.recalls.task_use.is_ahead(code.job),
-        })
+        let Some(ClassDemand { code, spec, .. }) = self.wanted.get(key) else { return false };
+        if key.owner.is_manager() {
+            self.wanted.has_several_jobs() && !self.may_displace_tasks(code.job, code.share.priority, &spec.demand)
+        } else {
+            self.recalls.task_use.is_ahead(code.job)
+        }
     }
 
     /// Whether several jobs have demands, bundles or waiting groups here.
     pub(super) fn has_several_jobs(&self) -> bool {
         let with_groups = self.groups.waiting.keys().copied().chain(self.groups.pinned().map(|bundle| bundle.job));
         let mut jobs = self.wanted.jobs().map(|(job, _)| job).chain(with_groups);
-        jobs.next().is_some_and(|first| jobs.any(|job| job != first))
+        let Some(first) = jobs.next() else { return false };
+        jobs.any(|job| job != first)
     }
 
     pub(super) fn record_use(&mut self, shares: &Shares) {
@@ -272,7 +304,8 @@ impl LocalSchedulerCore {
     pub(super) fn job_shares(&self, now: Millis) -> Shares {
         let waiting =
             || self.wanted.active().filter(|(_, wanted)| wanted.unmet() > 0 && !wanted.spec.demand.is_empty());
-        if (self.groups.waiting.is_empty() && waiting().next().is_none()) || !self.has_several_jobs() {
+        let has_waiters = !self.groups.waiting.is_empty() || waiting().next().is_some();
+        if !has_waiters || !self.has_several_jobs() {
             return Shares::default();
         }
         let mut shares = Shares {
@@ -284,7 +317,9 @@ impl LocalSchedulerCore {
         for (key, wanted) in waiting().filter(|(_, wanted)| group_of(wanted).is_none()) {
             let usage = shares.usage(wanted.code.job, wanted.code.share);
             usage.waits = true;
-            usage.has_waiting_tasks = usage.has_waiting_tasks || !key.owner.is_manager();
+            if !key.owner.is_manager() {
+                usage.has_waiting_tasks = true;
+            }
         }
         for (job, group) in &self.groups.waiting {
             shares.usage(*job, group.share).waits = true;
@@ -296,15 +331,24 @@ impl LocalSchedulerCore {
             usage.past_use = self.recalls.task_use.of(*job, usage.share.priority);
         }
         for lease in self.leases.values().filter(|lease| lease.bundle.is_none()) {
-            let Some(wanted) = self.wanted.get(&lease.key).filter(|wanted| !wanted.spec.demand.is_empty()) else {
+            let Some(wanted) = self.wanted.get(&lease.key) else { continue };
+            if wanted.spec.demand.is_empty() {
                 continue;
-            };
+            }
             let Some(usage) = shares.jobs.get_mut(&wanted.code.job) else { continue };
             let is_actor = lease.key.owner.is_manager();
-            usage.held.add(if lease.lends { lease.rest.demand() } else { &wanted.spec.demand });
-            usage.lends |= lease.lends;
-            usage.running += usize::from(!lease.lends && !is_actor);
-            usage.has_new_actor |= is_actor && now.since(lease.since) < INHERITED_ACTOR_MS;
+            if lease.lends {
+                usage.held.add(lease.rest.demand());
+                usage.lends = true;
+            } else {
+                usage.held.add(&wanted.spec.demand);
+                if !is_actor {
+                    usage.running += 1;
+                }
+            }
+            if is_actor && now.since(lease.since) < INHERITED_ACTOR_MS {
+                usage.has_new_actor = true;
+            }
         }
         shares
     }
@@ -315,25 +359,39 @@ impl LocalSchedulerCore {
         for (key, wanted) in self.wanted.active().filter(|(key, wanted)| wanted.unmet() > 0 && !key.owner.is_manager())
         {
             waiting.insert(wanted.code.job);
-            with_children.extend(self.is_blocking(key, wanted).then_some(wanted.code.job));
+            if self.is_blocking(key, wanted) {
+                with_children.insert(wanted.code.job);
+            }
         }
         // The number of blocked leases, and the end of the newest lease's turn.
         let mut parents: SortedMap<DemandKey, (u64, Millis)> = SortedMap::new();
         for lease in self.leases.values().filter(|lease| lease.bundle.is_none() && !lease.key.owner.is_manager()) {
             let (blocked, latest) = parents.entry(lease.key).or_default();
-            *blocked += u64::from(lease.lends);
+            if lease.lends {
+                *blocked += 1;
+            }
             *latest = lease.turn_ends();
         }
         let cpus = (self.total_cpus().0 / Quantity::UNIT).max(1);
-        let ends = parents.into_iter().filter_map(|(key, (blocked, latest))| {
-            let wanted = self.wanted.get(&key).filter(|wanted| wanted.unmet() > 0 && blocked > 0)?;
-            let pause = match with_children.contains(&wanted.code.job) {
-                true => DEFERRAL_MS * blocked / cpus,
-                false => (blocked > cpus && waiting.len() > 1).then_some(STILL_MS)?,
+        let mut deferred = SortedMap::new();
+        for (key, (blocked, latest)) in parents {
+            let Some(wanted) = self.wanted.get(&key) else { continue };
+            if wanted.unmet() == 0 || blocked == 0 {
+                continue;
+            }
+            let pause_ms = if with_children.contains(&wanted.code.job) {
+                DEFERRAL_MS * blocked / cpus
+            } else if blocked > cpus && waiting.len() > 1 {
+                STILL_MS
+            } else {
+                continue;
             };
-            Some((key, latest.after(pause)))
-        });
-        ends.filter(|(_, until)| now < *until).collect()
+            let until = latest.after(pause_ms);
+            if now < until {
+                deferred.insert(key, until);
+            }
+        }
+        deferred
     }
 
     /// The resources of each job that a recall would free, for global schedulers.
@@ -349,21 +407,25 @@ impl LocalSchedulerCore {
         }
         let parents: SortedSet<_> =
             self.wanted.active().filter(|(_, wanted)| wanted.unmet() > 0).map(|(key, _)| key.owner).collect();
-        let holders = self.leases.iter().filter(|(_, lease)| {
-            let has_waiting_children =
-                || lease.cpu_demand.is_empty() && lease.worker.is_some_and(|worker| parents.contains(&worker));
-            !lease.rest.demand().is_empty() && (lease.is_blocked || has_waiting_children())
-        });
         let urgency = LazyCell::new(|| self.highest_priorities(now, &shares.total));
         let mut recalled = Vec::new();
-        for (number, lease) in holders {
+        for (number, lease) in &self.leases {
+            if lease.rest.demand().is_empty() {
+                continue;
+            }
+            let is_waiting_parent =
+                lease.cpu_demand.is_empty() && lease.worker.is_some_and(|worker| parents.contains(&worker));
+            if !lease.is_blocked && !is_waiting_parent {
+                continue;
+            }
             let priority = lease.rest.demand().iter().filter_map(|(name, _)| urgency.get(name).copied()).max();
-            let usage = self.wanted.get(&lease.key).and_then(|wanted| shares.jobs.get_mut(&wanted.code.job));
-            if let Some(usage) = usage.filter(|usage| Some(usage.share.priority) < priority) {
+            let Some(wanted) = self.wanted.get(&lease.key) else { continue };
+            let Some(usage) = shares.jobs.get_mut(&wanted.code.job) else { continue };
+            if priority.is_some_and(|priority| priority > usage.share.priority) {
                 usage.priority_from_holders = usage.priority_from_holders.max(priority);
-                recalled.extend(
-                    self.recalls.candidates().get(number).copied().filter(|_| lease.lends && lease.bundle.is_none()),
-                );
+                if lease.lends && lease.bundle.is_none() && self.recalls.candidates().contains(number) {
+                    recalled.push(*number);
+                }
             }
         }
         drop(urgency);
@@ -396,19 +458,20 @@ impl LocalSchedulerCore {
             return;
         }
         self.inherit_priorities(now, shares, effects);
-        let has_waited = |wanted: &ClassDemand| {
-            wanted.unmet() > 0 && wanted.unmet_since.is_some_and(|since| now.since(since) >= RECALL_AFTER_MS)
-        };
-        let mut claimants: Vec<_> = (self.wanted.active())
-            .filter(|(key, wanted)| {
-                has_waited(wanted) && group_of(wanted).is_none() && self.is_for_here(now, key, wanted)
-            })
-            .filter(|(key, _)| !shares.is_deferred(key))
-            .filter(|(_, wanted)| !wanted.spec.demand.is_empty() && shares.total.covers(&wanted.spec.demand))
-            .map(|(key, wanted)| {
-                (shares.rank(wanted.code.job, key.owner.is_manager()), wanted.held, wanted.ticket, *key)
-            })
-            .collect();
+        let mut claimants = Vec::new();
+        for (key, wanted) in self.wanted.active() {
+            let has_waited =
+                wanted.unmet() > 0 && wanted.unmet_since.is_some_and(|since| now.since(since) >= RECALL_AFTER_MS);
+            let waits_here = has_waited && group_of(wanted).is_none() && self.is_for_here(now, key, wanted);
+            if !waits_here || shares.is_deferred(key) {
+                continue;
+            }
+            let demand = &wanted.spec.demand;
+            if !demand.is_empty() && shares.total.covers(demand) {
+                let rank = shares.rank(wanted.code.job, key.owner.is_manager());
+                claimants.push((rank, wanted.held, wanted.ticket, *key));
+            }
+        }
         claimants.order();
         let plan = claimants.iter().take(CLAIMANTS_MAX).find_map(|(.., key)| self.plan(now, key, shares.clone()));
         let Some((reserved, recalled)) = plan else { return };
@@ -424,7 +487,8 @@ impl LocalSchedulerCore {
         let job = wanted.code.job;
         let demand = &wanted.spec.demand;
         let is_actor = key.owner.is_manager();
-        let mut available = self.placement.node(self.node)?.free().clone();
+        let node = self.placement.node(self.node)?;
+        let mut available = node.free().clone();
         let mut victims = self.victims(now, &wanted.code);
         let mut reserved = ResourceSet::new();
         let mut recalled = Vec::new();
@@ -433,14 +497,14 @@ impl LocalSchedulerCore {
         'leases: for _ in 0..wanted.unmet().min(PLANNED_MAX) {
             let claim = shares.rank(job, is_actor);
             while !available.covers(demand) {
-                let lacks = |name| available.of(name) < demand.of(name);
-                let helpful =
-                    victims.iter().enumerate().filter(|(_, victim)| victim.demand.iter().any(|(name, _)| lacks(name)));
+                let helpful = victims.iter().enumerate().filter(|(_, victim)| victim.holds_lacking(demand, &available));
                 let worst = helpful.max_by_key(|(at, victim)| (shares.rank(victim.job, false), Reverse(*at)));
-                let Some(victim) = worst.map(|(at, _)| at).map(|at| victims.remove(at)) else { break 'leases };
+                let Some((at, _)) = worst else { break 'leases };
+                let victim = victims.remove(at);
                 shares.on_returned(victim.job, victim.demand);
                 // An actor cannot claim a turn from a job with an equal share, since the actor would never end that turn.
-                if !claim.beats(shares.rank(victim.job, false), !is_actor && victim.gives_turn) {
+                let may_take_turn = !is_actor && victim.gives_turn;
+                if !claim.beats(shares.rank(victim.job, false), may_take_turn) {
                     // A job with a smaller share but more leases may still be above its share.
                     shares.on_granted(victim.job, victim.demand, false);
                     victims.retain(|other| other.job != victim.job);
@@ -454,28 +518,36 @@ impl LocalSchedulerCore {
             reserved.add(demand);
             needed = recalled.len();
         }
+        if needed == 0 {
+            return None;
+        }
         recalled.truncate(needed);
-        (needed > 0).then_some((Reservation { job, priority, resources: reserved }, recalled))
+        Some((Reservation { job, priority, resources: reserved }, recalled))
     }
 
     /// The leases of other jobs in the order in which they will probably end: just recalled, not recalled, recalled long ago. Within
     /// the last group, leases that already yield come last.
     fn victims(&self, now: Millis, claimant: &JobCode) -> Vec<Victim<'_>> {
-        let ordered = self.recallable_leases().filter_map(|(number, lease, demand)| {
+        let mut ordered = Vec::new();
+        for (number, lease, demand) in self.recallable_leases() {
             let is_urgent = self.priority_of(&lease.key) < claimant.share.priority;
             let expect_ms = if is_urgent { URGENT_EXPECT_MS_MAX } else { EXPECT_MS_MAX };
-            let order = match lease.recalled.map(|at| now.since(at)) {
-                Some(waited) if waited < RECALL_AGAIN_MS => 0,
-                None if lease.worker.is_some() => 1,
-                Some(waited) if waited < expect_ms || !lease.yields => 2 + u8::from(lease.yields),
-                _ => return None,
+            let ending = match lease.recalled.map(|at| now.since(at)) {
+                None if lease.worker.is_some() => ExpectedEnd::NotRecalled,
+                None => continue,
+                Some(waited) if waited < RECALL_AGAIN_MS => ExpectedEnd::JustRecalled,
+                Some(_) if !lease.yields => ExpectedEnd::RecalledLongAgo,
+                Some(waited) if waited < expect_ms => ExpectedEnd::Yielding,
+                Some(_) => continue,
             };
-            let job = self.wanted.get(&lease.key)?.code.job;
-            let gives_turn = now >= lease.turn_ends() && (order == 0 || !lease.yields);
-            (job != claimant.job).then_some((order, Victim { number, job, demand, gives_turn }))
-        });
-        let mut ordered: Vec<_> = ordered.collect();
-        ordered.order_by_key(|(order, _)| *order);
+            let Some(wanted) = self.wanted.get(&lease.key) else { continue };
+            let job = wanted.code.job;
+            let gives_turn = now >= lease.turn_ends() && (ending == ExpectedEnd::JustRecalled || !lease.yields);
+            if job != claimant.job {
+                ordered.push((ending, Victim { number, job, demand, gives_turn }));
+            }
+        }
+        ordered.order_by_key(|(ending, _)| *ending);
         ordered.into_iter().map(|(_, victim)| victim).collect()
     }
 }

@@ -40,6 +40,11 @@ fn is_ordinary(wanted: &ClassDemand) -> bool {
     group_of(wanted).is_none() && wanted.spec.demand.iter().eq([(CPU, Quantity::ONE)])
 }
 
+/// Whether a lease is for tasks that need CPUs, and does not lend them.
+fn computes_tasks(lease: &GrantedLease) -> bool {
+    !lease.lends && !lease.cpu_demand.is_empty() && !lease.key.owner.is_manager()
+}
+
 impl LocalSchedulerCore {
     /// Blocked leases lend their CPUs, up to [`LENT_MAX`](super::LENT_MAX) at the same time.
     pub(super) fn lend(&mut self) {
@@ -64,8 +69,13 @@ impl LocalSchedulerCore {
 
     /// The highest priority of a demand that waits for CPUs of tasks, if several jobs compete.
     fn top_waiting_priority(&self, now: Millis) -> Option<i32> {
-        let mut usable = self.placement.node(self.node).filter(|_| self.wanted.has_several_jobs())?.free().clone();
-        usable.set(CPU, Quantity(usable.of(CPU).0 + self.recallable().of(CPU).0));
+        let node = self.placement.node(self.node)?;
+        if !self.wanted.has_several_jobs() {
+            return None;
+        }
+        let mut usable = node.free().clone();
+        let usable_cpus = usable.of(CPU).0 + self.recallable().of(CPU).0;
+        usable.set(CPU, Quantity(usable_cpus));
         let waiting = self.wanted.active().filter(|(key, wanted)| {
             let demand = &wanted.spec.demand;
             let lacks_cpus = wanted.unmet() > 0 && !demand.of(CPU).is_zero() && usable.covers(demand);
@@ -76,11 +86,14 @@ impl LocalSchedulerCore {
 
     /// Leases that continue get their CPUs back before new leases are granted. Only a waiting demand of a higher priority comes first.
     pub(super) fn take_cpus_back(&mut self, now: Millis) {
-        let top = self.loans.has_debts().then(|| self.top_waiting_priority(now)).flatten();
+        let top_priority = if self.loans.has_debts() { self.top_waiting_priority(now) } else { None };
         let Self { leases, loans, placement, node, wanted, .. } = self;
         loans.give_back(|number| {
             let Some(granted) = leases.get_mut(&number) else { return false };
-            if granted.bundle.is_none() && wanted.get(&granted.key).is_some_and(|of| Some(of.code.share.priority) < top)
+            if granted.bundle.is_none()
+                && let Some(top_priority) = top_priority
+                && let Some(own) = wanted.get(&granted.key)
+                && own.code.share.priority < top_priority
             {
                 return true;
             }
@@ -97,21 +110,24 @@ impl LocalSchedulerCore {
     /// If a lease for tasks runs without its CPUs, it is recalled. If an actor does, a lease for tasks that holds CPUs is recalled instead.
     pub(super) fn recall_for_debts(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
         for number in self.loans.take_overdue(now) {
-            let (Some(debtor), candidates) = (self.leases.get(&number), self.recalls.candidates()) else { continue };
-            let frees_cpus = |other: &&u64| {
-                self.leases.get(other).is_some_and(|other| {
-                    let may_yield = self.priority_of(&other.key) <= self.priority_of(&debtor.key);
-                    may_yield && other.cpus.is_some() && other.bundle == debtor.bundle
-                })
-            };
-            let recalled = match debtor.key.owner.is_manager() {
-                true => candidates.iter().find(frees_cpus),
-                false => candidates.get(&number),
+            let Some(debtor) = self.leases.get(&number) else { continue };
+            let candidates = self.recalls.candidates();
+            let recalled = if debtor.key.owner.is_manager() {
+                candidates.iter().find(|other| self.frees_cpus_for(**other, debtor))
+            } else {
+                candidates.get(&number)
             };
             if let Some(recalled) = recalled.copied() {
                 self.recall_lease(now, recalled, effects);
             }
         }
+    }
+
+    /// Whether a lease holds CPUs that `debtor` could use, and has no higher priority.
+    fn frees_cpus_for(&self, number: u64, debtor: &GrantedLease) -> bool {
+        let Some(lease) = self.leases.get(&number) else { return false };
+        let may_yield = self.priority_of(&lease.key) <= self.priority_of(&debtor.key);
+        may_yield && lease.cpus.is_some() && lease.bundle == debtor.bundle
     }
 
     /// Grants free resources: to the job with the best claim; within it, to the unmet demand with the fewest leases, then to the oldest.
@@ -125,8 +141,8 @@ impl LocalSchedulerCore {
         for (key, wanted) in unmet.filter(|(key, _)| !shares.is_deferred(key)) {
             let queue = queues.entry((wanted.code.job, key.owner.is_manager())).or_default();
             // The newest blocking demand is the deepest one.
-            let blocking = Reverse(self.is_blocking(key, wanted).then_some(wanted.ticket));
-            queue.push(Reverse((blocking, wanted.held, wanted.ticket, *key)));
+            let blocking_ticket = if self.is_blocking(key, wanted) { Some(wanted.ticket) } else { None };
+            queue.push(Reverse((Reverse(blocking_ticket), wanted.held, wanted.ticket, *key)));
         }
         // If a demand does not fit, an equal one does not fit either, unless resources are kept for it.
         let mut too_large: Vec<(Option<Group>, ResourceSet)> = Vec::new();
@@ -142,21 +158,33 @@ impl LocalSchedulerCore {
             let Some(wanted) = self.wanted.get(&key) else { continue };
             let group = group_of(wanted);
             let demand = &wanted.spec.demand;
-            let protect = || self.protected_from(now, job, shares.next_priority(job, is_actor), is_actor);
-            let waiting = (shares.is_contested() && !self.keeps_room_for(key))
-                .then(|| &*protected.entry((job, is_actor)).or_insert_with(protect));
-            let mut reserved = waiting.into_iter().flatten().chain(shares.reserved_against(job, is_actor));
+            let of_waiters = if shares.is_contested() && !self.keeps_room_for(key) {
+                let of_waiters = protected
+                    .entry((job, is_actor))
+                    .or_insert_with(|| self.protected_from(now, job, shares.next_priority(job, is_actor), is_actor));
+                of_waiters.as_slice()
+            } else {
+                &[]
+            };
+            let mut reserved = of_waiters.iter().chain(shares.reserved_against(job, is_actor));
             let is_reserved = group.is_none() && reserved.any(|other| self.takes_from(demand, other));
             let is_too_large = too_large.iter().any(|(of, other)| *of == group && other == demand);
             let is_refused = is_reserved || (is_too_large && !self.keeps_room_for(key));
-            let may_borrow = || self.has_spare_cpu_for(key) || self.idle_bundle_for(key).is_some();
-            if (is_refused && !may_borrow()) || self.has_enough_parents(key, wanted) {
+            if is_refused {
+                let may_borrow = self.has_spare_cpu_for(key) || self.idle_bundle_for(key).is_some();
+                if !may_borrow {
+                    continue;
+                }
+            }
+            if self.has_enough_parents(key, wanted) {
                 continue;
             }
             let is_granted = self.grant(now, key, shares, effects);
             let Some(wanted) = self.wanted.get(&key) else { continue };
             if !is_granted {
-                too_large.extend((too_large.len() < KINDS_MAX).then(|| (group, wanted.spec.demand.clone())));
+                if too_large.len() < KINDS_MAX {
+                    too_large.push((group, wanted.spec.demand.clone()));
+                }
                 continue;
             }
             if group.is_none() {
@@ -166,7 +194,9 @@ impl LocalSchedulerCore {
                     protected.clear();
                 }
             }
-            turns.extend(needs_more(wanted).then_some(Reverse((Reverse(None), wanted.held, ticket, key))));
+            if needs_more(wanted) {
+                turns.push(Reverse((Reverse(None), wanted.held, ticket, key)));
+            }
         }
     }
 
@@ -180,9 +210,14 @@ impl LocalSchedulerCore {
             let is_of_worker = key.owner != wanted.code.driver && !key.owner.is_manager();
             return is_of_worker && wanted.spec.strategy == SchedulingStrategy::Spread;
         }
-        let numbers = self.of_process.range((key.owner, 0)..=(key.owner, u64::MAX)).take(HELD_LOOKS_MAX);
+        self.serves_lease(key.owner, |lease| lease.lends)
+    }
+
+    /// Whether a process is the worker of a lease that passes `test`; considers at most [`HELD_LOOKS_MAX`] leases.
+    fn serves_lease(&self, process: ProcessId, test: impl Fn(&GrantedLease) -> bool) -> bool {
+        let numbers = self.of_process.range((process, 0)..=(process, u64::MAX)).take(HELD_LOOKS_MAX);
         let mut leases = numbers.filter_map(|(_, number)| self.leases.get(number));
-        leases.any(|granted| granted.lends && granted.worker == Some(key.owner))
+        leases.any(|lease| test(lease) && lease.worker == Some(process))
     }
 
     pub(super) fn total_cpus(&self) -> Quantity {
@@ -191,56 +226,75 @@ impl LocalSchedulerCore {
 
     /// Whether further tasks without a CPU would probably only wait for their children, each in a process of its own.
     fn has_enough_parents(&self, key: DemandKey, wanted: &ClassDemand) -> bool {
-        let limit = (WAITING_PARENTS_MAX * self.total_cpus().0.div_ceil(Quantity::UNIT).max(1)) as usize;
+        let cpus = self.total_cpus().0.div_ceil(Quantity::UNIT).max(1);
+        let limit = (WAITING_PARENTS_MAX * cpus) as usize;
         if key.owner.is_manager() || (wanted.held as usize) < limit || !wanted.spec.demand.of(CPU).is_zero() {
             return false;
         }
-        let is_its_worker = |process: ProcessId| {
-            let mut numbers = self.of_process.range((process, 0)..=(process, u64::MAX)).take(HELD_LOOKS_MAX);
-            numbers.any(|(_, number)| {
-                self.leases.get(number).is_some_and(|lease| lease.key == key && lease.worker == Some(process))
-            })
-        };
-        let waits = |child: &ClassDemand| child.want > 0 && child.held + child.elsewhere == 0 && is_ordinary(child);
-        let parents = self.wanted.active().filter(|(of, child)| !of.placed && waits(child) && is_its_worker(of.owner));
-        parents.take(limit).count() == limit
+        let mut parents = 0;
+        for (child_key, child) in self.wanted.active() {
+            let has_no_lease = child.want > 0 && child.held + child.elsewhere == 0;
+            let is_waiting_child = !child_key.placed && has_no_lease && is_ordinary(child);
+            if is_waiting_child && self.serves_lease(child_key.owner, |lease| lease.key == key) {
+                parents += 1;
+                if parents == limit {
+                    return true;
+                }
+            }
+        }
+        false
     }
 
     /// Whether ordinary tasks may run in place of a blocked lease of their job in a bundle, which may wait for them. They may if no
     /// other tasks run outside of bundles. The embedded runtime has the same rule.
     fn has_spare_cpu_for(&self, key: DemandKey) -> bool {
         let may_need = self.loans.has_lenders() && self.groups.bundle_count() > 0 && !key.owner.is_manager();
-        let Some(wanted) = may_need.then(|| self.wanted.get(&key)).flatten().filter(|wanted| is_ordinary(wanted))
-        else {
+        if !may_need {
             return false;
-        };
-        let runs_tasks = |lease: &GrantedLease| {
-            lease.bundle.is_none() && !lease.lends && !lease.cpu_demand.is_empty() && !lease.key.owner.is_manager()
-        };
-        let is_of_job =
-            |lease: &GrantedLease| self.wanted.get(&lease.key).is_some_and(|of| of.code.job == wanted.code.job);
-        !self.leases.values().any(runs_tasks)
-            && self.leases.values().any(|lease| lease.lends && lease.bundle.is_some() && is_of_job(lease))
+        }
+        let Some(wanted) = self.wanted.get(&key) else { return false };
+        if !is_ordinary(wanted) {
+            return false;
+        }
+        let runs_other_tasks = self.leases.values().any(|lease| lease.bundle.is_none() && computes_tasks(lease));
+        if runs_other_tasks {
+            return false;
+        }
+        let mut blocked_in_bundles = self.leases.values().filter(|lease| lease.lends && lease.bundle.is_some());
+        blocked_in_bundles.any(|lease| self.job_of(&lease.key) == Some(wanted.code.job))
     }
 
     /// For a child in the group of its parent: a bundle in which no task computes, and it lacks only CPUs. It may use those of the
     /// actors there: see [`Ancestors`](actinic_actors_base::options::Ancestors).
     fn idle_bundle_for(&self, key: DemandKey) -> Option<PlacementGroupId> {
-        let wanted = self.wanted.get(&key).filter(|_| !key.owner.is_manager())?;
+        let wanted = self.wanted.get(&key)?;
         let spec = &wanted.spec;
-        let group = group_of(wanted).filter(|_| RunSettings::of(&spec.labels).ancestors.is_some())?;
-        let computes =
-            |lease: &&GrantedLease| !lease.lends && !lease.cpu_demand.is_empty() && !lease.key.owner.is_manager();
-        let busy: SortedSet<_> = self.leases.values().filter(computes).filter_map(|lease| lease.bundle).collect();
-        let has_room = |place| {
-            let mut free = self.placement.free_in_group(place, None)?;
-            let total = self.placement.bundles(place).next()?;
+        let group = group_of(wanted)?;
+        if key.owner.is_manager() || RunSettings::of(&spec.labels).ancestors.is_none() {
+            return None;
+        }
+        let busy: SortedSet<_> =
+            self.leases.values().filter(|lease| computes_tasks(lease)).filter_map(|lease| lease.bundle).collect();
+        for (_, place) in self.groups.places(group, &spec.demand) {
+            if busy.contains(&place) {
+                continue;
+            }
+            let is_kept_for_other = self.groups.kept.get(&place).is_some_and(|(starving, _)| *starving != key);
+            if is_kept_for_other {
+                continue;
+            }
+            let Some(mut free) = self.placement.free_in_group(place, None) else { continue };
+            let Some(total) = self.placement.bundles(place).next() else { continue };
             free.set(CPU, total.of(CPU));
-            free.covers(&spec.demand).then_some(place)
-        };
-        let places = self.groups.places(group, &spec.demand).into_iter().map(|(_, place)| place);
-        let is_open = |place: &_| self.groups.kept.get(place).is_none_or(|(starving, _)| *starving == key);
-        places.filter(|place| !busy.contains(place) && is_open(place)).find_map(has_room)
+            if free.covers(&spec.demand) {
+                return Some(place);
+            }
+        }
+        None
+    }
+
+    pub(super) fn job_of(&self, key: &DemandKey) -> Option<JobId> {
+        self.wanted.get(key).map(|wanted| wanted.code.job)
     }
 
     pub(super) fn grant(
@@ -257,9 +311,13 @@ impl LocalSchedulerCore {
         // Only leases for tasks are paced on lent CPUs: actors are not requested again and again, as tasks are.
         let can_wait = !key.owner.is_manager() && group.is_none() && !demand.of(CPU).is_zero();
         let is_on_loan = can_wait && self.needs_loan(demand.of(CPU));
-        let is_paused =
-            is_on_loan && !self.loans.may_grant(now, job, self.is_blocking(&key, wanted) || shares.has_no_tasks(job));
-        if is_paused || (group.is_none() && self.is_held_back(now, key, &demand) && !self.has_spare_cpu_for(key)) {
+        if is_on_loan {
+            let is_blocking = self.is_blocking(&key, wanted) || shares.has_no_tasks(job);
+            if !self.loans.may_grant(now, job, is_blocking) {
+                return false;
+            }
+        }
+        if group.is_none() && self.is_held_back(now, key, &demand) && !self.has_spare_cpu_for(key) {
             return false;
         }
         // Check that the whole demand fits, then allocate the CPUs and the rest separately: a blocked lease lends only its CPUs.
@@ -299,10 +357,12 @@ impl LocalSchedulerCore {
         wanted.held += 1;
         wanted.awaited += 1;
         let code = Box::new(wanted.code.clone());
-        let purpose = match (key.owner.is_manager(), demand.is_empty()) {
-            (false, _) => LeaseFor::Tasks,
-            (true, false) => LeaseFor::Actor,
-            (true, true) => LeaseFor::LightActor,
+        let purpose = if !key.owner.is_manager() {
+            LeaseFor::Tasks
+        } else if demand.is_empty() {
+            LeaseFor::LightActor
+        } else {
+            LeaseFor::Actor
         };
         if !key.owner.is_manager() {
             self.loans.spare.on_awaited(job);
@@ -313,23 +373,19 @@ impl LocalSchedulerCore {
         }
         self.of_process.insert((key.owner, number));
         self.recalls.latest_leases.insert(job, number);
-        let lends = false;
-        let worker = None;
-        let recalled = None;
-        let yields = false;
         let granted = GrantedLease {
             key,
             rest,
             cpus,
             cpu_demand,
-            lends,
+            lends: false,
             is_blocked: false,
             group: of_group,
             bundle,
-            worker,
+            worker: None,
             since: now,
-            recalled,
-            yields,
+            recalled: None,
+            yields: false,
         };
         self.leases.insert(number, granted);
         effects.push(LocalSchedulerEffect::NeedWorker { lease: LeaseId { node: self.node, number }, purpose, code });
@@ -359,16 +415,24 @@ impl LocalSchedulerCore {
             self.recalls.task_patience.on_ended(at);
         }
         let lent = granted.lends.then(|| granted.lendable_cpus());
-        let rest = match user.filter(|_| !granted.rest.demand().is_empty()) {
-            Some(worker) => self.loans.of_retired.insert(worker, granted.rest),
-            None => Some(granted.rest),
-        };
-        for lease in granted.cpus.into_iter().chain(rest) {
-            self.placement.release(lease, &mut Vec::new());
+        if let Some(cpus) = granted.cpus {
+            self.placement.release(cpus, &mut Vec::new());
+        }
+        if let Some(worker) = user
+            && !granted.rest.demand().is_empty()
+        {
+            let replaced = self.loans.of_retired.insert(worker, granted.rest);
+            if let Some(replaced) = replaced {
+                self.placement.release(replaced, &mut Vec::new());
+            }
+        } else {
+            self.placement.release(granted.rest, &mut Vec::new());
         }
         self.of_process.remove(&(granted.key.owner, number));
         match granted.worker {
-            Some(worker) => drop(self.of_process.remove(&(worker, number))),
+            Some(worker) => {
+                self.of_process.remove(&(worker, number));
+            }
             None => self.on_served(&granted.key, None),
         }
         self.loans.remove(number, lent);
@@ -399,16 +463,19 @@ impl LocalSchedulerCore {
     /// Notifies owners of demands that have no lease and do not fit, if their other leases hold the missing resources. Some of
     /// these leases may be idle.
     pub(super) fn notify_of_shortage(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
-        let waits = |wanted: &ClassDemand| wanted.held == 0 && wanted.unmet() > 0;
-        let is_due =
-            |wanted: &ClassDemand| wanted.shortage_sent_at.is_none_or(|sent_at| now.0 >= sent_at.0 + SHORT_AGAIN_MS);
         let mut over = Vec::new();
         let mut short = Vec::new();
         let mut held: SortedMap<ProcessId, SortedSet<&str>> = SortedMap::new();
         for (key, wanted) in self.wanted.active().filter(|(key, _)| !key.owner.is_manager()) {
-            if !waits(wanted) {
-                over.extend(wanted.shortage_sent_at.map(|_| *key));
-            } else if is_due(wanted) && self.is_for_here(now, key, wanted) {
+            let waits = wanted.held == 0 && wanted.unmet() > 0;
+            if !waits {
+                if wanted.shortage_sent_at.is_some() {
+                    over.push(*key);
+                }
+                continue;
+            }
+            let is_due = wanted.shortage_sent_at.is_none_or(|sent_at| now.0 >= sent_at.0 + SHORT_AGAIN_MS);
+            if is_due && self.is_for_here(now, key, wanted) {
                 let demand = &wanted.spec.demand;
                 // The free resources of the node are not those of a bundle.
                 let lacking = if group_of(wanted).is_some() { demand.clone() } else { self.lacking(demand) };
@@ -451,8 +518,8 @@ impl LocalSchedulerCore {
         let numbers = self.of_process.range((owner, 0)..=(owner, u64::MAX)).map(|(_, number)| number);
         // `of_process` also lists leases of which the process is the worker.
         let own = numbers.filter_map(|number| self.leases.get(number)).filter(|granted| granted.key.owner == owner);
-        let demands = own.take(HELD_LOOKS_MAX).filter_map(|granted| Some(&self.wanted.get(&granted.key)?.spec.demand));
-        demands.flat_map(|demand| demand.iter().map(|(name, _)| name)).collect()
+        let demands = own.take(HELD_LOOKS_MAX).filter_map(|granted| self.wanted.get(&granted.key));
+        demands.flat_map(|wanted| wanted.spec.demand.iter()).map(|(name, _)| name).collect()
     }
 
     /// For each demand that has waited too long without a lease, recalls one lease: from the job with the worst claim, and within that job
@@ -471,23 +538,34 @@ impl LocalSchedulerCore {
             .map(|(key, _)| *key)
             .collect();
         for key in starving.into_iter().skip(self.recalls.pending(now)) {
-            let may = self.recalls.candidates().iter().filter_map(|number| Some((*number, self.leases.get(number)?)));
-            let held = |of: &DemandKey| self.wanted.get(of).map_or(0, |wanted| wanted.held);
-            let rank = |of: &DemandKey| self.wanted.get(of).map(|wanted| shares.rank(wanted.code.job, false));
-            let job = |of: &DemandKey| self.wanted.get(of).map(|wanted| wanted.code.job);
-            let is_ahead = self.is_ahead(&key);
-            let richest = may
-                .filter(|(_, granted)| granted.key != key && !granted.lends)
-                // Another job without a worse claim would get the lease back at once.
-                .filter(|(_, granted)| {
-                    job(&granted.key) == job(&key)
-                        || (rank(&granted.key) > rank(&key) && now >= granted.turn_ends() && !is_ahead)
-                })
-                .max_by_key(|(number, granted)| (rank(&granted.key), held(&granted.key), u64::MAX - *number))
-                .map(|(number, _)| number);
-            let Some(number) = richest else { continue };
-            self.recall_lease(now, number, effects);
+            if let Some(number) = self.lease_to_recall_for(now, key, shares) {
+                self.recall_lease(now, number, effects);
+            }
         }
+    }
+
+    /// The lease that must end for a starving demand, if any may.
+    fn lease_to_recall_for(&self, now: Millis, key: DemandKey, shares: &Shares) -> Option<u64> {
+        let own_job = self.job_of(&key);
+        let own_rank = own_job.map(|job| shares.rank(job, false));
+        let is_ahead = self.is_ahead(&key);
+        let mut richest = None;
+        for number in self.recalls.candidates() {
+            let Some(granted) = self.leases.get(number) else { continue };
+            if granted.key == key || granted.lends {
+                continue;
+            }
+            let holder = self.wanted.get(&granted.key);
+            let job = holder.map(|holder| holder.code.job);
+            let rank = job.map(|job| shares.rank(job, false));
+            // Another job without a worse claim would get the lease back at once.
+            let loses_turn = rank > own_rank && now >= granted.turn_ends() && !is_ahead;
+            if job == own_job || loses_turn {
+                let held = holder.map_or(0, |holder| holder.held);
+                richest = richest.max(Some((rank, held, Reverse(*number))));
+            }
+        }
+        richest.map(|(.., Reverse(number))| number)
     }
 
     /// Recalls the leases of demands with a fallback that a global scheduler has withdrawn. A node with better labels may have joined.
@@ -496,21 +574,25 @@ impl LocalSchedulerCore {
             let has_fallback = matches!(wanted.spec.strategy, SchedulingStrategy::LabelFallback(_));
             has_fallback && key.placed && !key.owner.is_manager() && wanted.want == 0 && wanted.held > 0
         });
-        let leases = &self.leases;
-        let numbers = withdrawn.flat_map(|(key, _)| {
-            self.recalls
-                .candidates()
-                .iter()
-                .filter(move |number| leases.get(number).is_some_and(|lease| lease.key == *key))
-        });
-        for number in numbers.copied().collect::<Vec<u64>>() {
+        let mut recalled = Vec::new();
+        for (key, _) in withdrawn {
+            for number in self.recalls.candidates() {
+                if self.leases.get(number).is_some_and(|lease| lease.key == *key) {
+                    recalled.push(*number);
+                }
+            }
+        }
+        for number in recalled {
             self.recall_lease(now, number, effects);
         }
     }
 
     /// Recalls a lease for another job, once. Its task may have thousands of children, which need leases of their own from now on.
     pub(super) fn recall_for_other_job(&mut self, now: Millis, number: u64, effects: &mut Vec<LocalSchedulerEffect>) {
-        let Some(granted) = self.leases.get_mut(&number).filter(|granted| !granted.yields) else { return };
+        let Some(granted) = self.leases.get_mut(&number) else { return };
+        if granted.yields {
+            return;
+        }
         let Some(worker) = granted.worker else { return };
         granted.yields = true;
         effects.push(LocalSchedulerEffect::Yield(worker, LeaseId { node: self.node, number }));

@@ -19,9 +19,8 @@ impl LocalSchedulerCore {
     /// Recalls all leases of a group.
     pub(super) fn revoke(&mut self, group: PlacementGroupId, effects: &mut Vec<LocalSchedulerEffect>) {
         let node = self.node;
-        let of_group = |granted: &super::GrantedLease| granted.group == Some(group);
         let revoked: Vec<u64> =
-            self.leases.iter().filter(|(_, granted)| of_group(granted)).map(|(number, _)| *number).collect();
+            self.leases.iter().filter(|(_, granted)| granted.group == Some(group)).map(|(number, _)| *number).collect();
         for number in revoked {
             let Some(granted) = self.leases.get(&number) else { continue };
             let lease = LeaseId { node, number };
@@ -44,7 +43,8 @@ impl LocalSchedulerCore {
         let node = self.node;
         self.groups.revoked.retain(|number, until| {
             let Some(worker) = leases.get(number).and_then(|granted| granted.worker) else { return false };
-            if now >= *until.get_or_insert(now.after(DOOMED_MS)) {
+            let due = *until.get_or_insert(now.after(DOOMED_MS));
+            if now >= due {
                 effects.push(LocalSchedulerEffect::Revoke(worker, LeaseId { node, number: *number }));
                 // A task may still be on its way, and the worker may become expendable later.
                 *until = Some(now.after(RECALL_AGAIN_MS));
@@ -55,8 +55,11 @@ impl LocalSchedulerCore {
 
     /// The worker of a revoked lease still runs its tasks, and no other process needs it.
     pub fn on_expendable(&mut self, lease: LeaseId, effects: &mut Vec<LocalSchedulerEffect>) {
-        let worker = self.leases.get(&lease.number).and_then(|granted| granted.worker);
-        effects.extend(worker.map(|worker| LocalSchedulerEffect::Kill(worker, GROUP_REMOVED.to_owned())));
+        if let Some(granted) = self.leases.get(&lease.number)
+            && let Some(worker) = granted.worker
+        {
+            effects.push(LocalSchedulerEffect::Kill(worker, GROUP_REMOVED.to_owned()));
+        }
     }
 
     /// The next time at which a worker must be notified.

@@ -143,7 +143,8 @@ impl CpuLoans {
 
     /// A pass begins.
     pub(super) fn on_pass(&mut self, now: Millis) {
-        if std::mem::take(&mut self.has_just_moved) {
+        if self.has_just_moved {
+            self.has_just_moved = false;
             self.still_since = now;
         }
     }
@@ -171,10 +172,12 @@ impl CpuLoans {
         let cpus = (total.0 / Quantity::UNIT).max(1);
         let lent = self.lent as u64;
         let shortest = (LENT_PAUSE_MS * lent / cpus).min(LENT_PAUSE_MS_MAX);
-        let pause = match std::mem::take(&mut self.is_moving) || self.is_machine_busy {
+        let has_moved = std::mem::take(&mut self.is_moving);
+        let pause = if has_moved || self.is_machine_busy {
+            (LENT_PAUSE_MS * lent * lent / (cpus * cpus)).min(MOVING_PAUSE_MS_MAX)
+        } else {
             // The blocked tasks may all wait for one that has no worker yet.
-            false => shortest,
-            true => (LENT_PAUSE_MS * lent * lent / (cpus * cpus)).min(MOVING_PAUSE_MS_MAX),
+            shortest
         };
         self.next_grant = now.after(pause);
         self.still_since = now;
@@ -227,7 +230,11 @@ impl CpuLoans {
 
     /// The next time at which a lease is overdue.
     pub(super) fn next_overdue(&self) -> Option<Millis> {
-        self.owed.values().filter_map(|debt| if let Debt::Until(until) = debt { Some(*until) } else { None }).min()
+        let deadlines = self.owed.values().filter_map(|debt| match debt {
+            Debt::Until(until) => Some(*until),
+            Debt::New | Debt::Overdue => None,
+        });
+        deadlines.min()
     }
 
     /// The lease has ended. `lent` are the CPUs that it has lent.

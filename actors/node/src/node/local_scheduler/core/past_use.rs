@@ -58,19 +58,24 @@ pub(super) struct PastUse {
 impl PastUse {
     /// A pass begins.
     pub(super) fn advance(&mut self, now: Millis) {
-        let elapsed = u128::from(now.since(std::mem::replace(&mut self.updated, now)));
+        let elapsed = u128::from(now.since(self.updated));
+        self.updated = now;
+        // By priority: the limit of past use. A running job that also waits sets it, if there is one.
         let mut limits: SortedMap<i32, (bool, u128)> = SortedMap::new();
         for account in self.accounts.values_mut().filter(|account| account.activity.is_active()) {
             account.used = account.used_after(elapsed);
             account.active_at = now;
             if account.activity.share > 0 {
-                let own = (!account.activity.waits, account.used_after(LEAD_MS_MAX));
-                limits.entry(account.activity.priority).and_modify(|limit| *limit = own.min(*limit)).or_insert(own);
+                let is_satisfied = !account.activity.waits;
+                let own = (is_satisfied, account.used_after(LEAD_MS_MAX));
+                let least = limits.entry(account.activity.priority).or_insert(own);
+                *least = own.min(*least);
             }
         }
         for account in self.accounts.values_mut() {
-            account.used =
-                limits.get(&account.activity.priority).map_or(account.used, |(_, limit)| account.used.min(*limit));
+            if let Some((_, limit)) = limits.get(&account.activity.priority) {
+                account.used = account.used.min(*limit);
+            }
         }
         self.accounts.retain(|_, account| now.since(account.active_at) < IDLE_MS_MAX);
     }
@@ -94,31 +99,43 @@ impl PastUse {
     }
 
     pub(super) fn of(&self, job: JobId, priority: i32) -> u128 {
+        if let Some(account) = self.accounts.get(&job) {
+            return account.used;
+        }
         // A job that does not both run and wait can be far behind the others.
-        let order = |rival: &&Account| (rival.activity.share == 0, !rival.activity.waits, rival.used);
-        let account = self.accounts.get(&job).or_else(|| self.with_priority(priority).min_by_key(order));
-        account.map_or(0, |account| account.used)
+        let rival = self
+            .with_priority(priority)
+            .min_by_key(|rival| (rival.activity.share == 0, !rival.activity.waits, rival.used));
+        rival.map_or(0, |rival| rival.used)
     }
 
     /// Whether a job runs no task, since it is the turn of another one.
     pub(super) fn is_ahead(&self, job: JobId) -> bool {
-        let Some(own) = self.accounts.get(&job).filter(|own| own.activity.share == 0) else { return false };
+        let Some(own) = self.accounts.get(&job) else { return false };
+        if own.activity.share > 0 {
+            return false;
+        }
         let mut rivals = self.with_priority(own.activity.priority);
         rivals.any(|rival| rival.activity.share > 0 && rival.activity.waits && rival.used < own.used)
     }
 
     /// Whether a rival of the same priority has a better claim than this job. `pins` is true for a new actor or bundle of it.
     pub(super) fn precedes(&self, rival: JobId, job: JobId, pins: bool) -> bool {
-        let (Some(rival), Some(own)) = (self.accounts.get(&rival), self.accounts.get(&job)) else { return false };
+        let Some(rival) = self.accounts.get(&rival) else { return false };
+        let Some(own) = self.accounts.get(&job) else { return false };
         // The tasks of a job would take the same resources, so waiting would not reduce its lead.
         let is_useful = !pins || !own.activity.has_tasks || rival.activity.share < own.activity.share;
-        let has_turn = |one: &Account, other: &Account| {
-            pins && one.activity.share > 0 && other.activity.share == 0 && self.updated.since(one.unserved_at) < TURN_MS
-        };
         let has_used_less = rival.used_after(HORIZON_MS) < own.used_after(HORIZON_MS);
+        let is_own_turn = pins && self.has_turn(own, rival);
+        let is_rivals_turn = pins && self.has_turn(rival, own);
         let keeps_turn =
-            has_turn(rival, own) && rival.used < own.used.saturating_add(rival.activity.share * u128::from(TURN_MS));
-        is_useful && !has_turn(own, rival) && (keeps_turn || has_used_less)
+            is_rivals_turn && rival.used < own.used.saturating_add(rival.activity.share * u128::from(TURN_MS));
+        is_useful && !is_own_turn && (keeps_turn || has_used_less)
+    }
+
+    /// Whether a job has got resources within [`TURN_MS`], while the other one holds none.
+    fn has_turn(&self, one: &Account, other: &Account) -> bool {
+        one.activity.share > 0 && other.activity.share == 0 && self.updated.since(one.unserved_at) < TURN_MS
     }
 
     fn with_priority(&self, priority: i32) -> impl Iterator<Item = &Account> {

@@ -26,10 +26,15 @@ impl Patience {
         if now >= self.until {
             self.learned_ms = 0;
         }
-        self.waits_since = has_waiter.then(|| self.waits_since.unwrap_or(now));
-        let began = self.ended.take().zip(self.waits_since).map(|(began, waits_since)| began.max(waits_since));
-        let twice_ms = began.map(|began| now.since(began).saturating_mul(2));
-        if let Some(twice_ms) = twice_ms.filter(|twice_ms| *twice_ms >= self.learned_ms) {
+        let ended = self.ended.take();
+        if !has_waiter {
+            self.waits_since = None;
+            return;
+        }
+        let waits_since = *self.waits_since.get_or_insert(now);
+        let Some(began) = ended else { return };
+        let twice_ms = now.since(began.max(waits_since)).saturating_mul(2);
+        if twice_ms >= self.learned_ms {
             self.learned_ms = twice_ms;
             self.until = now.after(twice_ms.saturating_mul(2));
         }

@@ -37,7 +37,8 @@ impl Peers {
     }
 
     pub(super) fn on_died(&mut self, now: Millis, node: NodeId) {
-        if self.connected.remove(&node).is_some() && !self.dead.contains(&node) {
+        let was_connected = self.connected.remove(&node).is_some();
+        if was_connected && !self.dead.contains(&node) {
             self.lost.insert(node, now);
         }
         self.neighbours.remove(&node);
@@ -73,10 +74,11 @@ impl Peers {
 
     /// Sets whether objects of a node can be read through shared mappings.
     pub(super) fn set_neighbour(&mut self, node: NodeId, is_neighbour: bool) {
-        match is_neighbour {
-            true => self.neighbours.insert(node),
-            false => self.neighbours.remove(&node),
-        };
+        if is_neighbour {
+            self.neighbours.insert(node);
+        } else {
+            self.neighbours.remove(&node);
+        }
     }
 
     pub(super) fn is_neighbour(&self, node: NodeId) -> bool {
@@ -98,10 +100,11 @@ impl Peers {
     }
 
     pub(super) fn set_draining(&mut self, node: NodeId, is_draining: bool) {
-        match is_draining {
-            true => self.draining.insert(node),
-            false => self.draining.remove(&node),
-        };
+        if is_draining {
+            self.draining.insert(node);
+        } else {
+            self.draining.remove(&node);
+        }
     }
 
     pub(super) fn is_draining(&self, node: NodeId) -> bool {
@@ -115,8 +118,9 @@ impl Peers {
 
     /// As [`Peers::has_room_for`], among the nodes without GPUs.
     pub(super) fn has_room_beside_gpus(&self, demand: &ResourceSet) -> bool {
-        let suits = |has: &ResourceSet| has.covers(demand) && !blocks_gpus(has, demand);
-        self.connected.iter().any(|(node, has)| suits(has) && !self.is_draining(*node))
+        self.connected
+            .iter()
+            .any(|(node, has)| has.covers(demand) && !blocks_gpus(has, demand) && !self.is_draining(*node))
     }
 
     /// Forgets nodes that were lost long ago, and old start failures.
@@ -128,7 +132,8 @@ impl Peers {
     /// Input objects of `bytes` arrived in `took_us` microseconds.
     pub(super) fn on_transfer(&mut self, bytes: u64, took_us: u64) {
         let measured = bytes.saturating_mul(1_000_000) / took_us.max(1);
-        self.bandwidth = if self.bandwidth == 0 { measured } else { (self.bandwidth / 8 * 7) + measured / 8 }.max(1);
+        let average = if self.bandwidth == 0 { measured } else { (self.bandwidth / 8 * 7) + measured / 8 };
+        self.bandwidth = average.max(1);
     }
 
     /// Bytes per second at which inputs arrive; 0 if unknown.

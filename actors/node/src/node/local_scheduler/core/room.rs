@@ -82,16 +82,21 @@ impl LocalSchedulerCore {
     /// A request for the oldest demand without a lease that would fit if smaller leases ended.
     fn starving_demand(&self, now: Millis) -> Option<RoomRequest> {
         let waiting = self.wanted.active().filter(|(_, wanted)| wanted.held == 0 && wanted.unmet() > 0);
-        let mut due: Vec<_> = waiting
-            .filter_map(|(key, wanted)| {
-                let since = wanted.unmet_since.filter(|_| group_of(wanted).is_none())?;
-                let begin = since.after(starvation::reserved_since(now.since(since))?);
-                self.is_for_here(now, key, wanted).then_some((since, *key, begin, &wanted.spec.demand))
-            })
-            .collect();
+        let mut due = Vec::new();
+        for (key, wanted) in waiting {
+            if group_of(wanted).is_none()
+                && let Some(since) = wanted.unmet_since
+                && let Some(reserved_since_ms) = starvation::reserved_since(now.since(since))
+                && self.is_for_here(now, key, wanted)
+            {
+                let begin = since.after(reserved_since_ms);
+                due.push((since, *key, begin, &wanted.spec.demand));
+            }
+        }
         if !due.is_empty() {
-            let top = self.recallable_leases().map(|(_, lease, _)| self.priority_of(&lease.key)).max();
-            due.retain(|(_, key, ..)| Some(self.priority_of(key)) >= top && !self.is_ahead(key));
+            let top_priority = self.recallable_leases().map(|(_, lease, _)| self.priority_of(&lease.key)).max();
+            let priority_min = top_priority.unwrap_or(i32::MIN);
+            due.retain(|(_, key, ..)| self.priority_of(key) >= priority_min && !self.is_ahead(key));
         }
         due.order_by_key(|(since, key, ..)| (*since, *key));
         due.truncate(CANDIDATES_MAX);
@@ -107,10 +112,13 @@ impl LocalSchedulerCore {
 
     /// Whether the job of a demand for tasks shares the node, and has a lease that is large enough. Other jobs then keep theirs.
     fn fits_in_share(&self, key: &DemandKey, demand: &ResourceSet) -> bool {
-        let job = |of: &DemandKey| self.wanted.get(of).map(|wanted| wanted.code.job);
-        !key.owner.is_manager()
-            && self.recallable_leases().any(|(_, lease, _)| job(&lease.key) != job(key))
-            && self.recallable_leases().any(|(_, lease, held)| job(&lease.key) == job(key) && held.covers(demand))
+        if key.owner.is_manager() {
+            return false;
+        }
+        let job = self.job_of(key);
+        let shares_node = self.recallable_leases().any(|(_, lease, _)| self.job_of(&lease.key) != job);
+        shares_node
+            && self.recallable_leases().any(|(_, lease, held)| self.job_of(&lease.key) == job && held.covers(demand))
     }
 
     /// Whether resources of the node or of a bundle are kept for this demand.
@@ -126,7 +134,9 @@ impl LocalSchedulerCore {
         for (_, lease, other) in self.recallable_leases() {
             if lease.recalled.is_none_or(|at| at >= begin) {
                 held.add(other);
-                has_smaller |= !other.covers(demand);
+                if !other.covers(demand) {
+                    has_smaller = true;
+                }
             }
         }
         has_smaller && held.covers(&self.lacking(demand))
@@ -147,22 +157,27 @@ impl LocalSchedulerCore {
     /// The leases that a recall can free. Leases of actors, in bundles, or with lent CPUs are left out: actors keep their leases, and
     /// blocked tasks may wait for anything.
     pub(super) fn recallable_leases(&self) -> impl Iterator<Item = (u64, &GrantedLease, &ResourceSet)> {
-        let is_recallable =
-            |lease: &GrantedLease| !lease.key.owner.is_manager() && lease.bundle.is_none() && !lease.lends;
-        let leases = self.leases.iter().filter(move |(_, lease)| is_recallable(lease));
-        leases.filter_map(|(number, lease)| Some((*number, lease, &self.wanted.get(&lease.key)?.spec.demand)))
+        let leases = self
+            .leases
+            .iter()
+            .filter(|(_, lease)| !lease.key.owner.is_manager() && lease.bundle.is_none() && !lease.lends);
+        leases.filter_map(|(number, lease)| {
+            let wanted = self.wanted.get(&lease.key)?;
+            Some((*number, lease, &wanted.spec.demand))
+        })
     }
 
     /// Whether a demand would take resources that are kept for a group or for another demand.
     pub(super) fn is_held_back(&self, now: Millis, key: DemandKey, demand: &ResourceSet) -> bool {
-        let applies = |request: &&RoomRequest| {
-            let is_urgent =
-                self.priority_of(&key) < request.priority && now.since(request.since) < URGENT_EXPECT_MS_MAX;
-            (is_urgent || !request.is_ignored)
-                && request.claimant != Claimant::Demand(key)
-                && self.priority_of(&key) <= request.priority
-        };
-        let Some(request) = self.groups.room.as_ref().filter(applies) else { return false };
+        let Some(request) = &self.groups.room else { return false };
+        let priority = self.priority_of(&key);
+        if request.claimant == Claimant::Demand(key) || priority > request.priority {
+            return false;
+        }
+        let is_urgent = priority < request.priority && now.since(request.since) < URGENT_EXPECT_MS_MAX;
+        if request.is_ignored && !is_urgent {
+            return false;
+        }
         let mut both = request.resources.clone();
         both.add(demand);
         self.lacking(&both).iter().any(|(name, _)| !demand.of(name).is_zero())
@@ -199,9 +214,10 @@ impl LocalSchedulerCore {
             }
         }
         for (number, must_yield) in chosen {
-            match must_yield {
-                true => self.recall_for_other_job(now, number, effects),
-                false => self.recall_lease(now, number, effects),
+            if must_yield {
+                self.recall_for_other_job(now, number, effects);
+            } else {
+                self.recall_lease(now, number, effects);
             }
         }
     }
