@@ -32,7 +32,9 @@ impl SupervisorId {
     /// Whether the id is from a core with this [range](super::SupervisionCore::with_id_range).
     #[must_use]
     pub fn is_in_range(self, index: u32) -> bool {
-        self.0 >> Self::RANGE_BITS << Self::RANGE_BITS == u64::from(index) << Self::RANGE_BITS
+        let own_range_start = (self.0 >> Self::RANGE_BITS) << Self::RANGE_BITS;
+        let range_start = u64::from(index) << Self::RANGE_BITS;
+        own_range_start == range_start
     }
 }
 

@@ -81,8 +81,12 @@ impl SupervisionCore {
     /// Carries out the result of [`struck`](Self::struck), as far as it still applies.
     pub(super) fn strike(&mut self, origin: MemberId, strikes: Vec<Strike>, exit: &Exit, effects: &mut Vec<Effect>) {
         for strike in strikes {
-            let (Strike::Down(actor) | Strike::Tell { actor, .. }) = strike;
-            if !self.tree.members.get(&actor).is_some_and(|member| member.phase.is_up()) {
+            let actor = match strike {
+                Strike::Down(actor) => actor,
+                Strike::Tell { actor, .. } => actor,
+            };
+            let is_up = self.tree.members.get(&actor).is_some_and(|member| member.phase.is_up());
+            if !is_up {
                 continue;
             }
             match strike {
@@ -102,10 +106,12 @@ fn struck(tree: &Tree, links: &Pairs, origin: MemberId) -> Vec<Strike> {
     while let Some(failed) = failing.pop_front() {
         let partners = after(&links.forward, failed).chain(after(&links.backward, failed));
         for actor in partners {
-            let Some(member) = tree.members.get(&actor).filter(|member| member.phase.is_up()) else {
+            let Some(member) = tree.members.get(&actor) else { continue };
+            if !member.phase.is_up() {
                 continue;
-            };
-            if !seen.insert(actor) {
+            }
+            let is_new = seen.insert(actor);
+            if !is_new {
                 continue;
             }
             if member.spec.trap_exits {

@@ -121,7 +121,7 @@ impl Backoff {
     #[must_use]
     pub fn delay(&self, attempt: u32, seed: u64, salt: u128) -> Duration {
         let max = self.max.as_secs_f64();
-        let factor = f64::from(if self.factor > 1.0 { self.factor } else { 1.0 });
+        let factor = if self.factor > 1.0 { f64::from(self.factor) } else { 1.0 };
         let mut wait = self.first.as_secs_f64();
         // After 1,024 doublings every wait has reached `max`. The limit keeps a factor of 1 cheap.
         for _ in 0..attempt.min(1_024) {
@@ -130,11 +130,15 @@ impl Backoff {
             }
             wait *= factor;
         }
-        let jitter = f64::from(if self.jitter > 0.0 { self.jitter.min(1.0) } else { 0.0 });
-        let folded = seed ^ (salt as u64) ^ ((salt >> 64) as u64).rotate_left(32) ^ u64::from(attempt).rotate_left(17);
+        let jitter = if self.jitter > 0.0 { f64::from(self.jitter.min(1.0)) } else { 0.0 };
+        let salt_low = salt as u64;
+        let salt_high = (salt >> 64) as u64;
+        let folded = seed ^ salt_low ^ salt_high.rotate_left(32) ^ u64::from(attempt).rotate_left(17);
         // The upper 53 bits give a uniform `f64` in [0, 1).
         let chance = (split_mix(folded) >> 11) as f64 / (1_u64 << 53) as f64;
-        Duration::try_from_secs_f64(wait.min(max) * (1.0 - jitter * chance)).unwrap_or(self.max).min(self.max)
+        let jittered_secs = wait.min(max) * (1.0 - jitter * chance);
+        let delay = Duration::try_from_secs_f64(jittered_secs).unwrap_or(self.max);
+        delay.min(self.max)
     }
 }
 

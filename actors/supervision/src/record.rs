@@ -34,7 +34,8 @@ impl RestartStreak {
     /// The time at which a restart that was decided at `now` is due.
     pub fn due(&mut self, now: Duration, backoff: &Backoff, seed: u64, salt: u128) -> Duration {
         let life = now.saturating_sub(self.since);
-        if life >= backoff.max || life >= (self.waited * LIFE_FACTOR).max(RAPID_LIFE) {
+        let has_lived_long = life >= backoff.max || life >= (self.waited * LIFE_FACTOR).max(RAPID_LIFE);
+        if has_lived_long {
             self.count = 0;
         }
         self.rapid = if life < RAPID_LIFE { self.rapid.saturating_add(1) } else { 0 };
@@ -140,14 +141,20 @@ impl RestartCounter {
 
     /// The number of restarts that are left, as the limit for the supervisor in the next worker. `None` without a limit.
     pub fn left(&self) -> Option<u32> {
-        Some(self.spec.limit.max_restarts? - self.record.counted)
+        let max_restarts = self.spec.limit.max_restarts?;
+        Some(max_restarts - self.record.counted)
     }
 
     /// The actor crashed at `now`. Returns the time of its restart, or `None` if its policy or its limit allows none.
     pub fn on_crash(&mut self, now: Duration) -> Option<Duration> {
-        let restarts =
-            self.spec.policy.restarts(&Exit::Failed(String::new())) && self.record.allow(now, &self.spec.limit);
-        let at = restarts.then(|| self.record.streak.due(now, &self.spec.backoff, 0, self.salt))?;
+        if !self.spec.policy.restarts(&Exit::Failed(String::new())) {
+            return None;
+        }
+        let is_within_limit = self.record.allow(now, &self.spec.limit);
+        if !is_within_limit {
+            return None;
+        }
+        let at = self.record.streak.due(now, &self.spec.backoff, 0, self.salt);
         self.record.streak.started(at);
         Some(at)
     }

@@ -30,7 +30,8 @@ impl SupervisionCore {
         let member = self.tree.member_mut(actor);
         let spec = Arc::clone(&member.spec);
         let supervisor = member.supervisor;
-        member.record.get_or_insert_default().failure = matches!(exit, Exit::Failed(_)).then(|| exit.clone());
+        let failure = if matches!(exit, Exit::Failed(_)) { Some(exit.clone()) } else { None };
+        member.record.get_or_insert_default().failure = failure;
         if spec.role != Role::Alone {
             effects.push(Effect::Report { actor, exit: exit.clone(), is_requested: !fire });
         }
@@ -39,12 +40,14 @@ impl SupervisionCore {
             return;
         }
         if !spec.policy.restarts(&exit) {
-            return self.bury(actor, Cause::Ended, exit, fire, effects);
+            self.bury(actor, Cause::Ended, exit, fire, effects);
+            return;
         }
         let within_limit = member.record.get_or_insert_default().allow(now, &spec.limit);
         // If both limits are reached at once, that of the supervisor counts, so that the failure escalates.
         if !within_limit && (supervisor == SupervisorId::ROOT || self.has_room(now, supervisor)) {
-            return self.bury(actor, Cause::OverLimit, exit, fire, effects);
+            self.bury(actor, Cause::OverLimit, exit, fire, effects);
+            return;
         }
         let strikes = if fire && exit.is_abnormal() { self.struck(actor) } else { Vec::new() };
         self.restart(now, actor, effects);
@@ -62,21 +65,23 @@ impl SupervisionCore {
         let member = self.tree.member_mut(actor);
         let supervisor = member.supervisor;
         let order = member.order;
-        let at = member.record.get_or_insert_default().streak.due(now, &member.spec.backoff, seed, actor.0);
+        let record = member.record.get_or_insert_default();
+        let at = record.streak.due(now, &member.spec.backoff, seed, actor.0);
         member.phase = Phase::Waiting(at);
         let branch = self.tree.branch_mut(supervisor);
-        if supervisor != SupervisorId::ROOT && !branch.record.allow(now, &branch.spec.limit) {
-            return self.escalate(now, supervisor, effects);
+        let strategy = if supervisor == SupervisorId::ROOT { Strategy::OneForOne } else { branch.spec.strategy };
+        if supervisor != SupervisorId::ROOT {
+            let within_limit = branch.record.allow(now, &branch.spec.limit);
+            if !within_limit {
+                self.escalate(now, supervisor, effects);
+                return;
+            }
         }
-        match branch.spec.strategy {
-            Strategy::OneForAll if supervisor != SupervisorId::ROOT => {
-                self.begin_round(now, supervisor, 0, at, effects);
-            }
-            Strategy::RestForOne if supervisor != SupervisorId::ROOT => {
-                self.begin_round(now, supervisor, order, at, effects);
-            }
-            _ if at <= now => self.start(actor, now, effects),
-            _ => {
+        match strategy {
+            Strategy::OneForAll => self.begin_round(now, supervisor, 0, at, effects),
+            Strategy::RestForOne => self.begin_round(now, supervisor, order, at, effects),
+            Strategy::OneForOne if at <= now => self.start(actor, now, effects),
+            Strategy::OneForOne => {
                 self.timers.insert((at, Timer::Actor(actor)));
             }
         }
@@ -91,13 +96,14 @@ impl SupervisionCore {
             let (parent, order) = branch.parent.expect("invariant: the root's own actors do not escalate");
             branch.record.pardon_window();
             let at = branch.record.streak.due(now, &branch.spec.backoff, seed, u128::from(failed.0));
-            let bears = self.bears(now, parent, failed);
-            if parent == SupervisorId::ROOT && !bears {
+            let parent_restarts_it = self.bears(now, parent, failed);
+            if parent == SupervisorId::ROOT && !parent_restarts_it {
                 effects.push(Effect::SupervisorFailed { supervisor: failed });
-                return self.close(failed, Cause::SupervisorFailed, effects);
+                self.close(failed, Cause::SupervisorFailed, effects);
+                return;
             }
             effects.push(Effect::Escalated { supervisor: failed, parent });
-            if bears {
+            if parent_restarts_it {
                 let above = self.tree.branch_mut(parent);
                 let strategy = if parent == SupervisorId::ROOT { Strategy::OneForOne } else { above.spec.strategy };
                 let (of, from) = match strategy {
@@ -105,10 +111,12 @@ impl SupervisionCore {
                     Strategy::OneForAll => (parent, 0),
                     Strategy::RestForOne => (parent, order),
                 };
-                for actor in self.tree.below(failed, 0).0 {
+                let (actors, _) = self.tree.below(failed, 0);
+                for actor in actors {
                     self.tree.member_mut(actor).record.get_or_insert_default().pardon_window();
                 }
-                return self.begin_round(now, of, from, at, effects);
+                self.begin_round(now, of, from, at, effects);
+                return;
             }
             failed = parent;
         }
@@ -122,7 +130,10 @@ impl SupervisionCore {
         }
         let limit = above.spec.limit;
         let branch = self.tree.branch_mut(failed);
-        branch.spec.limit.window.is_some() && branch.escalations.allow(now, &limit)
+        if branch.spec.limit.window.is_none() {
+            return false;
+        }
+        branch.escalations.allow(now, &limit)
     }
 
     /// Stops the children of `of` from start order `from` on, to restart them at `at` or later.
@@ -165,7 +176,9 @@ impl SupervisionCore {
                 }
                 Phase::Stopping(_) | Phase::Stopped => {}
             }
-            outstanding += usize::from(matches!(self.tree.members[&actor].phase, Phase::Stopping(_)));
+            if matches!(member.phase, Phase::Stopping(_)) {
+                outstanding += 1;
+            }
         }
         self.tree.branch_mut(of).round = Some(Round { from, at, outstanding });
         self.settle(now, of, effects);
@@ -228,8 +241,10 @@ impl SupervisionCore {
         let policy = member.spec.policy;
         let role = member.spec.role;
         member.phase = Phase::Stopped;
-        let round = self.tree.covering(supervisor, order);
-        if let Some(round) = round.and_then(|of| self.tree.branch_mut(of).round.as_mut()) {
+        let round_owner = self.tree.covering(supervisor, order);
+        if let Some(of) = round_owner
+            && let Some(round) = &mut self.tree.branch_mut(of).round
+        {
             round.outstanding -= 1;
         }
         match fate {
@@ -255,7 +270,7 @@ impl SupervisionCore {
                 self.bury(actor, cause, exit, false, effects);
             }
         }
-        if let Some(of) = round {
+        if let Some(of) = round_owner {
             self.settle(now, of, effects);
         }
     }

@@ -243,7 +243,7 @@ impl Tree {
         assert_eq!(supervisors.len() + 1, self.branches.len(), "every supervisor but the root is a child");
         for (actor, member) in &self.members {
             let child = self.branches[&member.supervisor].children.get(&member.order);
-            let listed = (member.supervisor != SupervisorId::ROOT).then_some(Child::Actor(*actor));
+            let listed = if member.supervisor == SupervisorId::ROOT { None } else { Some(Child::Actor(*actor)) };
             assert_eq!(child.copied(), listed);
             let covered =
                 self.covering(member.supervisor, member.order).is_some() || member.spec.role == super::Role::Delegating;
@@ -265,9 +265,15 @@ impl Tree {
 
 impl Branch {
     fn new(parent: Option<(SupervisorId, u64)>, depth: usize, spec: SupervisorSpec) -> Self {
-        let children = BTreeMap::new();
-        let record = Record::default();
-        let escalations = Record::default();
-        Self { parent, depth, spec, children, record, escalations, round: None, life: Life::Open }
+        Self {
+            parent,
+            depth,
+            spec,
+            children: BTreeMap::new(),
+            record: Record::default(),
+            escalations: Record::default(),
+            round: None,
+            life: Life::Open,
+        }
     }
 }

@@ -79,8 +79,13 @@ pub trait ClientHost: Send + Sync {
 /// A random id, for one life of a node or client. It must be unique, but not secret.
 pub fn fresh_id() -> NodeId {
     use std::hash::{BuildHasher, RandomState};
-    let half = |salt: u64| u128::from(RandomState::new().hash_one((salt, std::process::id(), Instant::now())));
-    NodeId(half(1) << 64 | half(2))
+    let half = |salt: u64| {
+        let hash = RandomState::new().hash_one((salt, std::process::id(), Instant::now()));
+        u128::from(hash)
+    };
+    let high = half(1);
+    let low = half(2);
+    NodeId(high << 64 | low)
 }
 
 /// Why a request to the control store failed.

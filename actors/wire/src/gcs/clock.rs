@@ -35,7 +35,8 @@ impl WallClock {
     }
 
     fn on_reading(&mut self, system: Duration, read_at: Duration) -> Millis {
-        self.time = system.max(self.time + read_at.saturating_sub(self.read_at));
+        let elapsed = read_at.saturating_sub(self.read_at);
+        self.time = system.max(self.time + elapsed);
         self.read_at = read_at;
         Millis(u64::try_from(self.time.as_millis()).unwrap_or(u64::MAX))
     }

@@ -129,7 +129,9 @@ impl ShardLink {
                     LinkEffect::Close { attempt } => self.close(attempt, ctx),
                     LinkEffect::Send { attempt, frames } => self.send(attempt, &frames),
                     LinkEffect::Ping { attempt } => {
-                        let _ = self.lines.get(&attempt).map(|line| line.outgoing.push_bytes(&[]));
+                        if let Some(line) = self.lines.get(&attempt) {
+                            let _ = line.outgoing.push_bytes(&[]);
+                        }
                     }
                     LinkEffect::Deliver(frames) => self.deliver(frames),
                     LinkEffect::Found(address) => self.notify(LeaderUpdate::Leader(address)),
@@ -239,7 +241,8 @@ impl ShardLink {
         let timer = ctx.run_later(wait, |this, ctx| {
             this.timer = None;
             if !ctx.connected() {
-                return ctx.stop();
+                ctx.stop();
+                return;
             }
             let now = this.now();
             this.core.on_time(now, &mut this.effects);

@@ -38,7 +38,8 @@ impl Default for MemoryShard {
 
 /// The limits of a write are those of a replica, so that a program gets the same answers on a cluster.
 fn check(write: &Write) -> Result<(), RequestError> {
-    let bytes = record::encode(write).map_err(|_| RequestError::Unreadable)?.len();
+    let encoded = record::encode(write).map_err(|_| RequestError::Unreadable)?;
+    let bytes = encoded.len();
     if bytes > WRITE_BYTES_MAX {
         return Err(RequestError::TooLarge { bytes, max: WRITE_BYTES_MAX });
     }

@@ -77,8 +77,10 @@ impl RemoteGcs {
         shards: Vec<Vec<String>>,
         within: Duration,
     ) -> Result<Self, NetError> {
-        let empty = shards.iter().position(Vec::is_empty);
-        if let Some(shard) = empty.or(shards.is_empty().then_some(0)) {
+        if shards.is_empty() {
+            return Err(NetError::NoAddress { shard: 0 });
+        }
+        if let Some(shard) = shards.iter().position(Vec::is_empty) {
             return Err(NetError::NoAddress { shard });
         }
         let count = shards.len();
@@ -101,7 +103,8 @@ impl RemoteGcs {
         let thread = thread.map_err(|error| NetError::Thread(Some(error)))?;
         let system = starting.recv().map_err(|_| NetError::Thread(None))?;
         let remote = Self { host, system, thread: Some(thread) };
-        all_found(count, &received, within).map(|()| remote)
+        all_found(count, &received, within)?;
+        Ok(remote)
     }
 }
 
@@ -129,7 +132,8 @@ impl Drop for RemoteGcs {
     fn drop(&mut self) {
         self.host.port.disconnect();
         self.system.stop();
-        if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
+        let Some(thread) = self.thread.take() else { return };
+        if thread.join().is_err() {
             actinic_actors_base::log!(error, "the thread of a control store client panicked");
         }
     }
@@ -162,6 +166,8 @@ fn all_found(shards: usize, received: &mpsc::Receiver<LinkUpdate>, within: Durat
 }
 
 fn with_source(error: &NetError) -> String {
-    let source = std::error::Error::source(error).map(|source| format!(": {source}"));
-    format!("{error}{}", source.unwrap_or_default())
+    match std::error::Error::source(error) {
+        Some(source) => format!("{error}: {source}"),
+        None => error.to_string(),
+    }
 }

@@ -30,10 +30,11 @@ impl<V> RequestMap<V> {
     /// Replaces an earlier value of the request.
     pub(super) fn insert(&mut self, request: RequestId, value: V) {
         if self.0.back().is_none_or(|(last, _)| *last < request) {
-            return self.0.push_back((request, value));
+            self.0.push_back((request, value));
+            return;
         }
         match self.find(request) {
-            Ok(at) => self.0[at].1 = value,
+            Ok(at) => self.0[at] = (request, value),
             Err(at) => self.0.insert(at, (request, value)),
         }
     }
@@ -41,7 +42,10 @@ impl<V> RequestMap<V> {
     pub(super) fn remove(&mut self, request: RequestId) -> Option<V> {
         let removed = match self.0.front() {
             Some((first, _)) if *first == request => self.0.pop_front(),
-            _ => self.0.remove(self.find(request).ok()?),
+            _ => {
+                let at = self.find(request).ok()?;
+                self.0.remove(at)
+            }
         };
         removed.map(|(_, value)| value)
     }

@@ -14,7 +14,7 @@ use std::{
 use actinic_actors_base::{event_queue::Doorbell, log_rate::LogRateLimit};
 use actinic_gcs::{
     shard::{ClientId, Request, SubscriptionId},
-    spec::{ActorSpec, ActorState, NodeDeath},
+    spec::{ActorSpec, ActorState, NodeDeath, PlacementGroupState},
     tables::{
         ActorRead, ActorWrite, GroupWrite, HistoryRead, HistoryWrite, JobWrite, NodeWrite, Read, Reply, Table,
         TableError, Write,
@@ -201,7 +201,8 @@ impl GcsClient {
             match effect {
                 ClientEffect::Done { waiter, outcome } => self.on_done(waiter, outcome),
                 ClientEffect::Changed { subscription, change } => {
-                    if !self.callbacks.call(subscription, change) {
+                    let has_returned = self.callbacks.call(subscription, change);
+                    if !has_returned {
                         self.unsubscribe(subscription);
                     }
                 }
@@ -219,43 +220,38 @@ impl GcsClient {
     }
 
     fn on_done(&mut self, waiter: Waiter, outcome: Result<Reply, GcsError>) {
-        match (waiter, outcome) {
-            (Waiter::Thread(answer), outcome) => answer.send(outcome),
-            (Waiter::Named(spec, answer), outcome) => {
+        match waiter {
+            Waiter::Thread(answer) => answer.send(outcome),
+            Waiter::Named(spec, answer) => {
                 // Before the caller gets the answer: its next event may concern this actor.
                 if matches!(outcome, Ok(Reply::Registered { created: true, .. })) {
                     self.ledger.add_registered(&spec);
                 }
                 answer.send(outcome);
             }
-            (Waiter::Heartbeat, Err(GcsError::Refused(TableError::NodeDead(node)))) => {
-                actinic_actors_base::log!(error, %node, "this node was declared dead: it must end, since its writes are refused");
-            }
-            (Waiter::Drop(actor), Ok(Reply::CallLogHead(head))) if head.first < head.next => {
-                self.record(HistoryWrite::Drop(actor).into());
-            }
-            // Another process has recorded the same, or the death of an actor that it has killed.
-            (Waiter::None, Err(GcsError::Refused(TableError::IllegalTransition { from, to, .. })))
-                if from == to || from == ActorState::Dead => {}
-            // Another process has removed the group.
-            (
-                Waiter::None,
-                Err(GcsError::Refused(TableError::IllegalGroupTransition {
-                    from: actinic_gcs::spec::PlacementGroupState::Removed,
-                    ..
-                })),
-            ) => {}
-            // Both the creator of a detached group and its node record its first placement.
-            (Waiter::None, Err(GcsError::Refused(TableError::IllegalGroupTransition { from, to, .. })))
-                if from == to => {}
-            // The node is alive after all.
-            (Waiter::None, Err(GcsError::Refused(TableError::LeaseRenewed { .. }))) => {}
-            (Waiter::None | Waiter::Heartbeat | Waiter::Drop(_), Err(error)) => {
-                if let Some(others) = self.pace.on_event(Instant::now()) {
-                    actinic_actors_base::log!(warn, %error, others, "cannot write a record to the control store");
+            Waiter::Heartbeat => match outcome {
+                Ok(_) => {}
+                Err(GcsError::Refused(TableError::NodeDead(node))) => {
+                    actinic_actors_base::log!(error, %node, "this node was declared dead: it must end, since its writes are refused");
                 }
-            }
-            (Waiter::None | Waiter::Heartbeat | Waiter::Drop(_), Ok(_)) => {}
+                Err(error) => self.log_unwritten(&error),
+            },
+            Waiter::Drop(actor) => match outcome {
+                Ok(Reply::CallLogHead(head)) if head.first < head.next => self.record(HistoryWrite::Drop(actor).into()),
+                Ok(_) => {}
+                Err(error) => self.log_unwritten(&error),
+            },
+            Waiter::None => match outcome {
+                Ok(_) => {}
+                Err(GcsError::Refused(refusal)) if is_harmless(&refusal) => {}
+                Err(error) => self.log_unwritten(&error),
+            },
+        }
+    }
+
+    fn log_unwritten(&mut self, error: &GcsError) {
+        if let Some(others) = self.pace.on_event(Instant::now()) {
+            actinic_actors_base::log!(warn, %error, others, "cannot write a record to the control store");
         }
     }
 
@@ -268,10 +264,26 @@ impl GcsClient {
         let AnswerFrame::LeaseExpired { node, lease_until } = *frame else { return };
         if node == self.node.id() {
             // This node is alive; its renewal was only late.
-            return self.heartbeat();
+            self.heartbeat();
+            return;
         }
         let lost = NodeWrite::MarkDead { node, cause: NodeDeath::LeaseExpired, lease_until: Some(lease_until) };
         self.record(lost.into());
+    }
+}
+
+/// Whether the refusal of a record is to be expected when several processes write.
+fn is_harmless(refusal: &TableError) -> bool {
+    match refusal {
+        // Another process has recorded the same, or the death of an actor that it has killed.
+        TableError::IllegalTransition { from, to, .. } => from == to || *from == ActorState::Dead,
+        // Another process has removed the group.
+        TableError::IllegalGroupTransition { from: PlacementGroupState::Removed, .. } => true,
+        // Both the creator of a detached group and its node record its first placement.
+        TableError::IllegalGroupTransition { from, to, .. } => from == to,
+        // The node is alive after all.
+        TableError::LeaseRenewed { .. } => true,
+        _ => false,
     }
 }
 
@@ -307,7 +319,8 @@ impl Handler<Doorbell> for GcsClient {
         if node.port().is_closed() {
             // The drop of the old core gives all waiting threads an error.
             self.core = ClientCore::new(self.shards.len());
-            return ctx.stop();
+            ctx.stop();
+            return;
         }
         node.port().drain(|event| self.on_event(event));
         self.carry_out(ctx);

@@ -107,55 +107,64 @@ impl PendingActorStates {
 
     fn mark_due(&mut self, actor: ActorId) {
         let Some(entry) = self.entries.get_mut(&actor) else { return };
-        if !std::mem::replace(&mut entry.due, true) {
-            if entry.prompt { &mut self.prompt } else { &mut self.later }.push_back(actor);
+        if entry.due {
+            return;
+        }
+        entry.due = true;
+        if entry.prompt {
+            self.prompt.push_back(actor);
+        } else {
+            self.later.push_back(actor);
         }
     }
 
     /// An actor has changed. Ignored if it is unknown or dead. Adds writes to `out` only for actors that are deleted now.
     pub(super) fn on(&mut self, actor: ActorId, happening: ActorTransition, out: &mut Vec<Write>) {
-        let Some(entry) = self.entries.get_mut(&actor).filter(|entry| entry.state != ActorState::Dead) else {
-            actinic_actors_base::log!(trace, ?actor, ?happening, "ignored a change of an unknown or dead actor");
-            return;
-        };
-        let to = match &happening {
-            ActorTransition::Checkpoint(calls, _)
-                if entry.details.as_ref().is_some_and(|known| *calls < known.calls) =>
-            {
-                return
+        let entry = match self.entries.get_mut(&actor) {
+            Some(entry) if entry.state != ActorState::Dead => entry,
+            _ => {
+                actinic_actors_base::log!(trace, ?actor, ?happening, "ignored a change of an unknown or dead actor");
+                return;
             }
-            ActorTransition::Checkpoint(..) => entry.state,
-            ActorTransition::Pending => ActorState::PendingCreation,
-            ActorTransition::Alive => ActorState::Alive,
-            ActorTransition::Restarting => ActorState::Restarting,
-            ActorTransition::Dead(_) => ActorState::Dead,
         };
-        match happening {
+        let to = match happening {
             ActorTransition::Checkpoint(calls, state) => {
                 let details = entry.details.get_or_insert_default();
+                if calls < details.calls {
+                    return;
+                }
                 details.calls = calls;
                 details.checkpoint = Some(Box::new(state));
+                entry.state
             }
-            ActorTransition::Pending if entry.state != ActorState::DependenciesUnready => return,
+            ActorTransition::Pending => {
+                if entry.state != ActorState::DependenciesUnready {
+                    return;
+                }
+                ActorState::PendingCreation
+            }
+            ActorTransition::Alive => ActorState::Alive,
             ActorTransition::Restarting => {
                 let restarts = &mut entry.details.get_or_insert_default().incarnation;
                 if *restarts >= entry.restarts_max {
-                    return actinic_actors_base::log!(
+                    actinic_actors_base::log!(
                         warn,
                         ?actor,
                         restarts,
                         "a restart beyond `max_restarts` is not recorded"
                     );
+                    return;
                 }
                 *restarts += 1;
+                ActorState::Restarting
             }
             ActorTransition::Dead(cause) => {
                 let details = entry.details.get_or_insert_default();
                 details.death = Some(Box::new(cause));
                 details.checkpoint = None;
+                ActorState::Dead
             }
-            ActorTransition::Pending | ActorTransition::Alive => {}
-        }
+        };
         entry.state = to;
         self.mark_due(actor);
         if to == ActorState::Dead
@@ -216,16 +225,18 @@ impl PendingActorStates {
         let node = self.node;
         let Some(entry) = self.entries.get_mut(&actor) else { return };
         entry.due = false;
-        let mut details = entry.details.take().map(|details| *details).unwrap_or_default();
+        let mut details = match entry.details.take() {
+            Some(details) => *details,
+            None => Details::default(),
+        };
         if let Some(spec) = details.spec.take() {
             out.push(ActorWrite::Register { spec, if_exists: IfExists::Fail }.into());
         }
         let mut step = |incarnation, step| out.push(ActorWrite::Step { actor, incarnation, step }.into());
         let mut written = entry.written_state;
         let mut incarnation = details.written_incarnation;
-        if written == ActorState::DependenciesUnready
-            && !matches!(entry.state, ActorState::Dead | ActorState::DependenciesUnready)
-        {
+        let has_been_pending = !matches!(entry.state, ActorState::Dead | ActorState::DependenciesUnready);
+        if written == ActorState::DependenciesUnready && has_been_pending {
             step(0, ActorStep::PendingCreation);
             written = ActorState::PendingCreation;
         }
@@ -241,18 +252,23 @@ impl PendingActorStates {
         if entry.state == ActorState::Alive && written != ActorState::Alive {
             step(incarnation, ActorStep::Alive(ActorLocation { node, worker: WorkerId(0) }));
         }
-        if let (ActorState::Dead, Some(cause)) = (entry.state, details.death.take().map(|cause| *cause)) {
-            step(incarnation, ActorStep::Dead(cause));
+        let death = details.death.take();
+        if entry.state == ActorState::Dead
+            && let Some(cause) = death
+        {
+            step(incarnation, ActorStep::Dead(*cause));
         }
         entry.written_state = entry.state;
         details.written_incarnation = incarnation;
-        if let Some(state) = details.checkpoint.take().map(|state| *state) {
+        if let Some(state) = details.checkpoint.take() {
             // Calls are not logged within a node, so the checkpoint precedes an empty log.
-            let state = CheckpointState::Inline(state);
+            let state = CheckpointState::Inline(*state);
             out.push(HistoryWrite::Checkpoint { actor, incarnation, through: 0, state }.into());
             details.has_history = true;
         }
-        entry.details = (details.has_history || incarnation > 0).then(|| Box::new(details));
+        if details.has_history || incarnation > 0 {
+            entry.details = Some(Box::new(details));
+        }
     }
 
     /// Deletes a dead actor, also from the tables if they have it.

@@ -53,42 +53,60 @@ pub struct FrameDecoder {
 impl FrameDecoder {
     /// Decodes a frame in either form.
     pub fn decode(&mut self, body: &[u8]) -> Result<Frame, FrameError> {
-        self.compact(body).map_or_else(|| frame::decode(body), Ok)
+        match self.compact(body) {
+            Some(frame) => Ok(frame),
+            None => frame::decode(body),
+        }
     }
 
     fn compact(&mut self, body: &[u8]) -> Option<Frame> {
         let (kind, request, mut rest) = head(body)?;
         let namespace = field(&mut rest)?;
         if namespace != self.namespace.as_bytes() {
-            self.namespace = std::str::from_utf8(namespace).ok()?.into();
+            let name = std::str::from_utf8(namespace).ok()?;
+            self.namespace = name.into();
         }
         let namespace = self.namespace.clone();
-        let key = Bytes::copy_from_slice(field(&mut rest)?);
+        let key = field(&mut rest).map(Bytes::copy_from_slice)?;
         let what = match kind {
             GET => Request::Read(KeyValueRead::Get { namespace, key }.into()),
             PUT | PUT_IF_ABSENT => {
-                let value = Bytes::copy_from_slice(field(&mut rest)?);
+                let value = field(&mut rest).map(Bytes::copy_from_slice)?;
                 KeyValueWrite::Put { namespace, key, value, overwrite: kind == PUT }.into()
             }
             _ => return None,
         };
-        rest.is_empty().then(|| Frame::Request { request, what: Arc::new(what) })
+        if !rest.is_empty() {
+            return None;
+        }
+        Some(Frame::Request { request, what: Arc::new(what) })
     }
 }
 
 /// Decodes an answer in either form.
 pub fn decode_answer(body: &[u8]) -> Result<AnswerFrame, FrameError> {
-    let compact = || {
-        let (kind, request, mut rest) = head(body)?;
-        let reply = match kind {
-            VALUE => Reply::Value(Some(Bytes::copy_from_slice(field(&mut rest)?))),
-            NO_VALUE => Reply::Value(None),
-            STORED | NOT_STORED => Reply::Stored(kind == STORED),
-            _ => return None,
-        };
-        rest.is_empty().then_some(AnswerFrame::Reply { request, outcome: Ok(reply) })
+    match compact_answer(body) {
+        Some(answer) => Ok(answer),
+        None => frame::decode(body),
+    }
+}
+
+fn compact_answer(body: &[u8]) -> Option<AnswerFrame> {
+    let (kind, request, mut rest) = head(body)?;
+    let reply = match kind {
+        VALUE => {
+            let value = field(&mut rest).map(Bytes::copy_from_slice)?;
+            Reply::Value(Some(value))
+        }
+        NO_VALUE => Reply::Value(None),
+        STORED => Reply::Stored(true),
+        NOT_STORED => Reply::Stored(false),
+        _ => return None,
     };
-    compact().map_or_else(|| frame::decode(body), Ok)
+    if !rest.is_empty() {
+        return None;
+    }
+    Some(AnswerFrame::Reply { request, outcome: Ok(reply) })
 }
 
 #[cfg(test)]

@@ -184,14 +184,15 @@ impl<W> ClientCore<W> {
     /// Queues a write without a waiting caller. It is sent until it is answered. A checkpoint replaces the unsent one of its
     /// actor.
     pub(crate) fn record(&mut self, write: Write, waiter: W) {
-        let Write::History(HistoryWrite::Checkpoint { actor, incarnation, .. }) = &write else {
-            return self.put(write, waiter, true);
+        let Write::History(HistoryWrite::Checkpoint { actor, incarnation, .. }) = write else {
+            self.put(write, waiter, true);
+            return;
         };
-        let key = (*actor, *incarnation);
         let shard = shard_of(write.key_hash(), self.links.len());
         let link = &mut self.links[shard];
-        if link.checkpoints.insert(key, (write, waiter)).is_none() {
-            link.queue.push_back(Queued::Checkpoint(key.0, key.1));
+        let is_queued = link.checkpoints.insert((actor, incarnation), (write, waiter)).is_some();
+        if !is_queued {
+            link.queue.push_back(Queued::Checkpoint(actor, incarnation));
         }
     }
 
@@ -209,7 +210,8 @@ impl<W> ClientCore<W> {
         };
         if shards == 1 || !several {
             let shard = shard_of(write.key_hash(), shards);
-            return self.enqueue(shard, Request::Write(write), Origin::Whole(waiter), is_record);
+            self.enqueue(shard, Request::Write(write), Origin::Whole(waiter), is_record);
+            return;
         }
         let parts = write.split(shards).into_iter().map(|(shard, part)| (shard, Request::Write(part))).collect();
         self.fan_out(Whole::Done, parts, waiter, is_record);
@@ -220,13 +222,19 @@ impl<W> ClientCore<W> {
     pub(crate) fn read(&mut self, read: Read, waiter: W) {
         let shards = self.links.len();
         if shards == 1 {
-            return self.enqueue(0, Request::Read(read), Origin::Whole(waiter), false);
+            self.enqueue(0, Request::Read(read), Origin::Whole(waiter), false);
+            return;
         }
         let parts = read.split(shards);
         if !parts.is_empty() {
-            let (asked, places) =
-                parts.into_iter().map(|ReadPart { shard, read, places }| ((shard, read.into()), places)).unzip();
-            return self.fan_out(Whole::Places(places), asked, waiter, false);
+            let mut requests = Vec::with_capacity(parts.len());
+            let mut places_by_part = Vec::with_capacity(parts.len());
+            for ReadPart { shard, read, places } in parts {
+                requests.push((shard, read.into()));
+                places_by_part.push(places);
+            }
+            self.fan_out(Whole::Places(places_by_part), requests, waiter, false);
+            return;
         }
         match read.route() {
             Route::Key(hash) => self.enqueue(shard_of(hash, shards), Request::Read(read), Origin::Whole(waiter), false),
@@ -294,7 +302,8 @@ impl<W> ClientCore<W> {
         let mut all = Vec::new();
         for (shard, link) in self.links.iter_mut().enumerate() {
             let mut frames = std::mem::take(&mut link.again);
-            frames.reserve(link.queue.len().min(WINDOW.saturating_sub(link.in_flight.len())));
+            let room = WINDOW.saturating_sub(link.in_flight.len());
+            frames.reserve(link.queue.len().min(room));
             while link.has_room() {
                 let (what, origin, is_record) = match link.queue.pop_front() {
                     None => break,
@@ -394,14 +403,15 @@ impl<W> ClientCore<W> {
     /// Sends all requests again that were last sent at `before` or earlier, in the order of their numbers.
     fn send_again(&mut self, now: Millis, shard: usize, before: Millis, effects: &mut Vec<ClientEffect<W>>) {
         let link = &mut self.links[shard];
+        let is_reopened = before == Millis(u64::MAX);
         let mut given_up = Vec::new();
         for (request, waiting) in link.in_flight.iter_mut().filter(|(_, waiting)| waiting.sent_at <= before) {
-            if before < Millis(u64::MAX) && waiting.attempts >= ATTEMPTS_MAX && !waiting.is_record {
+            if !is_reopened && waiting.attempts >= ATTEMPTS_MAX && !waiting.is_record {
                 given_up.push(request);
                 continue;
             }
             // Reopening a shard does not count as an attempt: it does not mean that the shard failed to answer.
-            if before < Millis(u64::MAX) {
+            if !is_reopened {
                 waiting.attempts += 1;
                 waiting.sent_at = now;
             }
@@ -417,7 +427,10 @@ impl<W> ClientCore<W> {
 
     fn settle(&mut self, origin: Origin<W>, outcome: Result<Reply, GcsError>, effects: &mut Vec<ClientEffect<W>>) {
         let (call, part) = match origin {
-            Origin::Whole(waiter) => return effects.push(ClientEffect::Done { waiter, outcome }),
+            Origin::Whole(waiter) => {
+                effects.push(ClientEffect::Done { waiter, outcome });
+                return;
+            }
             Origin::Part { call, part } => (call, part),
         };
         let Some(waiting) = self.calls.get_mut(&call) else { return };

@@ -140,17 +140,20 @@ impl GcsPort {
         let page = |reply| expect_reply!(reply, "list detached actors", Reply::DetachedActors(page) => page);
         let mut actors = self.all_pages(ActorRead::Detached, page)?;
         actors.retain(|DetachedActor { info, root }| {
-            let report = |error| actinic_actors_base::log!(error, actor = %info.spec.id, "cannot continue a detached actor: {error}");
-            DETACHED_FORMAT.split(root).map_err(report).is_ok()
+            let Err(error) = DETACHED_FORMAT.split(root) else { return true };
+            actinic_actors_base::log!(error, actor = %info.spec.id, "cannot continue a detached actor: {error}");
+            false
         });
         Ok(actors)
     }
 
     /// The root and the parts of a detached actor's record.
     pub fn detached_record(&self, actor: ActorId) -> Result<(Option<Bytes>, SortedMap<u64, Bytes>), GcsError> {
-        let root = expect_reply!(self.read(ActorRead::Root(actor))?, "read a record", Reply::Value(root) => root)?;
-        let page = |reply| expect_reply!(reply, "read a record", Reply::Parts(page) => page);
-        Ok((root, self.all_pages(|page| ActorRead::Parts(actor, page), page)?.into_iter().collect()))
+        let reply = self.read(ActorRead::Root(actor))?;
+        let root = expect_reply!(reply, "read a record", Reply::Value(root) => root)?;
+        let page_of = |reply| expect_reply!(reply, "read a record", Reply::Parts(page) => page);
+        let parts = self.all_pages(|page| ActorRead::Parts(actor, page), page_of)?;
+        Ok((root, parts.into_iter().collect()))
     }
 
     /// A node, also a dead one.
@@ -158,7 +161,8 @@ impl GcsPort {
     /// # Errors
     /// [`GcsError`].
     pub fn node_info(&self, node: NodeId) -> Result<Option<NodeInfo>, GcsError> {
-        expect_reply!(self.read(NodeRead::Get(node))?, "get a node", Reply::Node(info) => info.map(|info| *info))
+        let reply = self.read(NodeRead::Get(node))?;
+        expect_reply!(reply, "get a node", Reply::Node(info) => info.map(|info| *info))
     }
 
     /// All nodes, including dead ones.
@@ -231,7 +235,9 @@ impl GcsPort {
         let mut all = Vec::new();
         let mut after = None;
         loop {
-            let page = page_of(self.read(read(PageRequest { after, ..PageRequest::default() }))?)?;
+            let request = read(PageRequest { after, ..PageRequest::default() });
+            let reply = self.read(request)?;
+            let page = page_of(reply)?;
             all.extend(page.items);
             after = page.next;
             if after.is_none() {

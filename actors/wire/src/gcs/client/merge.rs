@@ -32,8 +32,8 @@ pub(super) fn merge(whole: &Whole, replies: Vec<Reply>) -> Result<Reply, GcsErro
     };
     match read {
         Read::KeyValue(KeyValueRead::List { namespace, page, .. }) => {
-            let row = |key: &Bytes| keys::scoped(namespace, key);
-            Ok(Reply::Keys(merge_pages(pages(replies, "keys", keys_of)?, page, row)))
+            let pages = pages(replies, "keys", keys_of)?;
+            Ok(Reply::Keys(merge_pages(pages, page, |key| keys::scoped(namespace, key))))
         }
         Read::Function(FunctionRead::List(page)) => {
             let pages = pages(replies, "functions", functions_of)?;
@@ -109,7 +109,8 @@ fn in_place<T>(places: &[Vec<usize>], parts: Vec<Vec<T>>) -> Option<Vec<T>> {
             return None;
         }
         for (place, answer) in places.iter().zip(part) {
-            *whole.get_mut(*place)? = Some(answer);
+            let slot = whole.get_mut(*place)?;
+            *slot = Some(answer);
         }
     }
     whole.into_iter().collect()
@@ -121,13 +122,23 @@ pub(super) fn merge_pages<T>(pages: Vec<Page<T>>, asked: &PageRequest, row: impl
     let mut rows: Vec<(Bytes, T)> =
         pages.into_iter().flat_map(|page| page.items).map(|item| (row(&item), item)).collect();
     rows.order_by(|(one, _), (other, _)| one.cmp(other));
-    let within = horizon.as_ref().map_or(rows.len(), |last| rows.partition_point(|(key, _)| key <= last));
-    let mut len = within.min(asked.limit.max(1) as usize);
-    while len > 0 && len < within && rows[len].0 == rows[len - 1].0 {
+    let within_horizon = match &horizon {
+        Some(last) => rows.partition_point(|(key, _)| key <= last),
+        None => rows.len(),
+    };
+    let key_at = |index: usize| &rows[index].0;
+    let mut len = within_horizon.min(asked.limit.max(1) as usize);
+    while len > 0 && len < within_horizon && key_at(len) == key_at(len - 1) {
         len += 1;
     }
-    let more = horizon.is_some() || len < rows.len();
-    let next = if more { rows.get(len.wrapping_sub(1)).map(|(key, _)| key.clone()).or(horizon) } else { None };
+    let has_more = horizon.is_some() || len < rows.len();
+    let next = if !has_more {
+        None
+    } else if len == 0 {
+        horizon
+    } else {
+        Some(key_at(len - 1).clone())
+    };
     rows.truncate(len);
     Page { items: rows.into_iter().map(|(_, item)| item).collect(), next }
 }

@@ -133,7 +133,10 @@ pub(crate) fn addressed(effect: Effect, judge: Option<&ClientId>) -> Option<(Cli
             (client, AnswerFrame::SubscriptionRefused { subscription, max })
         }
         Effect::Notify { client, subscription, change, .. } => (client, AnswerFrame::Change { subscription, change }),
-        Effect::LeaseExpired { node, lease_until } => (*judge?, AnswerFrame::LeaseExpired { node, lease_until }),
+        Effect::LeaseExpired { node, lease_until } => {
+            let judge = judge?;
+            (*judge, AnswerFrame::LeaseExpired { node, lease_until })
+        }
         other => {
             actinic_actors_base::log!(error, effect = ?other, "unknown effect of a shard");
             return None;

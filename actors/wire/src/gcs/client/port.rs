@@ -192,7 +192,8 @@ impl GcsPort {
     /// Calls `on_change` for each later change that matches `filter`, in order. The callback runs on the client's thread and must
     /// not block. A request to the control store from there fails with [`GcsError::Callback`].
     pub fn subscribe(&self, filter: Filter, on_change: impl Fn(Change) + Send + Sync + 'static) -> SubscriptionId {
-        let subscription = SubscriptionId(self.next_subscription.fetch_add(1, Ordering::Relaxed) + 1);
+        let earlier = self.next_subscription.fetch_add(1, Ordering::Relaxed);
+        let subscription = SubscriptionId(earlier + 1);
         self.push(GcsEvent::Subscribe(subscription, filter, Arc::new(on_change)));
         subscription
     }

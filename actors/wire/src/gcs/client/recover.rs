@@ -57,12 +57,14 @@ struct PreviousRun<S> {
 
 impl<S: Store> PreviousRun<S> {
     fn ask(&mut self, what: impl Into<actinic_gcs::shard::Request>) -> Result<Reply, FolderError> {
-        Ok(self.store.ask(self.now, what)??)
+        let outcome = self.store.ask(self.now, what)?;
+        Ok(outcome?)
     }
 
     fn ask_all(&mut self, writes: Vec<Write>) -> Result<Vec<Reply>, FolderError> {
-        let replies = self.store.ask_all(self.now, writes)?;
-        Ok(replies.into_iter().collect::<Result<_, _>>()?)
+        let outcomes = self.store.ask_all(self.now, writes)?;
+        let replies: Result<Vec<Reply>, _> = outcomes.into_iter().collect();
+        Ok(replies?)
     }
 
     /// All items of a listing.
@@ -75,7 +77,8 @@ impl<S: Store> PreviousRun<S> {
         let mut after: Option<Bytes> = None;
         loop {
             let asked = list(PageRequest { after, ..PageRequest::default() });
-            let page = page_of(self.ask(asked)?).ok_or(FolderError::Unexpected)?;
+            let reply = self.ask(asked)?;
+            let page = page_of(reply).ok_or(FolderError::Unexpected)?;
             items.extend(page.items);
             after = page.next;
             if after.is_none() {
@@ -132,9 +135,15 @@ impl<S: Store> PreviousRun<S> {
         let mut with_history: Vec<ActorId> = old.iter().map(|actor| actor.spec.id).collect();
         while !with_history.is_empty() {
             // Each of these writes drops a limited number of calls.
-            let heads = self.ask_all(with_history.iter().map(|actor| HistoryWrite::Drop(*actor).into()).collect())?;
-            let mut heads = heads.into_iter();
-            with_history.retain(|_| matches!(heads.next(), Some(Reply::CallLogHead(head)) if head.first < head.next));
+            let drops = with_history.iter().map(|actor| HistoryWrite::Drop(*actor).into()).collect();
+            let replies = self.ask_all(drops)?;
+            for (actor, reply) in std::mem::take(&mut with_history).into_iter().zip(replies) {
+                if let Reply::CallLogHead(head) = reply
+                    && head.first < head.next
+                {
+                    with_history.push(actor);
+                }
+            }
         }
         Ok(())
     }
@@ -164,7 +173,8 @@ impl<S: Store> PreviousRun<S> {
 pub fn close_previous_run<S: Store>(store: S, client: ClientId) -> Result<JobId, FolderError> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = Millis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
-    let mut previous_run = PreviousRun { store: SingleReplica::open(store, client, ShardLimits::default())?, now };
+    let store = SingleReplica::open(store, client, ShardLimits::default())?;
+    let mut previous_run = PreviousRun { store, now };
     previous_run.close()?;
     match previous_run.ask(JobWrite::NextId)? {
         Reply::JobId(job) => Ok(job),

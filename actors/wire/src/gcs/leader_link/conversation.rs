@@ -53,14 +53,15 @@ pub(super) async fn converse(
                 Err(error) => return error,
             };
             let mut frames = Vec::with_capacity(bodies.len());
-            let mut bodies = bodies.into_iter().filter(|body| !body.is_empty());
-            let decoded = bodies.try_for_each(|body| decode_answer(&body).map(|frame| frames.push(frame)));
-            match (decoded, link.upgrade()) {
-                // Waits until the link has handled the frames.
-                (Ok(()), Some(link)) => drop(link.send(ReceivedFrames { attempt, frames }).await),
-                (Ok(()), None) => return ReadError::Io(ErrorKind::ConnectionAborted.into()),
-                (Err(error), _) => return error.into(),
+            for body in bodies.into_iter().filter(|body| !body.is_empty()) {
+                match decode_answer(&body) {
+                    Ok(frame) => frames.push(frame),
+                    Err(error) => return error.into(),
+                }
             }
+            let Some(link) = link.upgrade() else { return ReadError::Io(ErrorKind::ConnectionAborted.into()) };
+            // Waits until the link has handled the frames.
+            let _ = link.send(ReceivedFrames { attempt, frames }).await;
         }
     };
     let ended = tokio::select! {

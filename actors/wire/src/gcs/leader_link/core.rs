@@ -129,13 +129,20 @@ impl LinkCore {
         let Some(demand) = &mut self.demand else { return };
         demand.used_at = now;
         if self.leader.is_none() && self.search.is_none() {
-            self.search.insert(Search::from(demand.place)).on_time(now, &mut self.book, effects);
+            let search = self.search.insert(Search::from(demand.place));
+            search.on_time(now, &mut self.book, effects);
         }
-        self.demand.take_if(|_| frames.iter().any(|frame| matches!(frame, Frame::Subscribe { .. })));
+        let subscribes = frames.iter().any(|frame| matches!(frame, Frame::Subscribe { .. }));
+        if subscribes {
+            self.demand = None;
+        }
     }
 
     fn sleep_if_idle(&mut self, now: Millis, effects: &mut Vec<LinkEffect>) {
-        let Some(demand) = self.demand.as_mut().filter(|demand| now.since(demand.used_at) >= IDLE_MS) else { return };
+        let Some(demand) = &mut self.demand else { return };
+        if now.since(demand.used_at) < IDLE_MS {
+            return;
+        }
         demand.used_at = now;
         if let Some(leader) = self.leader.take_if(|leader| leader.has_answered_all()) {
             demand.place = leader.place;
@@ -147,9 +154,9 @@ impl LinkCore {
     /// The latest time for the next call of [`LinkCore::on_time`].
     pub(super) fn deadline(&self) -> Millis {
         let leader = self.leader.as_ref().map(Leader::deadline);
-        let both = leader.into_iter().chain(self.search.as_ref().map(Search::deadline));
+        let search = self.search.as_ref().map(Search::deadline);
         let idle = self.demand.as_ref().map(|demand| demand.used_at.after(IDLE_MS));
-        both.chain(idle).min().expect("invariant: only a link on demand is dormant")
+        [leader, search, idle].into_iter().flatten().min().expect("invariant: only a link on demand is dormant")
     }
 
     /// The client sends frames to the shard.
@@ -157,7 +164,8 @@ impl LinkCore {
         self.on_use(now, &frames, effects);
         if let Some(leader) = &mut self.leader {
             leader.on_sent(now, &frames);
-            return effects.push(LinkEffect::Send { attempt: leader.attempt, frames });
+            effects.push(LinkEffect::Send { attempt: leader.attempt, frames });
+            return;
         }
         if self.stale {
             // The client will repeat them.
@@ -186,7 +194,9 @@ impl LinkCore {
         addresses: Vec<String>,
         effects: &mut Vec<LinkEffect>,
     ) {
-        if self.search.as_mut().is_some_and(|search| search.on_connected(now, attempt, effects)) {
+        let Some(search) = &mut self.search else { return };
+        let is_of_search = search.on_connected(now, attempt, effects);
+        if is_of_search {
             self.on_addresses(addresses);
         }
     }
@@ -195,7 +205,9 @@ impl LinkCore {
     pub(super) fn on_failed(&mut self, now: Millis, attempt: u64, effects: &mut Vec<LinkEffect>) {
         if self.leads(attempt) {
             self.lose(now, None, effects);
-        } else if let Some(search) = self.search.as_mut().filter(|search| search.tries(attempt)) {
+        } else if let Some(search) = &mut self.search
+            && search.tries(attempt)
+        {
             search.go_on(now, None, &mut self.book, effects);
         }
     }
@@ -208,17 +220,22 @@ impl LinkCore {
         frames: Vec<AnswerFrame>,
         effects: &mut Vec<LinkEffect>,
     ) {
-        if let Some(leader) = self.leader.as_mut().filter(|leader| leader.attempt == attempt) {
+        if let Some(leader) = &mut self.leader
+            && leader.attempt == attempt
+        {
             leader.on_received(now);
             self.call_off(effects);
         } else if !self.search.as_ref().is_some_and(|search| search.tries(attempt)) {
             return;
         }
         let mut deliver = Vec::with_capacity(frames.len());
-        // Set if the link must use another replica, with its address if known.
-        let mut elsewhere: Option<Option<String>> = None;
+        let mut needs_other_replica = false;
+        // The address of the leader, if this replica has named it.
+        let mut tip = None;
         for frame in frames {
-            if let (AnswerFrame::Reply { request, .. }, Some(leader)) = (&frame, &mut self.leader) {
+            if let AnswerFrame::Reply { request, .. } = &frame
+                && let Some(leader) = &mut self.leader
+            {
                 leader.on_answered(*request);
             }
             match frame {
@@ -226,14 +243,17 @@ impl LinkCore {
                 AnswerFrame::Reply { request: PROBE, outcome: Ok(_) | Err(RequestError::Busy) } => {
                     self.lead(now, attempt, effects);
                 }
-                AnswerFrame::Reply { request: PROBE, .. } => elsewhere = Some(elsewhere.flatten()),
-                AnswerFrame::Reply { outcome: Err(RequestError::NotLeader { .. }), .. } => {
-                    elsewhere = Some(elsewhere.flatten());
-                }
+                AnswerFrame::Reply { request: PROBE, .. } => needs_other_replica = true,
+                AnswerFrame::Reply { outcome: Err(RequestError::NotLeader { .. }), .. } => needs_other_replica = true,
                 // The client repeats the request later.
                 AnswerFrame::Reply { outcome: Err(RequestError::Busy), .. } => {}
                 AnswerFrame::Members(addresses) => self.on_addresses(addresses),
-                AnswerFrame::NotLeader { leader } => elsewhere = Some(leader.or(elsewhere.flatten())),
+                AnswerFrame::NotLeader { leader } => {
+                    needs_other_replica = true;
+                    if leader.is_some() {
+                        tip = leader;
+                    }
+                }
                 // Irrelevant if the replica is not the leader.
                 AnswerFrame::Reopened if !self.leads(attempt) => {}
                 frame => deliver.push(frame),
@@ -242,7 +262,7 @@ impl LinkCore {
         if !deliver.is_empty() {
             effects.push(LinkEffect::Deliver(deliver));
         }
-        if let Some(tip) = elsewhere {
+        if needs_other_replica {
             let tip = tip.and_then(|address| self.place_of(address));
             if self.leads(attempt) {
                 self.lose(now, tip, effects);
@@ -289,7 +309,8 @@ impl LinkCore {
         effects.push(LinkEffect::Found(self.book.addresses.address(place)));
         let mut leader = Leader::new(attempt, place, now);
         let frames = std::mem::take(&mut self.held);
-        if std::mem::take(&mut self.stale) {
+        if self.stale {
+            self.stale = false;
             effects.push(LinkEffect::Deliver(vec![AnswerFrame::Reopened]));
         } else if !frames.is_empty() {
             leader.on_sent(now, &frames);
@@ -318,7 +339,7 @@ impl LinkCore {
     fn place_of(&mut self, address: String) -> Option<usize> {
         let used = [self.leader.as_ref().map(|leader| leader.place), self.search.as_ref().map(Search::place)];
         let (place, replaced) = self.book.addresses.place_of(address, used)?;
-        if let (true, Some(search)) = (replaced, &mut self.search) {
+        if replaced && let Some(search) = &mut self.search {
             search.forget(place);
         }
         Some(place)

@@ -57,23 +57,25 @@ impl Watches {
     /// Removes a subscription. Returns the frames to send.
     pub(super) fn end(&mut self, subscription: SubscriptionId) -> Vec<(usize, Frame)> {
         let Some(Watch { lines, .. }) = self.all.remove(&subscription) else { return Vec::new() };
-        let end = |(shard, line): (usize, WatchCursor)| {
+        let mut frames = Vec::with_capacity(lines.len());
+        for (shard, line) in lines {
             self.numbers.remove(&line.number);
-            (shard, Frame::Unsubscribe(line.number))
-        };
-        lines.into_iter().map(end).collect()
+            frames.push((shard, Frame::Unsubscribe(line.number)));
+        }
+        frames
     }
 
     /// A shard was reopened and has no subscriptions. Returns the frames to send.
     pub(super) fn renew(&mut self, shard: usize) -> Vec<Frame> {
-        let at_shard = |(id, watch): (&SubscriptionId, &Watch)| watch.lines.contains_key(&shard).then_some(*id);
-        let renewed: Vec<SubscriptionId> = self.all.iter().filter_map(at_shard).collect();
+        let at_shard = self.all.iter().filter(|(_, watch)| watch.lines.contains_key(&shard));
+        let renewed: Vec<SubscriptionId> = at_shard.map(|(id, _)| *id).collect();
         let mut frames = Vec::with_capacity(renewed.len());
         for subscription in renewed {
             let fresh = self.number(subscription, shard);
             let Some(watch) = self.all.get_mut(&subscription) else { continue };
             let Some(line) = watch.lines.get_mut(&shard) else { continue };
-            self.numbers.remove(&std::mem::replace(&mut line.number, fresh));
+            self.numbers.remove(&line.number);
+            line.number = fresh;
             frames.push(Frame::Subscribe { subscription: fresh, filter: watch.filter.clone(), from: line.seen });
         }
         frames
@@ -82,7 +84,9 @@ impl Watches {
     /// A shard has sent all changes up to `sequence` for this number. Returns the subscription, unless the number is outdated.
     pub(super) fn received(&mut self, shard: usize, number: SubscriptionId, sequence: u64) -> Option<SubscriptionId> {
         let subscription = self.subscription_of(shard, number)?;
-        self.all.get_mut(&subscription)?.lines.get_mut(&shard)?.seen = Some(sequence);
+        let watch = self.all.get_mut(&subscription)?;
+        let line = watch.lines.get_mut(&shard)?;
+        line.seen = Some(sequence);
         Some(subscription)
     }
 

@@ -39,8 +39,11 @@ impl KnownAddresses {
             self.all.push(address);
             return Some((self.all.len() - 1, false));
         }
-        let learned = (self.given..self.all.len()).filter(|place| !used.contains(&Some(*place)));
-        let oldest = learned.min_by_key(|place| (*place < self.replaced, *place))?;
+        let replaceable = (self.given..self.all.len()).filter(|place| !used.contains(&Some(*place)));
+        let oldest = replaceable.min_by_key(|place| {
+            let is_lately_replaced = *place < self.replaced;
+            (is_lately_replaced, *place)
+        })?;
         self.replaced = oldest + 1;
         self.all[oldest] = address;
         Some((oldest, true))

@@ -62,7 +62,10 @@ impl Leader {
         match self.doubt {
             Doubt::No if self.unanswered.is_empty() => after(self.quiet_since, PING_IDLE_MS),
             Doubt::No => after(self.quiet_since, PING_WAITING_MS),
-            Doubt::Pinged(at) => after(at, ASK_OTHERS_MS << self.calm_at.since(at).div_ceil(CALM_MS)),
+            Doubt::Pinged(at) => {
+                let doublings = self.calm_at.since(at).div_ceil(CALM_MS);
+                after(at, ASK_OTHERS_MS << doublings)
+            }
             Doubt::Silent(at) => after(at, SILENCE_MS_MAX),
         }
     }
@@ -101,7 +104,9 @@ impl Leader {
     /// Something has arrived.
     pub(super) fn on_received(&mut self, now: Millis) {
         if matches!(self.doubt, Doubt::Silent(_)) {
-            self.calm_at = self.calm_at.max(now).after(CALM_MS).min(now.after(DOUBLINGS_MAX * CALM_MS));
+            let with_another_doubling = self.calm_at.max(now).after(CALM_MS);
+            let latest = now.after(DOUBLINGS_MAX * CALM_MS);
+            self.calm_at = with_another_doubling.min(latest);
         }
         self.quiet_since = now;
         self.doubt = Doubt::No;

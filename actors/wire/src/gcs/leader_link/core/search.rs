@@ -56,7 +56,9 @@ impl Book {
         let full = if rounds < SHORT_PAUSES { PAUSE_MS_MIN } else { usual };
         // Knuth's multiplier and increment for 64 bits (TAOCP volume 2, section 3.3.4).
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        full - (self.seed >> 33) % (full / 2 + 1)
+        let random = self.seed >> 33;
+        let jitter = random % (full / 2 + 1);
+        full - jitter
     }
 }
 
@@ -154,19 +156,27 @@ impl Search {
         self.hang_up(effects);
         let all = book.addresses.len();
         let tip = tip.filter(|tip| *tip != self.at && Some(*tip) != self.beside);
-        if let Some(tip) = tip.filter(|_| self.tips < all) {
+        if let Some(tip) = tip
+            && self.tips < all
+        {
             self.tips += 1;
-            return self.connect(now, tip, book, effects);
+            self.connect(now, tip, book, effects);
+            return;
         }
         let at = self.at;
         let beside = self.beside;
         let mut others = (1..=all).map(|step| (at + step) % all).filter(|place| Some(*place) != beside);
         if let Some(next) = others.clone().find(|place| !self.tried.contains(place)) {
-            return self.connect(now, next, book, effects);
+            self.connect(now, next, book, effects);
+            return;
         }
         let until = Millis(now.0 + book.pause(self.rounds));
         self.rounds += 1;
-        self.state = State::Waiting { until, then: tip.or_else(|| others.next()).unwrap_or(at) };
+        let then = match tip {
+            Some(tip) => tip,
+            None => others.next().unwrap_or(at),
+        };
+        self.state = State::Waiting { until, then };
         if beside.is_none() {
             effects.push(LinkEffect::NoLeader);
         }
