@@ -18,11 +18,16 @@ struct Total {
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let _rt = Runtime::init()?;
     let folder = tempfile::tempdir()?;
-    let place = std::env::args().nth(1).map_or_else(|| folder.path().join("squares"), Into::into);
+    let place = match std::env::args().nth(1) {
+        Some(argument) => argument.into(),
+        None => folder.path().join("squares"),
+    };
     let rows = Vec::from_iter((1..=1_000).map(|number| Row { square: number * number }));
-    let written = Dataset::from_rows(&rows)?.repartition(4).write_parquet(&place)?;
+    let squares = Dataset::from_rows(&rows)?;
+    let written = squares.repartition(4).write_parquet(&place)?;
     for total in Dataset::read_parquet(&place).aggregate([Aggregate::sum("square")]).rows::<Total>()? {
-        println!("{} squares in {} add up to {}", written.rows, place.display(), total?.sum_square);
+        let total = total?;
+        println!("{} squares in {} add up to {}", written.rows, place.display(), total.sum_square);
     }
     Ok(())
 }

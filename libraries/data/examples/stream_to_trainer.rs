@@ -20,11 +20,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let pixels = (0..64).map(|at| Arc::new(Float32Array::from(train.features().column(at).to_vec())) as ArrayRef);
     let labels = Arc::new(UInt8Array::from(train.labels().to_vec())) as ArrayRef;
     let table = RecordBatch::try_from_iter(names.iter().zip(pixels.chain([labels])))?;
-    Dataset::from_blocks([rt.put(table.into())?]).write_parquet(folder.path())?;
+    let block = rt.put(table.into())?;
+    Dataset::from_blocks([block]).write_parquet(folder.path())?;
 
     let digits = Dataset::read_parquet(folder.path()).block_bytes(200 << 10);
     let counts = digits.clone().group_by(["label"], [Aggregate::count()]).filter(col("count").gt(100));
-    println!("{} digits have over 100 images", counts.count()?);
+    let frequent = counts.count()?;
+    println!("{frequent} digits have over 100 images");
 
     let network = Mlp::new(64, &[32], 10, Activation::Relu);
     let mut parameters = network.initialize(1.0, &mut fastrand::Rng::with_seed(0));
@@ -47,13 +49,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             adam.step(&mut parameters, &gradient, 0.01);
         }
         let scores = network.forward(&parameters, test.features());
-        let right = scores
-            .output()
-            .rows()
-            .into_iter()
-            .zip(test.labels())
-            .filter(|(row, label)| argmax(row) == usize::from(**label));
-        println!("epoch {epoch}: {:.0} % right", 100.0 * right.count() as f64 / test.len() as f64);
+        let guesses = scores.output().rows().into_iter().map(argmax);
+        let right = guesses.zip(test.labels()).filter(|(guess, label)| *guess == usize::from(**label)).count();
+        println!("epoch {epoch}: {:.0} % right", 100.0 * right as f64 / test.len() as f64);
     }
     Ok(())
 }

@@ -49,17 +49,22 @@ impl Batches {
         self.blocks.keep_busy()?;
         let mut rows: usize = self.pending.iter().map(Table::num_rows).sum();
         while rows < self.rows {
-            let Some(table) = self.blocks.next_table().transpose()? else { break };
+            let Some(table) = self.blocks.next_table() else { break };
+            let table = table?;
             rows += table.num_rows();
             if table.num_rows() > 0 {
-                self.pending.push_back(self.widening.fit(table)?);
+                let fitted = self.widening.fit(table)?;
+                self.pending.push_back(fitted);
             }
         }
         let Some(last) = self.pending.pop_back() else { return Ok(None) };
-        let over = rows.saturating_sub(self.rows);
-        self.pending.push_back(last.slice(0, last.num_rows() - over));
+        let surplus = rows.saturating_sub(self.rows);
+        let used = last.num_rows() - surplus;
+        self.pending.push_back(last.slice(0, used));
         let batch = concat(&std::mem::take(&mut self.pending))?;
-        self.pending.extend((over > 0).then(|| last.slice(last.num_rows() - over, over)));
+        if surplus > 0 {
+            self.pending.push_back(last.slice(used, surplus));
+        }
         self.check_schema(&batch)?;
         Ok(Some(batch.into()))
     }
@@ -89,8 +94,10 @@ fn numbers(values: &ArrayRef, name: &str) -> Result<(Vec<f32>, usize)> {
         if lists.null_count() > 0 || lists.offsets().lengths().any(|length| length != width) {
             return Err(invalid("has a null or lists of different lengths, and a tensor needs one length".to_owned()));
         }
-        let (all, inner) = numbers(&lists.values().slice(lists.offsets()[0] as usize, width * lists.len()), name)?;
-        return Ok((all, width * inner));
+        let start = lists.offsets()[0] as usize;
+        let items = lists.values().slice(start, width * lists.len());
+        let (all, item_width) = numbers(&items, name)?;
+        return Ok((all, width * item_width));
     }
     if !of.is_numeric() && !of.is_null() && *of != DataType::Boolean {
         return Err(invalid(format!("has the type {of}, and a tensor needs numbers")));
@@ -106,12 +113,19 @@ fn numbers(values: &ArrayRef, name: &str) -> Result<(Vec<f32>, usize)> {
 pub fn to_tensor(batch: &RecordBatch, columns: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Tensor<f32>> {
     let table: &Table = batch;
     let names = crate::owned(columns);
-    let columns = names.iter().map(|name| numbers(&column(table, name)?, name)).collect::<Result<Vec<_>>>()?;
-    let shape = [table.num_rows(), columns.iter().map(|(_, width)| width).sum()];
-    let mut values = Vec::with_capacity(shape[0] * shape[1]);
+    let mut columns = Vec::new();
+    for name in &names {
+        let values = column(table, name)?;
+        let converted = numbers(&values, name)?;
+        columns.push(converted);
+    }
+    let row_width: usize = columns.iter().map(|(_, width)| width).sum();
+    let shape = [table.num_rows(), row_width];
+    let mut values = Vec::with_capacity(table.num_rows() * row_width);
     for row in 0..table.num_rows() {
         for (all, width) in &columns {
-            values.extend_from_slice(&all[row * width..][..*width]);
+            let start = row * width;
+            values.extend_from_slice(&all[start..start + width]);
         }
     }
     Tensor::from_vec(shape, values).map_err(|error| Error::Invalid(error.to_string()))

@@ -51,7 +51,7 @@ pub(crate) fn apply(op: &Op, table: &Table, right: &Table) -> Result<Table> {
     }
     let result = match op {
         Op::Select(names) => op.apply(&completed(table, names), right)?,
-        // These can give rows.
+        // A join or an aggregation can give rows even for a blank block.
         Op::Join(keys, _) | Op::JoinPart(keys, ..) => op.apply(&completed(table, keys), &completed(right, keys))?,
         Op::Reduce(keys, reductions) => {
             let reduced = reductions.iter().filter_map(|reduction| reduction.column.clone());

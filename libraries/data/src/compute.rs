@@ -72,13 +72,13 @@ pub(crate) fn session(memory_bytes: Option<usize>) -> SessionState {
     planners.insert(0, Arc::new(times::ScaledIntervals));
     let mut rules = Analyzer::new().rules;
     let coercion = rules.iter().position(|rule| rule.name() == "type_coercion");
-    rules.insert(coercion.expect("invariant: DataFusion has this rule"), Arc::new(numbers::NumberRules));
+    let coercion = coercion.expect("invariant: DataFusion has this rule");
+    rules.insert(coercion, Arc::new(numbers::NumberRules));
+    let environment = memory.build_arc().expect("invariant: an environment without a disk needs nothing that can fail");
     SessionStateBuilder::new()
         .with_analyzer_rules(rules)
         .with_config(config)
-        .with_runtime_env(
-            memory.build_arc().expect("invariant: an environment without a disk needs nothing that can fail"),
-        )
+        .with_runtime_env(environment)
         .with_expr_planners(planners)
         .with_type_planner(Arc::new(times::ZonedTimes))
         .with_scalar_functions(functions)
@@ -111,7 +111,8 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 fn source(table: &Table) -> Result<Arc<dyn ExecutionPlan>> {
-    Ok(computed(MemorySourceConfig::try_new_exec(&[vec![table.clone()]], table.schema(), None))?)
+    let source = computed(MemorySourceConfig::try_new_exec(&[vec![table.clone()]], table.schema(), None))?;
+    Ok(source)
 }
 
 fn run(plan: Arc<dyn ExecutionPlan>) -> Result<Table> {
@@ -130,5 +131,6 @@ pub(crate) fn run_encoded(plan: &[u8], table: &Table) -> Result<Table> {
     let with_source = |node: Arc<dyn ExecutionPlan>| {
         Ok(if node.children().is_empty() { Transformed::yes(source.clone()) } else { Transformed::no(node) })
     };
-    run(computed(plan.transform_up(with_source).data())?)
+    let plan = computed(plan.transform_up(with_source).data())?;
+    run(plan)
 }

@@ -109,8 +109,8 @@ impl Dataset {
     }
 
     fn mapped(mut self, map: Map) -> Self {
-        self.stages
-            .push(Stage::Map(Function { start: Arc::new(move |_| Ok(map.clone())), batching: Batching::default() }));
+        let start = Arc::new(move |_: &Keepers| Ok(map.clone()));
+        self.stages.push(Stage::Map(Function { start, batching: Batching::default() }));
         self
     }
 
@@ -138,7 +138,12 @@ impl Dataset {
             Source::Join(sides, ..) | Source::Union(sides) => sides.iter().collect(),
             Source::Sql(query) => query.tables().collect(),
         };
-        Ok(inner.into_iter().map(Self::locations).collect::<Result<Vec<_>>>()?.concat())
+        let mut locations = Vec::new();
+        for dataset in inner {
+            let own = dataset.locations()?;
+            locations.extend(own);
+        }
+        Ok(locations)
     }
 
     /// Reads files in any format, with the options of [`Files`].
@@ -159,7 +164,11 @@ impl Dataset {
     /// Reads CSV with a given delimiter, header or schema. [`Dataset::read`] takes these options and more.
     #[deprecated(note = "use `Dataset::read` with `Files::csv`")]
     pub fn read_csv_with(path: impl AsRef<Path>, CsvOptions { delimiter, has_header, schema }: CsvOptions) -> Self {
-        Self::read(schema.into_iter().fold(Files::csv(path).delimiter(delimiter).header(has_header), Files::schema))
+        let mut files = Files::csv(path).delimiter(delimiter).header(has_header);
+        if let Some(schema) = schema {
+            files = files.schema(schema);
+        }
+        Self::read(files)
     }
 
     /// Reads [one JSON object from each line](Files::json_lines) of a file, a folder, a pattern or a URL.
@@ -196,14 +205,11 @@ impl Dataset {
             .sequence_as_large_list(false)
             .enums_without_data_as_strings(true);
         let fields = Vec::<FieldRef>::from_samples(rows, options).map_err(invalid)?;
-        let table = unpack(&serde_arrow::to_record_batch(&fields, &rows).map_err(invalid)?)?;
+        let table = serde_arrow::to_record_batch(&fields, &rows).map_err(invalid)?;
+        let table = unpack(&table)?;
         let empty = Some(Table::new_empty(table.schema()));
-        Ok(Self::of(Source::Blocks {
-            blocks: vec![actinic::put(table.into())?],
-            empty,
-            may_divide: true,
-            keepers: Keepers::default(),
-        }))
+        let block = actinic::put(table.into())?;
+        Ok(Self::of(Source::Blocks { blocks: vec![block], empty, may_divide: true, keepers: Keepers::default() }))
     }
 
     /// The intended size of a block of the whole pipeline, 1 KiB at least. The default is 16 MiB.
@@ -262,7 +268,8 @@ impl Dataset {
 
     /// Renames columns: `rename([("old", "new")])`.
     pub fn rename(self, names: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>) -> Self {
-        self.then(Op::Rename(names.into_iter().map(|(old, new)| (old.as_ref().into(), new.as_ref().into())).collect()))
+        let names = names.into_iter().map(|(old, new)| (old.as_ref().into(), new.as_ref().into())).collect();
+        self.then(Op::Rename(names))
     }
 
     /// Keeps the rows for which the condition is true, and not false or null.
@@ -308,8 +315,9 @@ impl Dataset {
         assert!(!actors.is_empty(), "map_batches_on needs an actor");
         self.limits.actors += actors.len();
         let handles = actors.clone();
+        let is_placed = move |at: usize| !handles[at].raw().waits_for_resources();
         self.mapped(Map {
-            actors: Some((actors.len(), Arc::new(move |at| !handles[at].raw().waits_for_resources()))),
+            actors: Some((actors.len(), Arc::new(is_placed))),
             call: Arc::new(move |at, block| map(&actors[at], block)),
             signature: String::new(),
         })
@@ -354,8 +362,11 @@ impl Dataset {
     /// For that, they compute a large join in full, and sort it.
     pub fn limit(mut self, rows: u64) -> Self {
         // Before a sort, each block keeps only its best `rows` rows: no other row can be among the first `rows` of the result.
-        if let (Source::Sort(all, keys), []) = (&*self.source, &self.stages[..]) {
-            let best = all.clone().then(Op::Sort(keys.clone(), Some(usize::try_from(rows).unwrap_or(usize::MAX))));
+        if self.stages.is_empty()
+            && let Source::Sort(all, keys) = &*self.source
+        {
+            let rows_max = usize::try_from(rows).unwrap_or(usize::MAX);
+            let best = all.clone().then(Op::Sort(keys.clone(), Some(rows_max)));
             self.source = Arc::new(Source::Sort(best, keys.clone()));
         }
         self.then(Op::Slice(0..rows)).within(|all| Source::Slice(all, 0..rows))
@@ -415,7 +426,8 @@ impl Dataset {
 
     /// Computes the aggregates of all rows, and gives them as one row.
     pub fn aggregate(self, aggregates: impl IntoIterator<Item = Aggregate>) -> Self {
-        self.group_by([""; 0], aggregates)
+        let no_keys: [&str; 0] = [];
+        self.group_by(no_keys, aggregates)
     }
 
     /// Combines each row with the rows of `right` that have equal keys, in any order. A null key matches nothing. A right column with the
@@ -436,6 +448,8 @@ impl Dataset {
         kind: JoinKind,
     ) -> Self {
         let keys: Vec<_> = keys.into_iter().collect();
-        self.join(right.rename(keys.iter().map(|(left, right)| (right, left))), keys.iter().map(|(left, _)| left), kind)
+        let renamed = right.rename(keys.iter().map(|(left_key, right_key)| (right_key, left_key)));
+        let left_keys = keys.iter().map(|(left_key, _)| left_key);
+        self.join(renamed, left_keys, kind)
     }
 }

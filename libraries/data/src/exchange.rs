@@ -67,12 +67,13 @@ fn runs(blocks: Vec<Block>, block_bytes: u64) -> Vec<Vec<Block>> {
     let mut bytes = 0;
     for block in blocks {
         bytes += block.stats.bytes;
-        match runs.last_mut().filter(|_| bytes <= block_bytes) {
-            Some(run) => run.push(block),
-            None => {
-                bytes = block.stats.bytes;
-                runs.push(vec![block]);
-            }
+        if bytes <= block_bytes
+            && let Some(run) = runs.last_mut()
+        {
+            run.push(block);
+        } else {
+            bytes = block.stats.bytes;
+            runs.push(vec![block]);
         }
     }
     runs
@@ -86,20 +87,24 @@ impl Exchange {
     /// The rows and the bytes that one task must have at once.
     fn indivisible(&self, partition: &Partition) -> (u64, u64) {
         let streams_left = matches!(self.purpose, Purpose::Join(_, kind) if !kind.keeps_right());
-        let sides = [if streams_left { &[] } else { &partition.blocks[..] }, &partition.right];
-        let of = |of: fn(&Stats) -> u64| sides.iter().map(|blocks| total(blocks, of)).sum();
-        (of(|stats| stats.rows), of(|stats| stats.bytes))
+        let left: &[Block] = if streams_left { &[] } else { &partition.blocks };
+        let rows = total(left, |stats| stats.rows) + total(&partition.right, |stats| stats.rows);
+        let bytes = total(left, |stats| stats.bytes) + total(&partition.right, |stats| stats.bytes);
+        (rows, bytes)
     }
 
     fn divide(&mut self, whole: Partition) -> Result<()> {
         let (rows, bytes) = self.indivisible(&whole);
         // A margin, since the parts differ in size.
-        let count = (bytes + bytes / 4).div_ceil(self.limits.block_bytes).clamp(2, FAN_OUT_MAX) as usize;
+        let bytes_with_margin = bytes + bytes / 4;
+        let count = bytes_with_margin.div_ceil(self.limits.block_bytes).clamp(2, FAN_OUT_MAX) as usize;
         let blocks = self.scatter(whole.blocks, whole.seed, count)?;
         let right = self.scatter(whole.right, whole.seed, count)?;
         for (number, (blocks, right)) in blocks.into_iter().zip(right).enumerate().rev() {
             let mut part = Partition { blocks, right, seed: derive(whole.seed, number), stalls: 0 };
-            if self.indivisible(&part).0 > rows - rows / 16 - 1 {
+            let (part_rows, _) = self.indivisible(&part);
+            let is_hardly_smaller = part_rows >= rows - rows / 16;
+            if is_hardly_smaller {
                 part.stalls = whole.stalls + 1;
             }
             self.partitions.push(part);
@@ -116,15 +121,19 @@ impl Exchange {
             Purpose::Sort(keys) => keys,
         };
         let rows: Vec<u64> = runs.iter().map(|run| total(run, |stats| stats.rows)).collect();
-        let firsts: Vec<u64> =
-            rows.iter().scan(0, |first, rows| Some(std::mem::replace(first, *first + rows))).collect();
-        // Each run with rows gives a key.
-        let step = |own: u64| (rows.iter().sum::<u64>() / (SAMPLES_PER_PART * count as u64)).min(own).max(1) as usize;
-        let sample = |((run, first), rows): ((&Vec<Block>, &u64), &u64)| {
+        let rows_per_sample = rows.iter().sum::<u64>() / (SAMPLES_PER_PART * count as u64);
+        let mut firsts = Vec::with_capacity(runs.len());
+        let mut samples = Vec::with_capacity(runs.len());
+        let mut first = 0;
+        for (run, run_rows) in runs.iter().zip(rows) {
+            // Each run with rows gives a key.
+            let step = rows_per_sample.min(run_rows).max(1) as usize;
             let options = sort_keys.options().num_cpus(self.limits.task_cpus());
-            options.remote(references(run.clone()), keys.clone(), *first, step(*rows))
-        };
-        let mut samples = actinic::get(runs.iter().zip(&firsts).zip(&rows).map(sample).collect::<Vec<_>>())?.concat();
+            samples.push(options.remote(references(run.clone()), keys.clone(), first, step));
+            firsts.push(first);
+            first += run_rows;
+        }
+        let mut samples = actinic::get(samples)?.concat();
         samples.sort();
         let bounds: Vec<_> = (1..count).filter_map(|part| samples.get(samples.len() * part / count).cloned()).collect();
         Ok(firsts.into_iter().map(|first| Rule::Range(keys.clone(), first, bounds.clone())).collect())
@@ -138,12 +147,15 @@ impl Exchange {
         let window =
             Window::new(self.limits.memory_bytes(&rt), self.limits.blocks_max(&rt), largest.map(|bytes| 5 * bytes));
         let mut progress = Progress::new(self.limits.shows_progress, Some(runs.len() as u64));
-        let mut runs = self.rules(&runs, seed, count)?.into_iter().zip(runs);
+        let rules = self.rules(&runs, seed, count)?;
+        let mut runs = rules.into_iter().zip(runs);
         let mut parts = vec![Vec::new(); count];
         let mut started: VecDeque<(Vec<BlockRef>, Vec<ObjectRef<Stats>>)> = VecDeque::new();
         let cpus = self.limits.task_cpus();
         loop {
-            while let Some((rule, run)) = window.may_start(started.len()).then(|| runs.next()).flatten() {
+            while window.may_start(started.len())
+                && let Some((rule, run)) = runs.next()
+            {
                 let pieces =
                     partition_rows.options().num_cpus(cpus).num_returns(count).remote(references(run), rule, count);
                 let stats = pieces.iter().map(|piece| measure_piece.options().num_cpus(cpus).remote(piece)).collect();
@@ -168,7 +180,9 @@ impl Exchange {
             let next = self.partitions.pop()?;
             let (rows, bytes) = self.indivisible(&next);
             let has_one_group = matches!(&self.purpose, Purpose::Group(Some(keys)) if keys.is_empty());
-            if bytes <= self.limits.block_bytes || rows <= 1 || next.stalls >= STALLS_MAX || has_one_group {
+            let fits_one_task = bytes <= self.limits.block_bytes;
+            let is_indivisible = rows <= 1 || next.stalls >= STALLS_MAX || has_one_group;
+            if fits_one_task || is_indivisible {
                 return Some(Ok(next));
             }
             if let Err(error) = self.divide(next) {
@@ -180,6 +194,7 @@ impl Exchange {
     /// One input for each partition. `last` gives its step, from the seed of the partition.
     pub(crate) fn inputs(mut self, last: impl Fn(u64) -> Op + Send + 'static) -> Inputs {
         let input = move |Partition { blocks, seed, .. }| Input::of(references(blocks)).then(Step::Op(last(seed)));
-        Box::new(std::iter::from_fn(move || Some(self.next_partition()?.map(&input))))
+        let partitions = std::iter::from_fn(move || self.next_partition());
+        Box::new(partitions.map(move |partition| partition.map(&input)))
     }
 }

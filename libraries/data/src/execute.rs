@@ -133,12 +133,15 @@ impl Blocks {
     fn fill(&mut self) {
         while self.failure.is_none() && self.window.may_start(self.chains.len()) {
             let Some(input) = self.inputs.next() else {
-                // Their steps keep the pools of Python alive.
+                // The steps of the old inputs would keep the pools of Python alive.
                 self.inputs = Box::new(std::iter::empty());
                 return;
             };
             match input {
-                Ok(input) => drop(self.chains.insert(self.next_index, Chain::start(Arc::new(input), 0, &self.shared))),
+                Ok(input) => {
+                    let chain = Chain::start(Arc::new(input), 0, &self.shared);
+                    self.chains.insert(self.next_index, chain);
+                }
                 Err(error) => self.failure = Some(error),
             }
             self.next_index += 1;
@@ -180,21 +183,21 @@ impl Blocks {
 
     /// Takes the results that have come, and submits what has waited for them. With `waits`, it first waits for one.
     fn advance(&mut self, waits: bool) -> Result<()> {
-        let awaited: Vec<_> =
-            self.chains.values().flat_map(Chain::awaited).chain(self.shared.pools.calls()).cloned().collect();
-        let timeout = self.shared.pools.lacks_actors().then_some(PLACEMENT_INTERVAL);
+        let of_chains = self.chains.values().filter_map(Chain::awaited);
+        let awaited: Vec<_> = of_chains.chain(self.shared.pools.calls()).cloned().collect();
+        let timeout = if self.shared.pools.lacks_actors() { Some(PLACEMENT_INTERVAL) } else { None };
         if waits && awaited.is_empty() {
             actinic::block_in_place(|| std::thread::sleep(PLACEMENT_INTERVAL));
         }
-        let is_ready = self.shared.rt.wait_any(&awaited, usize::from(waits), timeout)?;
+        let needed = if waits { 1 } else { 0 };
+        let is_ready = self.shared.rt.wait_any(&awaited, needed, timeout)?;
         let ready =
             awaited.iter().zip(is_ready).filter(|(_, is_ready)| *is_ready).map(|(stats, _)| stats.id()).collect();
         self.shared.pools.on_ready(&ready);
         for index in self.chains.keys().copied().collect::<Vec<_>>() {
-            let advanced = self.chains.get_mut(&index).map(|chain| chain.advance(&ready, &mut self.shared));
-            if let Some((Err(error), chain)) =
-                advanced.filter(Result::is_err).and_then(|of| Some((of, self.chains.remove(&index)?)))
-            {
+            let Some(chain) = self.chains.get_mut(&index) else { continue };
+            let Err(error) = chain.advance(&ready, &mut self.shared) else { continue };
+            if let Some(chain) = self.chains.remove(&index) {
                 self.on_error(index, chain, error);
             }
         }
@@ -211,6 +214,17 @@ impl Blocks {
         self.advance(false)
     }
 
+    /// Removes the first finished chain that the order permits. Returns it with the number of its input and its block.
+    fn take_finished(&mut self) -> Option<(u64, Block, Chain)> {
+        let candidates = if self.order == Order::OfInputs { 1 } else { usize::MAX };
+        let (index, block) = self.chains.iter().take(candidates).find_map(|(index, chain)| {
+            let block = chain.block()?;
+            Some((*index, block))
+        })?;
+        let chain = self.chains.remove(&index)?;
+        Some((index, block, chain))
+    }
+
     /// The next block with the number of its input, as `read` gives it.
     fn next_with<T>(&mut self, read: impl Fn(Block) -> Result<T, TaskError>) -> Option<Result<(u64, T)>> {
         let rt = self.shared.rt.clone();
@@ -220,10 +234,7 @@ impl Blocks {
             if self.chains.is_empty() {
                 return self.failure.take().map(Err);
             }
-            let candidates = if self.order == Order::OfInputs { 1 } else { usize::MAX };
-            let done = self.chains.iter().take(candidates).find_map(|(index, chain)| Some((*index, chain.block()?)));
-            let Some(((index, block), chain)) = done.and_then(|of| self.chains.remove(&of.0).map(|chain| (of, chain)))
-            else {
+            let Some((index, block, chain)) = self.take_finished() else {
                 if let Err(error) = self.advance(true) {
                     self.cancel();
                     return Some(Err(error));
@@ -232,7 +243,8 @@ impl Blocks {
             };
             match read(block) {
                 Ok(value) => {
-                    self.window.on_block(chain.finish());
+                    let footprint = chain.finish();
+                    self.window.on_block(footprint);
                     self.shared.progress.on_block();
                     // The next blocks run while the reader works.
                     self.fill();
@@ -245,7 +257,8 @@ impl Blocks {
 
     /// The rows of the next block, in this process.
     pub(crate) fn next_table(&mut self) -> Option<Result<Table>> {
-        Some(self.next_with(table_of)?.map(|(_, table)| table))
+        let next = self.next_with(table_of)?;
+        Some(next.map(|(_, table)| table))
     }
 
     /// All blocks in the order of their inputs, as `read` gives them.
@@ -256,14 +269,16 @@ impl Blocks {
 }
 
 pub(crate) fn table_of(block: Block) -> Result<Table, TaskError> {
-    Ok(block.batch.get()?.into_inner())
+    let batch = block.batch.get()?;
+    Ok(batch.into_inner())
 }
 
 impl Iterator for Blocks {
     type Item = Result<Block>;
 
     fn next(&mut self) -> Option<Result<Block>> {
-        Some(self.next_with(Ok)?.map(|(_, block)| block))
+        let next = self.next_with(Ok)?;
+        Some(next.map(|(_, block)| block))
     }
 }
 

@@ -67,12 +67,16 @@ pub fn lit(value: impl Into<Expr>) -> Expr {
 pub fn call(function: &str, arguments: impl IntoIterator<Item = Expr>) -> Expr {
     let arguments: Vec<Expr> = arguments.into_iter().collect();
     let count = arguments.len();
-    Expr(arguments.into_iter().flat_map(|argument| argument.0).collect()).then(Node::Call(function.to_owned(), count))
+    let operands = arguments.into_iter().flat_map(|Expr(nodes)| nodes).collect();
+    Expr(operands).then(Node::Call(function.to_owned(), count))
 }
 
 /// `then` where the condition is true, and `otherwise` where it is false or null.
 pub fn when(condition: Expr, then: impl Into<Expr>, otherwise: impl Into<Expr>) -> Expr {
-    Expr([condition.0, then.into().0, otherwise.into().0].concat()).then(Node::When)
+    let Expr(condition) = condition;
+    let Expr(then) = then.into();
+    let Expr(otherwise) = otherwise.into();
+    Expr([condition, then, otherwise].concat()).then(Node::When)
 }
 
 macro_rules! constants {

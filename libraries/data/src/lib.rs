@@ -29,6 +29,7 @@
 //! | `data_step_rows`, `data_step_blocks` | `pipeline`, `position`, `step` | what a step of a running pipeline has given |
 //! | `data_rows_total`, `data_blocks_total` | `step` | the same for all pipelines |
 #![deny(missing_docs)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod aggregate;

@@ -76,8 +76,8 @@ pub(crate) struct Manifest {
 }
 
 pub(crate) fn check_format(folder: &Location) -> Result<()> {
-    let mark = folder.join(FORMAT).read()?;
-    mark.map_or(Ok(()), |mark| FOLDER_FORMAT.check_mark(&mark).map_err(|error| folder.error(error)))
+    let Some(mark) = folder.join(FORMAT).read()? else { return Ok(()) };
+    FOLDER_FORMAT.check_mark(&mark).map_err(|error| folder.error(error))
 }
 
 impl Manifest {
@@ -90,8 +90,9 @@ impl Manifest {
     pub(crate) fn load(folder: &Location) -> Result<Option<(Self, Revision)>> {
         let file = folder.join(MANIFEST);
         let Some((content, revision)) = file.read_latest()? else { return Ok(None) };
-        let damaged = |error| file.error(format!("it is damaged ({error}); remove it to read the files as they are"));
-        Ok(Some((serde_json::from_slice(&content).map_err(damaged)?, revision)))
+        let manifest = serde_json::from_slice(&content)
+            .map_err(|error| file.error(format!("it is damaged ({error}); remove it to read the files as they are")))?;
+        Ok(Some((manifest, revision)))
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -117,9 +118,8 @@ impl Manifest {
 
     /// For a file that is not among [`Manifest::files`]: whether a write of this table has made it.
     pub(crate) fn has_made(&self, path: &str) -> bool {
-        Name::parse(path).is_some_and(|Name { prefix, .. }| {
-            self.has_id(prefix) || self.is_open(prefix) || self.discarded.contains(prefix)
-        })
+        let Some(Name { prefix, .. }) = Name::parse(path) else { return false };
+        self.has_id(prefix) || self.is_open(prefix) || self.discarded.contains(prefix)
     }
 
     /// For a file that is not among [`Manifest::files`]: whether a write of this table has made it and can no longer commit it.
@@ -157,7 +157,8 @@ impl Manifest {
             return own.prefix.clone();
         }
         let is_first = is_alone && self.commits.is_empty();
-        let prefix = Name::prefix(self.next_write, (!is_first).then_some(self.id));
+        let id = if is_first { None } else { Some(self.id) };
+        let prefix = Name::prefix(self.next_write, id);
         self.next_write += 1;
         self.discarded.remove(&prefix);
         self.open.push(OpenWrite { prefix: prefix.clone(), ..write });
@@ -172,8 +173,10 @@ impl Manifest {
     pub(crate) fn drop_partitions_of(&mut self, files: &[String]) {
         let partitions: BTreeSet<&str> = files.iter().filter_map(|file| parents(file).last()).collect();
         let is_replaced = |file: &mut String| parents(file).last().is_some_and(|folder| partitions.contains(folder));
-        let dropped: Vec<String> =
-            self.commits.iter_mut().flat_map(|commit| commit.files.extract_if(.., is_replaced)).collect();
+        let mut dropped: Vec<String> = Vec::new();
+        for commit in &mut self.commits {
+            dropped.extend(commit.files.extract_if(.., is_replaced));
+        }
         for name in dropped.iter().filter_map(|file| Name::parse(file)) {
             self.discard(name.prefix);
         }
@@ -182,14 +185,14 @@ impl Manifest {
     /// Replaces the open write with the same token by this commit. With `replaces`, the earlier commits become garbage.
     pub(crate) fn commit(&mut self, commit: Commit, replaces: bool) {
         self.open.retain(|write| write.token != commit.token);
-        let goes = |earlier: &mut Commit| replaces || (earlier.is_empty && earlier.files.len() <= commit.files.len());
-        let mut dropped: Vec<_> = self.commits.extract_if(.., goes).collect();
-        match commit.is_empty && !self.commits.is_empty() {
-            true => {
-                self.commits.push(Commit { files: Vec::new(), ..commit.clone() });
-                dropped.push(commit);
-            }
-            false => self.commits.push(commit),
+        let is_superseded =
+            |earlier: &mut Commit| replaces || (earlier.is_empty && earlier.files.len() <= commit.files.len());
+        let mut dropped: Vec<_> = self.commits.extract_if(.., is_superseded).collect();
+        if commit.is_empty && !self.commits.is_empty() {
+            self.commits.push(Commit { files: Vec::new(), ..commit.clone() });
+            dropped.push(commit);
+        } else {
+            self.commits.push(commit);
         }
         let names = dropped.iter().flat_map(|commit| &commit.files).filter_map(|file| Name::parse(file));
         for name in names {
@@ -200,7 +203,10 @@ impl Manifest {
     /// The files that are missing, as `exists` tells. First those of partitions that a person has removed as a whole, then the others.
     pub(crate) fn missing(&self, exists: impl Fn(&str) -> bool) -> (Vec<&str>, Vec<&str>) {
         let (present, missing): (Vec<_>, Vec<_>) = self.files().partition(|file| exists(file));
-        let present: BTreeSet<_> = present.into_iter().map(|file| parents(file).last()).chain([None]).collect();
-        missing.into_iter().partition(|file| !present.contains(&parents(file).last()))
+        let present_partitions: BTreeSet<_> = present.into_iter().filter_map(|file| parents(file).last()).collect();
+        missing.into_iter().partition(|file| match parents(file).last() {
+            Some(partition) => !present_partitions.contains(partition),
+            None => false,
+        })
     }
 }

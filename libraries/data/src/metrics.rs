@@ -11,7 +11,7 @@ static RUNNING: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
 struct StepMetrics {
     name: String,
-    /// Rows and blocks.
+    /// Like `totals`, it has the rows first, and then the blocks.
     levels: [Gauge; 2],
     totals: [Counter; 2],
 }
@@ -32,7 +32,11 @@ fn gauge(pipeline: usize, name: &str, help: &str) -> Gauge {
 impl PipelineMetrics {
     pub(crate) fn new(expected_blocks: Option<u64>) -> Self {
         let mut running = RUNNING.lock();
-        let number = (1..).find(|number| running.insert(*number)).unwrap_or(0);
+        let mut number = 1;
+        while running.contains(&number) {
+            number += 1;
+        }
+        running.insert(number);
         let metrics = Self {
             number,
             running: gauge(number, "data_pipeline_running", "1 while the pipeline runs."),
@@ -61,11 +65,12 @@ impl PipelineMetrics {
             ];
             self.steps.push(StepMetrics { name: step.to_owned(), levels, totals });
         }
-        let StepMetrics { levels, totals, .. } = &self.steps[at];
-        for ((level, total), amount) in levels.iter().zip(totals).zip([rows as f64, 1.0]) {
-            level.add(amount);
-            total.add(amount);
-        }
+        let StepMetrics { levels: [rows_level, blocks_level], totals: [rows_total, blocks_total], .. } =
+            &self.steps[at];
+        rows_level.add(rows as f64);
+        rows_total.add(rows as f64);
+        blocks_level.add(1.0);
+        blocks_total.add(1.0);
     }
 
     pub(crate) fn on_block(&self) {

@@ -43,12 +43,22 @@ pub(crate) enum Op {
     Plan(Bytes),
     /// As `Join`, but gives only the rows that `JoinRows` selects, and of those only part `index` of `count` equal parts.
     JoinPart(Vec<String>, JoinKind, JoinRows, (u64, u64)),
-    /// Arrow orders a NaN by its sign.
+    /// Makes each NaN positive, since Arrow orders a NaN by its sign.
     PositiveNans,
     /// Gives a [blank](crate::blank) block.
     Blank,
     /// Adds a column with this name that counts the rows from this number on.
     Number(String, u64),
+}
+
+/// The positions of these columns.
+fn positions(table: &Table, names: &[String]) -> Result<Vec<usize>> {
+    names.iter().map(|name| index_of(table.schema_ref(), name)).collect()
+}
+
+/// The name, and each shorter one that remains as the endings `_right` are removed.
+fn with_stems(name: String) -> impl Iterator<Item = String> {
+    std::iter::successors(Some(name), |name| name.strip_suffix("_right").map(str::to_owned))
 }
 
 impl Op {
@@ -62,20 +72,14 @@ impl Op {
             Self::WithColumn(name, value) => later.without(name).and(value.columns()),
             Self::Conform(empty) => Needed::only(empty.schema_ref().fields().iter().map(|field| field.name().clone())),
             Self::Reduce(keys, reductions) => {
-                Needed::only(keys.iter().chain(reductions.iter().flat_map(|reduction| &reduction.column)).cloned())
+                let inputs = reductions.iter().filter_map(|reduction| reduction.column.as_ref());
+                Needed::only(keys.iter().chain(inputs).cloned())
             }
-            Self::Join(keys, _) | Self::JoinPart(keys, ..) => {
+            Self::Join(keys, _) | Self::JoinPart(keys, ..) => match later {
                 // The name `x_right` depends on a column `x` on the left.
-                let with_stem = |name: String| {
-                    std::iter::successors(Some(name), |name| name.strip_suffix("_right").map(str::to_owned))
-                };
-                match later {
-                    Needed::Only(names) => {
-                        Needed::only(names.into_iter().flat_map(with_stem)).and(keys.iter().cloned())
-                    }
-                    Needed::All => Needed::All,
-                }
-            }
+                Needed::Only(names) => Needed::only(names.into_iter().flat_map(with_stems)).and(keys.iter().cloned()),
+                Needed::All => Needed::All,
+            },
             Self::Sort(keys, _) => later.and(keys.iter().map(|key| key.column.clone())),
             Self::Permute(_) | Self::Slice(_) | Self::Share(..) | Self::PositiveNans => later,
             Self::Blank | Self::Number(..) => later,
@@ -101,26 +105,33 @@ impl Op {
 
     pub(crate) fn apply(&self, table: &Table, right: &Table) -> Result<Table> {
         let rows = table.num_rows();
-        let positions = |names: &[String]| -> Result<Vec<_>> {
-            names.iter().map(|name| index_of(table.schema_ref(), name)).collect()
-        };
-        Ok(match self {
-            Self::Select(names) => table.project(&positions(names)?)?,
+        let result = match self {
+            Self::Select(names) => {
+                let selected = positions(table, names)?;
+                table.project(&selected)?
+            }
             Self::Drop(names) => {
-                let dropped = positions(names)?;
-                table.project(&(0..table.num_columns()).filter(|at| !dropped.contains(at)).collect::<Vec<_>>())?
+                let dropped = positions(table, names)?;
+                let kept: Vec<_> = (0..table.num_columns()).filter(|at| !dropped.contains(at)).collect();
+                table.project(&kept)?
             }
             Self::Rename(names) => {
                 let mut columns = columns_of(table);
                 for (old, new) in names {
-                    columns[index_of(table.schema_ref(), old)?].0.set_name(new);
+                    let at = index_of(table.schema_ref(), old)?;
+                    let (field, _) = &mut columns[at];
+                    field.set_name(new);
                 }
                 table_of(columns, rows)?
             }
-            Self::Filter(condition) => filter_record_batch(table, &compute::evaluate_condition(condition, table)?)?,
+            Self::Filter(condition) => {
+                let is_kept = compute::evaluate_condition(condition, table)?;
+                filter_record_batch(table, &is_kept)?
+            }
             Self::WithColumn(name, value) => {
                 let mut columns = columns_of(table);
-                let column = named(name, compute::evaluate(value, table)?);
+                let values = compute::evaluate(value, table)?;
+                let column = named(name, values);
                 match table.schema_ref().fields().find(name) {
                     Some((at, _)) => columns[at] = column,
                     None => columns.push(column),
@@ -131,12 +142,19 @@ impl Op {
             Self::Reduce(keys, reductions) => compute::reduce(table, keys, reductions)?,
             Self::Merge(keys, reductions) => compute::merge(table, keys.len(), reductions)?,
             Self::Distinct => compute::distinct(table)?,
-            Self::DistinctOn(keys) => compute::first_rows(&unpack(table)?, keys)?,
+            Self::DistinctOn(keys) => {
+                let table = unpack(table)?;
+                compute::first_rows(&table, keys)?
+            }
             Self::Join(keys, kind) => {
-                compute::join([&unpack(table)?, &unpack(right)?], keys, *kind, JoinRows::All, (0, 1))?
+                let left = unpack(table)?;
+                let right = unpack(right)?;
+                compute::join([&left, &right], keys, *kind, JoinRows::All, (0, 1))?
             }
             Self::JoinPart(keys, kind, rows, share) => {
-                compute::join([&unpack(table)?, &unpack(right)?], keys, *kind, *rows, *share)?
+                let left = unpack(table)?;
+                let right = unpack(right)?;
+                compute::join([&left, &right], keys, *kind, *rows, *share)?
             }
             Self::PositiveNans => {
                 let columns = table.columns().iter().cloned().map(with_positive_nans).collect();
@@ -145,20 +163,28 @@ impl Op {
             Self::Permute(seed) => {
                 let mut order: Vec<u32> = (0..rows as u32).collect();
                 fastrand::Rng::with_seed(*seed).shuffle(&mut order);
-                take_rows(&unpack(table)?, &order.into())?
+                let table = unpack(table)?;
+                take_rows(&table, &order.into())?
             }
-            Self::Sort(keys, limit) => compute::sort(&unpack(table)?, keys, *limit)?,
+            Self::Sort(keys, limit) => {
+                let table = unpack(table)?;
+                compute::sort(&table, keys, *limit)?
+            }
             Self::Slice(range) => slice(table, range),
             Self::Share(index, count) => {
-                slice(table, &(rows as u64 * index / count..rows as u64 * (index + 1) / count))
+                let start = rows as u64 * index / count;
+                let end = rows as u64 * (index + 1) / count;
+                slice(table, &(start..end))
             }
             Self::Blank => blank(table),
             Self::Number(name, first) => {
                 let mut columns = columns_of(table);
-                columns.push(named(name, Arc::new(UInt64Array::from_iter_values(*first..first + rows as u64))));
+                let numbers = UInt64Array::from_iter_values(*first..first + rows as u64);
+                columns.push(named(name, Arc::new(numbers)));
                 table_of(columns, rows)?
             }
             Self::Plan(plan) => compute::run_encoded(plan, table)?,
-        })
+        };
+        Ok(result)
     }
 }

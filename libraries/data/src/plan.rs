@@ -13,10 +13,10 @@ use arrow::datatypes::Schema;
 use crate::{
     dataset::{Source, Stage},
     exchange::{total, Exchange, Purpose},
-    execute::{Block, BlockRef, Blocks, Input, Inputs, Keepers, Limits, Order, Plan, Step},
+    execute::{Block, BlockRef, Blocks, Input, Inputs, Keepers, Limits, Map, Order, Plan, Step},
     op::Op,
     read::{Condition, Opened},
-    table::Needed,
+    table::{columns_of, Needed},
     types::{unpack, wider},
     unite::BlockColumns,
     Dataset, Error, Result, Table,
@@ -62,21 +62,26 @@ impl Prepared {
 
     /// The columns after a step that has no right side.
     fn checked(&self, op: &Op) -> Result<Option<Table>> {
-        self.empty.as_ref().map(|empty| op.apply(empty, empty).map(|table| table.slice(0, 0))).transpose()
+        let Some(empty) = &self.empty else { return Ok(None) };
+        let result = op.apply(empty, empty)?;
+        Ok(Some(result.slice(0, 0)))
     }
 
     /// All blocks with one schema, and their signature.
     pub(crate) fn run(self, demand: &Demand) -> Result<(Vec<Block>, String)> {
-        let blocks = Blocks::new((self.start)()?, demand.limits, Order::AsCompleted, demand.is_signed)?.all(Ok)?;
+        let plan = (self.start)()?;
+        let blocks = Blocks::new(plan, demand.limits, Order::AsCompleted, demand.is_signed)?.all(Ok)?;
         let signature = signature_of(&blocks);
-        Ok((with_one_schema(blocks, demand.limits)?, signature))
+        let blocks = with_one_schema(blocks, demand.limits)?;
+        Ok((blocks, signature))
     }
 }
 
 /// Applies one step to each of these blocks.
 fn transformed(steps: Vec<(BlockRef, Op)>, limits: Limits) -> Result<Vec<Block>> {
     let inputs = steps.into_iter().map(|(block, op)| Ok(Input::of(vec![block]).then(Step::Op(op))));
-    Blocks::new(Plan::new(Box::new(inputs), limits, "", None), limits, Order::AsCompleted, false)?.all(Ok)
+    let plan = Plan::new(Box::new(inputs), limits, "", None);
+    Blocks::new(plan, limits, Order::AsCompleted, false)?.all(Ok)
 }
 
 pub(crate) fn columns_of_all(blocks: &[Block]) -> Result<Option<BlockColumns>> {
@@ -92,7 +97,8 @@ pub(crate) fn with_one_schema(mut blocks: Vec<Block>, limits: Limits) -> Result<
         return Ok(blocks);
     }
     let conform = Op::Conform(all.empty().clone().into());
-    let converted = transformed(others.iter().map(|block| (block.batch.clone(), conform.clone())).collect(), limits)?;
+    let steps = others.iter().map(|block| (block.batch.clone(), conform.clone())).collect();
+    let converted = transformed(steps, limits)?;
     for (block, converted) in others.into_iter().zip(converted) {
         *block = converted;
     }
@@ -120,20 +126,27 @@ impl Plan {
                 self.growth = None;
             }
         }
-        let inputs = self.inputs.map(move |input| Ok(steps.iter().cloned().fold(input?, Input::then)));
+        let inputs = self.inputs.map(move |input| {
+            let mut input = input?;
+            input.steps.extend(steps.iter().cloned());
+            Ok(input)
+        });
         Self { inputs: Box::new(inputs), ..self }
     }
 }
 
 /// The filters before any step that changes a column.
 fn conditions(stages: &[Stage]) -> Vec<Condition> {
-    let condition = |stage: &Stage| match stage {
-        Stage::Op(Op::Filter(condition)) => Some(Some(Condition::Expr(condition.clone()))),
-        Stage::Hint(condition) => Some(Some(condition.clone())),
-        Stage::Op(Op::Select(_) | Op::Drop(_)) | Stage::NeedsAll => Some(None),
-        _ => None,
-    };
-    stages.iter().map_while(condition).flatten().collect()
+    let mut conditions = Vec::new();
+    for stage in stages {
+        match stage {
+            Stage::Op(Op::Filter(condition)) => conditions.push(Condition::Expr(condition.clone())),
+            Stage::Hint(condition) => conditions.push(condition.clone()),
+            Stage::Op(Op::Select(_) | Op::Drop(_)) | Stage::NeedsAll => {}
+            _ => break,
+        }
+    }
+    conditions
 }
 
 /// Whether a function gets the columns in the order of the source.
@@ -149,9 +162,42 @@ fn of_files(opened: Arc<Opened>, conditions: Vec<Condition>, Demand { limits, ne
         let blocks = opened.blocks(limits.block_bytes);
         let bad_rows = opened.bad_rows();
         let splits = opened.splits(&needed, &conditions, limits.block_bytes)?;
-        let inputs = splits.map(move |split| Ok(Input { split: Some((split?, bad_rows.clone())), ..Input::default() }));
+        let inputs = splits.map(move |split| {
+            let split = split?;
+            Ok(Input { split: Some((split, bad_rows.clone())), ..Input::default() })
+        });
         Ok(Plan::new(Box::new(inputs), limits, &signature, Some(blocks)))
     })
+}
+
+/// A plan with one input for each of these blocks. `count` is its estimate of them.
+fn plan_of_blocks(blocks: Vec<BlockRef>, limits: Limits, signature: &str, count: Option<u64>) -> Plan {
+    let inputs = blocks.into_iter().map(|block| Ok(Input::of(vec![block])));
+    Plan::new(Box::new(inputs), limits, signature, count)
+}
+
+fn of_blocks(blocks: Vec<BlockRef>, empty: Option<Table>, may_divide: bool, demand: &Demand) -> Prepared {
+    let count = if may_divide { Some(blocks.len() as u64) } else { None };
+    let Demand { limits, is_signed, .. } = *demand;
+    Prepared::new(empty, move || {
+        if !is_signed {
+            return Ok(plan_of_blocks(blocks, limits, "", count));
+        }
+        let unsigned = plan_of_blocks(blocks.clone(), limits, "", count);
+        let measured = Blocks::new(unsigned, limits, Order::AsCompleted, true)?.all(Ok)?;
+        Ok(plan_of_blocks(blocks, limits, &signature_of(&measured), count))
+    })
+}
+
+/// The batches into which a function divides each block, so that its actors, or else so many `tasks`, all have work.
+fn batches_per_block(map: &Map, tasks: u64, blocks: Option<u64>) -> u64 {
+    let Some(blocks) = blocks else { return 1 };
+    let calls = match map.actors {
+        None => tasks,
+        Some((1, _)) => 1,
+        Some((actors, _)) => BATCHES_PER_ACTOR * actors as u64,
+    };
+    calls.div_ceil(blocks.max(1))
 }
 
 /// `last` gives the step on each partition, from its seed.
@@ -162,11 +208,12 @@ fn exchange(
     last: impl Fn(u64) -> Op + Send + 'static,
     name: String,
 ) -> Result<Prepared> {
-    Ok(Prepared::new(all.checked(&last(0))?, move || {
+    let empty = all.checked(&last(0))?;
+    Ok(Prepared::new(empty, move || {
         let (blocks, signature) = all.run(&demand)?;
         let count = total(&blocks, |stats| stats.bytes).div_ceil(demand.limits.block_bytes);
         // A function after a small group may rely on getting all of it.
-        let count = (!matches!(purpose, Purpose::Group(..))).then_some(count);
+        let count = if matches!(purpose, Purpose::Group(..)) { None } else { Some(count) };
         let inputs = Exchange::new(purpose, (blocks, Vec::new()), seed, demand.limits).inputs(last);
         Ok(Plan::new(inputs, demand.limits, &format!("{signature} {name}"), count))
     }))
@@ -174,8 +221,10 @@ fn exchange(
 
 /// The columns of both by their names.
 fn both_columns(first: &Table, second: &Table, needed: &Needed) -> Result<Table> {
-    let mut fields: Vec<_> = crate::table::columns_of(&unpack(first)?).into_iter().map(|(field, _)| field).collect();
-    for (other, _) in crate::table::columns_of(&unpack(second)?) {
+    let first = unpack(first)?;
+    let second = unpack(second)?;
+    let mut fields: Vec<_> = columns_of(&first).into_iter().map(|(field, _)| field).collect();
+    for (other, _) in columns_of(&second) {
         let Some(field) = fields.iter_mut().find(|field| field.name() == other.name()) else {
             fields.push(other);
             continue;
@@ -199,12 +248,19 @@ fn both_columns(first: &Table, second: &Table, needed: &Needed) -> Result<Table>
 fn union(sides: &[Dataset; 2], demand: &Demand) -> Result<Prepared> {
     let mut first = sides[0].prepare(demand)?;
     let mut second = sides[1].prepare(demand)?;
-    let both =
-        first.empty.as_ref().zip(second.empty.as_ref()).map(|(a, b)| both_columns(a, b, &demand.needed)).transpose()?;
+    let both = match (&first.empty, &second.empty) {
+        (Some(first), Some(second)) => {
+            let both = both_columns(first, second, &demand.needed)?;
+            Some(both)
+        }
+        _ => None,
+    };
     let mut steps = Vec::new();
     if let Some(both) = &both {
         let needed = (0..both.num_columns()).filter(|at| demand.needed.has(both.schema_ref().field(*at).name()));
-        steps.push(Step::Op(Op::Conform(both.project(&needed.collect::<Vec<_>>())?.into())));
+        let needed: Vec<_> = needed.collect();
+        let empty = both.project(&needed)?;
+        steps.push(Step::Op(Op::Conform(empty.into())));
     } else if demand.needed != Needed::All {
         // Their blocks must have the same columns.
         let demand = demand.of(Needed::All);
@@ -214,12 +270,20 @@ fn union(sides: &[Dataset; 2], demand: &Demand) -> Result<Prepared> {
     Ok(Prepared::new(both, move || {
         let first = (first.start)()?;
         let second = (second.start)()?;
+        let growth = match (first.growth, second.growth) {
+            (Some(first), Some(second)) => Some(first.max(second)),
+            _ => None,
+        };
+        let blocks = match (first.blocks, second.blocks) {
+            (Some(first), Some(second)) => Some(first + second),
+            _ => None,
+        };
         let both = Plan {
             inputs: Box::new(first.inputs.chain(second.inputs)),
             signature: format!("({}) union ({})", first.signature, second.signature),
             has_functions: first.has_functions || second.has_functions,
-            growth: first.growth.zip(second.growth).map(|(first, second)| first.max(second)),
-            blocks: first.blocks.zip(second.blocks).map(|(first, second)| first + second),
+            growth,
+            blocks,
         };
         Ok(both.then(steps))
     }))
@@ -231,11 +295,14 @@ impl Dataset {
     }
 
     pub(crate) fn prepare(&self, demand: &Demand) -> Result<Prepared> {
-        let needed = self.stages.iter().rev().fold(demand.needed.clone(), |later, stage| match stage {
-            Stage::Op(op) => op.needs(later),
-            Stage::Map(_) | Stage::NeedsAll => Needed::All,
-            Stage::Hint(_) => later,
-        });
+        let mut needed = demand.needed.clone();
+        for stage in self.stages.iter().rev() {
+            match stage {
+                Stage::Op(op) => needed = op.needs(needed),
+                Stage::Map(_) | Stage::NeedsAll => needed = Needed::All,
+                Stage::Hint(_) => {}
+            }
+        }
         let is_read_whole = self.stages.iter().any(|stage| matches!(stage, Stage::Map(_) | Stage::NeedsAll));
         let keeps_order = demand.keeps_order && !is_read_whole;
         let mut prepared = self.prepare_source(Demand { keeps_order, ..demand.of(needed) })?;
@@ -251,7 +318,8 @@ impl Dataset {
         let keepers = demand.keepers.clone();
         Ok(Prepared::new(prepared.empty, move || {
             let plan = (prepared.start)()?;
-            let tasks = limits.blocks_max(&actinic::Runtime::current()?) as u64;
+            let rt = actinic::Runtime::current()?;
+            let tasks = limits.blocks_max(&rt) as u64;
             let mut steps = Vec::new();
             for stage in stages {
                 match stage {
@@ -259,11 +327,7 @@ impl Dataset {
                     Stage::Hint(_) | Stage::NeedsAll => {}
                     Stage::Map(function) => {
                         let map = (function.start)(&keepers)?;
-                        let calls = map.actors.as_ref().map_or(tasks, |(actors, _)| match *actors as u64 {
-                            1 => 1,
-                            actors => BATCHES_PER_ACTOR * actors,
-                        });
-                        let batches = plan.blocks.map_or(1, |blocks| calls.div_ceil(blocks.max(1)));
+                        let batches = batches_per_block(&map, tasks, plan.blocks);
                         steps.push(Step::Map(map, function.batching, batches));
                     }
                 }
@@ -273,7 +337,7 @@ impl Dataset {
     }
 
     fn prepare_source(&self, demand: Demand) -> Result<Prepared> {
-        Ok(match &*self.source {
+        let prepared = match &*self.source {
             Source::Files(files) => {
                 let opened = files.open(&demand.needed)?;
                 if passes_order_of_columns(&self.stages) {
@@ -284,27 +348,23 @@ impl Dataset {
             Source::Opened(opened) => of_files(opened.clone(), conditions(&self.stages), demand),
             Source::Blocks { blocks, empty, may_divide, keepers } => {
                 demand.keepers.keep(keepers.clone());
-                let count = may_divide.then_some(blocks.len() as u64);
-                let blocks = blocks.clone();
-                let inputs = move || Box::new(blocks.clone().into_iter().map(|block| Ok(Input::of(vec![block]))));
-                Prepared::new(empty.clone(), move || {
-                    let plan = |signature: &str| Plan::new(inputs(), demand.limits, signature, count);
-                    if !demand.is_signed {
-                        return Ok(plan(""));
-                    }
-                    Ok(plan(&signature_of(&Blocks::new(plan(""), demand.limits, Order::AsCompleted, true)?.all(Ok)?)))
-                })
+                of_blocks(blocks.clone(), empty.clone(), *may_divide, &demand)
             }
             Source::Shard(all, index, count) => {
                 // With all columns and its own block size, since the blocks must not depend on what each reader needs.
                 let limits = Limits { block_bytes: all.limits.block_bytes, ..demand.limits };
-                rows::shard(all.prepare(&Demand { limits, ..demand.of_all() })?, *index, *count)?
+                let all = all.prepare(&Demand { limits, ..demand.of_all() })?;
+                rows::shard(all, *index, *count)?
             }
             Source::Slice(all, range) => {
                 let limits = demand.limits;
-                rows::slice(all.prepare(&Demand { keeps_order: true, ..demand })?, range.clone(), limits)
+                let all = all.prepare(&Demand { keeps_order: true, ..demand })?;
+                rows::slice(all, range.clone(), limits)
             }
-            Source::Repartition(all, count) => rows::repartition(all.prepare(&demand)?, *count, demand)?,
+            Source::Repartition(all, count) => {
+                let all = all.prepare(&demand)?;
+                rows::repartition(all, *count, demand)?
+            }
             Source::Shuffle(all, seed) => {
                 // With all columns, so that the order does not depend on later steps.
                 let all = all.prepare(&demand.of_all())?;
@@ -312,7 +372,8 @@ impl Dataset {
             }
             Source::Sort(all, keys) => {
                 let sort = Op::Sort(keys.clone(), None);
-                let all = all.prepare(&demand.of(sort.needs(demand.needed.clone())))?;
+                let needed = sort.needs(demand.needed.clone());
+                let all = all.prepare(&demand.of(needed))?;
                 let name = format!("{sort:?}");
                 exchange(all, demand, (Purpose::Sort(keys.clone()), 0), move |_| sort.clone(), name)?
             }
@@ -326,6 +387,7 @@ impl Dataset {
             Source::Union(sides) => union(sides, &demand)?,
             Source::Sql(query) => query.prepare(demand.of_all())?,
             Source::Invalid(reason) => return Err(Error::Invalid(reason.clone())),
-        })
+        };
+        Ok(prepared)
     }
 }

@@ -27,21 +27,28 @@ impl Progress {
     /// `blocks` is an estimate.
     pub(crate) fn new(is_shown: bool, blocks: Option<u64>) -> Self {
         let metrics = PipelineMetrics::new(blocks);
-        let total = blocks.map_or_else(String::new, |blocks| format!(" of about {blocks}"));
-        let is_shown = is_shown && std::io::stderr().is_terminal();
-        let blocks = is_shown.then(|| TERMINAL.add(line("{pos}{prefix} blocks in {elapsed}{msg}")).with_prefix(total));
+        let total = match blocks {
+            Some(blocks) => format!(" of about {blocks}"),
+            None => String::new(),
+        };
+        let blocks = if is_shown && std::io::stderr().is_terminal() {
+            Some(TERMINAL.add(line("{pos}{prefix} blocks in {elapsed}{msg}")).with_prefix(total))
+        } else {
+            None
+        };
         Self { blocks, steps: Vec::new(), is_held_back: false, metrics }
     }
 
     pub(crate) fn on_rows(&mut self, step: &str, rows: u64) {
         self.metrics.on_rows(step, rows);
         let Some(blocks) = &self.blocks else { return };
-        let at = self.steps.iter().position(|(name, _)| name == step).unwrap_or_else(|| {
+        let at = self.steps.iter().position(|(name, _)| name == step).unwrap_or(self.steps.len());
+        if at == self.steps.len() {
             let line = TERMINAL.insert_before(blocks, line("{human_pos:>15} rows  {msg}"));
             self.steps.push((step.to_owned(), line.with_message(step.to_owned())));
-            self.steps.len() - 1
-        });
-        self.steps[at].1.inc(rows);
+        }
+        let (_, line) = &self.steps[at];
+        line.inc(rows);
         blocks.tick();
     }
 
@@ -54,11 +61,13 @@ impl Progress {
 
     /// Further blocks could run, but for their memory.
     pub(crate) fn on_held_back(&mut self, running: usize) {
-        if !std::mem::replace(&mut self.is_held_back, true) {
-            tracing::info!(running, "`memory_limit` holds blocks back; raise it, or lower `block_bytes`");
-            if let Some(blocks) = &self.blocks {
-                blocks.set_message("; `memory_limit` holds some back");
-            }
+        if self.is_held_back {
+            return;
+        }
+        self.is_held_back = true;
+        tracing::info!(running, "`memory_limit` holds blocks back; raise it, or lower `block_bytes`");
+        if let Some(blocks) = &self.blocks {
+            blocks.set_message("; `memory_limit` holds some back");
         }
     }
 }

@@ -109,7 +109,8 @@ impl PythonStep {
         self.demand.check().map_err(|error| Error::Invalid(error.to_string()))?;
         let rt = Runtime::current()?;
         let cpus = rt.cluster_resources().of(resources::CPU).units() as usize;
-        let size = self.actors.unwrap_or(if self.demand.is_empty() { cpus.clamp(1, ACTORS_MAX) } else { 1 });
+        let default_size = if self.demand.is_empty() { cpus.clamp(1, ACTORS_MAX) } else { 1 };
+        let size = self.actors.unwrap_or(default_size);
         if !(1..=ACTORS_MAX).contains(&size) {
             return Err(Error::Invalid(format!("a step in Python has {size} actors; choose 1 to {ACTORS_MAX}")));
         }
@@ -121,10 +122,10 @@ impl PythonStep {
         }
         let pool = Arc::new(OpenPool::new(&rt, Self { python, ..self.clone() }, size));
         keepers.keep(pool.handle());
-        let asked = pool.clone();
+        let same_pool = pool.clone();
         Ok(Map {
             call: Arc::new(move |slot, batch| pool.submit(slot, batch)),
-            actors: Some((size, Arc::new(move |slot| asked.is_placed(slot)))),
+            actors: Some((size, Arc::new(move |slot| same_pool.is_placed(slot)))),
             signature: format!(" {:x}", xxhash_rust::xxh3::xxh3_64(&description)),
         })
     }

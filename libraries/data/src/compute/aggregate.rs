@@ -32,7 +32,8 @@ const INTEGERS: DataType = DataType::Decimal128(20, 0);
 const SUM_OF_INTEGERS: DataType = DataType::Decimal128(30, 0);
 
 fn plain(values: &ArrayRef) -> Result<ArrayRef> {
-    with_canonical_floats(&cast(values, &plain_type(values.data_type()))?)
+    let values = cast(values, &plain_type(values.data_type()))?;
+    with_canonical_floats(&values)
 }
 
 /// The values as the function takes them.
@@ -48,7 +49,10 @@ fn input(function: Function, values: &ArrayRef) -> Result<ArrayRef> {
             Function::Sum,
             DataType::Decimal32(_, scale) | DataType::Decimal64(_, scale) | DataType::Decimal128(_, scale),
         ) => DataType::Decimal128(38, *scale),
-        (Function::Sum, DataType::Boolean) => return cast(&cast(values, &DataType::Int64)?, &INTEGERS),
+        (Function::Sum, DataType::Boolean) => {
+            let integers = cast(values, &DataType::Int64)?;
+            return cast(&integers, &INTEGERS);
+        }
         (Function::Sum, _) if of.is_integer() => INTEGERS,
         _ => DataType::Float64,
     };
@@ -104,16 +108,21 @@ fn aggregate(
     };
     let keys = PhysicalGroupBy::new_single((0..keys).map(key).collect());
     let filters = vec![None; functions.len()];
-    run(Arc::new(computed(AggregateExec::try_new(mode, keys, functions, filters, source(table)?, inputs))?))
+    let input = source(table)?;
+    let plan = computed(AggregateExec::try_new(mode, keys, functions, filters, input, inputs))?;
+    run(Arc::new(plan))
 }
 
 fn key_columns(table: &Table, keys: &[String]) -> Result<Vec<(Field, ArrayRef)>> {
-    let key = |name: &String| {
-        let values = plain(&column(table, name)?)?;
-        let field = table.schema_ref().field_with_name(name)?.clone();
-        Ok((field.with_data_type(values.data_type().clone()).with_nullable(true), values))
-    };
-    keys.iter().map(key).collect()
+    let mut columns = Vec::new();
+    for name in keys {
+        let values = column(table, name)?;
+        let values = plain(&values)?;
+        let field = table.schema_ref().field_with_name(name)?;
+        let field = field.clone().with_data_type(values.data_type().clone()).with_nullable(true);
+        columns.push((field, values));
+    }
+    Ok(columns)
 }
 
 pub(crate) fn reduce(table: &Table, keys: &[String], reductions: &[Reduction]) -> Result<Table> {
@@ -121,16 +130,20 @@ pub(crate) fn reduce(table: &Table, keys: &[String], reductions: &[Reduction]) -
     let mut functions = Vec::new();
     for Reduction { function, column: name_of_input, name } in reductions {
         let values = match name_of_input {
-            Some(name_of_input) => input(*function, &column(table, name_of_input)?),
+            Some(name_of_input) => {
+                let values = column(table, name_of_input)?;
+                input(*function, &values)
+            }
             None => Ok(Arc::new(arrow::array::Int8Array::from_value(0, table.num_rows())) as ArrayRef),
         };
-        let unfit = |error| match error {
+        let values = values.map_err(|error| match error {
             Error::Invalid(reason) => Error::Invalid(format!("`{name}`: {reason}")),
             other => other,
-        };
-        columns.push(named(name, values.map_err(unfit)?));
+        })?;
+        columns.push(named(name, values));
         let schema = Schema::new(columns.iter().map(|(field, _)| field.clone()).collect::<Vec<_>>());
-        functions.push(function_of(*function, schema)?);
+        let function = function_of(*function, schema)?;
+        functions.push(function);
     }
     let inputs = table_of(columns, table.num_rows())?;
     aggregate(AggregateMode::Partial, &inputs, keys.len(), functions, inputs.schema())
@@ -141,31 +154,34 @@ pub(crate) fn merge(partials: &Table, keys: usize, reductions: &[Reduction]) -> 
     let mut functions = Vec::new();
     let mut state = keys;
     for Reduction { function, name, .. } in reductions {
-        inputs.push(Field::new(name, input_type(*function, partials.column(state).data_type()), true).into());
+        let of = input_type(*function, partials.column(state).data_type());
+        inputs.push(Field::new(name, of, true).into());
         let function = function_of(*function, Schema::new(inputs.clone()))?;
-        state += computed(function.state_fields())?.len();
+        let state_fields = computed(function.state_fields())?;
+        state += state_fields.len();
         functions.push(function);
     }
     let merged = aggregate(AggregateMode::Final, partials, keys, functions, Arc::new(Schema::new(inputs)))?;
     let mut columns = crate::table::columns_of(&merged);
-    for (Reduction { name, .. }, column) in
-        reductions.iter().zip(&mut columns[keys..]).filter(|of| of.0.function == Function::Sum)
-    {
-        let checked = match column.1.data_type() {
-            &SUM_OF_INTEGERS => cast(&column.1, &DataType::Int64),
-            DataType::Decimal128(..) => Ok(column
-                .1
-                .as_primitive::<Decimal128Type>()
-                .validate_decimal_precision(38)
-                .map(|()| column.1.clone())?),
-            DataType::Decimal256(..) => Ok(column
-                .1
-                .as_primitive::<Decimal256Type>()
-                .validate_decimal_precision(76)
-                .map(|()| column.1.clone())?),
+    for (Reduction { function, name, .. }, column) in reductions.iter().zip(&mut columns[keys..]) {
+        if *function != Function::Sum {
+            continue;
+        }
+        let (_, sums) = &*column;
+        let checked = match sums.data_type() {
+            &SUM_OF_INTEGERS => cast(sums, &DataType::Int64)
+                .map_err(|error| Error::Invalid(format!("`{name}` has an overflow: {error}")))?,
+            DataType::Decimal128(..) => {
+                sums.as_primitive::<Decimal128Type>().validate_decimal_precision(38)?;
+                sums.clone()
+            }
+            DataType::Decimal256(..) => {
+                sums.as_primitive::<Decimal256Type>().validate_decimal_precision(76)?;
+                sums.clone()
+            }
             _ => continue,
         };
-        *column = named(name, checked.map_err(|error| Error::Invalid(format!("`{name}` has an overflow: {error}")))?);
+        *column = named(name, checked);
     }
     table_of(columns, merged.num_rows())
 }
@@ -176,7 +192,8 @@ pub(crate) fn distinct(table: &Table) -> Result<Table> {
         return with_schema(table.schema(), Vec::new(), table.num_rows().min(1));
     }
     let names: Vec<String> = table.schema_ref().fields().iter().map(|field| field.name().clone()).collect();
-    let keys = table_of(key_columns(table, &names)?, table.num_rows())?;
+    let columns = key_columns(table, &names)?;
+    let keys = table_of(columns, table.num_rows())?;
     aggregate(AggregateMode::Single, &keys, names.len(), Vec::new(), keys.schema())
 }
 
@@ -187,5 +204,6 @@ pub(crate) fn first_rows(table: &Table, keys: &[String]) -> Result<Table> {
     let numbered = table_of(columns, table.num_rows())?;
     let first = function_of(Function::Min, Schema::clone(numbered.schema_ref()))?;
     let found = aggregate(AggregateMode::Single, &numbered, keys.len(), vec![first], numbered.schema())?;
-    take_rows(table, &found.column(keys.len()).as_primitive::<UInt32Type>().iter().flatten().collect())
+    let rows = found.column(keys.len()).as_primitive::<UInt32Type>();
+    take_rows(table, &rows.iter().flatten().collect())
 }

@@ -18,7 +18,7 @@ use datafusion::{
 
 use crate::types::with_positive_nans;
 
-/// Tasks find them by these names.
+/// Each operator with the name of its checked function. Tasks find the functions by these names.
 const NAMES: [(Operator, &str); 5] = [
     (Operator::Plus, "checked_add"),
     (Operator::Minus, "checked_sub"),
@@ -41,13 +41,19 @@ pub(super) fn checked(sign: Operator, left: &Expr, right: &Expr) -> Option<Expr>
 
 /// Wraps each float column of the expression in a checked multiplication by one, which makes each NaN positive.
 pub(super) fn reading_positive_nans(expr: Expr, schema: &DFSchema) -> Result<Expr> {
-    let read = |part: Expr| match matches!(part, Expr::Column(_)).then(|| part.get_type(schema)).transpose()? {
-        Some(of) if of.is_floating() => {
-            Ok(Transformed::yes(checked(Operator::Multiply, &part, &lit(ScalarValue::new_one(&of)?)).unwrap_or(part)))
+    let transformed = expr.transform_up(|part| {
+        if !matches!(part, Expr::Column(_)) {
+            return Ok(Transformed::no(part));
         }
-        _ => Ok(Transformed::no(part)),
-    };
-    expr.transform_up(read).data()
+        let of = part.get_type(schema)?;
+        if !of.is_floating() {
+            return Ok(Transformed::no(part));
+        }
+        let one = ScalarValue::new_one(&of)?;
+        let product = checked(Operator::Multiply, &part, &lit(one));
+        Ok(Transformed::yes(product.unwrap_or(part)))
+    });
+    transformed.data()
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -82,7 +88,7 @@ impl ScalarUDFImpl for Checked {
             Operator::Divide => numeric::div,
             _ => numeric::rem,
         };
-        apply(&call.args[0], &call.args[1], |left, right| Ok(with_positive_nans(kernel(left, right)?)))
-            .map_err(|error| DataFusionError::Context(format!("the operator {}", self.sign), error.into()))
+        let result = apply(&call.args[0], &call.args[1], |left, right| kernel(left, right).map(with_positive_nans));
+        result.map_err(|error| DataFusionError::Context(format!("the operator {}", self.sign), error.into()))
     }
 }

@@ -26,7 +26,7 @@ use datafusion::{
 use super::{
     checked::reading_positive_nans,
     numbers::with_rules,
-    times::{is_far, with_seconds},
+    times::{is_far, with_seconds, zone_among},
     SESSION,
 };
 use crate::{
@@ -57,7 +57,8 @@ impl Operand {
     }
 
     fn text(&self) -> Option<&str> {
-        self.constant()?.try_as_str()?
+        let constant = self.constant()?;
+        constant.try_as_str().flatten()
     }
 
     fn is_text_constant(&self) -> bool {
@@ -65,8 +66,10 @@ impl Operand {
     }
 
     fn cast(self, to: &DataType) -> Result<Self> {
+        if self.of == *to {
+            return Ok(self);
+        }
         match self.constant() {
-            _ if self.of == *to => Ok(self),
             Some(ScalarValue::Utf8(Some(text))) if matches!(to, DataType::Timestamp(..)) => {
                 computed(ScalarValue::from(with_seconds(text)).cast_to(to)).map(literal)
             }
@@ -101,7 +104,8 @@ impl Operand {
             return Ok(self);
         }
         let depth = self.depth + 1;
-        Ok(Self { depth, ..of_operands(vec![self], |mut parts| parts.remove(0))? })
+        let planned = of_operands(vec![self], |mut parts| parts.remove(0))?;
+        Ok(Self { depth, ..planned })
     }
 
     fn wrap(self, wrap: impl FnOnce(Arc<dyn PhysicalExpr>) -> Arc<dyn PhysicalExpr>) -> Self {
@@ -109,27 +113,33 @@ impl Operand {
     }
 }
 
+/// Whether this is the call of a function that can give different results for the same arguments.
+fn is_unstable_call(expr: &logical::Expr) -> bool {
+    let logical::Expr::ScalarFunction(call) = expr else { return false };
+    call.func.signature().volatility != Volatility::Immutable
+}
+
 /// Plans with DataFusion's rules, with errors for overflows, and with only the positive NaN. Arrow orders a NaN by its sign.
 fn planned(expr: logical::Expr, schema: Schema) -> Result<(Arc<dyn PhysicalExpr>, DataType)> {
-    let is_unstable = |part: &logical::Expr| {
-        Ok(
-            matches!(part, logical::Expr::ScalarFunction(call) if call.func.signature().volatility != Volatility::Immutable),
-        )
-    };
-    if computed(expr.exists(is_unstable))? {
+    let is_unstable = computed(expr.exists(|part| Ok(is_unstable_call(part))))?;
+    if is_unstable {
         return Err(Error::Invalid(format!("{expr} would differ between tasks; pass the value as a constant")));
     }
-    let columns = Arc::new(computed(DFSchema::try_from(schema.clone()))?);
+    let columns = computed(DFSchema::try_from(schema.clone()))?;
+    let columns = Arc::new(columns);
     let simplifier = ExprSimplifier::new(SimplifyContext::builder().with_schema(columns.clone()).build());
-    let expr = computed(with_rules(expr, &columns).and_then(|expr| reading_positive_nans(expr, &columns)))?;
-    let expr = computed(simplifier.coerce(expr, &columns).and_then(|expr| simplifier.simplify(expr)))?;
-    let checked = |part: Arc<dyn PhysicalExpr>| match part.downcast_ref::<BinaryExpr>() {
+    let expr = computed(with_rules(expr, &columns))?;
+    let expr = computed(reading_positive_nans(expr, &columns))?;
+    let expr = computed(simplifier.coerce(expr, &columns))?;
+    let expr = computed(simplifier.simplify(expr))?;
+    let expr = computed(SESSION.create_physical_expr(expr, &columns))?;
+    let checked = expr.transform_up(|part| match part.downcast_ref::<BinaryExpr>() {
         Some(binary) => Ok(Transformed::yes(Arc::new(binary.clone().with_fail_on_overflow(true)) as _)),
         None => Ok(Transformed::no(part)),
-    };
-    let expr =
-        computed(SESSION.create_physical_expr(expr, &columns).and_then(|expr| expr.transform_up(checked).data()))?;
-    Ok((expr.clone(), computed(expr.data_type(&schema))?))
+    });
+    let expr = computed(checked.data())?;
+    let of = computed(expr.data_type(&schema))?;
+    Ok((expr, of))
 }
 
 /// Plans an operation on columns that stand for the operands, and then puts the operands in their place.
@@ -137,7 +147,7 @@ fn of_operands(operands: Vec<Operand>, build: impl FnOnce(Vec<logical::Expr>) ->
     let fields: Vec<_> = operands
         .iter()
         .enumerate()
-        .map(|(at, of)| Field::new(format!("argument{}", at + 1), of.of.clone(), true))
+        .map(|(at, operand)| Field::new(format!("argument{}", at + 1), operand.of.clone(), true))
         .collect();
     let arguments = operands.iter().zip(&fields).map(|(operand, field)| match operand.constant() {
         Some(value) => logical::lit(value.clone()),
@@ -150,7 +160,8 @@ fn of_operands(operands: Vec<Operand>, build: impl FnOnce(Vec<logical::Expr>) ->
     };
     // A function can use an operand several times.
     let depth = operands.iter().map(|operand| operand.depth).max().unwrap_or(0) + 6;
-    Ok(Operand { expr: computed(expr.transform_up(replace).data())?, of, depth })
+    let expr = computed(expr.transform_up(replace).data())?;
+    Ok(Operand { expr, of, depth })
 }
 
 fn call(name: &str, arguments: Vec<Operand>) -> Result<Operand> {
@@ -168,11 +179,15 @@ fn common_type(operator: Operator, left: &Operand, right: &Operand) -> Result<Op
     let is_number = |of: &DataType| of.is_numeric() || of.is_null();
     let is_exact = |of: &DataType| of.is_integer() || of.is_decimal();
     let is_instant = |of: &DataType| matches!(of, DataType::Timestamp(..) | DataType::Date32 | DataType::Date64);
-    let is_day = |of: &Operand| matches!(of.constant(), Some(ScalarValue::Utf8(Some(text))) if text.len() == 10);
-    Ok(Some(match (a, b) {
-        _ if is_exact(a) && is_exact(b) && compares => return Ok(None),
-        _ if a.is_integer() && b.is_integer() && operator != Operator::Div => DataType::Int64,
-        _ if is_exact(a) && is_exact(b) && operator != Operator::Div => return Ok(None),
+    let is_day =
+        |operand: &Operand| matches!(operand.constant(), Some(ScalarValue::Utf8(Some(text))) if text.len() == 10);
+    if is_exact(a) && is_exact(b) && operator != Operator::Div {
+        let is_integer_arithmetic = !compares && a.is_integer() && b.is_integer();
+        return Ok(if is_integer_arithmetic { Some(DataType::Int64) } else { None });
+    }
+    let left_can_be_instant = is_instant(a) || left.is_text_constant();
+    let right_can_be_instant = is_instant(b) || right.is_text_constant();
+    let common = match (a, b) {
         // The constant 0.1 must equal the nearest `f32`.
         (DataType::Float32, DataType::Float64) if compares && right.constant().is_some() => DataType::Float32,
         (DataType::Float64, DataType::Float32) if compares && left.constant().is_some() => DataType::Float32,
@@ -180,17 +195,7 @@ fn common_type(operator: Operator, left: &Operand, right: &Operand) -> Result<Op
         (DataType::Null, other) | (other, DataType::Null) => other.clone(),
         _ if a == b => a.clone(),
         (DataType::Date32, _) | (_, DataType::Date32) if is_day(left) || is_day(right) => DataType::Date32,
-        // In a unit that cuts neither side.
-        _ if (is_instant(a) || left.is_text_constant()) && (is_instant(b) || right.is_text_constant()) => {
-            let has_far_constant = [left, right].iter().any(|of| of.text().is_some_and(is_far));
-            let has_ns =
-                !has_far_constant && [a, b].iter().any(|of| matches!(of, DataType::Timestamp(TimeUnit::Nanosecond, _)));
-            let zone =
-                [a, b]
-                    .into_iter()
-                    .find_map(|of| if let DataType::Timestamp(_, zone) = of { zone.clone() } else { None });
-            DataType::Timestamp(if has_ns { TimeUnit::Nanosecond } else { TimeUnit::Microsecond }, zone)
-        }
+        _ if left_can_be_instant && right_can_be_instant => common_timestamp(left, right),
         (DataType::Time32(_), DataType::Utf8) | (DataType::Utf8, DataType::Time32(_)) => {
             DataType::Time64(TimeUnit::Nanosecond)
         }
@@ -198,14 +203,25 @@ fn common_type(operator: Operator, left: &Operand, right: &Operand) -> Result<Op
         _ if left.is_text_constant() && !b.is_numeric() => b.clone(),
         _ if a.is_temporal() && b.is_temporal() => return Ok(None),
         _ => return Err(Error::Invalid(format!("the operation {operator:?} cannot combine the types {a} and {b}"))),
-    }))
+    };
+    Ok(Some(common))
+}
+
+/// The type for two instants, in a unit that holds both of them.
+fn common_timestamp(left: &Operand, right: &Operand) -> DataType {
+    let types = [value_type(&left.of), value_type(&right.of)];
+    let has_far_constant = left.text().is_some_and(is_far) || right.text().is_some_and(is_far);
+    let has_nanoseconds = types.iter().any(|of| matches!(of, DataType::Timestamp(TimeUnit::Nanosecond, _)));
+    let unit = if has_nanoseconds && !has_far_constant { TimeUnit::Nanosecond } else { TimeUnit::Microsecond };
+    DataType::Timestamp(unit, zone_among(types))
 }
 
 /// A constant float beside a decimal means the digits with which it is written.
 fn as_written(operand: Operand, other: &DataType) -> Operand {
-    let Some(ScalarValue::Float64(Some(number))) = operand.constant().filter(|_| other.is_decimal()) else {
+    if !other.is_decimal() {
         return operand;
-    };
+    }
+    let Some(ScalarValue::Float64(Some(number))) = operand.constant() else { return operand };
     let text = number.to_string();
     let scale = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
     match text.replace('.', "").parse::<i128>() {
@@ -216,8 +232,9 @@ fn as_written(operand: Operand, other: &DataType) -> Operand {
 
 /// The methods take a text without an offset for UTC, and SQL takes it for a local time.
 fn warn_of_plain_time(column: &Operand, constant: &Operand) {
-    let (DataType::Timestamp(_, Some(zone)), Some(text)) = (&column.of, constant.text()) else { return };
-    let is_named = !zone.starts_with(['+', '-']) && !["UTC", "Etc/UTC"].contains(&&**zone);
+    let DataType::Timestamp(_, Some(zone)) = &column.of else { return };
+    let Some(text) = constant.text() else { return };
+    let is_named = !zone.starts_with(['+', '-']) && !matches!(&**zone, "UTC" | "Etc/UTC");
     let has_offset = text.get(10..).is_some_and(|time| time.contains(['+', '-', 'Z']));
     if is_named && !has_offset {
         actinic::library::warn_once(&format!(
@@ -264,8 +281,9 @@ fn binary(operator: Operator, mut left: Operand, mut right: Operand) -> Result<O
         left = left.with_positive_nan()?;
         right = right.with_positive_nan()?;
     }
+    let of = computed(BinaryTypeCoercer::new(&a, &sign, &b).get_result_type())?;
     Ok(Operand {
-        of: computed(BinaryTypeCoercer::new(&a, &sign, &b).get_result_type())?,
+        of,
         depth: left.depth.max(right.depth) + 1,
         expr: Arc::new(BinaryExpr::new(left.expr, sign, right.expr).with_fail_on_overflow(true)),
     })
@@ -274,7 +292,7 @@ fn binary(operator: Operator, mut left: Operand, mut right: Operand) -> Result<O
 /// Takes its operands from the end of `operands`.
 fn translate(node: &Node, schema: &Schema, operands: &mut Vec<Operand>) -> Result<Operand> {
     let mut take = |count: usize| operands.split_off(operands.len() - count);
-    Ok(match node {
+    let translated = match node {
         Node::Column(name) => {
             let at = index_of(schema, name)?;
             Operand { expr: Arc::new(Column::new(name, at)), of: schema.field(at).data_type().clone(), depth: 0 }
@@ -283,18 +301,27 @@ fn translate(node: &Node, schema: &Schema, operands: &mut Vec<Operand>) -> Resul
         Node::Float(value) => literal((*value).into()),
         Node::Text(value) => literal(value.as_str().into()),
         Node::Boolean(value) => literal((*value).into()),
-        Node::Not => take(1).remove(0).condition()?.wrap(|inner| Arc::new(NotExpr::new(inner))),
-        Node::IsNull => take(1).remove(0).wrap(|inner| Arc::new(IsNullExpr::new(inner))),
+        Node::Not => {
+            let operand = take(1).remove(0);
+            let condition = operand.condition()?;
+            condition.wrap(|inner| Arc::new(NotExpr::new(inner)))
+        }
+        Node::IsNull => {
+            let operand = take(1).remove(0);
+            operand.wrap(|inner| Arc::new(IsNullExpr::new(inner)))
+        }
         Node::Cast(to) => {
             let operand = take(1).remove(0);
             let to = to.parse()?;
             let is_local =
                 matches!(to, DataType::Date32 | DataType::Date64 | DataType::Time32(_) | DataType::Time64(_));
-            if is_local { operand } else { operand.in_utc()? }.cast(&to)?
+            let operand = if is_local { operand } else { operand.in_utc()? };
+            operand.cast(&to)?
         }
         Node::Binary(operator) => {
             let right = take(1).remove(0);
-            binary(*operator, take(1).remove(0), right)?
+            let left = take(1).remove(0);
+            binary(*operator, left, right)?
         }
         Node::Call(name, count) => call(name, take(*count))?,
         Node::When => of_operands(take(3), |parts| {
@@ -304,10 +331,12 @@ fn translate(node: &Node, schema: &Schema, operands: &mut Vec<Operand>) -> Resul
         Node::Sql(text) => {
             crate::sql::check_size(text)?;
             let columns = computed(DFSchema::try_from(schema.clone()))?;
-            let (expr, of) = planned(computed(SESSION.create_logical_expr(text, &columns))?, schema.clone())?;
+            let parsed = computed(SESSION.create_logical_expr(text, &columns))?;
+            let (expr, of) = planned(parsed, schema.clone())?;
             Operand { expr, of, depth: DEPTH_MAX / 2 }
         }
-    })
+    };
+    Ok(translated)
 }
 
 fn values(operand: &Operand, table: &Table) -> Result<ArrayRef> {
@@ -323,7 +352,8 @@ fn translate_all(expr: &Expr, table: &Table) -> Result<(Operand, Table)> {
         if operand.depth > DEPTH_MAX {
             let at = widened.num_columns();
             let mut columns = columns_of(&widened);
-            columns.push(named("", values(&operand, &widened)?));
+            let evaluated = values(&operand, &widened)?;
+            columns.push(named("", evaluated));
             let (fields, columns): (Vec<_>, _) = columns.into_iter().unzip();
             widened = with_schema(Arc::new(Schema::new(fields)), columns, table.num_rows())?;
             operand = Operand { expr: Arc::new(Column::new("", at)), depth: 0, ..operand };
@@ -340,11 +370,18 @@ pub(crate) fn evaluate(expr: &Expr, table: &Table) -> Result<ArrayRef> {
 
 pub(crate) fn evaluate_condition(expr: &Expr, table: &Table) -> Result<BooleanArray> {
     let (operand, table) = translate_all(expr, table)?;
-    Ok(values(&operand.condition()?, &table)?.as_boolean().clone())
+    let condition = operand.condition()?;
+    let is_met = values(&condition, &table)?;
+    Ok(is_met.as_boolean().clone())
 }
 
 /// The condition as one expression, unless it is too deep for that.
 pub(crate) fn predicate(expr: &Expr, empty: &Table) -> Option<Arc<dyn PhysicalExpr>> {
     let (operand, widened) = translate_all(expr, empty).ok()?;
-    (widened.num_columns() == empty.num_columns()).then_some(operand.expr)
+    let is_too_deep = widened.num_columns() != empty.num_columns();
+    if is_too_deep {
+        None
+    } else {
+        Some(operand.expr)
+    }
 }

@@ -10,7 +10,10 @@ use arrow::{
 use datafusion::{
     common::{JoinType, NullEquality},
     physical_expr::expressions::Column,
-    physical_plan::joins::{HashJoinExec, PartitionMode},
+    physical_plan::{
+        joins::{HashJoinExec, PartitionMode},
+        ExecutionPlan,
+    },
 };
 use serde::{Deserialize, Serialize};
 
@@ -37,40 +40,59 @@ pub(crate) enum JoinRows {
 
 /// The key columns in types that do not depend on their side of a join, for a hash.
 pub(crate) fn comparable_keys(table: &Table, keys: &[String]) -> Result<Vec<ArrayRef>> {
-    let comparable = |key: ArrayRef| match value_type(key.data_type()) {
-        // It holds all signed and unsigned integers.
+    keys.iter().map(|name| comparable_key(table, name)).collect()
+}
+
+fn comparable_key(table: &Table, name: &str) -> Result<ArrayRef> {
+    let key = column(table, name)?;
+    match value_type(key.data_type()) {
+        // This decimal holds all signed and unsigned integers.
         integer if integer.is_integer() => cast(&key, &DataType::Decimal128(20, 0)),
-        float if float.is_floating() => with_canonical_floats(&cast(&key, &DataType::Float64)?),
+        float if float.is_floating() => canonical_key(&key, &DataType::Float64),
         other => cast(&key, other),
-    };
-    keys.iter().map(|key| comparable(column(table, key)?)).collect()
+    }
+}
+
+/// The key in this type, with one form for equal floats.
+fn canonical_key(key: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
+    let key = cast(key, to)?;
+    with_canonical_floats(&key)
 }
 
 /// One key of both sides, in one type.
 fn key_pair(left: &Table, right: &Table, name: &str) -> Result<[ArrayRef; 2]> {
-    let keys = [column(left, name)?, column(right, name)?];
-    let a = value_type(keys[0].data_type());
-    let b = value_type(keys[1].data_type());
+    let left_key = column(left, name)?;
+    let right_key = column(right, name)?;
+    let a = value_type(left_key.data_type());
+    let b = value_type(right_key.data_type());
     let is_alike = a == b || a.is_null() || b.is_null() || (a.is_integer() && b.is_integer());
-    let Some(both) = wider(a, b).filter(|_| is_alike) else {
+    let common = if is_alike { wider(a, b) } else { None };
+    let Some(both) = common else {
         return Err(Error::Invalid(format!(
             "the key `{name}` has the type {a} on the left, and {b} on the right; convert one with `Expr::cast`"
         )));
     };
-    Ok([with_canonical_floats(&cast(&keys[0], &both)?)?, with_canonical_floats(&cast(&keys[1], &both)?)?])
+    let left_key = canonical_key(&left_key, &both)?;
+    let right_key = canonical_key(&right_key, &both)?;
+    Ok([left_key, right_key])
+}
+
+/// One input of the hash join: the row numbers, and then the keys. `side` is 0 for the left one, and 1 for the right one.
+fn join_input(keys: &[[ArrayRef; 2]], side: usize) -> Result<Arc<dyn ExecutionPlan>> {
+    let rows = keys[0][side].len();
+    let mut columns = vec![named("row", Arc::new(UInt32Array::from_iter_values(0..rows as u32)))];
+    for (at, pair) in keys.iter().enumerate() {
+        let key = &pair[side];
+        // A hash needs a type.
+        let typed = if key.data_type().is_null() { cast(key, &DataType::Int8)? } else { key.clone() };
+        columns.push(named(at.to_string(), typed));
+    }
+    let table = table_of(columns, rows)?;
+    source(&table)
 }
 
 /// The numbers of the left and of the right rows. A row without a match has null on the other side.
 fn pairs(keys: &[[ArrayRef; 2]], kind: JoinKind) -> Result<[UInt32Array; 2]> {
-    let side = |side: usize| {
-        let rows = keys[0][side].len();
-        let numbers = named("row", Arc::new(UInt32Array::from_iter_values(0..rows as u32)));
-        // A hash needs a type.
-        let typed =
-            |key: &ArrayRef| if key.data_type().is_null() { cast(key, &DataType::Int8) } else { Ok(key.clone()) };
-        let keys = keys.iter().enumerate().map(|(at, key)| Ok(named(at.to_string(), typed(&key[side])?)));
-        source(&table_of([Ok(numbers)].into_iter().chain(keys).collect::<Result<_>>()?, rows)?)
-    };
     let key = |at: usize| Arc::new(Column::new(&at.to_string(), at + 1)) as _;
     // DataFusion builds its table from its left side, which is the right one here.
     let (swapped, numbers) = match kind {
@@ -84,9 +106,13 @@ fn pairs(keys: &[[ArrayRef; 2]], kind: JoinKind) -> Result<[UInt32Array; 2]> {
     let on = (0..keys.len()).map(|at| (key(at), key(at))).collect();
     let mode = PartitionMode::CollectLeft;
     let nulls = NullEquality::NullEqualsNothing;
-    let join = HashJoinExec::try_new(side(1)?, side(0)?, on, None, &swapped, Some(numbers), mode, nulls, false);
-    let found = run(Arc::new(computed(join)?))?;
-    let [left, right] = [0, found.num_columns() - 1].map(|at| found.column(at).as_primitive::<UInt32Type>());
+    let right_input = join_input(keys, 1)?;
+    let left_input = join_input(keys, 0)?;
+    let join = HashJoinExec::try_new(right_input, left_input, on, None, &swapped, Some(numbers), mode, nulls, false);
+    let join = computed(join)?;
+    let found = run(Arc::new(join))?;
+    let left = found.column(0).as_primitive::<UInt32Type>();
+    let right = found.column(found.num_columns() - 1).as_primitive::<UInt32Type>();
     let order = || left.iter().zip(right).map(|(left, right)| (left.unwrap_or(u32::MAX), right.unwrap_or(u32::MAX)));
     if order().is_sorted() {
         return Ok([left.clone(), right.clone()]);
@@ -94,11 +120,13 @@ fn pairs(keys: &[[ArrayRef; 2]], kind: JoinKind) -> Result<[UInt32Array; 2]> {
     let mut sorted: Vec<_> = order().collect();
     sorted.sort_unstable();
     let number = |row: u32| (row != u32::MAX).then_some(row);
-    Ok([sorted.iter().map(|pair| number(pair.0)).collect(), sorted.iter().map(|pair| number(pair.1)).collect()])
+    let left = sorted.iter().map(|(left, _)| number(*left)).collect();
+    let right = sorted.iter().map(|(_, right)| number(*right)).collect();
+    Ok([left, right])
 }
 
 fn wanted_pairs(keys: &[[ArrayRef; 2]], kind: JoinKind, rows: JoinRows) -> Result<[UInt32Array; 2]> {
-    let (kind, absent) = match rows {
+    let (kind, absent_side) = match rows {
         JoinRows::All => (kind, None),
         JoinRows::OfLeft if kind.keeps_left() => (JoinKind::Left, None),
         JoinRows::OfLeft | JoinRows::Pairs => (JoinKind::Inner, None),
@@ -106,9 +134,12 @@ fn wanted_pairs(keys: &[[ArrayRef; 2]], kind: JoinKind, rows: JoinRows) -> Resul
         JoinRows::OnlyRight => (JoinKind::Right, Some(0)),
     };
     let pairs = pairs(keys, kind)?;
-    let Some(is_wanted) = absent.map(|side| is_null(&pairs[side])).transpose()? else { return Ok(pairs) };
-    let wanted = |side: usize| filter(&pairs[side], &is_wanted).map(|rows| rows.as_primitive::<UInt32Type>().clone());
-    Ok([wanted(0)?, wanted(1)?])
+    let Some(absent_side) = absent_side else { return Ok(pairs) };
+    let is_wanted = is_null(&pairs[absent_side])?;
+    let [left, right] = &pairs;
+    let left = filter(left, &is_wanted)?;
+    let right = filter(right, &is_wanted)?;
+    Ok([left.as_primitive::<UInt32Type>().clone(), right.as_primitive::<UInt32Type>().clone()])
 }
 
 /// Joins two tables. Of the result rows that `rows` selects, it returns share `index` of `count` equal shares. The columns depend only on
@@ -121,28 +152,37 @@ pub(crate) fn join(
     (index, count): (u64, u64),
 ) -> Result<Table> {
     let keys = names.iter().map(|name| key_pair(left, right, name)).collect::<Result<Vec<_>>>()?;
-    let [from_left, from_right] = wanted_pairs(&keys, kind, rows)?.map(|side| {
-        let [start, end] = [index, index + 1].map(|index| (side.len() as u64 * index / count) as usize);
+    let pairs = wanted_pairs(&keys, kind, rows)?;
+    let [from_left, from_right] = pairs.map(|side| {
+        let start = (side.len() as u64 * index / count) as usize;
+        let end = (side.len() as u64 * (index + 1) / count) as usize;
         side.slice(start, end - start)
     });
     let mut columns = columns_of(left);
-    if !from_left.iter().eq((0..left.num_rows() as u32).map(Some)) {
+    let is_left_unchanged = from_left.iter().eq((0..left.num_rows() as u32).map(Some));
+    if !is_left_unchanged {
         for (_, values) in &mut columns {
             *values = take(values, &from_left, None)?;
         }
     }
     if kind.keeps_right() {
         for (name, [of_left, of_right]) in names.iter().zip(&keys) {
-            let both =
-                zip(&is_not_null(&from_left)?, &take(of_left, &from_left, None)?, &take(of_right, &from_right, None)?)?;
-            columns[index_of(left.schema_ref(), name)?] = named(name, both);
+            let has_left = is_not_null(&from_left)?;
+            let left_keys = take(of_left, &from_left, None)?;
+            let right_keys = take(of_right, &from_right, None)?;
+            let both = zip(&has_left, &left_keys, &right_keys)?;
+            let at = index_of(left.schema_ref(), name)?;
+            columns[at] = named(name, both);
         }
     }
-    let has_right = !kind.is_filter();
-    for (field, values) in columns_of(right).into_iter().filter(|(field, _)| has_right && !names.contains(field.name()))
-    {
+    for (field, values) in columns_of(right) {
+        if kind.is_filter() || names.contains(field.name()) {
+            continue;
+        }
         let suffix = if left.column_by_name(field.name()).is_some() { "_right" } else { "" };
-        columns.push((field.clone().with_name(format!("{}{suffix}", field.name())), take(&values, &from_right, None)?));
+        let name = format!("{}{suffix}", field.name());
+        let values = take(&values, &from_right, None)?;
+        columns.push((field.with_name(name), values));
     }
     table_of(columns, from_left.len())
 }

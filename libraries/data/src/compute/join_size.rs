@@ -41,8 +41,13 @@ impl Matches {
 /// The keys as bytes, and the rows in which a key is null.
 pub(crate) fn encoded_keys(table: &Table, keys: &[String]) -> Result<(Rows, Option<NullBuffer>)> {
     let keys = comparable_keys(table, keys)?;
-    let nulls = keys.iter().fold(None, |all, key| NullBuffer::union(all.as_ref(), key.logical_nulls().as_ref()));
-    Ok((encoded(keys.into_iter().map(|values| SortColumn { values, options: None }).collect())?, nulls))
+    let mut nulls = None;
+    for key in &keys {
+        nulls = NullBuffer::union(nulls.as_ref(), key.logical_nulls().as_ref());
+    }
+    let columns = keys.into_iter().map(|values| SortColumn { values, options: None }).collect();
+    let rows = encoded(columns)?;
+    Ok((rows, nulls))
 }
 
 /// Texts count with their own lengths, and other values with the mean of their column.
@@ -55,9 +60,12 @@ fn row_bytes<'a>(columns: impl Iterator<Item = &'a ArrayRef>, rows: usize) -> Ve
             _ => None,
         };
         let mean = used_bytes(values).div_ceil(rows.max(1));
-        let length = |row: usize| offsets.map_or(mean, |offsets| 4 + (offsets[row + 1] - offsets[row]) as usize);
         for (row, bytes) in bytes.iter_mut().enumerate() {
-            *bytes += length(row) as u64;
+            let length = match offsets {
+                Some(offsets) => size_of::<i32>() + (offsets[row + 1] - offsets[row]) as usize,
+                None => mean,
+            };
+            *bytes += length as u64;
         }
     }
     bytes
@@ -65,12 +73,14 @@ fn row_bytes<'a>(columns: impl Iterator<Item = &'a ArrayRef>, rows: usize) -> Ve
 
 fn with_matches<T>(right: &Table, keys: &[String], read: impl FnOnce(&HashMap<&[u8], Matches>) -> T) -> Result<T> {
     let (encoded, nulls) = encoded_keys(right, keys)?;
-    let columns = right.schema_ref().fields().iter().zip(right.columns()).filter(|of| !keys.contains(of.0.name()));
+    let columns = right.schema_ref().fields().iter().zip(right.columns());
+    let other_columns = columns.filter(|(field, _)| !keys.contains(field.name())).map(|(_, values)| values);
     let mut matches = HashMap::<&[u8], Matches>::new();
-    for (row, bytes) in row_bytes(columns.map(|of| of.1), right.num_rows()).into_iter().enumerate() {
+    for (row, bytes) in row_bytes(other_columns, right.num_rows()).into_iter().enumerate() {
         if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) {
             let of_key = matches.entry(encoded.row(row).data()).or_default();
-            *of_key = Matches { rows: of_key.rows + 1, bytes: of_key.bytes + bytes };
+            of_key.rows += 1;
+            of_key.bytes += bytes;
         }
     }
     Ok(read(&matches))
@@ -89,30 +99,34 @@ pub(crate) fn most_matches(right: &Table, keys: &[String]) -> Result<Matches> {
 /// Divides the left rows so that each cut gives about one block. Returns no cuts if the whole result has at most twice `block_bytes`.
 pub(crate) fn join_cuts(left: &Table, right: &Table, keys: &[String], block_bytes: u64) -> Result<Vec<JoinCut>> {
     let mut sizes = row_bytes(left.columns().iter(), left.num_rows());
-    with_matches(right, keys, |matches| {
+    let estimated = with_matches(right, keys, |matches| -> Result<()> {
         let most = largest(matches);
-        if sizes.iter().map(|bytes| most.result_bytes(*bytes)).sum::<u64>() <= 2 * block_bytes {
+        let result_bytes_max: u64 = sizes.iter().map(|bytes| most.result_bytes(*bytes)).sum();
+        if result_bytes_max <= 2 * block_bytes {
             return Ok(());
         }
         let (encoded, _) = encoded_keys(left, keys)?;
         for (key, bytes) in encoded.iter().zip(&mut sizes) {
-            *bytes = matches.get(key.data()).copied().unwrap_or_default().result_bytes(*bytes);
+            let of_key = matches.get(key.data()).copied().unwrap_or_default();
+            *bytes = of_key.result_bytes(*bytes);
         }
-        Ok::<_, crate::Error>(())
-    })??;
+        Ok(())
+    })?;
+    estimated?;
     let mut cuts = Vec::<JoinCut>::new();
     if sizes.iter().sum::<u64>() <= 2 * block_bytes {
         return Ok(cuts);
     }
-    let mut open = u64::MAX;
+    let mut cut_bytes = u64::MAX;
     for (row, bytes) in (0..).zip(sizes) {
-        open = open.saturating_add(bytes);
-        match cuts.last_mut().filter(|_| open <= block_bytes) {
-            Some(cut) => cut.rows.end += 1,
-            None => {
-                open = bytes;
-                cuts.push(JoinCut { rows: row..row + 1, shares: bytes.div_ceil(block_bytes).max(1) });
-            }
+        cut_bytes = cut_bytes.saturating_add(bytes);
+        if cut_bytes <= block_bytes
+            && let Some(cut) = cuts.last_mut()
+        {
+            cut.rows.end += 1;
+        } else {
+            cut_bytes = bytes;
+            cuts.push(JoinCut { rows: row..row + 1, shares: bytes.div_ceil(block_bytes).max(1) });
         }
     }
     Ok(cuts)

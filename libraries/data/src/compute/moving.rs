@@ -18,7 +18,7 @@ use datafusion::{
 struct Moments {
     count: f64,
     sum: f64,
-    /// Of the distances from the mean.
+    /// The sum of the squared distances from the mean.
     squares: f64,
 }
 
@@ -28,8 +28,11 @@ impl Moments {
     }
 
     fn and(self, other: Self) -> Self {
-        if self.count == 0.0 || other.count == 0.0 {
-            return if self.count == 0.0 { other } else { self };
+        if self.count == 0.0 {
+            return other;
+        }
+        if other.count == 0.0 {
+            return self;
         }
         let count = self.count + other.count;
         let distance = self.sum / self.count - other.sum / other.count;
@@ -37,9 +40,13 @@ impl Moments {
         Self { count, sum: self.sum + other.sum, squares: self.squares + other.squares + between }
     }
 
-    /// `lost` degrees of freedom.
+    /// The variance with `count - lost` degrees of freedom: `lost` is 1 for a sample, and 0 for a population.
     fn variance(self, lost: f64) -> Option<f64> {
-        (self.count > lost).then(|| self.squares / (self.count - lost))
+        if self.count > lost {
+            Some(self.squares / (self.count - lost))
+        } else {
+            None
+        }
     }
 }
 
@@ -69,7 +76,8 @@ struct Moving {
 
 impl AggregateUDFImpl for Moving {
     fn name(&self) -> &str {
-        FUNCTIONS[self.function].0
+        let (name, _) = FUNCTIONS[self.function];
+        name
     }
 
     fn signature(&self) -> &Signature {
@@ -109,7 +117,8 @@ impl Accumulator for Window {
             if self.older.is_empty() {
                 self.of_newer = Moments::default();
                 for value in self.newer.drain(..).rev() {
-                    self.older.push(Moments::of(value).and(self.older.last().copied().unwrap_or_default()));
+                    let after = self.older.last().copied().unwrap_or_default();
+                    self.older.push(Moments::of(value).and(after));
                 }
             }
             self.older.pop();
@@ -122,8 +131,10 @@ impl Accumulator for Window {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        let all = Some(self.older.last().copied().unwrap_or_default().and(self.of_newer));
-        let value = all.filter(|all| all.count > 0.0).and_then(FUNCTIONS[self.function].1);
+        let of_older = self.older.last().copied().unwrap_or_default();
+        let all = of_older.and(self.of_newer);
+        let (_, function) = FUNCTIONS[self.function];
+        let value = if all.count > 0.0 { function(all) } else { None };
         Ok(value.map(|value| if value.is_nan() { f64::NAN } else { value }).into())
     }
 

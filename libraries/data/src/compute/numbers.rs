@@ -71,8 +71,10 @@ fn align(mut operands: Vec<&mut Expr>, schema: &DFSchema) -> Result<()> {
     times::align_zones(&mut operands, &types);
     let computed = operands.iter().zip(&types).filter(|(operand, _)| !matches!(operand, Expr::Literal(..)));
     if let Some(float) = float_among(computed.map(|(_, of)| of)) {
-        for of in operands.into_iter().zip(&types).filter(|(_, of)| of.is_decimal()) {
-            convert(of.0, &float);
+        for (operand, of) in operands.into_iter().zip(&types) {
+            if of.is_decimal() {
+                convert(operand, &float);
+            }
         }
     }
     Ok(())
@@ -80,24 +82,29 @@ fn align(mut operands: Vec<&mut Expr>, schema: &DFSchema) -> Result<()> {
 
 /// The plan with `change` applied to each column. `None` keeps a column.
 fn projected(plan: Arc<LogicalPlan>, change: impl Fn(usize, Expr) -> Option<Expr>) -> Result<Arc<LogicalPlan>> {
-    let column = |(at, column): (usize, datafusion::common::Column)| match change(at, Expr::Column(column.clone())) {
-        Some(changed) => changed.alias_qualified(column.relation, column.name),
-        None => Expr::Column(column),
-    };
-    let columns: Vec<Expr> = plan.schema().columns().into_iter().enumerate().map(column).collect();
-    match columns.iter().all(|column| matches!(column, Expr::Column(_))) {
-        true => Ok(plan),
-        false => Ok(Arc::new(LogicalPlan::Projection(Projection::try_new(columns, plan)?))),
+    let mut columns = Vec::new();
+    for (at, column) in plan.schema().columns().into_iter().enumerate() {
+        match change(at, Expr::Column(column.clone())) {
+            Some(changed) => columns.push(changed.alias_qualified(column.relation, column.name)),
+            None => columns.push(Expr::Column(column)),
+        }
     }
+    if columns.iter().all(|column| matches!(column, Expr::Column(_))) {
+        return Ok(plan);
+    }
+    let projection = Projection::try_new(columns, plan)?;
+    Ok(Arc::new(LogicalPlan::Projection(projection)))
 }
 
 /// A value in the kind of type that it shares with values of these types: a float for a decimal, or a time with a zone for a plain one.
 /// `None` if it stays.
 fn aligned_with(value: &Expr, of: &DataType, all: &[&DataType]) -> Option<Expr> {
     if of.is_decimal() {
-        return Some(cast(value.clone(), float_among(all.iter().copied())?));
+        let float = float_among(all.iter().copied())?;
+        return Some(cast(value.clone(), float));
     }
-    times::as_local(value, of, &times::zone_among(all.iter().copied())?)
+    let zone = times::zone_among(all.iter().copied())?;
+    times::as_local(value, of, &zone)
 }
 
 fn align_with_query(value: &mut Expr, query: &mut Subquery, schema: &DFSchema) -> Result<()> {
@@ -108,17 +115,19 @@ fn align_with_query(value: &mut Expr, query: &mut Subquery, schema: &DFSchema) -
     if let Some(aligned) = aligned_with(value, &own, &[&other]) {
         *value = aligned;
     }
-    let align_first = |at: usize, column: Expr| aligned_with(&column, &other, &[&own]).filter(|_| at == 0);
+    let align_first = |at: usize, column: Expr| if at == 0 { aligned_with(&column, &other, &[&own]) } else { None };
     query.subquery = projected(query.subquery.clone(), align_first)?;
     Ok(())
 }
 
 fn align_binary(BinaryExpr { left, op, right }: &mut BinaryExpr, schema: &DFSchema) -> Result<()> {
-    let types = [left.get_type(schema)?, right.get_type(schema)?];
-    if *op == Operator::Divide && types.iter().any(DataType::is_decimal) && float_among(&types).is_none() {
-        for operand in [&mut **left, &mut **right] {
-            convert(operand, &DataType::Float64);
-        }
+    let left_type = left.get_type(schema)?;
+    let right_type = right.get_type(schema)?;
+    let types = [left_type, right_type];
+    let divides_decimal = *op == Operator::Divide && types.iter().any(DataType::is_decimal);
+    if divides_decimal && float_among(&types).is_none() {
+        convert(left, &DataType::Float64);
+        convert(right, &DataType::Float64);
     }
     times::align_dates([left, right], &types);
     if COMPARISONS.contains(op) {
@@ -133,7 +142,11 @@ fn align_operands(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
         Expr::BinaryExpr(binary) => align_binary(binary, schema),
         Expr::Cast(_) => times::align_constant(expr, schema),
         Expr::Between(between) => align_compared(vec![&mut between.expr, &mut between.low, &mut between.high], schema),
-        Expr::InList(list) => align_compared([&mut *list.expr].into_iter().chain(&mut list.list).collect(), schema),
+        Expr::InList(list) => {
+            let mut operands = vec![&mut *list.expr];
+            operands.extend(&mut list.list);
+            align_compared(operands, schema)
+        }
         Expr::ScalarFunction(call) => {
             times::check_format(call, schema)?;
             times::align_part(call, schema)?;
@@ -146,9 +159,16 @@ fn align_operands(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
             align_keys(&mut call.params.order_by, schema)
         }
         Expr::Case(Case { expr, when_then_expr, else_expr }) => {
-            let (whens, thens): (Vec<_>, Vec<_>) = when_then_expr.iter_mut().map(|of| (&mut *of.0, &mut *of.1)).unzip();
-            align(whens.into_iter().chain(expr.as_deref_mut()).collect(), schema)?;
-            align(thens.into_iter().chain(else_expr.as_deref_mut()).collect(), schema)
+            let (mut whens, mut thens): (Vec<_>, Vec<_>) =
+                when_then_expr.iter_mut().map(|(when, then)| (&mut **when, &mut **then)).unzip();
+            if let Some(compared) = expr {
+                whens.push(&mut **compared);
+            }
+            if let Some(otherwise) = else_expr {
+                thens.push(&mut **otherwise);
+            }
+            align(whens, schema)?;
+            align(thens, schema)
         }
         _ => Ok(()),
     }
@@ -159,7 +179,8 @@ fn align_keys(keys: &mut [SortExpr], schema: &DFSchema) -> Result<()> {
     for SortExpr { expr, .. } in keys {
         let of = expr.get_type(schema)?;
         if of.is_floating() {
-            *expr = checked(Operator::Plus, expr, &lit(ScalarValue::new_zero(&of)?)).unwrap_or_default();
+            let zero = ScalarValue::new_zero(&of)?;
+            *expr = checked(Operator::Plus, expr, &lit(zero)).unwrap_or_default();
         } else if matches!(of, DataType::Interval(_)) {
             *expr = times::as_duration(std::mem::take(expr));
         }
@@ -169,48 +190,79 @@ fn align_keys(keys: &mut [SortExpr], schema: &DFSchema) -> Result<()> {
 
 /// Follows DataFusion's choice of types for one operation.
 fn with_checks(expr: Expr, schema: &DFSchema) -> Result<Expr> {
-    let is_plain = |of: &DataType| of.is_integer() || of.is_floating();
     if let Some(argument) = marked(&expr) {
-        return argument.clone().cast_to(&expr.get_type(schema)?, schema);
+        let of = expr.get_type(schema)?;
+        return argument.clone().cast_to(&of, schema);
     }
-    Ok(match &expr {
-        Expr::BinaryExpr(BinaryExpr { left, op, right }) if op.is_numerical_operators() => {
-            let of = left.get_type(schema)?;
-            (is_plain(&of) && of == right.get_type(schema)?).then(|| checked(*op, left, right)).flatten()
-        }
-        Expr::WindowFunction(call) => match (&call.params.args[..], moving(call.fun.name())) {
-            ([value], Some(function))
-                if !call.params.distinct
-                    && value.get_type(schema)?.is_numeric()
-                    && expr.get_type(schema)?.is_floating() =>
-            {
-                let params = WindowFunctionParams {
-                    args: vec![value.clone().cast_to(&DataType::Float64, schema)?],
-                    ..call.params.clone()
-                };
-                Some(WindowFunction { fun: function.into(), params }.into())
-            }
-            _ => None,
-        },
-        Expr::Negative(value) => match value.get_type(schema)? {
-            of if is_plain(&of) => checked(Operator::Multiply, value, &lit(ScalarValue::new_negative_one(&of)?)),
-            _ => None,
-        },
+    let replacement = match &expr {
+        Expr::BinaryExpr(binary) if binary.op.is_numerical_operators() => checked_arithmetic(binary, schema)?,
+        Expr::WindowFunction(_) => moving_window(&expr, schema)?,
+        Expr::Negative(value) => checked_negation(value, schema)?,
         _ => None,
+    };
+    Ok(replacement.unwrap_or(expr))
+}
+
+fn is_plain_number(of: &DataType) -> bool {
+    of.is_integer() || of.is_floating()
+}
+
+/// The checked form of an operation on integers or floats of one type. `None` for other operands.
+fn checked_arithmetic(BinaryExpr { left, op, right }: &BinaryExpr, schema: &DFSchema) -> Result<Option<Expr>> {
+    let left_type = left.get_type(schema)?;
+    if !is_plain_number(&left_type) {
+        return Ok(None);
     }
-    .unwrap_or(expr))
+    let right_type = right.get_type(schema)?;
+    if left_type != right_type {
+        return Ok(None);
+    }
+    Ok(checked(*op, left, right))
+}
+
+/// The negation of an integer or a float, as a checked product. `None` for another type.
+fn checked_negation(value: &Expr, schema: &DFSchema) -> Result<Option<Expr>> {
+    let of = value.get_type(schema)?;
+    if !is_plain_number(&of) {
+        return Ok(None);
+    }
+    let minus_one = ScalarValue::new_negative_one(&of)?;
+    Ok(checked(Operator::Multiply, value, &lit(minus_one)))
+}
+
+/// The window with its function replaced by a [`moving`] one. `None` unless there is one, and the window turns numbers into floats.
+fn moving_window(window: &Expr, schema: &DFSchema) -> Result<Option<Expr>> {
+    let Expr::WindowFunction(call) = window else { return Ok(None) };
+    let [value] = &call.params.args[..] else { return Ok(None) };
+    let Some(function) = moving(call.fun.name()) else { return Ok(None) };
+    if call.params.distinct {
+        return Ok(None);
+    }
+    let value_type = value.get_type(schema)?;
+    if !value_type.is_numeric() {
+        return Ok(None);
+    }
+    let result_type = window.get_type(schema)?;
+    if !result_type.is_floating() {
+        return Ok(None);
+    }
+    let floats = value.clone().cast_to(&DataType::Float64, schema)?;
+    let params = WindowFunctionParams { args: vec![floats], ..call.params.clone() };
+    Ok(Some(WindowFunction { fun: function.into(), params }.into()))
 }
 
 /// The expression with its types chosen by these rules.
 pub(super) fn with_rules(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     // The parameters of a lambda have no types yet.
-    if expr.exists(|part| Ok(matches!(part, Expr::HigherOrderFunction(_))))? {
+    let has_lambda = expr.exists(|part| Ok(matches!(part, Expr::HigherOrderFunction(_))))?;
+    if has_lambda {
         return Ok(expr);
     }
     let mut coercion = TypeCoercionRewriter::new(schema);
     let apply = |mut part: Expr| {
         align_operands(&mut part, schema)?;
-        Ok(Transformed::yes(with_checks(coercion.f_up(part)?.data, schema)?))
+        let coerced = coercion.f_up(part)?;
+        with_checks(coerced.data, schema).map(Transformed::yes)
     };
     expr.transform_up(apply).data()
 }
@@ -228,18 +280,24 @@ fn aggregated(expr: &mut Expr) -> Option<(String, &mut Vec<Expr>)> {
 /// Lets the sums of integers add decimals, and converts the results back. The aggregates are the last columns of `plan`.
 fn with_checked_sums(mut plan: LogicalPlan, schema: &DFSchema) -> Result<LogicalPlan> {
     let results = plan.schema().clone();
-    let (LogicalPlan::Aggregate(Aggregate { aggr_expr: calls, .. })
-    | LogicalPlan::Window(Window { window_expr: calls, .. })) = &mut plan
-    else {
-        return Ok(plan);
+    let calls = match &mut plan {
+        LogicalPlan::Aggregate(Aggregate { aggr_expr, .. }) => aggr_expr,
+        LogicalPlan::Window(Window { window_expr, .. }) => window_expr,
+        _ => return Ok(plan),
     };
     let first = results.fields().len() - calls.len();
     let mut is_sum = vec![false; results.fields().len()];
     for (at, call) in (first..).zip(calls) {
-        let Some((name, values)) = aggregated(call).filter(|(_, values)| values.len() == 1) else { continue };
-        is_sum[at] = name == "sum" || (name == "avg" && results.field(at).data_type().is_floating());
-        if name == "sum" && values[0].get_type(schema)?.is_integer() {
-            convert(&mut values[0], &WIDE_INTEGERS);
+        let Some((name, values)) = aggregated(call) else { continue };
+        let [value] = &mut values[..] else { continue };
+        let is_mean_of_floats = name == "avg" && results.field(at).data_type().is_floating();
+        is_sum[at] = name == "sum" || is_mean_of_floats;
+        if name != "sum" {
+            continue;
+        }
+        let of = value.get_type(schema)?;
+        if of.is_integer() {
+            convert(value, &WIDE_INTEGERS);
             *call = std::mem::take(call).unalias().alias(results.field(at).name());
         }
     }
@@ -249,17 +307,19 @@ fn with_checked_sums(mut plan: LogicalPlan, schema: &DFSchema) -> Result<Logical
         DataType::Float64 if is_sum[at] => checked(Operator::Plus, &column, &lit(0.0)),
         _ => None,
     };
-    projected(Arc::new(plan.recompute_schema()?), result).map(Arc::unwrap_or_clone)
+    let plan = plan.recompute_schema()?;
+    projected(Arc::new(plan), result).map(Arc::unwrap_or_clone)
 }
 
 fn aligned_union(Union { inputs, .. }: Union) -> Result<Union> {
     let mut aligned = Vec::new();
+    let types_at =
+        |at: usize| -> Vec<&DataType> { inputs.iter().map(|input| input.schema().field(at).data_type()).collect() };
     for input in &inputs {
-        let align_column = |at: usize, column: Expr| {
-            let all: Vec<&DataType> = inputs.iter().map(|other| other.schema().field(at).data_type()).collect();
-            aligned_with(&column, input.schema().field(at).data_type(), &all)
-        };
-        aligned.push(projected(input.clone(), align_column)?);
+        let aligned_input = projected(input.clone(), |at, column| {
+            aligned_with(&column, input.schema().field(at).data_type(), &types_at(at))
+        })?;
+        aligned.push(aligned_input);
     }
     Union::try_new_with_loose_types(aligned)
 }
@@ -271,24 +331,32 @@ fn apply_to(plan: LogicalPlan) -> Result<LogicalPlan> {
     }
     let schema = merge_schema(&plan.inputs());
     let names = NamePreserver::new(&plan);
-    let keeping_name = |expr: Expr| Ok(Transformed::yes(names.save(&expr).restore(with_rules(expr, &schema)?)));
-    let plan = plan.map_expressions(|expr| match expr {
+    let keeping_name = |expr: Expr| {
+        let name = names.save(&expr);
+        let expr = with_rules(expr, &schema)?;
+        Ok(Transformed::yes(name.restore(expr)))
+    };
+    let mapped = plan.map_expressions(|expr| match expr {
         Expr::GroupingSet(_) => expr.map_children(keeping_name),
         _ => keeping_name(expr),
-    });
-    let plan = match plan?.data {
-        LogicalPlan::Union(union) => LogicalPlan::Union(aligned_union(union)?),
+    })?;
+    let plan = match mapped.data {
+        LogicalPlan::Union(union) => aligned_union(union).map(LogicalPlan::Union)?,
         LogicalPlan::Sort(mut sort) => {
             align_keys(&mut sort.expr, &schema)?;
             LogicalPlan::Sort(sort)
         }
         LogicalPlan::Join(mut join) => {
-            join.on.iter_mut().try_for_each(|(left, right)| align(vec![left, right], &schema))?;
+            for (left, right) in &mut join.on {
+                align(vec![left, right], &schema)?;
+            }
             LogicalPlan::Join(join)
         }
         other => other,
     };
-    with_checked_sums(TypeCoercionRewriter::new(&schema).coerce_plan(plan)?.recompute_schema()?, &schema)
+    let plan = TypeCoercionRewriter::new(&schema).coerce_plan(plan)?;
+    let plan = plan.recompute_schema()?;
+    with_checked_sums(plan, &schema)
 }
 
 /// Applies the rules to a query. It must precede DataFusion's `TypeCoercion`.

@@ -16,7 +16,7 @@ use crate::{
 
 /// The keys, and then the number of each row, counted from `first`.
 pub(crate) fn sort_columns(table: &Table, keys: &[SortKey], first: u64) -> Result<Vec<SortColumn>> {
-    let of = |values: ArrayRef, descending| SortColumn {
+    let sort_column = |values: ArrayRef, descending| SortColumn {
         values,
         options: Some(SortOptions { descending, nulls_first: false }),
     };
@@ -24,23 +24,29 @@ pub(crate) fn sort_columns(table: &Table, keys: &[SortKey], first: u64) -> Resul
     for key in keys {
         let values = column(table, &key.column)?;
         if !values.data_type().is_null() {
-            columns
-                .push(of(with_canonical_floats(&cast(&values, &plain_type(values.data_type()))?)?, key.is_descending));
+            let values = cast(&values, &plain_type(values.data_type()))?;
+            let values = with_canonical_floats(&values)?;
+            columns.push(sort_column(values, key.is_descending));
         }
     }
-    columns.push(of(Arc::new(UInt64Array::from_iter_values(first..first + table.num_rows() as u64)), false));
+    let row_numbers = UInt64Array::from_iter_values(first..first + table.num_rows() as u64);
+    columns.push(sort_column(Arc::new(row_numbers), false));
     Ok(columns)
 }
 
 /// With `limit`, only so many first rows.
 pub(crate) fn sort(table: &Table, keys: &[SortKey], limit: Option<usize>) -> Result<Table> {
-    take_rows(table, &lexsort_to_indices(&sort_columns(table, keys, 0)?, limit)?)
+    let columns = sort_columns(table, keys, 0)?;
+    let order = lexsort_to_indices(&columns, limit)?;
+    take_rows(table, &order)
 }
 
 /// Bytes that are equal, and ordered, as the rows are.
 pub(crate) fn encoded(columns: Vec<SortColumn>) -> Result<Rows> {
-    let field =
-        |of: &SortColumn| SortField::new_with_options(of.values.data_type().clone(), of.options.unwrap_or_default());
-    let converter = RowConverter::new(columns.iter().map(field).collect())?;
-    Ok(converter.convert_columns(&columns.into_iter().map(|column| column.values).collect::<Vec<ArrayRef>>())?)
+    let fields = columns.iter().map(|column| {
+        SortField::new_with_options(column.values.data_type().clone(), column.options.unwrap_or_default())
+    });
+    let converter = RowConverter::new(fields.collect())?;
+    let values: Vec<ArrayRef> = columns.into_iter().map(|column| column.values).collect();
+    Ok(converter.convert_columns(&values)?)
 }

@@ -55,8 +55,9 @@ impl TypePlanner for ZonedTimes {
 pub(super) fn as_duration(interval: Expr) -> Expr {
     let constant = match &interval {
         Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(span)), _) if span.nanoseconds % 1_000 == 0 => {
-            let days = (30 * i64::from(span.months) + i64::from(span.days)).checked_mul(DAY_MICROSECONDS);
-            days.and_then(|days| days.checked_add(span.nanoseconds / 1_000))
+            let days = 30 * i64::from(span.months) + i64::from(span.days);
+            days.checked_mul(DAY_MICROSECONDS)
+                .and_then(|microseconds| microseconds.checked_add(span.nanoseconds / 1_000))
         }
         _ => None,
     };
@@ -67,8 +68,10 @@ pub(super) fn as_duration(interval: Expr) -> Expr {
 }
 
 fn intervals_as_durations(operands: &mut [&mut Expr], types: &[DataType]) {
-    for (interval, _) in operands.iter_mut().zip(types).filter(|(_, of)| matches!(of, DataType::Interval(_))) {
-        **interval = as_duration(std::mem::take(interval));
+    for (operand, of) in operands.iter_mut().zip(types) {
+        if matches!(of, DataType::Interval(_)) {
+            **operand = as_duration(std::mem::take(operand));
+        }
     }
 }
 
@@ -81,7 +84,10 @@ pub(super) fn align_durations(operands: &mut [&mut Expr], types: &[DataType]) {
 
 /// The zone of the first of these types that has one.
 pub(super) fn zone_among<'a>(types: impl IntoIterator<Item = &'a DataType>) -> Option<Arc<str>> {
-    types.into_iter().find_map(|of| if let DataType::Timestamp(_, zone) = of { zone.clone() } else { None })
+    types.into_iter().find_map(|of| match of {
+        DataType::Timestamp(_, zone) => zone.clone(),
+        _ => None,
+    })
 }
 
 /// A date or a plain time as a local time of this zone. `None` for another type.
@@ -144,6 +150,13 @@ pub(super) fn align_constant(constant: &mut Expr, schema: &DFSchema) -> Result<(
     Ok(())
 }
 
+/// Whether a time is in nanoseconds, or is a constant with more than six digits after the point.
+fn has_nanoseconds(time: &Expr, of: &DataType) -> bool {
+    let Some(text) = constant_text(time) else { return matches!(of, DataType::Timestamp(TimeUnit::Nanosecond, _)) };
+    let Some((_, fraction)) = text.split_once('.') else { return false };
+    fraction.bytes().take_while(u8::is_ascii_digit).count() > 6
+}
+
 /// For operands that are compared with each other, with their types. It gives all times one unit.
 pub(super) fn align_compared(operands: &mut [&mut Expr], types: &[DataType]) {
     if types.iter().all(|of| matches!(of, DataType::Interval(_) | DataType::Null)) {
@@ -152,14 +165,9 @@ pub(super) fn align_compared(operands: &mut [&mut Expr], types: &[DataType]) {
     if !types.iter().any(|of| matches!(of, DataType::Timestamp(..))) {
         return;
     }
-    let has_nanoseconds = |(operand, of): (&&mut Expr, &DataType)| match constant_text(operand) {
-        Some(text) => {
-            text.split_once('.').is_some_and(|(_, rest)| rest.bytes().take_while(u8::is_ascii_digit).count() > 6)
-        }
-        None => matches!(of, DataType::Timestamp(TimeUnit::Nanosecond, _)),
-    };
     let has_far_constant = operands.iter().any(|operand| constant_text(operand).is_some_and(is_far));
-    let needs_nanoseconds = !has_far_constant && operands.iter().zip(types).any(has_nanoseconds);
+    let needs_nanoseconds =
+        !has_far_constant && operands.iter().zip(types).any(|(operand, of)| has_nanoseconds(operand, of));
     let unit = if needs_nanoseconds { TimeUnit::Nanosecond } else { TimeUnit::Microsecond };
     for (operand, of) in operands.iter_mut().zip(types) {
         **operand = match (std::mem::take(*operand), of) {
@@ -191,14 +199,20 @@ impl ExprPlanner for ScaledIntervals {
         };
         let wide = if of_factor.is_integer() { DataType::Int64 } else { DataType::Float64 };
         let product = checked(Operator::Multiply, interval, &cast(factor.clone(), wide));
-        Ok(product.map_or(PlannerResult::Original(binary), PlannerResult::Planned))
+        Ok(match product {
+            Some(product) => PlannerResult::Planned(product),
+            None => PlannerResult::Original(binary),
+        })
     }
 }
 
 /// Reduces a duration modulo an hour before `extract` takes its minutes, and modulo a minute for its seconds. Arrow would return the total
 /// minutes or seconds.
 pub(super) fn align_part(call: &mut ScalarFunction, schema: &DFSchema) -> Result<()> {
-    let ("date_part", [part, difference]) = (call.func.name(), &mut call.args[..]) else { return Ok(()) };
+    if call.func.name() != "date_part" {
+        return Ok(());
+    }
+    let [part, difference] = &mut call.args[..] else { return Ok(()) };
     let DataType::Duration(unit) = difference.get_type(schema)? else { return Ok(()) };
     let part = constant_text(part).unwrap_or_default().to_ascii_lowercase();
     let seconds = match part.trim_end_matches('s') {
@@ -213,12 +227,16 @@ pub(super) fn align_part(call: &mut ScalarFunction, schema: &DFSchema) -> Result
 
 /// Gives the plain numbers in the range of a window their unit.
 pub(super) fn align_frame(window: &mut WindowFunctionParams, schema: &DFSchema) -> Result<()> {
-    let (WindowFrameUnits::Range, Some(key)) = (window.window_frame.units, window.order_by.first()) else {
+    if window.window_frame.units != WindowFrameUnits::Range {
         return Ok(());
-    };
+    }
+    let Some(key) = window.order_by.first() else { return Ok(()) };
     let of = key.expr.get_type(schema)?;
     for bound in [&mut window.window_frame.start_bound, &mut window.window_frame.end_bound] {
-        let (WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset)) = bound else { continue };
+        let offset = match bound {
+            WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset) => offset,
+            WindowFrameBound::CurrentRow => continue,
+        };
         let ScalarValue::Utf8(Some(number)) = offset else { continue };
         if !of.is_temporal() || number.parse::<f64>().is_err() {
             continue;
@@ -250,22 +268,29 @@ fn may_have_hours(interval: &Expr) -> bool {
 /// For the operands of one operator, with their types.
 pub(super) fn align_dates(operands: [&mut Expr; 2], types: &[DataType]) {
     let has_hours =
-        |(operand, of): (&&mut Expr, &DataType)| matches!(of, DataType::Interval(_)) && may_have_hours(operand);
-    if operands.iter().zip(types).any(has_hours) {
-        for (date, _) in operands.into_iter().zip(types).filter(|(_, of)| **of == DataType::Date32) {
-            *date = cast(std::mem::take(date), DataType::Timestamp(TimeUnit::Microsecond, None));
+        operands.iter().zip(types).any(|(operand, of)| matches!(of, DataType::Interval(_)) && may_have_hours(operand));
+    if !has_hours {
+        return;
+    }
+    for (operand, of) in operands.into_iter().zip(types) {
+        if *of == DataType::Date32 {
+            *operand = cast(std::mem::take(operand), DataType::Timestamp(TimeUnit::Microsecond, None));
         }
     }
 }
 
 /// A format of PostgreSQL, such as `YYYY-MM`, would give that text for each time.
 pub(super) fn check_format(call: &ScalarFunction, schema: &DFSchema) -> Result<()> {
-    match (call.name(), &call.args[..]) {
-        ("to_char", [time, Expr::Literal(ScalarValue::Utf8(Some(format)), _)])
-            if !format.contains('%') && !matches!(time.get_type(schema)?, DataType::Duration(_)) =>
-        {
-            plan_err!("the format `{format}` of `to_char` has no field; write it as for `strftime`, such as `%Y-%m`")
-        }
-        _ => Ok(()),
+    if call.name() != "to_char" {
+        return Ok(());
     }
+    let [time, Expr::Literal(ScalarValue::Utf8(Some(format)), _)] = &call.args[..] else { return Ok(()) };
+    if format.contains('%') {
+        return Ok(());
+    }
+    let of = time.get_type(schema)?;
+    if matches!(of, DataType::Duration(_)) {
+        return Ok(());
+    }
+    plan_err!("the format `{format}` of `to_char` has no field; write it as for `strftime`, such as `%Y-%m`")
 }

@@ -46,11 +46,18 @@ impl ScalarUDFImpl for AsNumber {
 /// The argument within a mark. A cast to the type of the mark must replace it.
 pub(super) fn marked(expr: &Expr) -> Option<&Expr> {
     let Expr::ScalarFunction(call) = expr else { return None };
-    call.args.first().filter(|_| call.func == *MARK)
+    let argument = call.args.first()?;
+    if call.func == *MARK {
+        Some(argument)
+    } else {
+        None
+    }
 }
 
 fn mark(function: &str, arguments: &mut [Expr]) {
-    if let ([only], true) = (arguments, OF_NUMBERS.contains(&function)) {
+    if OF_NUMBERS.contains(&function)
+        && let [only] = arguments
+    {
         *only = MARK.call(vec![std::mem::take(only)]);
     }
 }

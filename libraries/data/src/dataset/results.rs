@@ -13,7 +13,7 @@ use crate::{
     exchange::references,
     execute::{table_of, Blocks, Order},
     owned,
-    plan::{columns_of_all, with_one_schema, Demand},
+    plan::{columns_of_all, with_one_schema, Demand, Prepared},
     table::{concat, Needed},
     write::write,
     Batches, Error, Output, RecordBatch, Result, Written,
@@ -22,11 +22,18 @@ use crate::{
 /// The rows that [`Dataset::rows`] converts at a time.
 const CONVERTED_ROWS: usize = 4_096;
 
+fn rows_of<T: DeserializeOwned>(batch: RecordBatch) -> Result<Vec<T>> {
+    serde_arrow::from_record_batch(&batch)
+        .map_err(|error| Error::Invalid(format!("a row is no {}: {error}", std::any::type_name::<T>())))
+}
+
 impl Dataset {
     pub(crate) fn blocks(&self, order: Order) -> Result<Blocks> {
         let demand = self.demand(Needed::All);
-        let plan = (self.prepare(&demand)?.start)()?;
-        Ok(Blocks::new(plan, self.limits, order, false)?.keeping(demand.keepers))
+        let Prepared { start, .. } = self.prepare(&demand)?;
+        let plan = start()?;
+        let blocks = Blocks::new(plan, self.limits, order, false)?;
+        Ok(blocks.keeping(demand.keepers))
     }
 
     /// Runs the pipeline, and keeps its blocks in the object store. Several epochs or branches then read them without running it again.
@@ -41,9 +48,11 @@ impl Dataset {
         let prepared = self.prepare(demand)?;
         let plan = (prepared.start)()?;
         let may_divide = plan.blocks.is_some();
-        let blocks = with_one_schema(Blocks::new(plan, self.limits, Order::AsCompleted, false)?.all(Ok)?, self.limits)?;
-        let found = columns_of_all(&blocks)?.map(|columns| columns.empty().clone());
-        let empty = prepared.empty.or(found.filter(|empty| !is_blank(empty)));
+        let blocks = Blocks::new(plan, self.limits, Order::AsCompleted, false)?.all(Ok)?;
+        let blocks = with_one_schema(blocks, self.limits)?;
+        let columns = columns_of_all(&blocks)?;
+        let found = columns.map(|columns| columns.empty().clone()).filter(|empty| !is_blank(empty));
+        let empty = prepared.empty.or(found);
         let source = Source::Blocks { blocks: references(blocks), empty, may_divide, keepers: demand.keepers.clone() };
         Ok(Self { limits: self.limits, ..Self::of(source) })
     }
@@ -69,7 +78,8 @@ impl Dataset {
             return Err(Error::Invalid(format!("the share {share} of a split is not from 0 to 1")));
         }
         let all = self.materialized(&Demand { keeps_order: true, ..self.demand(Needed::All) })?;
-        let rows = (all.count()? as f64 * share).round() as u64;
+        let count = all.count()?;
+        let rows = (count as f64 * share).round() as u64;
         Ok((all.clone().limit(rows), all.skip(rows)))
     }
 
@@ -90,7 +100,8 @@ impl Dataset {
     /// As [`Dataset::materialize`].
     pub fn show(&self, rows: u64) -> Result<()> {
         let table = self.head(rows)?.into_inner();
-        let text = arrow::util::pretty::pretty_format_batches_with_schema(table.schema(), &[table])?.to_string();
+        let text = arrow::util::pretty::pretty_format_batches_with_schema(table.schema(), &[table])?;
+        let text = text.to_string();
         // A value must not command the terminal.
         println!("{}", text.replace(|letter: char| letter.is_control() && letter != '\n', "\u{fffd}"));
         Ok(())
@@ -110,7 +121,8 @@ impl Dataset {
         if rows == 0 {
             return Err(Error::Invalid("a batch needs one row or more".to_owned()));
         }
-        Ok(Batches::new(self.clone().progress(false).blocks(Order::OfInputs)?, rows, may_widen))
+        let blocks = self.clone().progress(false).blocks(Order::OfInputs)?;
+        Ok(Batches::new(blocks, rows, may_widen))
     }
 
     /// Runs the pipeline, and iterates over its rows as structs. Each field gets the column with its name.
@@ -120,14 +132,11 @@ impl Dataset {
     /// # Errors
     /// As [`Dataset::batches`]. The iterator also fails for a row that does not fit `T`.
     pub fn rows<T: DeserializeOwned>(&self) -> Result<impl Iterator<Item = Result<T>> + use<T>> {
-        let convert = |batch: Result<RecordBatch>| {
-            let unfit = |error| Error::Invalid(format!("a row is no {}: {error}", std::any::type_name::<T>()));
-            match batch.and_then(|batch| serde_arrow::from_record_batch::<Vec<T>>(&batch).map_err(unfit)) {
-                Ok(rows) => rows.into_iter().map(Ok).collect(),
-                Err(error) => vec![Err(error)],
-            }
-        };
-        Ok(self.stream(CONVERTED_ROWS, true)?.flat_map(convert))
+        let batches = self.stream(CONVERTED_ROWS, true)?;
+        Ok(batches.flat_map(|batch| match batch.and_then(rows_of::<T>) {
+            Ok(rows) => rows.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(error)],
+        }))
     }
 
     /// Runs the pipeline, and iterates over batches of these columns as matrices of the shape `[rows, columns]`.
@@ -168,7 +177,11 @@ impl Dataset {
         rows: usize,
     ) -> Result<impl Iterator<Item = Result<Tensor<f32>>> + Send + use<C>> {
         let names = owned(columns);
-        Ok(self.clone().select(&names).stream(rows, true)?.map(move |batch| to_tensor(&batch?, &names)))
+        let batches = self.clone().select(&names).stream(rows, true)?;
+        Ok(batches.map(move |batch| {
+            let batch = batch?;
+            to_tensor(&batch, &names)
+        }))
     }
 
     /// Runs the pipeline once, and keeps its rows for the epochs of a training: see [`Samples`](actinic_train::Samples). It needs the
@@ -182,7 +195,10 @@ impl Dataset {
         let mut widening = crate::unite::Widening::default();
         let mut writer = actinic_train::SampleWriter::new()?;
         while let Some(table) = blocks.next_table() {
-            writer.push(widening.fit(crate::types::unpack(&table?)?)?.into())?;
+            let table = table?;
+            let table = crate::types::unpack(&table)?;
+            let table = widening.fit(table)?;
+            writer.push(table.into())?;
         }
         writer.finish().ok_or_else(|| Error::Invalid("a training needs rows, and the dataset has none".to_owned()))
     }
@@ -192,7 +208,10 @@ impl Dataset {
     /// # Errors
     /// As [`Dataset::materialize`].
     pub fn collect(&self) -> Result<RecordBatch> {
-        Ok(concat(&self.blocks(Order::AsCompleted)?.all(table_of)?)?.into())
+        let blocks = self.blocks(Order::AsCompleted)?;
+        let tables = blocks.all(table_of)?;
+        let table = concat(&tables)?;
+        Ok(table.into())
     }
 
     /// Runs the pipeline, and counts its rows.
@@ -200,7 +219,14 @@ impl Dataset {
     /// # Errors
     /// As [`Dataset::materialize`].
     pub fn count(&self) -> Result<u64> {
-        self.clone().select([""; 0]).blocks(Order::AsCompleted)?.map(|block| Ok(block?.stats.rows)).sum()
+        let no_columns: [&str; 0] = [];
+        let blocks = self.clone().select(no_columns).blocks(Order::AsCompleted)?;
+        let mut rows = 0;
+        for block in blocks {
+            let block = block?;
+            rows += block.stats.rows;
+        }
+        Ok(rows)
     }
 
     /// Writes each block that has rows to a file `part-…` in a folder, and commits them all at once. Readers see the last committed

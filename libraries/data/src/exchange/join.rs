@@ -30,81 +30,109 @@ struct Meeting {
     rows: JoinRows,
 }
 
+/// Lets each left run meet each right run.
+fn each_pair(lefts: &[Vec<BlockRef>], rights: &[Vec<BlockRef>], rows: JoinRows) -> Vec<Meeting> {
+    let mut meetings = Vec::new();
+    for left in lefts {
+        for right in rights {
+            meetings.push(Meeting { left: left.clone(), right: right.clone(), rows });
+        }
+    }
+    meetings
+}
+
 impl Join {
     fn step(&self, right: &[BlockRef], rows: JoinRows, share: (u64, u64)) -> Step {
         Step::Join(Op::JoinPart(self.keys.clone(), self.kind, rows, share), right.to_vec())
     }
 
+    /// For each run, a block with the first row of each key.
+    fn first_rows(&self, runs: Vec<Vec<BlockRef>>) -> Result<Vec<BlockRef>> {
+        let step = Step::Op(Op::DistinctOn(self.keys.clone()));
+        let inputs = runs.into_iter().map(move |run| Ok(Input::of(run).then(step.clone())));
+        let plan = Plan::new(Box::new(inputs), self.limits, "", None);
+        let blocks = Blocks::new(plan, self.limits, Order::AsCompleted, false)?;
+        blocks.all(Ok).map(references)
+    }
+
     /// One row for each key.
     fn representatives(&self, runs: &[Vec<BlockRef>]) -> Result<Vec<BlockRef>> {
-        let first_rows = |runs: Vec<Vec<BlockRef>>| {
-            let step = Step::Op(Op::DistinctOn(self.keys.clone()));
-            let inputs = runs.into_iter().map(move |run| Ok(Input::of(run).then(step.clone())));
-            let plan = Plan::new(Box::new(inputs), self.limits, "", None);
-            Blocks::new(plan, self.limits, Order::AsCompleted, false)?.all(Ok).map(references)
-        };
-        first_rows(vec![first_rows(runs.to_vec())?])
+        let of_each_run = self.first_rows(runs.to_vec())?;
+        self.first_rows(vec![of_each_run])
     }
 
     fn meetings(&self, Partition { blocks, right, .. }: Partition) -> Result<Vec<Meeting>> {
-        let [lefts, mut rights] = [blocks, right].map(|side: Vec<Block>| -> Vec<_> {
-            runs(side, self.limits.block_bytes).into_iter().map(references).collect()
-        });
+        let lefts: Vec<_> = runs(blocks, self.limits.block_bytes).into_iter().map(references).collect();
+        let mut rights: Vec<_> = runs(right, self.limits.block_bytes).into_iter().map(references).collect();
         if self.kind.is_filter() && rights.len() > 1 {
-            rights = vec![self.representatives(&rights)?];
+            let right_keys = self.representatives(&rights)?;
+            rights = vec![right_keys];
         }
-        let each = |lefts: &[Vec<BlockRef>], rights: &[Vec<BlockRef>], rows: JoinRows| -> Vec<Meeting> {
-            let meeting =
-                |left: &Vec<BlockRef>, right: &Vec<_>| Meeting { left: left.clone(), right: right.clone(), rows };
-            lefts.iter().flat_map(|left| rights.iter().map(move |right| meeting(left, right))).collect()
-        };
         if rights.len() == 1 && (lefts.len() == 1 || !self.kind.keeps_right()) {
-            return Ok(each(&lefts, &rights, JoinRows::All));
+            return Ok(each_pair(&lefts, &rights, JoinRows::All));
         }
-        let mut meetings = each(&lefts, &rights, JoinRows::Pairs);
+        let mut meetings = each_pair(&lefts, &rights, JoinRows::Pairs);
         if self.kind.keeps_left() {
-            meetings.extend(each(&lefts, &[self.representatives(&rights)?], JoinRows::OnlyLeft));
+            let right_keys = self.representatives(&rights)?;
+            meetings.extend(each_pair(&lefts, &[right_keys], JoinRows::OnlyLeft));
         }
         if self.kind.keeps_right() {
-            meetings.extend(each(&[self.representatives(&lefts)?], &rights, JoinRows::OnlyRight));
+            let left_keys = self.representatives(&lefts)?;
+            meetings.extend(each_pair(&[left_keys], &rights, JoinRows::OnlyRight));
         }
         Ok(meetings)
     }
 
     /// Starts the task that finds the cuts for this meeting. `None` if the join only selects rows of one side, and so cannot multiply them.
     fn count(&self, Meeting { left, right, rows }: &Meeting) -> Option<ObjectRef<Vec<JoinCut>>> {
-        (matches!(rows, JoinRows::All | JoinRows::Pairs) && !self.kind.is_filter()).then(|| {
-            let options = cut_join.options().num_cpus(self.limits.task_cpus());
-            options.remote(left.clone(), right.clone(), self.keys.clone(), self.limits.block_bytes)
-        })
+        let gives_pairs = matches!(rows, JoinRows::All | JoinRows::Pairs) && !self.kind.is_filter();
+        if !gives_pairs {
+            return None;
+        }
+        let options = cut_join.options().num_cpus(self.limits.task_cpus());
+        Some(options.remote(left.clone(), right.clone(), self.keys.clone(), self.limits.block_bytes))
     }
 
     fn inputs(&self, Meeting { left, right, rows }: Meeting, cuts: &[JoinCut]) -> Vec<Input> {
-        let after = |op: Op| Input::of(left.clone()).then(Step::Op(op));
         if cuts.is_empty() {
             return vec![Input::of(left.clone()).then(self.step(&right, rows, (0, 1)))];
         }
         let of_left = if rows == JoinRows::All { JoinRows::OfLeft } else { rows };
-        let shares = cuts.iter().flat_map(|cut| (0..cut.shares).map(move |index| (cut, index)));
-        let slices = shares.map(|(cut, index)| {
-            after(Op::Slice(cut.rows.clone())).then(self.step(&right, of_left, (index, cut.shares)))
-        });
-        let rest = (rows == JoinRows::All && self.kind.keeps_right())
-            .then(|| after(Op::DistinctOn(self.keys.clone())).then(self.step(&right, JoinRows::OnlyRight, (0, 1))));
-        slices.chain(rest).collect()
+        let mut inputs = Vec::new();
+        for cut in cuts {
+            for index in 0..cut.shares {
+                let slice = Input::of(left.clone()).then(Step::Op(Op::Slice(cut.rows.clone())));
+                inputs.push(slice.then(self.step(&right, of_left, (index, cut.shares))));
+            }
+        }
+        if rows == JoinRows::All && self.kind.keeps_right() {
+            let left_keys = Input::of(left.clone()).then(Step::Op(Op::DistinctOn(self.keys.clone())));
+            inputs.push(left_keys.then(self.step(&right, JoinRows::OnlyRight, (0, 1))));
+        }
+        inputs
+    }
+
+    /// Waits for the cuts of a meeting, if it is counted, and returns its inputs.
+    fn counted_inputs(&self, meeting: Meeting, cuts: Option<ObjectRef<Vec<JoinCut>>>) -> Result<Vec<Input>> {
+        let cuts = match cuts {
+            Some(cuts) => cuts.get()?,
+            None => Vec::new(),
+        };
+        Ok(self.inputs(meeting, &cuts))
     }
 
     /// The inputs of the meetings, in their order. Several are counted at a time.
     fn divided(self, mut meetings: impl Iterator<Item = Result<Meeting>> + Send + 'static) -> Result<Inputs> {
-        let counted_max = self.limits.blocks_max(&Runtime::current()?).div_ceil(2);
+        let rt = Runtime::current()?;
+        let counted_max = self.limits.blocks_max(&rt).div_ceil(2);
         let mut counted = VecDeque::new();
         let next = move || {
-            let started = meetings.by_ref().take(counted_max - counted.len());
-            counted.extend(started.map(|meeting| meeting.map(|meeting| (self.count(&meeting), meeting))));
-            Some(counted.pop_front()?.and_then(|(cuts, meeting)| {
-                let cuts = cuts.map(|cuts| cuts.get()).transpose()?;
-                Ok(self.inputs(meeting, &cuts.unwrap_or_default()))
-            }))
+            for meeting in meetings.by_ref().take(counted_max - counted.len()) {
+                let started = meeting.map(|meeting| (self.count(&meeting), meeting));
+                counted.push_back(started);
+            }
+            let oldest = counted.pop_front()?;
+            Some(oldest.and_then(|(cuts, meeting)| self.counted_inputs(meeting, cuts)))
         };
         Ok(Box::new(std::iter::from_fn(next).flat_map(flattened)))
     }
@@ -119,10 +147,17 @@ impl Join {
     pub(crate) fn of_partitions(self, mut exchange: Exchange) -> Result<Inputs> {
         let join = self.clone();
         let partitions = std::iter::from_fn(move || exchange.next_partition());
-        self.divided(partitions.flat_map(move |partition| flattened(partition.and_then(|of| join.meetings(of)))))
+        let meetings = partitions.flat_map(move |partition| match partition {
+            Ok(partition) => flattened(join.meetings(partition)),
+            Err(error) => vec![Err(error)],
+        });
+        self.divided(meetings)
     }
 }
 
 fn flattened<T>(items: Result<Vec<T>>) -> Vec<Result<T>> {
-    items.map_or_else(|error| vec![Err(error)], |items| items.into_iter().map(Ok).collect())
+    match items {
+        Ok(items) => items.into_iter().map(Ok).collect(),
+        Err(error) => vec![Err(error)],
+    }
 }

@@ -61,7 +61,7 @@ pub(super) struct Chain {
     /// The results of the program's functions, which a cancel of the chain cancels. An input block that a function returns unchanged is
     /// left out, since other readers may need it.
     mapped: Vec<BlockRef>,
-    /// Of the last task that has ended.
+    /// The stats of the last task that has ended.
     stats: Stats,
     footprint: u64,
     skipped: Skipped,
@@ -103,14 +103,21 @@ impl Chain {
 
     /// Submits the task, and returns its block.
     fn submit(&mut self, Next { job, mut blocks, right, after }: Next, shared: &Shared) -> BlockRef {
-        let read = job.split.as_ref().map(|_| "read");
-        let write = job.part.as_ref().map(|_| "write");
-        let steps =
-            after.as_deref().into_iter().chain(read).chain(job.ops.iter().filter_map(|op| op.label())).chain(write);
-        let mut steps: Vec<&str> = steps.collect();
+        let mut steps: Vec<&str> = Vec::new();
+        if let Some(function) = &after {
+            steps.push(function);
+        }
+        if job.split.is_some() {
+            steps.push("read");
+        }
+        steps.extend(job.ops.iter().filter_map(|op| op.label()));
+        if job.part.is_some() {
+            steps.push("write");
+        }
         steps.dedup();
         let label = steps.join(", ");
-        if job.split.is_none() && job.ops.is_empty() && job.part.is_none() && blocks.len() == 1 {
+        let has_no_work = job.split.is_none() && job.ops.is_empty() && job.part.is_none();
+        if has_no_work && blocks.len() == 1 {
             self.open.push_back((shared.measure(&blocks[0], job.needs_digest), label));
             return blocks.swap_remove(0);
         }
@@ -133,19 +140,24 @@ impl Chain {
                 Step::Op(op) => next.job.ops.push(op.clone()),
                 Step::Join(op, right) => {
                     if !next.right.is_empty() {
-                        next = Next { blocks: vec![self.submit(next, shared)], ..Next::default() };
+                        let block = self.submit(next, shared);
+                        next = Next { blocks: vec![block], ..Next::default() };
                     }
                     next.right.clone_from(right);
                     next.job.ops.push(op.clone());
                 }
                 Step::Map(map, batching, batches) => {
                     let block = self.submit(next, shared);
-                    if map.actors.is_some() || batching.rows.is_some() || batching.skips_empty || *batches > 1 {
+                    let needs_size =
+                        map.actors.is_some() || batching.rows.is_some() || batching.skips_empty || *batches > 1;
+                    if needs_size {
                         self.state = State::Measuring(map.clone(), *batching, *batches, block);
                         return;
                     }
                     let result = (map.call)(0, block.clone());
-                    self.mapped.extend((result.id() != block.id()).then(|| result.clone()));
+                    if result.id() != block.id() {
+                        self.mapped.push(result.clone());
+                    }
                     next =
                         Next { blocks: vec![result], after: Some(label_of(self.submitted, &input)), ..Next::default() };
                 }
@@ -153,7 +165,8 @@ impl Chain {
         }
         next.job.part = input.part.clone();
         next.job.needs_digest = shared.needs_digest;
-        self.state = State::Finishing(self.submit(next, shared));
+        let block = self.submit(next, shared);
+        self.state = State::Finishing(block);
     }
 
     fn batches(
@@ -166,19 +179,18 @@ impl Chain {
     ) -> VecDeque<BlockRef> {
         let rows = self.stats.rows;
         let rows_min = if map.actors.is_some() { 1 } else { TASK_ROWS_MIN };
-        let size = batching.rows.unwrap_or_else(|| rows.div_ceil(count.min(rows / rows_min).max(1)));
+        let count = count.min(rows / rows_min).max(1);
+        let size = batching.rows.unwrap_or(rows.div_ceil(count));
         if rows <= size {
             return [block.clone()].into();
         }
         let ranges: Vec<_> = (0..rows).step_by(size as usize).map(|start| start..start + size).collect();
-        let cut = |ranges: &[_]| {
-            cut_rows
-                .options()
-                .num_cpus(shared.limits.task_cpus())
-                .num_returns(ranges.len())
-                .remote(block, ranges.to_vec())
-        };
-        ranges.chunks(CUTS_MAX).flat_map(cut).collect()
+        let mut batches = VecDeque::new();
+        for ranges in ranges.chunks(CUTS_MAX) {
+            let options = cut_rows.options().num_cpus(shared.limits.task_cpus()).num_returns(ranges.len());
+            batches.extend(options.remote(block, ranges.to_vec()));
+        }
+        batches
     }
 
     /// The results that [`Chain::advance`] needs next.
@@ -195,20 +207,25 @@ impl Chain {
                 shared.progress.on_rows(&label, self.stats.rows);
             }
         }
-        if let (State::Measuring(map, batching, count, block), true) = (&self.state, self.open.is_empty()) {
+        if self.open.is_empty()
+            && let State::Measuring(map, batching, count, block) = &self.state
+        {
             if batching.skips_empty && self.stats.rows == 0 {
                 let job = Job { ops: vec![Op::Blank], ..Job::default() };
                 self.proceed(Next { job, blocks: vec![block.clone()], ..Next::default() }, shared);
                 return Ok(());
             }
-            self.state = State::Mapping(map.clone(), self.batches(map, *batching, *count, block, shared), Vec::new());
+            let batches = self.batches(map, *batching, *count, block, shared);
+            self.state = State::Mapping(map.clone(), batches, Vec::new());
         }
         let State::Mapping(map, waiting, results) = &mut self.state else { return Ok(()) };
         let cpus = shared.limits.task_cpus();
         while let Some(batch) = waiting.front() {
             let measured = |result: &BlockRef| measure.options().num_cpus(cpus).remote(result, false);
             let Some((result, stats)) = shared.pools.submit(map, batch, measured) else { return Ok(()) };
-            self.mapped.extend((result.id() != batch.id()).then(|| result.clone()));
+            if result.id() != batch.id() {
+                self.mapped.push(result.clone());
+            }
             self.open.push_back((stats, label_of(self.submitted, &self.input)));
             results.push(result);
             waiting.pop_front();
@@ -220,7 +237,10 @@ impl Chain {
 
     /// The result, once all tasks have ended.
     pub(super) fn block(&self) -> Option<Block> {
-        let (State::Finishing(batch), true) = (&self.state, self.open.is_empty()) else { return None };
+        if !self.open.is_empty() {
+            return None;
+        }
+        let State::Finishing(batch) = &self.state else { return None };
         Some(Block { batch: batch.clone(), stats: self.stats.clone() })
     }
 
@@ -242,7 +262,9 @@ impl Chain {
     }
 
     pub(super) fn wait_for_write(&self) {
-        if let (State::Finishing(last), Some(_)) = (&self.state, &self.input.part) {
+        if self.input.part.is_some()
+            && let State::Finishing(last) = &self.state
+        {
             drop(last.get());
         }
     }

@@ -35,19 +35,29 @@ impl Default for Limits {
 
 impl Limits {
     pub(crate) fn blocks_max(&self, rt: &Runtime) -> usize {
-        self.parallelism.unwrap_or_else(|| 2 * self.actors.max(rt.cluster_resources().of(CPU).units() as usize)).max(1)
+        let blocks = self.parallelism.unwrap_or_else(|| {
+            let cpus = rt.cluster_resources().of(CPU).units() as usize;
+            2 * self.actors.max(cpus)
+        });
+        blocks.max(1)
     }
 
     pub(crate) fn memory_bytes(&self, rt: &Runtime) -> u64 {
         self.memory_bytes.unwrap_or_else(|| {
             let all = rt.cluster_resources();
             let workers = all.of(CPU).units().max(self.actors as f64);
-            ((BYTES_PER_CPU * workers).min(all.of(MEMORY).units() / 2.0) as u64).max(1 << 30)
+            let half_of_memory = all.of(MEMORY).units() / 2.0;
+            let bytes = (BYTES_PER_CPU * workers).min(half_of_memory) as u64;
+            bytes.max(1 << 30)
         })
     }
 
     /// The CPUs that a built-in step requests. The actors of a pool may hold all.
     pub(crate) fn task_cpus(&self) -> f64 {
-        f64::from(u8::from(self.actors == 0))
+        if self.actors == 0 {
+            1.0
+        } else {
+            0.0
+        }
     }
 }

@@ -86,7 +86,8 @@ impl Pools {
     ) -> Option<(BlockRef, ObjectRef<Stats>)> {
         let Some((count, is_placed)) = &map.actors else {
             let result = (map.call)(0, batch.clone());
-            return Some((result.clone(), measure(&result)));
+            let stats = measure(&result);
+            return Some((result, stats));
         };
         let actors = self.0.entry(map.id()).or_insert_with(|| vec![Actor::default(); *count]);
         // An actor without its resources may never get them.

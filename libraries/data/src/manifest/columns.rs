@@ -43,58 +43,86 @@ fn partition_type(of: &DataType) -> DataType {
     }
 }
 
+/// The columns of these fields, each with the type that `recorded_type` gives for its own.
+fn columns_of(fields: &[Field], recorded_type: fn(&DataType) -> DataType) -> Vec<Column> {
+    fields.iter().map(|field| Column::new(field.name(), &recorded_type(field.data_type()))).collect()
+}
+
+fn names(columns: &[Column]) -> Vec<String> {
+    columns.iter().map(|column| column.name.clone()).collect()
+}
+
 impl TableColumns {
     pub(crate) fn new(stored: &[Field], partitions: Option<&[Field]>) -> Self {
-        let of = |fields: &[Field], to: fn(&DataType) -> DataType| -> Vec<Column> {
-            fields.iter().map(|field| Column::new(field.name(), &to(field.data_type()))).collect()
-        };
-        Self { stored: of(stored, plain_type), partitions: partitions.map(|fields| of(fields, partition_type)) }
+        Self {
+            stored: columns_of(stored, plain_type),
+            partitions: partitions.map(|fields| columns_of(fields, partition_type)),
+        }
     }
 
-    /// Of a write with these partitions. Their types stay unknown if the schema lacks them.
+    /// The columns of a write with these partitions. The types of the partitions stay unknown if the schema lacks them.
     pub(crate) fn of_write(schema: &Schema, keys: &[String]) -> Self {
         let stored = schema.fields().iter().filter(|field| !keys.contains(field.name()));
-        let key = |name: &String| {
-            schema.field_with_name(name).map_or_else(|_| Field::new(name, DataType::Null, true), Field::clone)
-        };
         let stored: Vec<_> = stored.map(|field| Field::clone(field)).collect();
-        Self::new(&stored, Some(&keys.iter().map(key).collect::<Vec<_>>()))
+        let partitions = keys.iter().map(|name| match schema.field_with_name(name) {
+            Ok(field) => field.clone(),
+            Err(_) => Field::new(name, DataType::Null, true),
+        });
+        let partitions: Vec<_> = partitions.collect();
+        Self::new(&stored, Some(&partitions))
     }
 
     /// Each column with its type, and whether it is a partition.
     pub(crate) fn all(&self) -> impl Iterator<Item = (&str, DataType, bool)> {
         let stored = self.stored.iter().map(|column| (column, false));
-        let all = stored.chain(self.partitions.iter().flatten().map(|column| (column, true)));
-        all.map(|(column, is_partition)| (&column.name[..], column.data_type(), is_partition))
+        let partitions = self.partitions.iter().flatten().map(|column| (column, true));
+        stored.chain(partitions).map(|(column, is_partition)| (column.name.as_str(), column.data_type(), is_partition))
     }
 
     /// Describes the columns that `later` adds or changes. `is_typed`: the files keep their types.
     pub(crate) fn changes(&self, later: &Self, is_typed: bool) -> Vec<String> {
         let earlier: HashMap<_, _> = self.all().map(|(name, of, _)| (name, of)).collect();
-        let change = |(name, to, is_partition): (&str, DataType, bool)| match earlier.get(name) {
-            None => (is_typed && !is_partition).then(|| format!("`{name}` is new")),
-            Some(from) if *from == to || (is_partition && from.is_null()) => None,
-            Some(from) => (is_typed || is_partition).then(|| format!("`{name}` turns from {from} into {to}")),
-        };
-        later.all().filter_map(change).collect()
+        let mut changes = Vec::new();
+        for (name, to, is_partition) in later.all() {
+            let Some(from) = earlier.get(name) else {
+                if is_typed && !is_partition {
+                    changes.push(format!("`{name}` is new"));
+                }
+                continue;
+            };
+            let had_type = if is_partition { !from.is_null() } else { is_typed };
+            if had_type && *from != to {
+                changes.push(format!("`{name}` turns from {from} into {to}"));
+            }
+        }
+        changes
     }
 
     pub(crate) fn partition_type(&self, name: &str) -> Option<DataType> {
         let column = self.partitions.iter().flatten().find(|column| column.name == name)?;
-        Some(column.data_type()).filter(|of| !of.is_null())
+        let of = column.data_type();
+        if of.is_null() {
+            None
+        } else {
+            Some(of)
+        }
     }
 
     /// The columns after an append. `is_typed`: the files keep their types, so two without a common one are refused.
     pub(crate) fn with(&self, added: &Self, is_typed: bool) -> Result<Self, String> {
-        let names = |columns: &[Column]| columns.iter().map(|column| column.name.clone()).collect::<Vec<_>>();
         let partitions = match (&self.partitions, &added.partitions) {
             (Some(own), Some(added)) if names(own) != names(added) => {
                 return Err(format!("its files have the partitions {:?}; give `partition_by` the same", names(own)));
             }
-            (Some(own), Some(added)) => Some(widened(own, added, false)?),
-            (own, added) => own.clone().or_else(|| added.clone()),
+            (Some(own), Some(added)) => {
+                let both = widened(own, added, false)?;
+                Some(both)
+            }
+            (Some(own), None) => Some(own.clone()),
+            (None, added) => added.clone(),
         };
-        Ok(Self { stored: widened(&self.stored, &added.stored, is_typed)?, partitions })
+        let stored = widened(&self.stored, &added.stored, is_typed)?;
+        Ok(Self { stored, partitions })
     }
 }
 

@@ -23,7 +23,10 @@ pub(crate) struct Name<'a> {
 impl<'a> Name<'a> {
     /// The first local write has neither its number nor the table's id in its names.
     pub(super) fn prefix(write: u64, id: Option<u32>) -> String {
-        id.map_or_else(|| "part-".to_owned(), |id| format!("part-w{write:06}{}", Self::ending_of_prefix(id)))
+        match id {
+            Some(id) => format!("part-w{write:06}{}", Self::ending_of_prefix(id)),
+            None => "part-".to_owned(),
+        }
     }
 
     pub(super) fn ending_of_prefix(id: u32) -> String {
@@ -31,25 +34,31 @@ impl<'a> Name<'a> {
     }
 
     pub(crate) fn parse(path: &'a str) -> Option<Self> {
-        let (stem, _) = path.rsplit('/').next()?.split_once('.')?;
+        let file_name = path.rsplit('/').next()?;
+        let (stem, _ending) = file_name.split_once('.')?;
         let rest = stem.strip_prefix("part-")?;
         let (write, rest) = match rest.strip_prefix('w') {
             Some(rest) => {
-                rest.split_once('-').and_then(|(write, rest)| Some((write.parse().ok()?, rest.split_once('-')?.1)))?
+                let (write, rest) = rest.split_once('-')?;
+                let write = write.parse().ok()?;
+                let (_table_id, rest) = rest.split_once('-')?;
+                (write, rest)
             }
             None => (0, rest),
         };
         let (block, files) = match rest.split('-').collect::<Vec<_>>()[..] {
             [block] => (block, 1),
-            [block, _, "of", files] => (block, files.parse().ok()?),
+            [block, _, "of", files] => {
+                let files = files.parse().ok()?;
+                (block, files)
+            }
             _ => return None,
         };
-        (block.len() >= 8).then_some(Self {
-            prefix: &stem[..stem.len() - rest.len()],
-            write,
-            block: block.parse().ok()?,
-            files,
-        })
+        if block.len() < 8 {
+            return None;
+        }
+        let block = block.parse().ok()?;
+        Some(Self { prefix: &stem[..stem.len() - rest.len()], write, block, files })
     }
 }
 
@@ -64,10 +73,25 @@ pub(crate) fn root_of(path: &str, is_table: impl Fn(&str) -> bool) -> &str {
     parents(path).rfind(|folder| is_table(folder) || !is_partition(folder)).unwrap_or_default()
 }
 
-/// From the path of a file below its table.
+/// The text without its percent escapes, or as it is if those give no UTF-8.
+fn decoded(text: &str) -> String {
+    match percent_decode_str(text).decode_utf8() {
+        Ok(decoded) => decoded.into(),
+        Err(_) => text.to_owned(),
+    }
+}
+
+/// The partitions that the path of a file below its table names.
 pub(crate) fn partitions(path: &str) -> Vec<Partition> {
-    let decoded = |text: &str| percent_decode_str(text).decode_utf8().map_or_else(|_| text.to_owned(), Into::into);
-    let folders = path.rsplit_once('/').map_or("", |(folders, _)| folders).split('/');
-    let pairs = folders.filter_map(|folder| folder.split_once('=')).filter(|(key, _)| !key.is_empty());
-    pairs.map(|(key, value)| (decoded(key), (value != NULL_PARTITION).then(|| decoded(value)))).collect()
+    let mut partitions = Vec::new();
+    let Some((folders, _file_name)) = path.rsplit_once('/') else { return partitions };
+    for folder in folders.split('/') {
+        if let Some((key, value)) = folder.split_once('=')
+            && !key.is_empty()
+        {
+            let value = if value == NULL_PARTITION { None } else { Some(decoded(value)) };
+            partitions.push((decoded(key), value));
+        }
+    }
+    partitions
 }

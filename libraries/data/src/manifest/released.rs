@@ -22,23 +22,32 @@ pub(crate) struct Marks {
 }
 
 fn text_of(folder: &Location, name: &str) -> Result<Option<String>> {
-    Ok(folder.join(name).read()?.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned()))
+    let content = folder.join(name).read()?;
+    Ok(content.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned()))
+}
+
+fn with_name(path: &str) -> Option<(&str, Name<'_>)> {
+    let name = Name::parse(path)?;
+    Some((path, name))
 }
 
 impl Marks {
     /// Load the marks before the manifest: a writer removes the marks after it has stored the manifest.
     pub(crate) fn load(folder: &Location) -> Result<Option<Self>> {
         let Some(plan) = text_of(folder, PLAN)? else { return Ok(None) };
-        Ok(Some(Self { plan, is_complete: folder.join(SUCCESS).read()?.is_some() }))
+        let success = folder.join(SUCCESS).read()?;
+        Ok(Some(Self { plan, is_complete: success.is_some() }))
     }
 
     /// `paths` are the files of this table, and not those of tables within it.
     pub(crate) fn manifest(&self, folder: &Location, paths: &[&str]) -> Result<Manifest> {
         let mut words = self.plan.split_whitespace();
-        let [ending, hash, count] = [(); 3].map(|()| words.next().unwrap_or_default());
-        let last: u64 = count.parse().unwrap_or(0);
-        let complete = last + u64::from(self.is_complete);
-        let names = || paths.iter().filter_map(|path| Some((*path, Name::parse(path)?)));
+        let ending = words.next().unwrap_or_default();
+        let hash = words.next().unwrap_or_default();
+        let earlier_writes = words.next().unwrap_or_default();
+        let last: u64 = earlier_writes.parse().unwrap_or(0);
+        let complete = if self.is_complete { last + 1 } else { last };
+        let names = || paths.iter().copied().filter_map(with_name);
         let mut manifest = Manifest { next_write: last + 1, ..Manifest::new(false) };
         if complete > 0 {
             let files = names().filter(|(_, name)| name.write < complete).map(|(path, _)| path.to_owned()).collect();
@@ -46,7 +55,8 @@ impl Marks {
         }
         if !self.is_complete {
             let has_hash = last > 0 || !names().any(|(_, name)| name.prefix == Name::prefix(0, None));
-            let prefix = Name::prefix(last, has_hash.then(|| u128::from_str_radix(hash, 16).unwrap_or(0) as u32));
+            let id = if has_hash { Some(u128::from_str_radix(hash, 16).unwrap_or(0) as u32) } else { None };
+            let prefix = Name::prefix(last, id);
             let abandoned = names().filter(|(_, name)| name.write == last && name.prefix != prefix);
             for (_, name) in abandoned {
                 manifest.discard(name.prefix);

@@ -29,17 +29,27 @@ const ROW_NUMBERS: [&str; 2] = ["\0left row", "\0right row"];
 fn row_bytes(left: &Prepared, needed: &Needed) -> u64 {
     let Some(empty) = &left.empty else { return UNKNOWN_ROW_BYTES };
     let fields = empty.schema_ref().fields().iter().filter(|field| needed.has(field.name()));
-    fields.map(|field| Some(fixed_bytes(field.data_type())).filter(|bytes| *bytes > 0).unwrap_or(TEXT_BYTES)).sum()
+    let bytes = fields.map(|field| match fixed_bytes(field.data_type()) {
+        0 => TEXT_BYTES,
+        bytes => bytes,
+    });
+    bytes.sum()
 }
 
 /// The size of a left row of which all texts are empty. `None` if its columns are not known.
 fn row_bytes_min(left: &Prepared, needed: &Needed) -> Option<u64> {
-    let fields = left.empty.as_ref()?.schema_ref().fields().iter().filter(|field| needed.has(field.name()));
+    let empty = left.empty.as_ref()?;
+    let fields = empty.schema_ref().fields().iter().filter(|field| needed.has(field.name()));
     let bytes = fields.map(|field| match field.data_type() {
         DataType::Utf8 => OFFSET_BYTES,
         other => fixed_bytes(other),
     });
-    Some(bytes.sum()).filter(|bytes| *bytes > 0)
+    let bytes: u64 = bytes.sum();
+    if bytes > 0 {
+        Some(bytes)
+    } else {
+        None
+    }
 }
 
 /// The right side fits into one block.
@@ -56,23 +66,29 @@ fn streamed(left: Prepared, right: Vec<BlockRef>, join: Join, needed: &Needed) -
     if most_matches.result_bytes(bytes) <= GROWTH_MAX * bytes {
         // The smallest rows grow most. With this bound, the first block need not run alone.
         let growth_of_join = bytes_min.map(|bytes| most_matches.result_bytes(bytes).div_ceil(bytes));
-        let growth = plan.growth.zip(growth_of_join).map(|(before, of_join)| before.saturating_mul(of_join));
+        let growth = match (plan.growth, growth_of_join) {
+            (Some(before), Some(of_join)) => Some(before.saturating_mul(of_join)),
+            _ => None,
+        };
         return Ok(Plan { growth, ..plan.then(vec![Step::Join(Op::Join(keys, kind), right)]) });
     }
     let signature = format!("{} {:?} divided", plan.signature, Op::Join(keys, kind));
     let Plan { has_functions, blocks, .. } = plan;
     // The left side gets a third of the memory limit, since the joined blocks are larger.
-    let of_left = Limits { memory_bytes: Some(limits.memory_bytes(&Runtime::current()?) / 3), ..limits };
-    let inputs = join.of_stream(Blocks::new(plan, of_left, Order::OfInputs, false)?, right)?;
+    let rt = Runtime::current()?;
+    let of_left = Limits { memory_bytes: Some(limits.memory_bytes(&rt) / 3), ..limits };
+    let left_blocks = Blocks::new(plan, of_left, Order::OfInputs, false)?;
+    let inputs = join.of_stream(left_blocks, right)?;
     Ok(Plan { inputs, signature, has_functions, growth: None, blocks })
 }
 
 /// Both sides are divided by their keys. The order of the result depends on their sizes, and so on the columns that are read.
-fn exchanged(sides: (Vec<Block>, Vec<Block>), join: Join, signature: &str) -> Result<Plan> {
+fn exchanged((left, right): (Vec<Block>, Vec<Block>), join: Join, signature: &str) -> Result<Plan> {
     let limits = join.limits;
-    let count = sides.0.len() as u64;
-    let exchange = Exchange::new(Purpose::Join(join.keys.clone(), join.kind), sides, 0, limits);
-    Ok(Plan::new(join.of_partitions(exchange)?, limits, signature, Some(count)))
+    let count = left.len() as u64;
+    let exchange = Exchange::new(Purpose::Join(join.keys.clone(), join.kind), (left, right), 0, limits);
+    let inputs = join.of_partitions(exchange)?;
+    Ok(Plan::new(inputs, limits, signature, Some(count)))
 }
 
 fn numbered(blocks: Vec<Block>, column: &str, limits: Limits) -> Result<Vec<Block>> {
@@ -86,18 +102,19 @@ fn numbered(blocks: Vec<Block>, column: &str, limits: Limits) -> Result<Vec<Bloc
 }
 
 /// As [`exchanged`], in the order of a [streamed] join: by the left row, and then by the right one.
-fn exchanged_in_order(sides: (Vec<Block>, Vec<Block>), join: Join, demand: Demand) -> Result<Plan> {
-    let left = numbered(sides.0, ROW_NUMBERS[0], join.limits)?;
-    let (right, numbers) = if join.kind.is_filter() {
-        (sides.1, &ROW_NUMBERS[..1])
-    } else {
-        (numbered(sides.1, ROW_NUMBERS[1], join.limits)?, &ROW_NUMBERS[..])
-    };
+fn exchanged_in_order((left, mut right): (Vec<Block>, Vec<Block>), join: Join, demand: Demand) -> Result<Plan> {
+    let left = numbered(left, ROW_NUMBERS[0], join.limits)?;
+    let mut numbers = &ROW_NUMBERS[..1];
+    if !join.kind.is_filter() {
+        right = numbered(right, ROW_NUMBERS[1], join.limits)?;
+        numbers = &ROW_NUMBERS[..];
+    }
     let joined = Prepared::new(None, move || exchanged((left, right), join, ""));
     let keys: Vec<_> = numbers.iter().map(|name| asc(name)).collect();
     let sort = Op::Sort(keys.clone(), None);
     let sorted = exchange(joined, demand, (Purpose::Sort(keys), 0), move |_| sort.clone(), "in order".to_owned())?;
-    Ok((sorted.start)()?.then(vec![Step::Op(Op::Drop(crate::owned(numbers)))]))
+    let plan = (sorted.start)()?;
+    Ok(plan.then(vec![Step::Op(Op::Drop(crate::owned(numbers)))]))
 }
 
 pub(super) fn join([left, right]: &[Dataset; 2], keys: &[String], kind: JoinKind, demand: &Demand) -> Result<Prepared> {
@@ -107,13 +124,20 @@ pub(super) fn join([left, right]: &[Dataset; 2], keys: &[String], kind: JoinKind
     let op = Op::Join(keys.to_vec(), kind);
     let demand = demand.of(op.needs(demand.needed.clone()));
     let left = left.prepare(&demand)?;
-    let right =
-        right.prepare(&if kind.is_filter() { demand.of(Needed::only(keys.to_vec())) } else { demand.clone() })?;
-    let empty = left.empty.as_ref().zip(right.empty.as_ref()).map(|(left, right)| op.apply(left, right)).transpose()?;
+    let right_demand = if kind.is_filter() { demand.of(Needed::only(keys.to_vec())) } else { demand.clone() };
+    let right = right.prepare(&right_demand)?;
+    let empty = match (&left.empty, &right.empty) {
+        (Some(left), Some(right)) => {
+            let joined = op.apply(left, right)?;
+            Some(joined)
+        }
+        _ => None,
+    };
     let join = Join { keys: keys.to_vec(), kind, limits: demand.limits };
     Ok(Prepared::new(empty, move || {
         let (right, of_right) = right.run(&demand)?;
-        if !kind.keeps_right() && total(&right, |stats| stats.bytes) <= demand.limits.block_bytes {
+        let right_fits_block = total(&right, |stats| stats.bytes) <= demand.limits.block_bytes;
+        if right_fits_block && !kind.keeps_right() {
             let mut plan = streamed(left, references(right), join, &demand.needed)?;
             plan.signature += &format!(" {of_right}");
             return Ok(plan);

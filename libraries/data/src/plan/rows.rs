@@ -59,12 +59,17 @@ pub(super) fn slice(all: Prepared, range: Range<u64>, limits: Limits) -> Prepare
             let block = match blocks.as_mut().and_then(Iterator::next) {
                 Some(Ok(block)) => block,
                 Some(Err(error)) => return Some(Err(error)),
-                None => return without_rows.take().filter(|_| !has_given_rows).map(Ok),
+                None => {
+                    let last = without_rows.take();
+                    return if has_given_rows { None } else { last.map(Ok) };
+                }
             };
             let own = range.start.saturating_sub(passed)..range.end.saturating_sub(passed);
             let has_rows = own.start < own.end.min(block.stats.rows);
             passed += block.stats.rows;
-            blocks.take_if(|_| passed >= range.end);
+            if passed >= range.end {
+                blocks = None;
+            }
             let input = Input::of(vec![block.batch]).then(Step::Op(Op::Slice(own)));
             if has_rows {
                 has_given_rows = true;
@@ -88,16 +93,22 @@ pub(super) fn repartition(all: Prepared, count: u64, demand: Demand) -> Result<P
         let mut passed = 0;
         let inputs = (0..count).map(move |index| {
             while blocks.len() > 1 && passed + blocks[0].stats.rows <= start_of(index) {
-                passed += blocks.pop_front().map_or(0, |block| block.stats.rows);
+                if let Some(block) = blocks.pop_front() {
+                    passed += block.stats.rows;
+                }
             }
             let own = start_of(index) - passed..start_of(index + 1) - passed;
-            // One at least, for its columns.
-            let needed = blocks.iter().scan(0, |rows, block| {
-                let is_needed = *rows < own.end.max(1);
-                *rows += block.stats.rows;
-                is_needed.then(|| block.batch.clone())
-            });
-            Ok(Input::of(needed.collect()).then(Step::Op(Op::Slice(own.clone()))))
+            let mut needed = Vec::new();
+            let mut needed_rows = 0;
+            for block in &blocks {
+                // Even an input without rows needs one block, for its columns.
+                if needed_rows >= own.end.max(1) {
+                    break;
+                }
+                needed.push(block.batch.clone());
+                needed_rows += block.stats.rows;
+            }
+            Ok(Input::of(needed).then(Step::Op(Op::Slice(own))))
         });
         let plan = Plan::new(Box::new(inputs), demand.limits, &format!("{signature} in {count}"), None);
         Ok(Plan { growth: None, ..plan })

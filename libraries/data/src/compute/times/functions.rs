@@ -17,10 +17,10 @@ use datafusion::{
 const DAY_NANOSECONDS: i64 = 86_400_000_000_000;
 
 pub(in crate::compute) static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 2]> = LazyLock::new(|| {
-    let of = |kind, arguments| {
+    let function = |kind, arguments| {
         Arc::new(TimeFunction { kind, signature: Signature::any(arguments, Volatility::Immutable) }.into())
     };
-    [of(Kind::InZone, 2), of(Kind::Length, 1)]
+    [function(Kind::InZone, 2), function(Kind::Length, 1)]
 });
 
 /// The instant at which the clocks of a zone show a time without a zone.
@@ -64,29 +64,41 @@ fn offset_seconds(local_seconds: i64, zone: Tz) -> Option<i64> {
     let local = DateTime::from_timestamp(local_seconds, 0)?.naive_utc();
     let offset = match zone.offset_from_local_datetime(&local).latest() {
         Some(offset) => offset,
-        None => zone.offset_from_utc_datetime(&local.checked_sub_signed(TimeDelta::days(1))?),
+        None => {
+            let day_before = local.checked_sub_signed(TimeDelta::days(1))?;
+            zone.offset_from_utc_datetime(&day_before)
+        }
     };
     Some(offset.fix().local_minus_utc().into())
+}
+
+/// The instant of a local time. Both count `ticks` for a second.
+fn instant(local: i64, ticks: i64, zone: Tz) -> Result<i64, ArrowError> {
+    let offset = offset_seconds(local.div_euclid(ticks), zone);
+    let instant = offset.and_then(|seconds| local.checked_sub(seconds * ticks));
+    instant.ok_or_else(|| out_of_range("a time"))
 }
 
 fn instants(times: &ArrayRef, unit: TimeUnit, zone: &Arc<str>) -> Result<ArrayRef, ArrowError> {
     let clocks: Tz = zone.parse()?;
     let ticks = per_second(unit);
-    let instant = |local: i64| local.checked_sub(offset_seconds(local.div_euclid(ticks), clocks)? * ticks);
     let numbers = arrow::compute::cast(times, &DataType::Int64)?;
     let numbers = numbers.as_primitive::<Int64Type>();
-    let shifted = numbers.try_unary::<_, Int64Type, _>(|local| instant(local).ok_or_else(|| out_of_range("a time")))?;
+    let shifted = numbers.try_unary::<_, Int64Type, _>(|local| instant(local, ticks, clocks))?;
     arrow::compute::cast(&shifted, &DataType::Timestamp(unit, Some(zone.clone())))
 }
 
 fn lengths(intervals: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     let intervals = arrow::compute::cast(intervals, &DataType::Interval(IntervalUnit::MonthDayNano))?;
-    let lengths =
-        intervals.as_primitive::<IntervalMonthDayNanoType>().try_unary::<_, DurationNanosecondType, _>(|span| {
-            let days = 30 * i64::from(span.months) + i64::from(span.days);
-            let length = days.checked_mul(DAY_NANOSECONDS).and_then(|days| days.checked_add(span.nanoseconds));
-            length.ok_or_else(|| out_of_range("an interval of over 292 years"))
-        })?;
+    let intervals = intervals.as_primitive::<IntervalMonthDayNanoType>();
+    let lengths = intervals.try_unary::<_, DurationNanosecondType, _>(|span| {
+        let days = 30 * i64::from(span.months) + i64::from(span.days);
+        let Some(length) = days.checked_mul(DAY_NANOSECONDS).and_then(|of_days| of_days.checked_add(span.nanoseconds))
+        else {
+            return Err(out_of_range("an interval of over 292 years"));
+        };
+        Ok(length)
+    })?;
     Ok(Arc::new(lengths))
 }
 
@@ -114,9 +126,10 @@ impl ScalarUDFImpl for TimeFunction {
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let values = call.args[0].to_array(call.number_rows)?;
-        Ok(ColumnarValue::Array(match call.return_type() {
+        let results = match call.return_type() {
             DataType::Timestamp(unit, Some(zone)) => instants(&values, *unit, zone)?,
             _ => lengths(&values)?,
-        }))
+        };
+        Ok(ColumnarValue::Array(results))
     }
 }
