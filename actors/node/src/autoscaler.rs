@@ -67,8 +67,12 @@ impl Instance {
     /// The instance that these labels name.
     #[must_use]
     pub fn of_labels(labels: &BTreeMap<String, String>) -> Option<Self> {
-        let name = labels.get(INSTANCE_LABEL).filter(|name| is_dns_label(name))?;
-        Some(Self { name: name.clone(), kind: labels.get(KIND_LABEL)?.clone() })
+        let name = labels.get(INSTANCE_LABEL)?;
+        if !is_dns_label(name) {
+            return None;
+        }
+        let kind = labels.get(KIND_LABEL)?;
+        Some(Self { name: name.clone(), kind: kind.clone() })
     }
 
     /// The labels by which its node is recognised.

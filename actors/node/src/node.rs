@@ -72,7 +72,7 @@ pub mod tools;
 pub mod topology;
 pub mod worker_pool;
 
-use std::{io, path::PathBuf, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use actinic_actors_base::spawn;
 use actinic_actors_wire::{
@@ -235,9 +235,10 @@ impl NodeShared {
     /// Capacity of a node's object store in bytes; 0 if the node is not connected.
     #[must_use]
     pub fn object_store_bytes(&self, node: NodeId) -> u64 {
-        match node == self.spec.id {
-            true => self.spec.object_store_bytes,
-            false => self.cluster.object_store_bytes(node),
+        if node == self.spec.id {
+            self.spec.object_store_bytes
+        } else {
+            self.cluster.object_store_bytes(node)
         }
     }
 
@@ -266,7 +267,7 @@ impl NodeShared {
     #[must_use]
     pub fn scheduler_node(&self) -> NodeId {
         let view = self.cluster_view();
-        let head = (view.topology == topology::Topology::Mesh).then(|| self.head_node()).flatten();
+        let head = if view.topology == topology::Topology::Mesh { self.head_node() } else { None };
         view.topology.scheduler_of(self.spec.id, head, |node| self.router.has_node(node))
     }
 
@@ -323,14 +324,19 @@ pub fn run_with(
     ready: impl FnOnce(&NodeCard) -> io::Result<()>,
 ) -> Result<Option<NodeSettings>, NodeError> {
     // Watch the standard input before anything else, because the start of a node can take long.
-    let input = settings.attached.then(|| InputMonitor::start(io::stdin(), || ()));
-    let input = input.transpose().map_err(NodeError::Folder)?;
+    let input = if settings.attached {
+        let monitor = InputMonitor::start(io::stdin(), || ()).map_err(NodeError::Folder)?;
+        Some(monitor)
+    } else {
+        None
+    };
     let (shared, server, callers) = assemble(settings.clone(), options)?;
     let system = System::new();
     let served = system.block_on(serve(shared.clone(), &settings, &callers, input.as_ref(), ready));
     let ended = match shared.lifecycle.fenced() {
         Some(Fenced::DeclaredDead) if shared.lifecycle.options.rejoins => {
-            Ok(Some(successor(&shared, NodeSettings { listen: server.local_addr(), ..settings })))
+            let settings = NodeSettings { listen: server.local_addr(), ..settings };
+            Ok(Some(successor(&shared, settings)))
         }
         Some(why) => Err(NodeError::Fenced(why.to_string())),
         None => {
@@ -345,21 +351,29 @@ pub fn run_with(
     };
     // Threads of the arbiters may wait for a control store that has no majority.
     shared.gcs.disconnect();
-    let served = served.map(|arbiters| arbiters.map(Arbiter::join));
+    let served = served.map(|arbiters| {
+        for arbiter in arbiters {
+            let _ = arbiter.join();
+        }
+    });
     drop(server);
     // An ending thread may still hold a reference to `shared`, so its drop is not awaited.
     if let Some(folder) = shared.replicas.kept() {
         folder.release();
     }
     shared.folder.remove();
-    served.and(ended)
+    served?;
+    ended
 }
 
 /// The settings for the node that replaces this one. A successor with a `gcs_folder` finds its cluster there, and needs no `join`.
 fn successor(shared: &NodeShared, settings: NodeSettings) -> NodeSettings {
     let mut nodes = shared.gcs_addresses().concat();
     nodes.extend(shared.card_now().nodes.into_iter().take(CONTACTS_MAX));
-    let join = shared.replicas.kept().is_none().then(|| nodes.join(","));
+    let join = match shared.replicas.kept() {
+        Some(_) => None,
+        None => Some(nodes.join(",")),
+    };
     NodeSettings { join, token: Some(shared.card.token.clone()), ..settings }
 }
 
@@ -368,7 +382,8 @@ fn assemble(
     mut settings: NodeSettings,
     mut options: NodeOptions,
 ) -> Result<(Arc<NodeShared>, Arc<GcsServer>, Callers), NodeError> {
-    settings.check().and(options.check()).map_err(NodeError::Refused)?;
+    settings.check().map_err(NodeError::Refused)?;
+    options.check().map_err(NodeError::Refused)?;
     credentials::normalise(&mut settings, &mut options)?;
     let callers = Callers::default();
     let Connected { id, address, folder, trusted, server, gcs, replicas, cgroups } =
@@ -394,7 +409,8 @@ fn assemble(
         Some(kept) => ExecutableStore::open_durable(&kept.path().join(restart::EXECUTABLES))?,
         None => ExecutableStore::open(&folder.path().join("exe"))?,
     };
-    let exes = exes.with_cache(executable_cache::ExecutableCache::from_environment()?);
+    let cache = executable_cache::ExecutableCache::from_environment()?;
+    let exes = exes.with_cache(cache);
     let host = address::host_of_workers(&settings, &card.address);
     let shared = Arc::new(NodeShared {
         addresses: ActorAddresses::default(),
@@ -436,10 +452,12 @@ async fn serve(
     let store = objects.store();
     shared.addresses.set_objects(ObjectManager::start_in_arbiter(&bulk.handle(), |_| objects));
     let observing = Arbiter::new();
-    let create = |root: &PathBuf| ArchiveWriter::create(root, NodeId(shared.membership.cluster), shared.spec.id);
-    let archive = settings.history_folder.as_ref().map(create).transpose().map_err(NodeError::Folder)?;
-    if let Some(archive) = &archive {
-        shared.submissions.keep_history(archive.submissions());
+    let mut archive = None;
+    if let Some(root) = &settings.history_folder {
+        let writer = ArchiveWriter::create(root, NodeId(shared.membership.cluster), shared.spec.id)
+            .map_err(NodeError::Folder)?;
+        shared.submissions.keep_history(writer.submissions());
+        archive = Some(writer);
     }
     shared.addresses.start_state_server(&shared, &observing.handle(), archive);
     shared.addresses.start(&shared, &scheduling.handle(), &processes.handle(), settings.idle_worker_timeout);

@@ -51,7 +51,7 @@ fn replicas(engine: &Engine) -> Option<&dyn Replicas> {
     engine.actors.port.services.get()?.replicas()
 }
 
-/// The id under which the hook `stopping` of an entity waits, which is no task.
+/// The id under which the hook `stopping` of an entity waits. That hook is not a task, so it has no id of its own.
 pub(super) fn id_of_stopping(actor: ActorId) -> TaskId {
     TaskId(!actor.0)
 }
@@ -76,7 +76,8 @@ impl Walk<'_> {
         if let Some(borrowed) = object.borrowed() {
             return Some((Awaited::Object(object.id()), borrowed.wire().owner));
         }
-        Some(self.at_runner(object.clone().producer()?))
+        let producer = object.clone().producer()?;
+        Some(self.at_runner(producer))
     }
 
     fn at_runner(&mut self, task: Arc<dyn Task>) -> WaitPoint {
@@ -86,7 +87,9 @@ impl Walk<'_> {
             Some(request) => return request,
             None => {}
         }
-        match self.engine.config.cluster.as_ref().and_then(|cluster| cluster.runner_of(&*task)) {
+        let cluster = self.engine.config.cluster.as_ref();
+        let runner = cluster.and_then(|cluster| cluster.runner_of(&*task));
+        match runner {
             Some(runner) if runner != self.engine.process() => (Awaited::Task(id), runner),
             Some(_) => self.task(id, None),
             None => self.task(id, Some(task)),
@@ -119,7 +122,8 @@ impl Walk<'_> {
             let name = format!("{}, which needs {resource}", head.name());
             return WaitVertex { name, hindrance: Hindrance::Resources, needs_all: false, next };
         }
-        if let Some(former) = task.local_actor().and_then(|actor| actor.companion()?.predecessor()) {
+        let predecessor = task.local_actor().and_then(|actor| actor.companion()?.predecessor());
+        if let Some(former) = predecessor {
             let next = vec![self.task(id_of_stopping(former), None)];
             return WaitVertex { name: head.name().to_owned(), hindrance: Hindrance::Mailbox, needs_all: true, next };
         }
@@ -127,48 +131,59 @@ impl Walk<'_> {
             CallsBefore::Each(calls) => (true, calls),
             CallsBefore::Any(calls) => (false, calls),
         };
-        let read = match head.kind() {
+        let blocked_write = match head.kind() {
             TaskKind::Method(actor) => self.engine.actors.get(actor).and_then(|actor| actor.blocked_write()),
             _ => None,
         };
-        let read = read.map(|blocked| blocked.read).filter(|read| calls.contains(&read.head().id));
+        let read = blocked_write.map(|blocked| blocked.read).filter(|read| calls.contains(&read.head().id));
         let hindrance = match head.kind() {
             TaskKind::Function => Hindrance::Resources,
             _ if read.is_some() => Hindrance::AsyncRead,
             _ => Hindrance::Mailbox,
         };
-        // An explanation follows the first edge.
-        let first = read.map(|read| (read.head().id, Some(read)));
-        let first_id = first.as_ref().map(|(id, _)| *id);
-        let others = calls.into_iter().filter(|call| Some(*call) != first_id).map(|call| (call, None));
-        let next = first.into_iter().chain(others).map(|(call, task)| self.task(call, task)).collect();
+        let read_id = read.as_ref().map(|read| read.head().id);
+        let mut next = Vec::new();
+        // The read comes first, since an explanation follows the first edge.
+        if let Some(read_id) = read_id {
+            next.push(self.task(read_id, read));
+        }
+        for call in calls {
+            if Some(call) != read_id {
+                next.push(self.task(call, None));
+            }
+        }
         WaitVertex { name: head.name().to_owned(), hindrance, needs_all, next }
     }
 
-    fn vertex(&mut self, id: TaskId, task: Option<Arc<dyn Task>>) -> WaitVertex {
-        let task = task.or_else(|| self.engine.config.cluster.as_ref()?.received(id));
-        let of_request = || replicas(self.engine)?.call_of(id);
-        if let Some(stand_in) = task.as_ref().map_or_else(of_request, |task| task.head().stand_in()) {
+    fn vertex(&mut self, id: TaskId, mut task: Option<Arc<dyn Task>>) -> WaitVertex {
+        if task.is_none()
+            && let Some(cluster) = &self.engine.config.cluster
+        {
+            task = cluster.received(id);
+        }
+        let stand_in = match &task {
+            Some(task) => task.head().stand_in(),
+            None => replicas(self.engine).and_then(|replicas| replicas.call_of(id)),
+        };
+        if let Some(stand_in) = stand_in {
             let next = vec![self.at_runner(stand_in)];
             return WaitVertex { name: String::new(), hindrance: Hindrance::None, needs_all: true, next };
         }
-        let is_unstarted = |task: &&dyn Task| {
-            matches!(task.head().state(), TaskState::Waiting | TaskState::Queued) && !task.head().is_inflight()
-        };
-        if let Some(task) = task.as_deref().filter(is_unstarted) {
+        if let Some(task) = task.as_deref()
+            && is_unstarted(task)
+        {
             return self.unstarted(task);
         }
         let waits: Vec<_> = self.engine.waits.lock().of(id).take(VERTICES_MAX + 1).cloned().collect();
         match waits.first() {
-            None => self.waiting(
-                task.as_ref().map_or("an earlier call", |task| task.head().name()),
-                Hindrance::None,
-                true,
-                &[],
-            ),
+            None => {
+                let name = task.as_ref().map_or("an earlier call", |task| task.head().name());
+                self.waiting(name, Hindrance::None, true, &[])
+            }
             Some((name, wait)) if wait.kind == WaitKind::Next => self.waiting(name, Hindrance::Get, false, &[]),
             Some((name, wait)) if wait.kind != WaitKind::Await => {
-                self.waiting(name, Hindrance::Get, wait.kind == WaitKind::Get, &wait.objects)
+                let needs_all = wait.kind == WaitKind::Get;
+                self.waiting(name, Hindrance::Get, needs_all, &wait.objects)
             }
             // The futures may be those of a `select`.
             Some((name, _)) => {
@@ -179,18 +194,28 @@ impl Walk<'_> {
     }
 }
 
+fn is_unstarted(task: &dyn Task) -> bool {
+    matches!(task.head().state(), TaskState::Waiting | TaskState::Queued) && !task.head().is_inflight()
+}
+
 /// The vertices of this process that `start` waits for, directly or not. If `start` is the id of an object, `object` is that object.
 #[must_use]
 pub fn local_chains(engine: &Engine, start: Awaited, object: Option<Arc<dyn Object>>) -> Chains {
     let mut walk = Walk { engine, open: Vec::new() };
     let mut chains = Chains::new();
     match start {
-        Awaited::Task(id) => _ = walk.task(id, None),
+        Awaited::Task(id) => {
+            walk.task(id, None);
+        }
         Awaited::Object(_) => {
-            _ = chains.insert((start, engine.process()), walk.waiting("", Hindrance::None, true, object.as_slice()))
+            let vertex = walk.waiting("", Hindrance::None, true, object.as_slice());
+            chains.insert((start, engine.process()), vertex);
         }
     }
-    while let Some((id, task)) = walk.open.pop().filter(|_| chains.len() < VERTICES_MAX) {
+    while let Some((id, task)) = walk.open.pop() {
+        if chains.len() >= VERTICES_MAX {
+            break;
+        }
         chains.entry((Awaited::Task(id), engine.process())).or_insert_with(|| walk.vertex(id, task));
     }
     chains
@@ -199,25 +224,33 @@ pub fn local_chains(engine: &Engine, start: Awaited, object: Option<Arc<dyn Obje
 /// As [`local_chains`], in all processes of the cluster or service. It blocks.
 fn all_chains(engine: &Engine, start: Awaited, object: Option<Arc<dyn Object>>) -> Chains {
     let mut chains = local_chains(engine, start, object);
-    let chains_at = |start| match &engine.config.cluster {
-        Some(cluster) => cluster.clone().chains_at(start),
-        None => replicas(engine)?.chains_at(start),
-    };
     let mut silent = SortedSet::new();
     for _ in 0..REQUESTS_MAX {
         let mut edges = chains.values().flat_map(|vertex| &vertex.next);
-        let Some(&next) = edges.find(|next| !chains.contains_key(next) && !silent.contains(&next.1)) else { break };
-        match chains_at(next) {
+        let unexplored =
+            edges.find(|&&(awaited, process)| !chains.contains_key(&(awaited, process)) && !silent.contains(&process));
+        let Some(&(awaited, process)) = unexplored else { break };
+        match remote_chains(engine, (awaited, process)) {
             // The owner of an unsent task knows more about it than a lookup by its id.
             Some(more) => {
                 for (at, vertex) in more {
                     chains.entry(at).or_insert(vertex);
                 }
             }
-            None => _ = silent.insert(next.1),
+            None => {
+                silent.insert(process);
+            }
         }
     }
     chains
+}
+
+/// The [`local_chains`] of the process that has `start`. It blocks.
+fn remote_chains(engine: &Engine, start: WaitPoint) -> Option<Chains> {
+    match &engine.config.cluster {
+        Some(cluster) => cluster.clone().chains_at(start),
+        None => replicas(engine)?.chains_at(start),
+    }
 }
 
 /// One sentence for each task in a chain of waits that begins with the task of `object`.
@@ -225,7 +258,10 @@ pub(super) fn describe(engine: &Engine, object: &Arc<dyn Object>) -> Vec<String>
     let start = Awaited::Object(object.id());
     let mut chains = all_chains(engine, start, Some(object.clone()));
     let first = chains.remove(&(start, engine.process()));
-    let chain = std::iter::successors(first, |vertex| chains.remove(vertex.next.first()?));
+    let chain = std::iter::successors(first, |vertex| {
+        let next = vertex.next.first()?;
+        chains.remove(next)
+    });
     let sentence = |vertex: WaitVertex| {
         let does = match vertex.hindrance {
             Hindrance::None => "runs",
@@ -255,7 +291,9 @@ pub(super) fn watch(engine: &Arc<Engine>) {
         for (task, wait) in graph.all() {
             let actor = wait.calls.iter().find(|(call, _)| *call == task).map(|(_, actor)| *actor);
             let is_holder = wait.holders.iter().any(|holder| holder.task == task);
-            calls.extend((actor.is_some() || is_holder).then(|| (task, actor, Arc::downgrade(wait))));
+            if actor.is_some() || is_holder {
+                calls.push((task, actor, Arc::downgrade(wait)));
+            }
         }
         graph.is_watched = !calls.is_empty();
         drop(graph);
@@ -277,9 +315,8 @@ fn search(engine: &Engine, calls: &[Watched]) {
         let is_holder = !open.holders.is_empty();
         drop(open);
         let is_due = age > 0 && (age.is_power_of_two() || age % AGE_STEP_MAX == 0);
-        let has_queue = || actor.and_then(|actor| engine.actors.get(actor)).is_some_and(|actor| actor.load().0 > 0);
         let is_hook = actor.map(id_of_stopping) == Some(*call);
-        if is_due && (is_holder || is_hook || has_queue()) {
+        if is_due && (is_holder || is_hook || has_queue(engine, *actor)) {
             // The age of this wait does not grow, so it is due again in the next search.
             if examined == CALLS_MAX {
                 continue;
@@ -289,7 +326,7 @@ fn search(engine: &Engine, calls: &[Watched]) {
         }
         aged.push((wait, age + 1));
     }
-    // Only now, since several calls on one thread share a wait.
+    // The ages are stored after the loop above, since several calls on one thread share a wait.
     for (wait, age) in aged {
         if let Some(wait) = wait.upgrade() {
             wait.age.store(age, Ordering::Relaxed);
@@ -297,10 +334,18 @@ fn search(engine: &Engine, calls: &[Watched]) {
     }
 }
 
+fn has_queue(engine: &Engine, actor: Option<ActorId>) -> bool {
+    let Some(actor) = actor.and_then(|actor| engine.actors.get(actor)) else { return false };
+    let (waiting_calls, _) = actor.load();
+    waiting_calls > 0
+}
+
 fn examine(engine: &Engine, call: TaskId, wait: &Weak<Wait>) {
     let start = Awaited::Task(call);
     let find = || cycle_to_break(all_chains(engine, start, None), (start, engine.process()));
-    if let Some((cycle, wait)) = find().filter(|cycle| find().as_ref() == Some(cycle)).zip(wait.upgrade()) {
+    let Some(cycle) = find() else { return };
+    let is_confirmed = find().as_ref() == Some(&cycle);
+    if is_confirmed && let Some(wait) = wait.upgrade() {
         let cycle = cycle.into_iter().map(|(_, name)| name).filter(|name| !name.is_empty()).collect();
         wait.fail(TaskErrorKind::Deadlock { cycle }.into());
     }

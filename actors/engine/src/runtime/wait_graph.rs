@@ -109,22 +109,37 @@ impl WaitGraph {
         search: &mut Search,
     ) -> Result<(), Vec<String>> {
         let Some((_, name)) = frames.last() else { return Ok(()) };
-        self.reached.take_if(|(_, tasks)| frames.iter().any(|(id, _)| tasks.contains(id)));
-        let only = wait.objects.first().filter(|_| wait.objects.len() == 1).map(|object| object.id());
-        if wait.kind == WaitKind::Get && self.reached.as_ref().is_none_or(|(from, _)| Some(*from) != only) {
+        if let Some((_, tasks)) = &self.reached
+            && frames.iter().any(|(id, _)| tasks.contains(id))
+        {
+            self.reached = None;
+        }
+        let only_object = match &wait.objects[..] {
+            [object] => Some(object.id()),
+            _ => None,
+        };
+        let is_searched = self.reached.as_ref().is_some_and(|(object, _)| Some(*object) == only_object);
+        if wait.kind == WaitKind::Get && !is_searched {
             let ours: SortedMap<TaskId, &'static str> = frames.iter().copied().collect();
             let from = search.add_step(name, None);
             search.add_objects(wait, from);
             if let Some(cycle) = self.find(&ours, search, 0) {
                 return Err(cycle);
             }
-            if let Some(only) = only.filter(|_| !search.is_partial) {
-                self.reached = Some((only, std::mem::take(&mut search.seen)));
+            if let Some(object) = only_object
+                && !search.is_partial
+            {
+                let tasks = std::mem::take(&mut search.seen);
+                self.reached = Some((object, tasks));
             }
         }
         // In effect, the outer tasks wait for the same objects.
-        self.waits.extend(frames.iter().map(|(id, name)| ((*id, wait.place), (*name, wait.clone()))));
-        self.blocked += usize::from(wait.kind != WaitKind::Await);
+        for (id, name) in frames {
+            self.waits.insert((*id, wait.place), (*name, wait.clone()));
+        }
+        if wait.kind != WaitKind::Await {
+            self.blocked += 1;
+        }
         Ok(())
     }
 
@@ -133,7 +148,9 @@ impl WaitGraph {
         for (id, _) in frames {
             self.waits.remove(&(*id, wait.place));
         }
-        self.blocked -= usize::from(wait.kind != WaitKind::Await);
+        if wait.kind != WaitKind::Await {
+            self.blocked -= 1;
+        }
     }
 
     /// The waits of a task, each with its name. One that blocks is first.
@@ -151,7 +168,11 @@ impl WaitGraph {
 
     /// The missing objects that a task waits for in a `get`.
     pub fn waits_for(&self, task: TaskId) -> impl Iterator<Item = Arc<dyn Object>> + '_ {
-        self.get_of(task).into_iter().flat_map(|(_, wait)| &wait.objects).filter(|object| !object.is_ready()).cloned()
+        let objects = match self.get_of(task) {
+            Some((_, wait)) => &wait.objects[..],
+            None => &[],
+        };
+        objects.iter().filter(|object| !object.is_ready()).cloned()
     }
 
     /// Finds a path from the open objects to one of this thread's tasks, and returns its names.
@@ -169,7 +190,9 @@ impl WaitGraph {
                         let last = search.add_step(name, from);
                         return Some(search.names_to(last));
                     }
-                    if let Some((name, wait)) = self.get_of(call).filter(|_| search.seen.insert(call)) {
+                    let Some((name, wait)) = self.get_of(call) else { continue };
+                    let is_new = search.seen.insert(call);
+                    if is_new {
                         let from = search.add_step(name, from);
                         search.add_objects(wait, from);
                     }
@@ -185,22 +208,36 @@ impl WaitGraph {
             };
             search.tasks.push(task.clone());
             let head = task.head();
-            search.is_partial |= head.kind() != TaskKind::Function || search.seen.len() >= VISITS_MAX;
+            let is_at_limit = search.seen.len() >= VISITS_MAX;
+            if head.kind() != TaskKind::Function || is_at_limit {
+                search.is_partial = true;
+            }
             if ours.contains_key(&head.id) {
                 let last = search.add_step(head.function(), from);
                 return Some(search.names_to(last));
             }
-            if search.seen.len() >= VISITS_MAX || !search.seen.insert(head.id) {
+            if is_at_limit {
+                continue;
+            }
+            let is_new = search.seen.insert(head.id);
+            if !is_new {
                 continue;
             }
             let from = search.add_step(head.function(), from);
             match head.state() {
                 TaskState::Done => {}
                 TaskState::Waiting | TaskState::Queued => {
-                    let is_stuck = |call: &TaskId| self.leads_back(ours, search, *call, concurrent + 1);
                     let calls = match task.calls_before() {
-                        CallsBefore::Any(calls) if !calls.iter().all(is_stuck) => Vec::new(),
-                        CallsBefore::Each(calls) | CallsBefore::Any(calls) => calls,
+                        CallsBefore::Each(calls) => calls,
+                        CallsBefore::Any(calls) => {
+                            let are_all_stuck =
+                                calls.iter().all(|call| self.leads_back(ours, search, *call, concurrent + 1));
+                            if are_all_stuck {
+                                calls
+                            } else {
+                                Vec::new()
+                            }
+                        }
                     };
                     search.open.extend(calls.into_iter().map(|call| (Next::Call(call), from)));
                     task.each_dependency(&mut |object| search.add_object(object, from));
@@ -223,9 +260,10 @@ impl WaitGraph {
         call: TaskId,
         concurrent: usize,
     ) -> bool {
-        let Some((_, wait)) = self.get_of(call).filter(|_| concurrent <= CONCURRENT_MAX) else {
+        let Some((_, wait)) = self.get_of(call) else { return ours.contains_key(&call) };
+        if concurrent > CONCURRENT_MAX {
             return ours.contains_key(&call);
-        };
+        }
         let mut inner = Search::default();
         inner.add_objects(wait, None);
         let found = self.find(ours, &mut inner, concurrent).is_some();

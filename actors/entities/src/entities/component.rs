@@ -65,7 +65,8 @@ pub struct Bell {
 
 impl Bell {
     pub fn ring(&self) {
-        if !self.is_rung.swap(true, Ordering::SeqCst) {
+        let was_rung = self.is_rung.swap(true, Ordering::SeqCst);
+        if !was_rung {
             self.wake();
         }
     }
@@ -118,7 +119,8 @@ impl Driver {
     }
 
     fn end(&mut self) {
-        if self.component.take().is_some() {
+        let was_running = self.component.take().is_some();
+        if was_running {
             self.bell.serve(None);
         }
     }
@@ -155,10 +157,12 @@ impl Handler<Step> for Driver {
                 Next::Now => {}
                 Next::Sleep(delay) => {
                     self.sleeps_until = Some(Instant::now() + delay);
-                    return self.wake_after(delay);
+                    self.wake_after(delay);
+                    return;
                 }
                 Next::Wait { due, routine } => {
-                    if let Some(delay) = due.into_iter().chain(routine).min() {
+                    let shorter = [due, routine].into_iter().flatten().min();
+                    if let Some(delay) = shorter {
                         self.wake_after(delay);
                     }
                     return;
@@ -182,8 +186,8 @@ impl Components {
         let (ready, started) = reply::channel();
         thread::Builder::new().name("actinic-entities".into()).spawn(move || {
             let system = System::new();
-            let _ =
-                ready.send(system.block_on(async { Self { system: System::current(), timers: Handle::current() } }));
+            let components = system.block_on(async { Self { system: System::current(), timers: Handle::current() } });
+            let _ = ready.send(components);
             let _ = system.run();
         })?;
         started.recv().map_err(io::Error::other)
@@ -213,9 +217,10 @@ impl Components {
         let name = format!("actinic-{name}");
         let (ready, started) = reply::channel();
         self.arbiter().spawn(async move {
-            let thread = move || thread::Builder::new().name(name.clone());
-            let take = move || driver.lock().take().expect("invariant: a driver does not stop its context");
-            let _ = ready.send(SyncArbiter::start_with_thread_builder(1, thread, take));
+            let thread_builder = move || thread::Builder::new().name(name.clone());
+            let take_driver = move || driver.lock().take().expect("invariant: a driver does not stop its context");
+            let address = SyncArbiter::start_with_thread_builder(1, thread_builder, take_driver);
+            let _ = ready.send(address);
         });
         let address = started.recv().map_err(|_| io::Error::other("the runtime has ended, or has too many threads"))?;
         bell.serve(Some(Box::new(move || address.do_send(Step))));

@@ -32,10 +32,14 @@ impl Earliest {
         if let Some(new) = new {
             *counts.entry(new).or_default() += 1;
         }
-        if let Some((old, count @ 1..)) = old.and_then(|old| Some((old, counts.remove(&old)? - 1))) {
-            counts.insert(old, count);
+        if let Some(old) = old
+            && let Some(count) = counts.remove(&old)
+            && count > 1
+        {
+            counts.insert(old, count - 1);
         }
-        metric.0.lock().value = counts.keys().next().map_or(0.0, |first| *first as f64);
+        let earliest = counts.keys().next().copied().unwrap_or(0);
+        metric.0.lock().value = earliest as f64;
     }
 }
 

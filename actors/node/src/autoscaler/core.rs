@@ -85,8 +85,12 @@ impl AutoscalerCore {
     ) {
         let Some(state) = self.instances.get_mut(name) else { return };
         match result {
-            Err(why) if state.on_stop_failed(now, &why, effects) => return,
-            Err(_) => {}
+            Err(why) => {
+                let is_retried = state.on_stop_failed(now, &why, effects);
+                if is_retried {
+                    return;
+                }
+            }
             Ok(()) => effects.push(AutoscalerEffect::Inform(format!("{name} is stopped"))),
         }
         self.instances.remove(name);
@@ -104,7 +108,9 @@ impl AutoscalerCore {
 
     pub fn on_answer(&mut self, now: Millis, cluster: &ClusterDemand, effects: &mut Vec<AutoscalerEffect>) {
         self.follow_nodes(now, cluster, effects);
-        self.knows_all_nodes |= cluster.is_complete;
+        if cluster.is_complete {
+            self.knows_all_nodes = true;
+        }
         if !self.knows_all_nodes {
             return;
         }
@@ -121,7 +127,8 @@ impl AutoscalerCore {
             let Some(instance) = Instance::of_labels(&node.spec.labels) else { continue };
             // Of several nodes with the labels of one instance, the core follows one at a time.
             let followed = self.instances.get(&instance.name).and_then(InstanceState::joined);
-            if followed.is_some_and(|followed| followed.id == node.spec.id) || !present.contains_key(&instance.name) {
+            let is_followed = followed.is_some_and(|followed| followed.id == node.spec.id);
+            if is_followed || !present.contains_key(&instance.name) {
                 present.insert(instance.name.clone(), node);
             }
             self.on_found(now, instance);
@@ -147,16 +154,17 @@ impl AutoscalerCore {
 
     fn launchable(&self, now: Millis, name: &str) -> usize {
         let kind = &self.kinds[name];
-        match kind.is_paused(now) {
-            true => 0,
-            false => kind.declared.max.saturating_sub(self.count(name, |_| true)),
+        if kind.is_paused(now) {
+            return 0;
         }
+        let existing = self.count(name, |_| true);
+        kind.declared.max.saturating_sub(existing)
     }
 
     fn launch(&mut self, now: Millis, kind: &str, why: &str, effects: &mut Vec<AutoscalerEffect>) {
         self.launches += 1;
-        let instance =
-            Instance { name: format!("actinic-{kind}-{}-{}", self.run, self.launches), kind: kind.to_owned() };
+        let name = format!("actinic-{kind}-{}-{}", self.run, self.launches);
+        let instance = Instance { name, kind: kind.to_owned() };
         effects.push(AutoscalerEffect::Inform(format!("starting {}: {why}", instance.name)));
         effects.push(AutoscalerEffect::Start(instance.clone()));
         self.on_found(now, instance);
@@ -171,7 +179,9 @@ impl AutoscalerCore {
             for state in drained.take(missing) {
                 state.cancel_drain(now, WHY, effects);
             }
-            for _ in 0..min.saturating_sub(self.active(&kind)).min(self.launchable(now, &kind)) {
+            let still_missing = min.saturating_sub(self.active(&kind));
+            let launches = still_missing.min(self.launchable(now, &kind));
+            for _ in 0..launches {
                 self.launch(now, &kind, WHY, effects);
             }
         }
@@ -179,23 +189,36 @@ impl AutoscalerCore {
 
     /// The rooms of the cluster, before any waiting demand is packed.
     fn packing<'a>(&'a self, now: Millis, cluster: &'a ClusterDemand) -> Packing<'a> {
-        let owners: SortedMap<NodeId, &InstanceState> =
-            self.instances.values().filter_map(|state| Some((state.joined()?.id, state))).collect();
+        let mut owners: SortedMap<NodeId, &InstanceState> = SortedMap::new();
+        for state in self.instances.values() {
+            if let Some(node) = state.joined() {
+                owners.insert(node.id, state);
+            }
+        }
         let mut headroom: SortedMap<&str, usize> = SortedMap::new();
         for (name, kind) in &self.kinds {
             headroom.insert(name, kind.declared.max.saturating_sub(self.active(name)));
         }
         // Nodes that stay anyway are filled first.
         let mut nodes: Vec<&NodeDemand> = cluster.nodes.iter().collect();
-        nodes.order_by_key(|node| (!node.is_busy && owners.contains_key(&node.spec.id), node.spec.id));
+        nodes.order_by_key(|node| {
+            let may_be_drained = !node.is_busy && owners.contains_key(&node.spec.id);
+            (may_be_drained, node.spec.id)
+        });
         let mut rooms = Vec::new();
         let mut drained = Vec::new();
         for node in nodes {
             let owner = owners.get(&node.spec.id);
-            if owner.map_or(!node.is_draining, |state| state.is_serving()) {
+            let takes_work = match owner {
+                Some(state) => state.is_serving(),
+                None => !node.is_draining,
+            };
+            if takes_work {
                 rooms.push(Room::of_node(node));
-            } else if let Some(state) = owner.filter(|state| state.is_drained())
-                && let Some(left @ 1..) = headroom.get_mut(state.id.kind.as_str())
+            } else if let Some(state) = owner
+                && state.is_drained()
+                && let Some(left) = headroom.get_mut(state.id.kind.as_str())
+                && *left > 0
             {
                 *left -= 1;
                 drained.push(Room::of_node(node));
@@ -221,7 +244,9 @@ impl AutoscalerCore {
         let mut needed = SortedSet::new();
         for room in packing.rooms.iter().filter(|room| room.is_needed) {
             match room.source {
-                RoomSource::Node(node) => _ = needed.insert(node),
+                RoomSource::Node(node) => {
+                    needed.insert(node);
+                }
                 RoomSource::New(kind) => *new.entry(kind.to_owned()).or_default() += 1,
                 RoomSource::Launch => {}
             }
@@ -235,7 +260,8 @@ impl AutoscalerCore {
             }
         }
         for (name, count) in new {
-            let due = self.kinds.get_mut(&name).map_or(0, |kind| kind.on_needed(now, count));
+            let Some(kind) = self.kinds.get_mut(&name) else { continue };
+            let due = kind.on_needed(now, count);
             for _ in 0..due {
                 self.launch(now, &name, WHY, effects);
             }
@@ -269,42 +295,59 @@ impl AutoscalerCore {
         needed: &SortedSet<NodeId>,
         effects: &mut Vec<AutoscalerEffect>,
     ) {
-        let owners: SortedMap<NodeId, String> =
-            self.instances.iter().filter_map(|(name, state)| Some((state.joined()?.id, name.clone()))).collect();
-        let votes = |node: &NodeDemand| cluster.voters.contains_key(&node.spec.address);
-        let has_own_voter = cluster.nodes.iter().any(|node| votes(node) && owners.contains_key(&node.spec.id));
-        if has_own_voter && !std::mem::replace(&mut self.has_warned_of_votes, true) {
+        let mut owners: SortedMap<NodeId, String> = SortedMap::new();
+        for (name, state) in &self.instances {
+            if let Some(node) = state.joined() {
+                owners.insert(node.id, name.clone());
+            }
+        }
+        let has_vote = |node: &NodeDemand| cluster.voters.contains_key(&node.spec.address);
+        let has_own_voter = cluster.nodes.iter().any(|node| has_vote(node) && owners.contains_key(&node.spec.id));
+        if has_own_voter && !self.has_warned_of_votes {
+            self.has_warned_of_votes = true;
             let text = "an autoscaled node has a replica of the control store, and stays while the majority needs it; start the \
                         head with --gcs-folder to keep replicas off such nodes";
             effects.push(AutoscalerEffect::Warn(text.to_owned()));
         }
-        let is_ending = |node: &&NodeDemand| {
-            node.is_draining || owners.get(&node.spec.id).is_some_and(|name| self.instances[name].is_drained())
-        };
-        if cluster.nodes.iter().filter(is_ending).any(votes) {
-            return;
+        for voter in cluster.nodes.iter().filter(|node| has_vote(node)) {
+            let is_ending =
+                voter.is_draining || owners.get(&voter.spec.id).is_some_and(|name| self.instances[name].is_drained());
+            if is_ending {
+                return;
+            }
         }
-        let mut may_drain_a_voter = cluster.voters.values().all(|is_alive| *is_alive)
-            && !self.instances.values().any(InstanceState::is_drained);
+        let are_voters_alive = cluster.voters.values().all(|is_alive| *is_alive);
+        let mut may_drain_a_voter = are_voters_alive && !self.instances.values().any(InstanceState::is_drained);
         let mut idle: Vec<&NodeDemand> = cluster.nodes.iter().filter(|node| !node.is_busy).collect();
-        idle.order_by_key(|node| (votes(node), node.spec.id));
+        idle.order_by_key(|node| (has_vote(node), node.spec.id));
         for node in idle {
-            let Some(name) = owners.get(&node.spec.id).filter(|_| may_drain_a_voter || !votes(node)) else { continue };
+            let Some(name) = owners.get(&node.spec.id) else { continue };
+            if !may_drain_a_voter && has_vote(node) {
+                continue;
+            }
             let Some(why) = self.reason_to_drain(now, &self.instances[name], needed) else { continue };
-            self.instances.entry(name.clone()).and_modify(|state| state.begin_drain(now, why, effects));
+            if let Some(state) = self.instances.get_mut(name) {
+                state.begin_drain(now, why, effects);
+            }
             may_drain_a_voter = false;
         }
     }
 
     /// Why a node without work should end now.
     fn reason_to_drain(&self, now: Millis, state: &InstanceState, needed: &SortedSet<NodeId>) -> Option<&'static str> {
-        let node = state.joined().filter(|node| node.drain == DrainState::Off && now >= node.kept_until)?;
+        let node = state.joined()?;
+        if node.drain != DrainState::Off || now < node.kept_until {
+            return None;
+        }
         let kind = &self.kinds[&state.id.kind].declared;
-        let serving = || self.count(&state.id.kind, InstanceState::is_serving);
-        if serving() > kind.max {
+        let serving = self.count(&state.id.kind, InstanceState::is_serving);
+        if serving > kind.max {
             return Some("its kind is above its maximum");
         }
         let is_idle = now.since(node.used_at) >= self.idle_ms && !needed.contains(&node.id);
-        (is_idle && serving() > kind.min).then_some("it is idle")
+        if is_idle && serving > kind.min {
+            return Some("it is idle");
+        }
+        None
     }
 }

@@ -10,13 +10,15 @@ use actinic_actors_wire::protocol::waits::{Hindrance, WaitPoint, WaitVertex};
 
 pub type Chains = SortedMap<WaitPoint, WaitVertex>;
 
+fn can_end(vertex: &WaitVertex, chains: &Chains) -> bool {
+    let ended = vertex.next.iter().filter(|next| !chains.contains_key(next)).count();
+    ended == vertex.next.len() || (ended > 0 && !vertex.needs_all)
+}
+
 fn stuck(mut chains: Chains) -> Chains {
     loop {
-        let can_end = |vertex: &WaitVertex| {
-            let ended = vertex.next.iter().filter(|next| !chains.contains_key(next)).count();
-            ended == vertex.next.len() || (ended > 0 && !vertex.needs_all)
-        };
-        let ending: Vec<WaitPoint> = chains.iter().filter(|(_, vertex)| can_end(vertex)).map(|(at, _)| *at).collect();
+        let ending: Vec<WaitPoint> =
+            chains.iter().filter(|(_, vertex)| can_end(vertex, &chains)).map(|(at, _)| *at).collect();
         if ending.is_empty() {
             return chains;
         }
@@ -31,8 +33,8 @@ fn reached(chains: &Chains, from: WaitPoint) -> SortedMap<WaitPoint, WaitPoint> 
     let mut before = SortedMap::new();
     let mut open = VecDeque::from([from]);
     while let Some(at) = open.pop_front() {
-        for next in chains.get(&at).into_iter().flat_map(|vertex| &vertex.next).filter(|next| chains.contains_key(next))
-        {
+        let Some(vertex) = chains.get(&at) else { continue };
+        for next in vertex.next.iter().filter(|next| chains.contains_key(next)) {
             before.entry(*next).or_insert_with(|| {
                 open.push_back(*next);
                 at
@@ -55,9 +57,16 @@ pub fn cycle_to_break(chains: Chains, call: WaitPoint) -> Option<Vec<(WaitPoint,
     let mut blockers: Vec<WaitPoint> = queued.flat_map(|vertex| vertex.next.clone()).collect();
     blockers.order();
     blockers.dedup();
-    blockers.into_iter().find(|at| reached(&chains, *at).contains_key(&call)).filter(|least| *least == call)?;
-    let mut cycle = vec![call];
-    cycle.extend(std::iter::successors(Some(last), |at| (*at != call).then(|| before[at])));
+    let least_in_cycle = blockers.into_iter().find(|at| reached(&chains, *at).contains_key(&call))?;
+    if least_in_cycle != call {
+        return None;
+    }
+    let mut cycle = vec![call, last];
+    let mut at = last;
+    while at != call {
+        at = before[&at];
+        cycle.push(at);
+    }
     Some(cycle.into_iter().rev().map(|at| (at, chains[&at].name.clone())).collect())
 }
 

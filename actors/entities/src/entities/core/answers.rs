@@ -29,8 +29,10 @@ pub fn key(day: u64, id: u128) -> Vec<u8> {
 /// The day and the id in a key.
 #[must_use]
 pub fn split_key(key: &[u8]) -> Option<(u64, u128)> {
-    let (day, rest) = key.strip_prefix(ANSWER)?.split_first_chunk()?;
-    Some((u64::from_be_bytes(*day), u128::from_be_bytes(*rest.first_chunk()?)))
+    let key = key.strip_prefix(ANSWER)?;
+    let (day, rest) = key.split_first_chunk()?;
+    let id = rest.first_chunk()?;
+    Some((u64::from_be_bytes(*day), u128::from_be_bytes(*id)))
 }
 
 #[must_use]
@@ -63,7 +65,9 @@ impl AnswerDays {
 
     /// A row has been queued, of any kind.
     pub fn on_written(&mut self, key: &[u8]) {
-        if let Some((day, _)) = split_key(key).filter(|(day, _)| *day != LAST_DAY) {
+        if let Some((day, _)) = split_key(key)
+            && day != LAST_DAY
+        {
             self.add(day);
         }
     }
@@ -78,8 +82,10 @@ impl AnswerDays {
     pub fn to_read(self, now: UnixMs) -> Vec<u64> {
         let Some((first, last)) = self.0 else { return Vec::new() };
         let today = now / DAY_MS;
-        let mut days = vec![last, last.saturating_sub(1), today + 1, today, today.saturating_sub(1)];
-        days.retain(|day| (first.max(today.saturating_sub(1))..=last).contains(day));
+        let yesterday = today.saturating_sub(1);
+        let valid = first.max(yesterday)..=last;
+        let mut days = vec![last, last.saturating_sub(1), today + 1, today, yesterday];
+        days.retain(|day| valid.contains(day));
         days.order_by(|one, other| other.cmp(one));
         days.dedup();
         days
@@ -93,9 +99,15 @@ impl AnswerDays {
 
     /// Deletes the answers before yesterday.
     pub fn expire(&mut self, now: UnixMs) -> Option<Change> {
-        self.next_expiry().filter(|at| *at <= now)?;
+        let expiry = self.next_expiry()?;
+        if expiry > now {
+            return None;
+        }
         let yesterday = now / DAY_MS - 1;
-        self.0 = self.0.filter(|(_, last)| *last >= yesterday).map(|(_, last)| (yesterday, last));
+        self.0 = match self.0 {
+            Some((_, last)) if last >= yesterday => Some((yesterday, last)),
+            _ => None,
+        };
         Some(Change::Delete(start_of(0)..start_of(yesterday)))
     }
 }

@@ -30,7 +30,8 @@ const LEASE_MAX: Duration = Duration::from_secs(30);
 const COUNT_BITS: u32 = 48;
 
 fn announced(count: Option<u64>) -> Duration {
-    Duration::from_millis(count.unwrap_or(0) >> COUNT_BITS).max(LEASE)
+    let lease_ms = count.unwrap_or(0) >> COUNT_BITS;
+    Duration::from_millis(lease_ms).max(LEASE)
 }
 
 /// The id of a host of a replica. A replica that was removed joins again with the next `number`.
@@ -76,31 +77,41 @@ impl BeatCore {
 
     /// Follows [`BeatCore::on_round`], with the time that this round has taken.
     pub fn adapt(&mut self, taken: Duration) {
-        let is_understood = self.seen.values().filter_map(|seen| seen.count).all(|count| count >> COUNT_BITS > 0);
-        self.lease =
-            (3 * taken + ROUND).max(self.lease / 2).clamp(LEASE, if is_understood { LEASE_MAX } else { LEASE });
+        let mut counts = self.seen.values().filter_map(|seen| seen.count);
+        let all_announce_leases = counts.all(|count| count >> COUNT_BITS > 0);
+        let longest = if all_announce_leases { LEASE_MAX } else { LEASE };
+        let needed = 3 * taken + ROUND;
+        self.lease = needed.max(self.lease / 2).clamp(LEASE, longest);
     }
 
     /// A round has ended. Returns the replicas to remove.
     pub fn on_round(&mut self, now: Duration, directory: &Directory, counts: &SortedMap<JobId, u64>) -> Vec<JobId> {
-        let passed = now.saturating_sub(std::mem::replace(&mut self.latest_round, now)).min(self.lease / 2);
-        let present = || directory.members.iter().map(|member| member.job).chain(directory.dependents.iter().copied());
+        let passed = now.saturating_sub(self.latest_round).min(self.lease / 2);
+        self.latest_round = now;
+        let members = directory.members.iter().map(|member| member.job);
+        let present = members.chain(directory.dependents.iter().copied());
+        let removed = directory.removed_owners().into_iter().map(replica_of);
         let mut before = std::mem::take(&mut self.seen);
-        for replica in present().chain(directory.removed_owners().into_iter().map(replica_of)) {
+        for replica in present.clone().chain(removed) {
             let count = counts.get(&replica).copied();
             self.seen.entry(replica).or_insert_with(|| match before.remove(&replica) {
                 Some(seen) if seen.count == count => Seen { silence: seen.silence + passed, ..seen },
                 _ => Seen { count, since: now, silence: Duration::ZERO },
             });
         }
-        let is_silent = |seen: &Seen| seen.silence >= announced(seen.count).max(self.lease) * 3 / 2;
-        present().filter(|replica| *replica != self.own && is_silent(&self.seen[replica])).collect()
+        present.filter(|replica| *replica != self.own && self.is_silent(&self.seen[replica])).collect()
+    }
+
+    fn is_silent(&self, seen: &Seen) -> bool {
+        let lease = announced(seen.count).max(self.lease);
+        seen.silence >= lease * 3 / 2
     }
 
     /// The time by which the lease of `host` has certainly ended. The latest round must have shown that host as removed.
     #[must_use]
     pub fn end_of_lease(&self, host: ActorId) -> Duration {
-        self.seen.get(&replica_of(host)).map_or(Duration::MAX, |seen| seen.since + with_margin(announced(seen.count)))
+        let Some(seen) = self.seen.get(&replica_of(host)) else { return Duration::MAX };
+        seen.since + with_margin(announced(seen.count))
     }
 
     /// Whether the count of this replica can be deleted.

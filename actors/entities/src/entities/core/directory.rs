@@ -71,8 +71,12 @@ impl Member {
     /// A class of which `other` has a later version.
     #[must_use]
     pub fn class_behind(&self, other: &Self) -> Option<&str> {
-        let is_behind = |(class, own): &(&String, &u32)| other.versions.get(*class).is_some_and(|later| later > *own);
-        self.versions.iter().find(is_behind).map(|(class, _)| class.as_str())
+        for (class, version) in &self.versions {
+            if other.versions.get(class).is_some_and(|others_version| others_version > version) {
+                return Some(class);
+            }
+        }
+        None
     }
 }
 
@@ -108,28 +112,38 @@ pub struct Directory {
     pub selection: Option<Selection>,
 }
 
+fn is_run_by(members: &[Member], executable: u64) -> bool {
+    members.iter().any(|member| member.build.executable == executable)
+}
+
 impl Directory {
     pub fn member(&self, actor: ActorId) -> Option<&Member> {
         self.members.iter().find(|member| member.actor == actor)
     }
 
     pub fn join(&mut self, mut member: Member) {
-        member.is_leaving |= self.dependents.contains(&member.job);
+        if self.dependents.contains(&member.job) {
+            member.is_leaving = true;
+        }
         self.remove(member.actor);
         if !self.executables.contains(&member.build.executable) {
             self.executables.push(member.build.executable);
         }
         self.members.push(member);
         let excess = self.executables.len().saturating_sub(EXECUTABLES_MAX);
-        let is_unused = |executable: &mut u64| self.members.iter().all(|member| member.build.executable != *executable);
-        self.executables.extract_if(..excess, is_unused).for_each(drop);
+        // Only the oldest executables are forgotten, and only those without a host.
+        let mut position = 0;
+        self.executables.retain(|executable| {
+            let is_recent = position >= excess;
+            position += 1;
+            is_recent || is_run_by(&self.members, *executable)
+        });
     }
 
     /// As [`Directory::join`], in place of the replica's earlier host. A build that returns counts as the newest, so that a rollback
     /// takes effect with its first replica.
     pub fn join_as_replica(&mut self, member: Member) {
-        let members = &self.members;
-        self.executables.retain(|executable| members.iter().any(|member| member.build.executable == *executable));
+        self.executables.retain(|executable| is_run_by(&self.members, *executable));
         self.members.retain(|earlier| earlier.job != member.job);
         self.join(member);
     }
@@ -152,12 +166,12 @@ impl Directory {
             self.members.retain(|member| member.job != job);
         }
         self.dependents.remove(&job);
-        match (self.successor_of(job), is_done) {
-            (Some(successor), false) => self.hand_over(job, successor),
-            (Some(_), true) => self.leave(job),
-            (None, true) => self.leave_unless_needed(job),
+        match self.successor_of(job) {
+            Some(_) if is_done => self.leave(job),
+            Some(successor) => self.hand_over(job, successor),
+            None if is_done => self.leave_unless_needed(job),
             // It is the last one, or its successor was lost.
-            (None, false) => {
+            None => {
                 for own in self.members.iter_mut().filter(|member| member.job == job) {
                     own.is_leaving = false;
                 }
@@ -168,10 +182,14 @@ impl Directory {
     /// Whether each partition has the owner for which it is meant, and no host leaves.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        let owners = (0..PARTITIONS).map(|partition| self.owners.get(&partition).map(|owner| owner.actor));
+        let owners = (0..PARTITIONS).map(|partition| self.owner_of(partition));
         self.dependents.is_empty()
             && !self.members.iter().any(|member| member.is_leaving)
             && owners.eq(self.assignment())
+    }
+
+    fn owner_of(&self, partition: u16) -> Option<ActorId> {
+        self.owners.get(&partition).map(|owner| owner.actor)
     }
 
     /// The members that stay, and can load the states of the others.
@@ -189,9 +207,9 @@ impl Directory {
     /// The selection, if it has an effect.
     #[must_use]
     pub fn selected(&self) -> Option<&Selection> {
-        self.selection
-            .as_ref()
-            .filter(|selection| self.eligible().iter().any(|member| member.release == selection.release))
+        let selection = self.selection.as_ref()?;
+        let has_eligible_host = self.eligible().iter().any(|member| member.release == selection.release);
+        has_eligible_host.then_some(selection)
     }
 
     /// A newer build has a higher rank.
@@ -202,15 +220,18 @@ impl Directory {
 
     /// Whether a host of an older build owns a partition, or could take one.
     pub fn has_older_owner(&self, build: Build) -> bool {
-        let owners = self.owners.values().map(|owner| owner.actor).chain(self.assignment().into_iter().flatten());
-        owners.filter_map(|actor| self.member(actor)).any(|member| self.rank(member.build) < self.rank(build))
+        let owners = self.owners.values().map(|owner| owner.actor);
+        let future_owners = self.assignment().into_iter().flatten();
+        let mut hosts = owners.chain(future_owners).filter_map(|actor| self.member(actor));
+        hosts.any(|host| self.rank(host.build) < self.rank(build))
     }
 
     /// Whether partitions must still move to a newer build.
     pub fn is_upgrading(&self) -> bool {
-        let builds = || self.members.iter().map(|member| member.build);
-        let newest = builds().max_by_key(|build| self.rank(*build));
-        newest.is_some_and(|newest| builds().any(|build| build != newest) && self.has_older_owner(newest))
+        let builds = self.members.iter().map(|member| member.build);
+        let Some(newest) = builds.max_by_key(|build| self.rank(*build)) else { return false };
+        let has_other_build = self.members.iter().any(|member| member.build != newest);
+        has_other_build && self.has_older_owner(newest)
     }
 
     pub fn remove(&mut self, actor: ActorId) {
@@ -237,9 +258,13 @@ impl Directory {
 
     /// Closes the hosts of a job that has not handed over. Returns whether any was open.
     pub fn close(&mut self, job: JobId) -> bool {
+        if self.dependents.contains(&job) {
+            return false;
+        }
         let mut had_open = false;
-        for member in self.members.iter_mut().filter(|member| member.job == job && !self.dependents.contains(&job)) {
-            had_open |= !std::mem::replace(&mut member.is_closed, true);
+        for member in self.members.iter_mut().filter(|member| member.job == job && !member.is_closed) {
+            member.is_closed = true;
+            had_open = true;
         }
         had_open
     }
@@ -251,18 +276,24 @@ impl Directory {
         let owner = *self.owners.get(&partition)?;
         let is_closed = self.member(owner.actor)?.is_closed;
         let is_client = !self.dependents.contains(&job) && self.members.iter().all(|member| member.job.origin() != job);
-        match is_client {
-            true => (!is_closed).then_some(owner),
-            false => Some(Owner { generation: owner.generation | PRIVILEGED, ..owner }),
+        if !is_client {
+            return Some(Owner { generation: owner.generation | PRIVILEGED, ..owner });
         }
+        if is_closed {
+            return None;
+        }
+        Some(owner)
     }
 
     /// Whether `host` may refuse calls of `job`, and must pass its partitions to a newer build.
     pub fn is_outdated_for(&self, job: JobId, host: ActorId) -> bool {
         let own = self.members.iter().find(|member| member.job == job && !member.is_leaving);
-        own.zip(self.member(host)).filter(|_| self.selected().is_none()).is_some_and(|(own, host)| {
-            own.build.interface != host.build.interface && self.rank(host.build) < self.rank(own.build)
-        })
+        let Some(own) = own else { return false };
+        let Some(host) = self.member(host) else { return false };
+        if self.selected().is_some() {
+            return false;
+        }
+        own.build.interface != host.build.interface && self.rank(host.build) < self.rank(own.build)
     }
 
     /// Whether the hosts of a job must stay for the drain of another one.
@@ -286,7 +317,11 @@ impl Directory {
     /// The member that `actor` watches. So each member is watched by one other.
     pub fn successor(&self, actor: ActorId) -> Option<&Member> {
         let at = self.members.iter().position(|member| member.actor == actor)?;
-        Some(&self.members[(at + 1) % self.members.len()]).filter(|next| next.actor != actor)
+        let next = &self.members[(at + 1) % self.members.len()];
+        if next.actor == actor {
+            return None;
+        }
+        Some(next)
     }
 
     /// The host that each partition is meant for.
@@ -296,14 +331,17 @@ impl Directory {
         let (selected, mut others): (Vec<&Member>, Vec<&Member>) = self.eligible().into_iter().partition(is_selected);
         let newest = others.iter().map(|member| self.rank(member.build)).max();
         others.retain(|member| Some(self.rank(member.build)) == newest);
-        let share = selection.map_or(0, |selection| (u16::from(selection.percent) * PARTITIONS).div_ceil(100));
-        let best = |partition: u16| {
-            let hosts =
-                if others.is_empty() || (partition < share && !selected.is_empty()) { &selected } else { &others };
+        let percent = selection.map_or(0, |selection| u16::from(selection.percent));
+        let share = (percent * PARTITIONS).div_ceil(100);
+        let mut assignment = Vec::with_capacity(PARTITIONS.into());
+        for partition in 0..PARTITIONS {
+            let is_in_share = partition < share && !selected.is_empty();
+            let hosts = if is_in_share || others.is_empty() { &selected } else { &others };
             let actors = hosts.iter().map(|member| member.actor);
-            actors.max_by_key(|actor| xxh3_64_with_seed(&actor.0.to_be_bytes(), partition.into()))
-        };
-        (0..PARTITIONS).map(best).collect()
+            let best = actors.max_by_key(|actor| xxh3_64_with_seed(&actor.0.to_be_bytes(), partition.into()));
+            assignment.push(best);
+        }
+        assignment
     }
 
     /// The former members that still own partitions.
@@ -314,8 +352,8 @@ impl Directory {
     /// The partitions that `actor` can take. The leases of the former members in `expired` have ended.
     pub fn free_for(&self, actor: ActorId, expired: &SortedSet<ActorId>) -> Vec<u16> {
         let assignment = self.assignment();
-        let is_free = |partition: &u16| self.is_free(*partition, expired);
-        (0..PARTITIONS).filter(|partition| assignment[usize::from(*partition)] == Some(actor)).filter(is_free).collect()
+        let assigned = (0..PARTITIONS).filter(|partition| assignment[usize::from(*partition)] == Some(actor));
+        assigned.filter(|partition| self.is_free(*partition, expired)).collect()
     }
 
     pub fn is_free(&self, partition: u16, expired: &SortedSet<ActorId>) -> bool {

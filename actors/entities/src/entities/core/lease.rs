@@ -64,7 +64,10 @@ impl LeaseCore {
         directory.member(self.actor)?;
         let mut expired = directory.removed_owners();
         self.ends.retain(|actor, _| expired.contains(actor));
-        expired.retain(|actor| now > *self.ends.entry(*actor).or_insert_with(|| end_of(*actor)));
+        expired.retain(|actor| {
+            let end = *self.ends.entry(*actor).or_insert_with(|| end_of(*actor));
+            now > end
+        });
         Some(View { directory, began, lease, expired })
     }
 }

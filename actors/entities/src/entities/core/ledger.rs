@@ -107,13 +107,21 @@ impl Receipt {
 
 /// For the key of a row about a message of an outbox: the partition of that outbox, and the epoch in which it was stored.
 pub fn epoch_in(partition: u16, key: &[u8]) -> Option<(u16, u64)> {
-    let sender = match key.strip_prefix(RECEIPT).or(key.strip_prefix(rows::TRIAL)) {
-        Some(key) => {
-            u16::try_from(u128::from_be_bytes(*key.first_chunk()?)).ok().filter(|sender| *sender < PARTITIONS)?
+    let receipt_key = key.strip_prefix(RECEIPT).or(key.strip_prefix(rows::TRIAL));
+    let sender = if let Some(key) = receipt_key {
+        let id = key.first_chunk()?;
+        let sender = u16::try_from(u128::from_be_bytes(*id)).ok()?;
+        if sender >= PARTITIONS {
+            return None;
         }
-        None => (key.starts_with(OUTBOX) || key.starts_with(FAILURES)).then_some(partition)?,
+        sender
+    } else if key.starts_with(OUTBOX) || key.starts_with(FAILURES) {
+        partition
+    } else {
+        return None;
     };
-    Some((sender, rows::number_of(key)? >> NUMBER_BITS))
+    let number = rows::number_of(key)?;
+    Some((sender, number >> NUMBER_BITS))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,6 +162,10 @@ struct Sender {
 impl Sender {
     fn has_begun(&self, number: u64) -> bool {
         self.receipts.contains_key(&number) || self.floor.is_closed(number) || self.failed.contains(&number)
+    }
+
+    fn has_running_message(&self) -> bool {
+        self.receipts.values().any(Option::is_none)
     }
 }
 
@@ -252,23 +264,23 @@ impl LedgerCore {
     /// Adds a stored row. `None` if it is damaged.
     pub fn load(&mut self, key: &[u8], value: &[u8], now: UnixMs) -> Option<()> {
         if let Some(key) = key.strip_prefix(RECEIPT) {
-            let sender = u128::from_be_bytes(*key.first_chunk()?);
+            let id = key.first_chunk()?;
             let number = rows::number_of(key)?;
             let (floor, answer) = Floor::from_bytes(value)?;
-            let sender = self.senders.entry(sender).or_default();
+            let sender = self.senders.entry(u128::from_be_bytes(*id)).or_default();
             sender.floor.merge(&floor);
             sender.seen_at = now;
             sender.receipts.insert(number, Some(Recorded { answer: Bytes::copy_from_slice(answer), entity: None }));
         } else if let Some(key) = key.strip_prefix(OUTBOX) {
             let (reminder, number) = key.split_last_chunk()?;
             let (partition, message) = value.split_first_chunk()?;
-            let [reminder, message] = [reminder, message].map(Bytes::copy_from_slice);
-            self.outbox.insert(
-                u64::from_be_bytes(*number),
-                self.message(u16::from_be_bytes(*partition), reminder, message, now),
-            );
+            let reminder = Bytes::copy_from_slice(reminder);
+            let message = Bytes::copy_from_slice(message);
+            let message = self.message(u16::from_be_bytes(*partition), reminder, message, now);
+            self.outbox.insert(u64::from_be_bytes(*number), message);
         } else if key.starts_with(FAILURES) {
-            self.load_failures(rows::number_of(key)?, value, now)?;
+            let number = rows::number_of(key)?;
+            self.load_failures(number, value, now)?;
         } else if key != FORMAT_MARK {
             self.reminders.load(key, value, now)?;
         }
@@ -297,7 +309,9 @@ impl LedgerCore {
     pub fn forget(&mut self, receipt: &Receipt, failure: Failure) {
         let Some(sender) = self.senders.get_mut(&receipt.sender) else { return };
         sender.receipts.remove(&receipt.number);
-        sender.failed.extend((failure == Failure::OfMessage && receipt.is_of_outbox()).then_some(receipt.number));
+        if failure == Failure::OfMessage && receipt.is_of_outbox() {
+            sender.failed.insert(receipt.number);
+        }
     }
 
     /// A message has taken effect. `entity` has given the answer.
@@ -307,22 +321,22 @@ impl LedgerCore {
         sender.floor.merge(&receipt.floor);
         sender.failed.remove(&receipt.number);
         let below = sender.receipts.range(..sender.floor.limit());
-        let mut closed = None::<std::ops::Range<u64>>;
         let below: Vec<u64> = below.map(|(number, _)| *number).collect();
         // Consecutive receipts are deleted as one range.
-        let mut delete = |numbers: Option<_>| {
-            changes.extend(numbers.map(|numbers| Change::Delete(rows::range(RECEIPT, &id, numbers))))
-        };
+        let mut closed: Option<std::ops::Range<u64>> = None;
         for number in below {
             if sender.floor.is_closed(number) {
                 sender.receipts.remove(&number);
                 sender.dropped.remove(&number);
-                closed = Some(closed.map_or(number, |numbers| numbers.start)..number + 1);
-            } else {
-                delete(closed.take());
+                let start = closed.map_or(number, |numbers| numbers.start);
+                closed = Some(start..number + 1);
+            } else if let Some(numbers) = closed.take() {
+                changes.push(Change::Delete(rows::range(RECEIPT, &id, numbers)));
             }
         }
-        delete(closed);
+        if let Some(numbers) = closed {
+            changes.push(Change::Delete(rows::range(RECEIPT, &id, numbers)));
+        }
         let value = [&sender.floor.to_bytes()[..], &answer].concat();
         changes.push(Change::Put(rows::numbered(RECEIPT, &id, receipt.number), value));
         sender.receipts.insert(receipt.number, Some(Recorded { answer, entity }));
@@ -377,15 +391,21 @@ impl LedgerCore {
     /// Ends the back-offs for unavailable entities, which may have recovered. Only the first call does so. Returns whether there were any.
     pub fn begin_drain(&mut self, now: UnixMs) -> bool {
         let Outbox { held, messages, retries, has_drain_begun, .. } = &mut self.outbox;
-        if std::mem::replace(has_drain_begun, true) {
+        if *has_drain_begun {
             return false;
         }
+        *has_drain_begun = true;
         let firsts: SortedSet<u64> = held.values().map(|(first, _)| *first).collect();
         for first in &firsts {
             messages.entry(*first).and_modify(|message| message.attempts = 0);
         }
-        *retries =
-            retries.iter().map(|&(due, number)| (if firsts.contains(&number) { now } else { due }, number)).collect();
+        *retries = retries
+            .iter()
+            .map(|&(due, number)| {
+                let due = if firsts.contains(&number) { now } else { due };
+                (due, number)
+            })
+            .collect();
         !firsts.is_empty()
     }
 
@@ -409,12 +429,17 @@ impl LedgerCore {
 
     /// Returns a message for its next attempt. A method on `&self` may wait for later messages, so those follow at once.
     fn retry(&mut self, number: u64) -> Vec<Outgoing> {
+        let Some(message) = self.outbox.messages.get(&number) else { return Vec::new() };
         // A message that is no longer delayed was already sent together with an earlier one.
-        let Some(message) = self.outbox.messages.get(&number).filter(|message| message.is_delayed) else {
+        if !message.is_delayed {
             return Vec::new();
-        };
-        if !(message.receiver.lane.is_shared() && self.outbox.is_holding(number)) {
-            return Vec::from_iter(self.send_unless_held(number));
+        }
+        let releases_later_ones = message.receiver.lane.is_shared() && self.outbox.is_holding(number);
+        if !releases_later_ones {
+            return match self.send_unless_held(number) {
+                Some(outgoing) => vec![outgoing],
+                None => Vec::new(),
+            };
         }
         let released = self.stop_holding(number);
         self.outbox.set_delayed(number, false);
@@ -423,8 +448,11 @@ impl LedgerCore {
 
     fn send_unless_held(&mut self, number: u64) -> Option<Outgoing> {
         let Outbox { held, messages, .. } = &mut self.outbox;
-        let receiver = messages.get(&number).filter(|message| !message.is_set_aside())?.receiver.entity;
-        let behind = held.get_mut(&receiver).filter(|(first, _)| *first < number);
+        let message = messages.get(&number)?;
+        if message.is_set_aside() {
+            return None;
+        }
+        let behind = held.get_mut(&message.receiver.entity).filter(|(first, _)| *first < number);
         let Some((_, waiting)) = behind else { return self.outgoing(number) };
         waiting.insert(number);
         self.outbox.set_delayed(number, true);
@@ -434,8 +462,7 @@ impl LedgerCore {
     fn outgoing(&self, number: u64) -> Option<Outgoing> {
         let Message { partition, receiver, message, .. } = self.outbox.messages.get(&number)?;
         let open = self.outbox.by_partition.range((*partition, 0)..=(*partition, number));
-        let is_delayed = |number| self.outbox.messages.get(number).is_some_and(|message| message.is_delayed);
-        let floor = Floor::of(number, open.map(|(_, number)| (*number, is_delayed(number))));
+        let floor = Floor::of(number, open.map(|(_, number)| (*number, self.outbox.is_delayed(*number))));
         let previous = self.outbox.order.previous(*receiver, number);
         Some(Outgoing {
             receipt: Receipt { sender: self.partition.into(), number, floor, previous },
@@ -449,9 +476,13 @@ impl LedgerCore {
         if let Some(message) = self.outbox.messages.remove(&number) {
             self.outbox.by_partition.remove(&(message.partition, number));
             self.outbox.order.remove(message.receiver, number);
-            self.outbox.delayed -= usize::from(message.is_delayed);
+            if message.is_delayed {
+                self.outbox.delayed -= 1;
+            }
             changes.push(Change::delete(rows::numbered(OUTBOX, &message.reminder, number)));
-            changes.extend(message.failures.map(|_| Change::delete(failures::key_of(number))));
+            if message.failures.is_some() {
+                changes.push(Change::delete(failures::key_of(number)));
+            }
             self.outbox.waiting.remove(&(message.since, number));
             if self.outbox.last_ticks.get(&message.reminder) == Some(&number) {
                 self.outbox.last_ticks.remove(&message.reminder);
@@ -463,11 +494,14 @@ impl LedgerCore {
 
     /// Returns the messages that wait for this one.
     fn stop_holding(&mut self, number: u64) -> SortedSet<u64> {
-        let message = self.outbox.messages.get(&number).filter(|message| message.is_delayed);
-        let receiver = message.map(|message| message.receiver.entity);
-        let held =
-            receiver.filter(|receiver| self.outbox.held.get(receiver).is_some_and(|(first, _)| *first == number));
-        let (_, waiting) = held.and_then(|receiver| self.outbox.held.remove(&receiver)).unwrap_or_default();
+        let Some(message) = self.outbox.messages.get(&number) else { return SortedSet::new() };
+        let receiver = message.receiver.entity;
+        let is_holding =
+            message.is_delayed && self.outbox.held.get(&receiver).is_some_and(|(first, _)| *first == number);
+        if !is_holding {
+            return SortedSet::new();
+        }
+        let (_, waiting) = self.outbox.held.remove(&receiver).unwrap_or_default();
         for number in &waiting {
             self.outbox.set_delayed(*number, false);
         }
@@ -491,13 +525,20 @@ impl LedgerCore {
                 return (true, Vec::new());
             }
             // Outcomes can arrive in any order. A planned retry of the former first message finds it waiting.
-            waiting.extend((*first != number).then(|| std::mem::replace(first, number)));
+            if *first != number {
+                waiting.insert(*first);
+                *first = number;
+            }
         }
         message.attempts = ATTEMPTS_MAX.min(message.attempts + 1);
+        let (first_pause_ms, longest_pause_ms) = RETRY_MS;
         let pause_ms = match failure {
             // With equal pauses, a message that panics would interrupt each attempt.
-            Failure::Interrupted => Some(RETRY_MS.0 * u64::from(message.attempts)),
-            Failure::Unavailable => Some((RETRY_MS.0 << (message.attempts - 1)).min(RETRY_MS.1)),
+            Failure::Interrupted => Some(first_pause_ms * u64::from(message.attempts)),
+            Failure::Unavailable => {
+                let doublings = message.attempts - 1;
+                Some((first_pause_ms << doublings).min(longest_pause_ms))
+            }
             Failure::OfMessage => {
                 let failures = message.failures.get_or_insert_default();
                 failures.count = failures.count.saturating_add(1);
@@ -507,8 +548,11 @@ impl LedgerCore {
                 pause.map(|pause| u64::try_from(pause.as_millis()).unwrap_or(u64::MAX))
             }
         };
-        self.outbox.retries.extend(pause_ms.map(|pause_ms| (now.saturating_add(pause_ms), number)));
-        (pause_ms.is_some(), released.into_iter().filter_map(|number| self.outgoing(number)).collect())
+        if let Some(pause_ms) = pause_ms {
+            self.outbox.retries.insert((now.saturating_add(pause_ms), number));
+        }
+        let outgoing = released.into_iter().filter_map(|number| self.outgoing(number)).collect();
+        (pause_ms.is_some(), outgoing)
     }
 
     // --- reminders -------------------------------------------------------------------------------------------------
@@ -527,12 +571,9 @@ impl LedgerCore {
     pub fn withdraw_ticks(&mut self, name: &Bytes, now: UnixMs, changes: &mut Vec<Change>) {
         let ticks: Vec<_> = self.outbox.ticks.range((name.clone(), 0)..=(name.clone(), u64::MAX)).cloned().collect();
         for tick in ticks {
-            let receipt = Receipt {
-                sender: self.partition.into(),
-                number: tick.1,
-                floor: Floor::default(),
-                previous: Vec::new(),
-            };
+            let (_, number) = tick;
+            let receipt =
+                Receipt { sender: self.partition.into(), number, floor: Floor::default(), previous: Vec::new() };
             match self.begin(&receipt, now) {
                 Seen::Never => self.record(&receipt, Bytes::new(), None, changes),
                 // It is sent again if it fails.
@@ -552,8 +593,9 @@ impl LedgerCore {
         let retry = self.outbox.retries.first().map(|(due, _)| *due);
         let has_callers = self.senders.last_key_value().is_some_and(|(id, _)| *id >= PARTITIONS.into());
         let expiry = if has_callers { self.next_expiry } else { UnixMs::MAX };
-        let others = [retry, self.reminders.next_sweep(), self.answers.next_expiry(), self.next_expiry_of_message()];
-        reminder.into_iter().chain(others.into_iter().flatten()).fold(expiry, u64::min)
+        let dues =
+            [reminder, retry, self.reminders.next_sweep(), self.answers.next_expiry(), self.next_expiry_of_message()];
+        dues.into_iter().flatten().fold(expiry, u64::min)
     }
 
     /// The clock has stepped back to `now`. Adjusts repeating reminders and retries, so that the step does not delay them.
@@ -570,48 +612,56 @@ impl LedgerCore {
     /// Moves due reminders into the outbox, and deletes what has expired. Returns the messages to send again.
     pub fn on_time(&mut self, now: UnixMs, changes: &mut Vec<Change>) -> Vec<Outgoing> {
         for _ in 0..FIRED_MAX {
-            let Some((name, reminder)) = self.reminders.first_if_due(now).filter(|_| !self.has_backlog()) else {
+            let Some((name, reminder)) = self.reminders.first_if_due(now) else { break };
+            if self.has_backlog() {
                 break;
-            };
+            }
             let name = name.clone();
             let message = reminder.message.clone();
             let &Reminder { due, period_ms, .. } = reminder;
-            self.late_reminders += u64::from(now - due > LATE_MS);
+            if now - due > LATE_MS {
+                self.late_reminders += 1;
+            }
             let last_tick = self.outbox.last_ticks.get(&name).and_then(|number| self.outbox.messages.get(number));
             // A tick is skipped while the last one is not delivered.
             if last_tick.is_none_or(Message::is_set_aside) {
-                self.outbox.last_ticks.extend((period_ms > 0).then(|| (name.clone(), self.outbox.next)));
+                if period_ms > 0 {
+                    self.outbox.last_ticks.insert(name.clone(), self.outbox.next);
+                }
                 self.outbox.post(self.message(self.partition, name.clone(), message.clone(), now), changes);
             }
-            match (now - due).checked_div(period_ms) {
-                Some(missed) => {
-                    let has_missed_date =
-                        self.reminders.next_date(period_ms, &message, due).is_some_and(|next| next <= now);
-                    if has_missed_date || (missed > 0 && period_ms >= RARE_PERIOD_MS) {
-                        self.missed_ticks.push(message.clone());
-                    }
-                    let periodic = due.saturating_add((missed + 1).saturating_mul(period_ms));
-                    let due = self.reminders.next_date(period_ms, &message, now).unwrap_or(periodic);
-                    self.reminders.set(name, Reminder { due, period_ms, message }, changes);
-                }
-                None => self.reminders.delete(name, changes),
+            let Some(missed) = (now - due).checked_div(period_ms) else {
+                // The period is zero, so the reminder fires once.
+                self.reminders.delete(name, changes);
+                continue;
+            };
+            let has_missed_date = self.reminders.next_date(period_ms, &message, due).is_some_and(|next| next <= now);
+            let has_missed_rare_tick = missed > 0 && period_ms >= RARE_PERIOD_MS;
+            if has_missed_date || has_missed_rare_tick {
+                self.missed_ticks.push(message.clone());
             }
+            let periodic = due.saturating_add((missed + 1).saturating_mul(period_ms));
+            let due = self.reminders.next_date(period_ms, &message, now).unwrap_or(periodic);
+            self.reminders.set(name, Reminder { due, period_ms, message }, changes);
         }
-        changes.extend(self.answers.expire(now));
+        if let Some(deletion) = self.answers.expire(now) {
+            changes.push(deletion);
+        }
         self.expire_messages(now, changes);
         if now >= self.next_expiry {
             self.next_expiry = now + SESSION_MS;
             self.senders.retain(|id, sender| {
-                let stays = *id < PARTITIONS.into()
-                    || now < sender.seen_at + SESSION_MS
-                    || sender.receipts.values().any(Option::is_none);
-                changes.extend((!stays).then(|| Change::Delete(rows::range(RECEIPT, &id.to_be_bytes(), 0..u64::MAX))));
+                let is_outbox = *id < PARTITIONS.into();
+                let stays = is_outbox || now < sender.seen_at + SESSION_MS || sender.has_running_message();
+                if !stays {
+                    changes.push(Change::Delete(rows::range(RECEIPT, &id.to_be_bytes(), 0..u64::MAX)));
+                }
                 stays
             });
         }
         let later = self.outbox.retries.split_off(&(now + 1, 0));
-        let mut numbers: Vec<u64> =
-            std::mem::replace(&mut self.outbox.retries, later).into_iter().map(|(_, number)| number).collect();
+        let due_retries = std::mem::replace(&mut self.outbox.retries, later);
+        let mut numbers: Vec<u64> = due_retries.into_iter().map(|(_, number)| number).collect();
         numbers.order();
         numbers.into_iter().flat_map(|number| self.retry(number)).collect()
     }
@@ -627,9 +677,10 @@ impl Outbox {
     }
 
     fn insert(&mut self, number: u64, message: Message) {
-        match message.reminder.is_empty() {
-            true => self.order.insert(message.receiver, number),
-            false => _ = self.ticks.insert((message.reminder.clone(), number)),
+        if message.reminder.is_empty() {
+            self.order.insert(message.receiver, number);
+        } else {
+            self.ticks.insert((message.reminder.clone(), number));
         }
         self.by_partition.insert((message.partition, number));
         self.waiting.insert((message.since, number));
@@ -639,15 +690,25 @@ impl Outbox {
     /// Must follow each change of whether a message is set aside.
     fn update_waiting(&mut self, number: u64) {
         let Some(message) = self.messages.get(&number) else { return };
-        match message.is_set_aside() {
-            true => self.waiting.remove(&(message.since, number)),
-            false => self.waiting.insert((message.since, number)),
-        };
+        if message.is_set_aside() {
+            self.waiting.remove(&(message.since, number));
+        } else {
+            self.waiting.insert((message.since, number));
+        }
+    }
+
+    fn is_delayed(&self, number: u64) -> bool {
+        self.messages.get(&number).is_some_and(|message| message.is_delayed)
     }
 
     fn set_delayed(&mut self, number: u64, is_delayed: bool) {
         let Some(message) = self.messages.get_mut(&number) else { return };
-        self.delayed = self.delayed + usize::from(is_delayed) - usize::from(message.is_delayed);
+        if is_delayed {
+            self.delayed += 1;
+        }
+        if message.is_delayed {
+            self.delayed -= 1;
+        }
         message.is_delayed = is_delayed;
     }
 
@@ -659,8 +720,8 @@ impl Outbox {
 
     /// Whether later messages wait for this one.
     fn is_holding(&self, number: u64) -> bool {
-        let message = self.messages.get(&number);
-        message.and_then(|message| self.held.get(&message.receiver.entity)).is_some_and(|(first, _)| *first == number)
+        let Some(message) = self.messages.get(&number) else { return false };
+        self.held.get(&message.receiver.entity).is_some_and(|(first, _)| *first == number)
     }
 }
 

@@ -131,18 +131,23 @@ impl<E: Ord> MoveCore<E> {
         }
         let actor = self.actor;
         let directory = self.directory.clone();
-        if (0..PARTITIONS).any(|at| directory.generation_of(actor, at) != self.held.get(&at).copied()) {
+        let is_contradicted =
+            (0..PARTITIONS).any(|at| directory.generation_of(actor, at) != self.held.get(&at).copied());
+        if is_contradicted {
             return Plan::End;
         }
-        self.has_peers |= directory.members.iter().filter(|member| member.job == self.job).count() >= peers;
+        let joined = directory.members.iter().filter(|member| member.job == self.job).count();
+        if joined >= peers {
+            self.has_peers = true;
+        }
         let released = self.step_moves(now, gates);
-        let is_missing = |at: &u16| self.assignment[usize::from(*at)] == Some(actor) && !self.held.contains_key(at);
-        let mut taken: Vec<u16> = (0..PARTITIONS).filter(is_missing).collect();
+        let mut taken: Vec<u16> = (0..PARTITIONS).filter(|at| self.is_missing(*at)).collect();
         let lacks_none = taken.is_empty();
         let may_take = self.has_peers && now < view.lease_until();
         taken.retain(|at| may_take && directory.is_free(*at, &view.expired));
         let is_leaving = directory.member(actor).is_some_and(|member| member.is_leaving);
-        if !released.is_empty() || !taken.is_empty() || (is_leaving && self.moves.is_empty()) {
+        let can_leave = is_leaving && self.moves.is_empty();
+        if !released.is_empty() || !taken.is_empty() || can_leave {
             // A sender may read the new owner before this host does.
             for partition in &taken {
                 gates.park(*partition);
@@ -150,11 +155,18 @@ impl<E: Ord> MoveCore<E> {
             return Plan::Publish(Handover { actor, released, taken, expired: view.expired.clone() });
         }
         self.is_settled = lacks_none && self.moves.is_empty();
-        match self.moves.values().any(Parking::is_active) {
-            true => Plan::Wait(PARKED_TICK),
-            false if self.moves.is_empty() => Plan::Settled,
-            false => Plan::Wait(TICK),
+        if self.moves.values().any(Parking::is_active) {
+            Plan::Wait(PARKED_TICK)
+        } else if self.moves.is_empty() {
+            Plan::Settled
+        } else {
+            Plan::Wait(TICK)
         }
+    }
+
+    /// Whether a partition is meant for this host, which does not serve it yet.
+    fn is_missing(&self, partition: u16) -> bool {
+        self.assignment[usize::from(partition)] == Some(self.actor) && !self.held.contains_key(&partition)
     }
 
     /// The directory has the handover. Returns the generation of each taken partition, unless another host was faster.
@@ -170,7 +182,11 @@ impl<E: Ord> MoveCore<E> {
             self.held.remove(partition);
         }
         let taken: Vec<_> = handover.taken.iter().map(|at| (*at, directory.generation_of(self.actor, *at))).collect();
-        self.held.extend(taken.iter().filter_map(|(partition, generation)| Some((*partition, (*generation)?))));
+        for &(partition, generation) in &taken {
+            if let Some(generation) = generation {
+                self.held.insert(partition, generation);
+            }
+        }
         taken
     }
 
@@ -184,17 +200,21 @@ impl<E: Ord> MoveCore<E> {
         let is_busy = |entity: &E| gates.is_busy(entity);
         let mut released = Vec::new();
         for (&partition, &generation) in &*held {
-            if assignment[usize::from(partition)] == Some(*actor) {
-                if moves.remove(&partition).is_some() {
+            let next_owner = assignment[usize::from(partition)];
+            if next_owner == Some(*actor) {
+                let was_moving = moves.remove(&partition).is_some();
+                if was_moving {
                     gates.set_generation(partition, Some(generation));
                 }
                 continue;
             }
             let parking = moves.entry(partition).or_default();
-            if parking.begin(now, is_busy) {
+            let has_begun = parking.begin(now, is_busy);
+            if has_begun {
                 gates.park(partition);
             }
-            if parking.is_in_window() && gates.try_release(partition, assignment[usize::from(partition)]) {
+            let is_released = parking.is_in_window() && gates.try_release(partition, next_owner);
+            if is_released {
                 moves.remove(&partition);
                 released.push(partition);
             } else if parking.is_active() {

@@ -56,9 +56,10 @@ pub struct Parking<E> {
 
 impl<E> Default for Parking<E> {
     fn default() -> Self {
+        let (shortest, _) = PATIENCE;
         Self {
             since: Duration::ZERO,
-            patience: PATIENCE.0,
+            patience: shortest,
             unblocked_at: Duration::ZERO,
             is_active: false,
             window: None,
@@ -81,21 +82,28 @@ impl<E: Ord> Parking<E> {
 
     /// In the second stage: the only entities with parked requests.
     pub fn slow(&self) -> Option<&SortedSet<E>> {
-        (self.is_active && !self.is_in_window()).then_some(&self.slow)
+        if !self.is_active || self.is_in_window() {
+            return None;
+        }
+        Some(&self.slow)
     }
 
     /// Begins the next attempt if it is due. Returns whether it has done so.
     pub fn begin(&mut self, now: Duration, is_busy: impl Fn(&E) -> bool) -> bool {
-        let is_free = || !self.slow.is_empty() && !self.slow.iter().any(&is_busy);
-        let is_due = !self.is_active && (now >= self.since || is_free());
-        if is_due {
-            self.slow.retain(is_busy);
-            self.is_active = true;
-            self.since = now;
-            self.unblocked_at = now;
-            self.window = self.slow.is_empty().then_some(now);
+        if self.is_active {
+            return false;
         }
-        is_due
+        let is_early = now < self.since;
+        if is_early && (self.slow.is_empty() || self.slow.iter().any(&is_busy)) {
+            // A pause ends early only if there were slow entities, and all of them are idle now.
+            return false;
+        }
+        self.slow.retain(is_busy);
+        self.is_active = true;
+        self.since = now;
+        self.unblocked_at = now;
+        self.window = self.slow.is_empty().then_some(now);
+        true
     }
 
     /// The partition is not released yet, during an attempt. `active` lists its entities.
@@ -127,12 +135,15 @@ impl<E: Ord> Parking<E> {
         // After a shorter pause, a slow entity could still be busy with the requests that this attempt has parked.
         self.is_active = false;
         self.since = now + self.patience.min(elapsed);
-        self.patience = (4 * self.patience).min(PATIENCE.1);
+        let (_, longest) = PATIENCE;
+        self.patience = (4 * self.patience).min(longest);
         ParkingStep::GiveUp
     }
 
     fn window_len(&self) -> Duration {
-        PATIENCE.0.saturating_mul(2_u32.saturating_pow(self.failed_windows / 2)).min(PATIENCE.1)
+        let (shortest, longest) = PATIENCE;
+        let factor = 2_u32.saturating_pow(self.failed_windows / 2);
+        shortest.saturating_mul(factor).min(longest)
     }
 
     fn phase(&mut self, now: Duration, elapsed: Duration, total: Duration) -> ParkingStep {

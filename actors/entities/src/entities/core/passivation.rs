@@ -50,7 +50,9 @@ impl<E, W> PassivationCore<E, W> {
     /// Returns whether there is room. Otherwise `waiter` waits for [`PassivationCore::next_with_room`].
     pub fn admit(&mut self, cause: Cause, waiter: W) -> bool {
         let has_room = self.has_room(cause);
-        self.shares[cause as usize].waiting.extend((!has_room).then_some(waiter));
+        if !has_room {
+            self.shares[cause as usize].waiting.push_back(waiter);
+        }
         has_room
     }
 

@@ -26,7 +26,14 @@ impl Patience {
 
     /// An attempt has failed. Returns the pause before the next one, if there is one.
     pub fn on_failure(&mut self, now: Duration) -> Option<Duration> {
-        self.pause = Some(self.pause.map_or(PAUSE_FIRST, |pause| (2 * pause).min(PAUSE_MAX)));
-        self.pause.filter(|_| now.saturating_sub(self.began) < PATIENCE)
+        let pause = match self.pause {
+            Some(previous) => (2 * previous).min(PAUSE_MAX),
+            None => PAUSE_FIRST,
+        };
+        self.pause = Some(pause);
+        if now.saturating_sub(self.began) >= PATIENCE {
+            return None;
+        }
+        Some(pause)
     }
 }

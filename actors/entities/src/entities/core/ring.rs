@@ -43,7 +43,9 @@ impl<V: Clone> Ring<V> {
         self.messages.push_back((message, bytes));
         self.bytes += bytes;
         while self.messages.len() > 1 && (self.messages.len() > capacity || self.bytes > RING_BYTES_MAX) {
-            self.bytes -= self.messages.pop_front().map_or(0, |(_, bytes)| bytes);
+            if let Some((_, bytes)) = self.messages.pop_front() {
+                self.bytes -= bytes;
+            }
             self.first += 1;
         }
     }
@@ -51,14 +53,18 @@ impl<V: Clone> Ring<V> {
     /// A batch from `offset` on, or from the oldest message, with the offset of its first one.
     pub fn read(&self, offset: u64) -> (u64, Vec<V>) {
         let first = offset.clamp(self.first, self.end());
+        let (count_max, bytes_max) = BATCH_MAX;
+        let skipped = (first - self.first) as usize;
+        let mut batch = Vec::new();
         let mut bytes = 0;
-        let fits = |(_, size): &&(V, usize)| {
-            let fits = bytes < BATCH_MAX.1;
+        for (message, size) in self.messages.range(skipped..).take(count_max) {
+            if bytes >= bytes_max {
+                break;
+            }
             bytes += size;
-            fits
-        };
-        let messages = self.messages.range((first - self.first) as usize..).take(BATCH_MAX.0).take_while(fits);
-        (first, messages.map(|(message, _)| message.clone()).collect())
+            batch.push(message.clone());
+        }
+        (first, batch)
     }
 }
 
@@ -75,9 +81,14 @@ type Unread<V> = (u64, Vec<(V, usize)>, Vec<(u128, u64)>);
 
 impl<V: Clone + Serialize> Serialize for RingCore<V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let first = self.by_offset.first().map_or(self.ring.end(), |(offset, _)| self.ring.first.max(*offset));
-        let messages = self.ring.messages.range((first - self.ring.first) as usize..).cloned().collect();
-        let unread: Unread<V> = (first, messages, self.by_offset.iter().map(|(offset, id)| (*id, *offset)).collect());
+        let first = match self.by_offset.first() {
+            Some((slowest, _)) => self.ring.first.max(*slowest),
+            None => self.ring.end(),
+        };
+        let skipped = (first - self.ring.first) as usize;
+        let messages = self.ring.messages.range(skipped..).cloned().collect();
+        let subscribers = self.by_offset.iter().map(|(offset, id)| (*id, *offset)).collect();
+        let unread: Unread<V> = (first, messages, subscribers);
         unread.serialize(serializer)
     }
 }
@@ -160,15 +171,20 @@ impl<V: Clone> RingCore<V> {
 
     /// Whether a further message would displace one that a subscriber has not read.
     pub fn is_full(&self, bytes: usize, capacity: usize) -> bool {
-        let Some((slowest, _)) = self.by_offset.first().filter(|(offset, _)| *offset < self.ring.end()) else {
+        let Some(&(slowest, _)) = self.by_offset.first() else { return false };
+        if slowest >= self.ring.end() {
             return false;
-        };
-        let unread = self.ring.messages.range((slowest.saturating_sub(self.ring.first)) as usize..);
-        let exceeds_bytes = || {
-            self.ring.bytes + bytes > RING_BYTES_MAX
-                && unread.clone().map(|(_, bytes)| bytes).sum::<usize>() + bytes > RING_BYTES_MAX
-        };
-        unread.len() >= capacity || exceeds_bytes()
+        }
+        let skipped = slowest.saturating_sub(self.ring.first) as usize;
+        let unread = self.ring.messages.range(skipped..);
+        if unread.len() >= capacity {
+            return true;
+        }
+        if self.ring.bytes + bytes <= RING_BYTES_MAX {
+            return false;
+        }
+        let unread_bytes: usize = unread.map(|(_, bytes)| bytes).sum();
+        unread_bytes + bytes > RING_BYTES_MAX
     }
 
     pub fn publish(&mut self, message: V, bytes: usize, capacity: usize) {
@@ -179,7 +195,8 @@ impl<V: Clone> RingCore<V> {
 
     /// The next batch of a subscriber, with its first offset. It may be empty. `None` if the subscriber is unknown.
     pub fn read(&mut self, id: u128, now_ms: u64) -> Option<(u64, Vec<V>)> {
-        let (first, messages) = self.ring.read(self.subscribers.get(&id)?.0);
+        let &(offset, _) = self.subscribers.get(&id)?;
+        let (first, messages) = self.ring.read(offset);
         self.place(id, first + messages.len() as u64, now_ms);
         Some((first, messages))
     }

@@ -99,7 +99,8 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
 
     /// The floor to send with a request.
     pub fn floor(&self, number: u64) -> Floor {
-        Floor::of(number, self.repeatable.iter().map(|open| (*open, open + STUCK_AFTER < number)))
+        let is_stuck = |open: u64| open + STUCK_AFTER < number;
+        Floor::of(number, self.repeatable.iter().map(|&open| (open, is_stuck(open))))
     }
 
     fn remove(&mut self, number: u64) -> Option<Abandoned<C>> {
@@ -110,11 +111,15 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
     /// Adds a request. Returns its number, and the route if it must be sent now.
     pub fn submit(&mut self, call: C, may_repeat: bool) -> (u64, Option<R>) {
         let number = self.next;
-        let route = self.route.clone().filter(|_| self.is_open);
+        let route = if self.is_open { self.route.clone() } else { None };
         let entry = Entry { call, is_sent: route.is_some(), is_cancelled: false, losses: 0, waits_since_ms: None };
         self.next += 1;
-        self.repeatable.extend(may_repeat.then_some(number));
-        self.sent += usize::from(entry.is_sent);
+        if may_repeat {
+            self.repeatable.insert(number);
+        }
+        if entry.is_sent {
+            self.sent += 1;
+        }
         self.calls.insert(number, entry);
         (number, route)
     }
@@ -122,10 +127,14 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
     /// Adds a direct call if it can be sent now. Returns its number and the route.
     pub fn submit_direct(&mut self) -> Option<(u64, &R)> {
         let are_admitted = self.calls.last_key_value().is_none_or(|(last, _)| *last < self.admitted_end);
-        let route = self.route.as_ref().filter(|_| self.is_open && are_admitted)?;
+        if !self.is_open || !are_admitted {
+            return None;
+        }
+        let route = self.route.as_ref()?;
+        let number = self.next;
         self.direct += 1;
         self.next += 1;
-        Some((self.next - 1, route))
+        Some((number, route))
     }
 
     /// The host has answered a direct call.
@@ -147,12 +156,24 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
 
     /// An attempt has ended. Returns the request, unless it is sent again.
     pub fn on_attempt(&mut self, number: u64, attempted: Attempted) -> Option<Abandoned<C>> {
-        let entry = self.calls.get_mut(&number).filter(|entry| entry.is_sent)?;
+        let entry = self.calls.get_mut(&number)?;
+        if !entry.is_sent {
+            return None;
+        }
         entry.is_sent = false;
-        entry.losses += u32::from(attempted == Attempted::Lost);
+        if attempted == Attempted::Lost {
+            entry.losses += 1;
+        }
         self.sent -= 1;
-        // A host rejects a cancelled request that it has parked, although it may keep the partition.
-        self.is_open &= attempted == Attempted::Answered || (attempted == Attempted::Rejected && entry.is_cancelled);
+        let keeps_route = match attempted {
+            Attempted::Answered => true,
+            // A host rejects a cancelled request that it has parked, although it may keep the partition.
+            Attempted::Rejected => entry.is_cancelled,
+            Attempted::Lost => false,
+        };
+        if !keeps_route {
+            self.is_open = false;
+        }
         let is_repeated = match attempted {
             Attempted::Answered => false,
             Attempted::Rejected => !entry.is_cancelled,
@@ -197,7 +218,10 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
         }
         let mut expired = Vec::new();
         for (number, entry) in self.calls.iter_mut().filter(|(_, entry)| !entry.is_sent) {
-            expired.extend((now_ms - *entry.waits_since_ms.get_or_insert(now_ms) > WAIT_MS_MAX).then_some(*number));
+            let waits_since_ms = *entry.waits_since_ms.get_or_insert(now_ms);
+            if now_ms - waits_since_ms > WAIT_MS_MAX {
+                expired.push(*number);
+            }
         }
         expired.iter().filter_map(|number| self.remove(*number)).collect()
     }

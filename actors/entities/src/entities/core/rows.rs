@@ -70,7 +70,9 @@ pub fn range(table: &[u8], owner: &[u8], numbers: Range<u64>) -> Range<Vec<u8>> 
 
 /// The keys that begin with `prefix`, which has a byte below 255.
 pub fn starting_with(prefix: &[u8]) -> Range<Vec<u8>> {
-    let mut end = prefix[..prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(0, |last| last + 1)].to_vec();
+    let last_below_max = prefix.iter().rposition(|byte| *byte < u8::MAX);
+    let len = last_below_max.map_or(0, |last| last + 1);
+    let mut end = prefix[..len].to_vec();
     if let Some(last) = end.last_mut() {
         *last += 1;
     }
@@ -108,7 +110,9 @@ impl Change {
     }
 
     pub fn size_bytes(&self) -> usize {
-        let (Self::Put(one, other) | Self::Delete(Range { start: one, end: other })) = self;
-        one.len() + other.len()
+        match self {
+            Self::Put(key, value) => key.len() + value.len(),
+            Self::Delete(keys) => keys.start.len() + keys.end.len(),
+        }
     }
 }

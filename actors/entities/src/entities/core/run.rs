@@ -58,7 +58,9 @@ impl Site {
     /// Whether both sites are from the same build, but name different code. Sites of different builds cannot be compared.
     #[must_use]
     pub fn differs_within_build(self, other: Self) -> bool {
-        self.0 == other.0 && self.1 != other.1
+        let Self(build, code) = self;
+        let Self(other_build, other_code) = other;
+        build == other_build && code != other_code
     }
 }
 
@@ -347,7 +349,9 @@ impl RunState {
                 self.signals.push((name, value));
                 self.kept_since_ms = None;
             }
-            Entry::Notice { step, outcome } => _ = self.notices.insert(step, outcome),
+            Entry::Notice { step, outcome } => {
+                self.notices.insert(step, outcome);
+            }
             Entry::Watched(watcher) => self.watchers.push(watcher),
             Entry::Cancel => {
                 self.is_cancelled = true;
@@ -355,7 +359,9 @@ impl RunState {
             }
             Entry::Reopened(steps) => self.failed.extend(steps),
             Entry::Retry => self.retry(),
-            Entry::AllowedChange(name) => _ = self.allowed_changes.insert(name),
+            Entry::AllowedChange(name) => {
+                self.allowed_changes.insert(name);
+            }
             Entry::Began { step, at_ms, until_ms, is_added, follows_failure, position } => {
                 let number = self.steps.len() as u64;
                 if has_effects(&step) && (!is_added || follows_failure) {
@@ -382,13 +388,16 @@ impl RunState {
             Entry::Called { step, answers } => self.steps.entry(step).or_default().answers.extend(answers),
             Entry::Failed { step, error, until_ms, halted_in } => {
                 let step = self.steps.entry(step).or_default();
-                *step =
-                    StepState { failures: step.failures + 1, error: Some(error), until_ms, halted_in, ..step.clone() };
+                step.failures += 1;
+                step.error = Some(error);
+                step.until_ms = until_ms;
+                step.halted_in = halted_in;
             }
             Entry::Ended { step, at_ms, outcome } => self.end(step, at_ms, outcome),
             Entry::Took { name, step, at_ms } => {
-                let taken = self.signals.extract_if(.., |(of, _)| *of == name).next();
-                if let Some((step, (_, value))) = step.zip(taken) {
+                let Some(first) = self.signals.iter().position(|(signal, _)| *signal == name) else { return };
+                let (_, value) = self.signals.remove(first);
+                if let Some(step) = step {
                     self.end(step, at_ms, StepOutcome::Value(value));
                 }
             }
@@ -430,10 +439,14 @@ impl RunState {
     fn end(&mut self, step: String, at_ms: UnixMs, outcome: StepOutcome) {
         self.notices.remove(&step);
         let has_failed = matches!(outcome, StepOutcome::Failed(_));
-        self.failed.extend(has_failed.then(|| step.clone()));
+        if has_failed {
+            self.failed.push(step.clone());
+        }
         self.ends += 1;
         let step = self.steps.entry(step).or_default();
-        step.failures += u32::from(has_failed);
+        if has_failed {
+            step.failures += 1;
+        }
         if matches!(outcome, StepOutcome::Value(_)) {
             step.answers.clear();
         }
@@ -468,7 +481,9 @@ impl RunState {
                 if !step.was_dropped() {
                     step.answers.clear();
                 }
-                if let Some((.., outcome @ StepOutcome::Value(_))) = &mut step.end {
+                if let Some((.., outcome)) = &mut step.end
+                    && matches!(outcome, StepOutcome::Value(_))
+                {
                     *outcome = StepOutcome::Empty;
                 }
             }
@@ -497,21 +512,27 @@ impl RunState {
             Phase::Queued | Phase::Running => false,
             Phase::Done(_) | Phase::Failed(_) | Phase::Cancelled => true,
         };
-        match self.kept_since_ms {
-            _ if !is_kept => None,
-            None => Some(Expiry::Stamp),
-            Some(since) => (now.saturating_sub(since) >= retention_ms).then_some(Expiry::Delete),
+        if !is_kept {
+            return None;
         }
+        let Some(since) = self.kept_since_ms else { return Some(Expiry::Stamp) };
+        let is_expired = now.saturating_sub(since) >= retention_ms;
+        is_expired.then_some(Expiry::Delete)
     }
 
     /// The name and the error of the step to display. It prefers an open step that fails, then any open step, then the latest step.
     #[must_use]
     pub fn progress(&self) -> (String, Option<String>) {
-        let latest = self
-            .steps
-            .iter()
-            .max_by_key(|(_, step)| (step.is_open(), step.is_open() && step.error.is_some(), step.number));
-        let error = self.stuck.clone().or_else(|| latest.filter(|(_, step)| step.is_open())?.1.error.clone());
-        (latest.map_or("", |(key, _)| kind_and_name(key).1).to_owned(), error)
+        let preferred = self.steps.iter().max_by_key(|(_, step)| {
+            let is_failing = step.is_open() && step.error.is_some();
+            (step.is_open(), is_failing, step.number)
+        });
+        let Some((key, step)) = preferred else { return (String::new(), self.stuck.clone()) };
+        let (_, name) = kind_and_name(key);
+        let mut error = self.stuck.clone();
+        if error.is_none() && step.is_open() {
+            error = step.error.clone();
+        }
+        (name.to_owned(), error)
     }
 }

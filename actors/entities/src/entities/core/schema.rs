@@ -74,7 +74,9 @@ impl Schema {
     /// Returns whether it is new.
     pub fn add_executable(&mut self, executable: u64) -> bool {
         let is_new = !self.has_run(executable);
-        self.executables.splice(..0, is_new.then_some(executable));
+        if is_new {
+            self.executables.insert(0, executable);
+        }
         self.executables.truncate(BUILDS_MAX);
         is_new
     }
@@ -95,39 +97,51 @@ impl Schema {
     pub fn conflicts(&self, classes: &Classes) -> Vec<Conflict> {
         let mut conflicts = Vec::new();
         for (class, stored) in &self.classes {
-            let mut add = |(affects, text)| conflicts.push(Conflict { class: class.clone(), affects, text });
-            let is_renamed = |(name, own): &(&String, &ClassSchema)| {
-                !self.classes.contains_key(*name)
-                    && own.version == stored.version
-                    && own.fields == stored.fields
-                    && !own.fields.is_empty()
-            };
-            match (classes.get(class), classes.iter().find(is_renamed)) {
-                (Some(own), _) if own.version == stored.version => stored.changes(own).for_each(add),
-                (None, Some((name, _))) => {
-                    let hint = format!("set `entity_name = {class:?}` on it, or raise its `version` to start empty");
-                    add((Affects::States, format!("this build has `{name}` in its place; {hint}")));
+            if let Some(own) = classes.get(class) {
+                if own.version == stored.version {
+                    for (affects, text) in stored.changes(own) {
+                        conflicts.push(Conflict { class: class.clone(), affects, text });
+                    }
                 }
-                _ => {}
+            } else if let Some(name) = self.new_name_of(stored, classes) {
+                let hint = format!("set `entity_name = {class:?}` on it, or raise its `version` to start empty");
+                let text = format!("this build has `{name}` in its place; {hint}");
+                conflicts.push(Conflict { class: class.clone(), affects: Affects::States, text });
             }
         }
         conflicts
+    }
+
+    /// The name of a new class among `classes` that has the version and the fields of `stored`.
+    fn new_name_of<'a>(&self, stored: &ClassSchema, classes: &'a Classes) -> Option<&'a str> {
+        for (name, own) in classes {
+            let is_new = !self.classes.contains_key(name);
+            if is_new && own.version == stored.version && own.fields == stored.fields && !own.fields.is_empty() {
+                return Some(name);
+            }
+        }
+        None
     }
 }
 
 impl ClassSchema {
     fn changes<'a>(&'a self, own: &'a Self) -> impl Iterator<Item = (Affects, String)> + 'a {
-        let renamed = self.fields.difference(&own.fields).next().zip(own.fields.difference(&self.fields).next());
-        let of_fields = renamed.map(|(old, new)| {
-            (Affects::States, format!("the field `{old}` is gone, and `{new}` is new; add `#[serde(alias = {old:?})]`, or raise `version`"))
-        });
         let of_methods = self.methods.iter().filter_map(|(method, stored)| {
             let (change, in_messages) = stored.change(own.methods.get(method))?;
             let affects =
                 Affects::Calls { method: method.clone(), in_events: stored.event_code.is_some(), in_messages };
             Some((affects, format!("`{method}` {change}; raise `version`, and convert them in `upcast_event`")))
         });
-        of_fields.into_iter().chain(of_methods)
+        self.renamed_field(own).into_iter().chain(of_methods)
+    }
+
+    fn renamed_field(&self, own: &Self) -> Option<(Affects, String)> {
+        let old = self.fields.difference(&own.fields).next()?;
+        let new = own.fields.difference(&self.fields).next()?;
+        let text = format!(
+            "the field `{old}` is gone, and `{new}` is new; add `#[serde(alias = {old:?})]`, or raise `version`"
+        );
+        Some((Affects::States, text))
     }
 }
 
@@ -137,8 +151,12 @@ impl MethodSchema {
         let Some(own) = own else { return Some(("is gone".to_owned(), true)) };
         let has_moved = self.params.iter().zip(&own.params).any(|(old, new)| old != new && own.params.contains(old));
         if has_moved || self.params.len() != own.params.len() {
-            return Some((format!("takes ({}) instead of ({})", own.params.join(", "), self.params.join(", ")), true));
+            let change = format!("takes ({}) instead of ({})", own.params.join(", "), self.params.join(", "));
+            return Some((change, true));
         }
-        (self.event_code != own.event_code).then(|| ("has other code".to_owned(), false))
+        if self.event_code != own.event_code {
+            return Some(("has other code".to_owned(), false));
+        }
+        None
     }
 }

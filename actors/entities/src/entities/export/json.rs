@@ -53,16 +53,28 @@ impl Json {
     }
 
     pub fn to_integer<N: std::str::FromStr>(&self) -> Result<N, String> {
-        let parsed = if let Self::Number(digits) = self { digits.parse().ok() } else { None };
-        parsed.ok_or_else(|| self.is_not(&format!("a whole number that fits {}", std::any::type_name::<N>())))
+        if let Self::Number(digits) = self
+            && let Ok(number) = digits.parse()
+        {
+            return Ok(number);
+        }
+        Err(self.is_not(&format!("a whole number that fits {}", std::any::type_name::<N>())))
     }
 
     pub fn to_bytes(&self) -> Result<Vec<u8>, String> {
-        let digit = |digit: u8| char::from(digit).to_digit(16);
-        let byte = |pair: &[u8]| u8::try_from((digit(pair[0])? << 4) | digit(*pair.get(1)?)?).ok();
-        let bytes: Option<_> = self.as_text().ok().and_then(|text| text.as_bytes().chunks(2).map(byte).collect());
+        let bytes = match self {
+            Self::Text(text) => text.as_bytes().chunks(2).map(byte_of_hex).collect(),
+            _ => None,
+        };
         bytes.ok_or_else(|| self.is_not("a text of two hexadecimal digits for each byte"))
     }
+}
+
+fn byte_of_hex(digits: &[u8]) -> Option<u8> {
+    let &[high, low] = digits else { return None };
+    let high = char::from(high).to_digit(16)?;
+    let low = char::from(low).to_digit(16)?;
+    u8::try_from((high << 4) | low).ok()
 }
 
 fn write_text(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
@@ -86,7 +98,6 @@ fn write_text(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
 
 impl fmt::Display for Json {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let comma = |at| if at > 0 { "," } else { "" };
         match self {
             Self::Null => f.write_str("null"),
             Self::Bool(value) => value.fmt(f),
@@ -95,7 +106,9 @@ impl fmt::Display for Json {
             Self::List(items) => {
                 f.write_char('[')?;
                 for (at, item) in items.iter().enumerate() {
-                    f.write_str(comma(at))?;
+                    if at > 0 {
+                        f.write_str(",")?;
+                    }
                     item.fmt(f)?;
                 }
                 f.write_char(']')
@@ -103,7 +116,9 @@ impl fmt::Display for Json {
             Self::Object(fields) => {
                 f.write_char('{')?;
                 for (at, (name, value)) in fields.iter().enumerate() {
-                    f.write_str(comma(at))?;
+                    if at > 0 {
+                        f.write_str(",")?;
+                    }
                     write_text(f, name)?;
                     f.write_char(':')?;
                     value.fmt(f)?;
@@ -124,27 +139,30 @@ impl<'a> Parser<'a> {
     /// # Errors
     /// The line and the cause of the first fault in the syntax.
     pub fn new(text: &'a str) -> Result<Self, (usize, String)> {
-        let Some(error) = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>().find_map(Result::err)
-        else {
-            return Ok(Self { rest: text, line: 1 });
-        };
+        let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+        let Some(error) = values.find_map(Result::err) else { return Ok(Self { rest: text, line: 1 }) };
         if error.is_eof() {
             return Err((text.trim_end().lines().count(), "the input ends within a record".to_owned()));
         }
         let cause = error.to_string();
         let column = error.column();
         let cause = cause.rsplit_once(" at line ").map_or(&*cause, |(cause, _)| cause);
-        let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default().as_bytes();
-        let (before, rest) = line.split_at(column.saturating_sub(1).min(line.len()));
-        let [before, rest] = [before, rest].map(String::from_utf8_lossy);
-        let cause = match &*rest {
-            _ if rest.starts_with("NaN") || rest.starts_with("Infinity") => r#"write {"$f64":"NaN"}, "inf" or "-inf""#,
-            _ if rest.starts_with(['}', ']']) && before.trim_end().ends_with(',') => "remove the comma before it",
-            _ if rest.starts_with(['#', '/']) => "JSON has no comments",
-            _ if cause.starts_with("control character") => {
-                "a text is cut off, or has a line break or a tab without an escape"
-            }
-            _ => cause,
+        let line_index = error.line().saturating_sub(1);
+        let line = text.lines().nth(line_index).unwrap_or_default().as_bytes();
+        let fault_at = column.saturating_sub(1).min(line.len());
+        let (before, rest) = line.split_at(fault_at);
+        let before = String::from_utf8_lossy(before);
+        let rest = String::from_utf8_lossy(rest);
+        let cause = if rest.starts_with("NaN") || rest.starts_with("Infinity") {
+            r#"write {"$f64":"NaN"}, "inf" or "-inf""#
+        } else if rest.starts_with(['}', ']']) && before.trim_end().ends_with(',') {
+            "remove the comma before it"
+        } else if rest.starts_with(['#', '/']) {
+            "JSON has no comments"
+        } else if cause.starts_with("control character") {
+            "a text is cut off, or has a line break or a tab without an escape"
+        } else {
+            cause
         };
         let column = before.chars().count() + 1;
         let rest = rest.escape_debug().to_string().replace("\\\"", "\"");
@@ -153,27 +171,36 @@ impl<'a> Parser<'a> {
 
     /// The next object or other value with its first line. The items of an outer array count as values.
     pub fn next_record(&mut self) -> Option<(usize, Result<Json, String>)> {
-        while matches!(self.peek()?, '[' | ']') {
+        loop {
+            let letter = self.peek()?;
+            if !matches!(letter, '[' | ']') {
+                break;
+            }
             self.take(1);
         }
-        Some((self.line, self.value(0)))
+        let first_line = self.line;
+        Some((first_line, self.value(0)))
     }
 
     fn peek(&mut self) -> Option<char> {
-        let separators =
-            self.take(self.rest.len() - self.rest.trim_start_matches([' ', '\t', '\r', '\n', ',', ':']).len());
+        let after_separators = self.rest.trim_start_matches([' ', '\t', '\r', '\n', ',', ':']);
+        let separators = self.take(self.rest.len() - after_separators.len());
         self.line += separators.matches('\n').count();
         self.rest.chars().next()
     }
 
     fn take(&mut self, len: usize) -> &'a str {
-        let taken;
-        (taken, self.rest) = self.rest.split_at(len);
+        let (taken, rest) = self.rest.split_at(len);
+        self.rest = rest;
         taken
     }
 
     fn takes(&mut self, letter: char) -> bool {
-        (self.peek() == Some(letter)).then(|| self.take(1)).is_some()
+        let is_next = self.peek() == Some(letter);
+        if is_next {
+            self.take(1);
+        }
+        is_next
     }
 
     fn text(&mut self) -> Result<String, String> {
@@ -185,7 +212,8 @@ impl<'a> Parser<'a> {
 
     fn scalar(&mut self) -> Json {
         let is_end = |letter: char| !letter.is_ascii_alphanumeric() && !"+-.".contains(letter);
-        match self.take(self.rest.find(is_end).unwrap_or(self.rest.len())) {
+        let len = self.rest.find(is_end).unwrap_or(self.rest.len());
+        match self.take(len) {
             "null" => Json::Null,
             "true" => Json::Bool(true),
             "false" => Json::Bool(false),
@@ -200,14 +228,17 @@ impl<'a> Parser<'a> {
         if self.takes('[') {
             let mut items = Vec::new();
             while !self.takes(']') {
-                items.push(self.value(depth + 1)?);
+                let item = self.value(depth + 1)?;
+                items.push(item);
             }
             return Ok(Json::List(items));
         }
         if self.takes('{') {
             let mut fields = Vec::new();
             while !self.takes('}') {
-                fields.push((self.text()?, self.value(depth + 1)?));
+                let name = self.text()?;
+                let value = self.value(depth + 1)?;
+                fields.push((name, value));
             }
             return Ok(Json::Object(fields));
         }

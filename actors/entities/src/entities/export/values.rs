@@ -38,13 +38,15 @@ pub fn to_json(stored: &[u8], form: Form) -> Json {
 /// The path to the faulty part, and the cause.
 pub fn to_stored(json: &Json) -> Result<Vec<u8>, String> {
     let mut stored = Vec::new();
-    write_whole(json, &mut stored, 0).map(|()| stored)
+    write_whole(json, &mut stored, 0)?;
+    Ok(stored)
 }
 
 pub fn of_integer(number: i128) -> Json {
-    match number.unsigned_abs() > EXACT_MAX {
-        true => tag("$int", Json::Text(number.to_string())),
-        false => Json::number(number),
+    if number.unsigned_abs() > EXACT_MAX {
+        tag("$int", Json::Text(number.to_string()))
+    } else {
+        Json::number(number)
     }
 }
 
@@ -55,10 +57,13 @@ struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     fn whole(stored: &'a [u8], form: Form, depth: usize) -> Option<Json> {
-        let second = stored.strip_prefix(VERSION_2);
-        let mut decoder = Self { rest: second.unwrap_or(stored), form };
-        let value = decoder.value(depth).filter(|_| decoder.rest.is_empty())?;
-        Some(if second.is_some() { tag("$v2", value) } else { value })
+        let of_version_2 = stored.strip_prefix(VERSION_2);
+        let mut decoder = Self { rest: of_version_2.unwrap_or(stored), form };
+        let value = decoder.value(depth)?;
+        if !decoder.rest.is_empty() {
+            return None;
+        }
+        Some(if of_version_2.is_some() { tag("$v2", value) } else { value })
     }
 
     fn take(&mut self, len: u32) -> Option<&'a [u8]> {
@@ -66,60 +71,86 @@ impl<'a> Decoder<'a> {
     }
 
     fn value(&mut self, depth: usize) -> Option<Json> {
-        let mut items = Vec::new();
-        let (count, is_map) = match Marker::from_u8(*self.rest.first().filter(|_| depth < DEPTH_MAX)?) {
+        if depth >= DEPTH_MAX {
+            return None;
+        }
+        let first = self.rest.first()?;
+        let (count, is_map) = match Marker::from_u8(*first) {
             Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
-                (u64::from(decode::read_array_len(&mut self.rest).ok()?), false)
+                let len = decode::read_array_len(&mut self.rest).ok()?;
+                (u64::from(len), false)
             }
             Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
-                (2 * u64::from(decode::read_map_len(&mut self.rest).ok()?), true)
+                let entries = decode::read_map_len(&mut self.rest).ok()?;
+                (2 * u64::from(entries), true)
             }
             marker => return self.scalar(marker, depth),
         };
+        let mut items = Vec::new();
         for _ in 0..count {
-            items.push(self.value(depth + 1)?);
+            let item = self.value(depth + 1)?;
+            items.push(item);
         }
         Some(if is_map { of_map(items, self.form) } else { Json::List(items) })
     }
 
     fn scalar(&mut self, marker: Marker, depth: usize) -> Option<Json> {
         use Marker as M;
-        Some(match marker {
-            M::Null => self.take(1).map(|_| Json::Null)?,
-            M::True | M::False => Json::Bool(decode::read_bool(&mut self.rest).ok()?),
-            M::F32 => match decode::read_f32(&mut self.rest).ok()? {
-                float if float.is_finite() => tag("$f32", Json::Number(format!("{float:?}"))),
-                float if float.is_nan() && float.to_bits() != f32::NAN.to_bits() => {
-                    tag("$f32", Json::hex(&float.to_be_bytes()))
-                }
-                float => tag("$f32", Json::Text(float.to_string())),
-            },
-            M::F64 => match decode::read_f64(&mut self.rest).ok()? {
-                float if float.is_finite() => Json::Number(format!("{float:?}")),
-                float if float.is_nan() && float.to_bits() != f64::NAN.to_bits() => {
-                    tag("$f64", Json::hex(&float.to_be_bytes()))
-                }
-                float => tag("$f64", Json::Text(float.to_string())),
-            },
+        match marker {
+            M::Null => {
+                self.take(1)?;
+                Some(Json::Null)
+            }
+            M::True | M::False => decode::read_bool(&mut self.rest).ok().map(Json::Bool),
+            M::F32 => decode::read_f32(&mut self.rest).ok().map(of_f32),
+            M::F64 => decode::read_f64(&mut self.rest).ok().map(of_f64),
             M::FixStr(_) | M::Str8 | M::Str16 | M::Str32 => {
                 let len = decode::read_str_len(&mut self.rest).ok()?;
-                Json::text(std::str::from_utf8(self.take(len)?).ok()?)
+                let bytes = self.take(len)?;
+                std::str::from_utf8(bytes).ok().map(Json::text)
             }
             M::Bin8 | M::Bin16 | M::Bin32 => {
                 let len = decode::read_bin_len(&mut self.rest).ok()?;
                 let bytes = self.take(len)?;
-                let nested = (self.form == Form::Nested).then(|| Self::whole(bytes, Form::Plain, depth + 1)).flatten();
-                nested.map_or_else(|| of_bytes(bytes), |value| tag("$value", value))
+                if self.form == Form::Nested
+                    && let Some(value) = Self::whole(bytes, Form::Plain, depth + 1)
+                {
+                    return Some(tag("$value", value));
+                }
+                Some(of_bytes(bytes))
             }
             M::FixExt1 | M::FixExt2 | M::FixExt4 | M::FixExt8 | M::FixExt16 | M::Ext8 | M::Ext16 | M::Ext32 => {
                 let meta = decode::read_ext_meta(&mut self.rest).ok()?;
-                match (meta.typeid, self.take(meta.size)?) {
-                    (SOME, &[count]) => tag("$some", Json::number(count)),
-                    (kind, data) => tag("$ext", Json::List(vec![Json::number(kind), Json::hex(data)])),
+                let data = self.take(meta.size)?;
+                if meta.typeid == SOME
+                    && let &[count] = data
+                {
+                    return Some(tag("$some", Json::number(count)));
                 }
+                Some(tag("$ext", Json::List(vec![Json::number(meta.typeid), Json::hex(data)])))
             }
-            _ => of_integer(decode::read_int(&mut self.rest).ok()?),
-        })
+            _ => decode::read_int(&mut self.rest).ok().map(of_integer),
+        }
+    }
+}
+
+fn of_f32(float: f32) -> Json {
+    if float.is_finite() {
+        tag("$f32", Json::Number(format!("{float:?}")))
+    } else if float.is_nan() && float.to_bits() != f32::NAN.to_bits() {
+        tag("$f32", Json::hex(&float.to_be_bytes()))
+    } else {
+        tag("$f32", Json::Text(float.to_string()))
+    }
+}
+
+fn of_f64(float: f64) -> Json {
+    if float.is_finite() {
+        Json::Number(format!("{float:?}"))
+    } else if float.is_nan() && float.to_bits() != f64::NAN.to_bits() {
+        tag("$f64", Json::hex(&float.to_be_bytes()))
+    } else {
+        tag("$f64", Json::Text(float.to_string()))
     }
 }
 
@@ -133,20 +164,41 @@ fn of_bytes(bytes: &[u8]) -> Json {
 
 /// `items` alternates between keys and values.
 fn of_map(items: Vec<Json>, form: Form) -> Json {
-    let mut names = SortedSet::new();
-    let is_object = (form != Form::Key || items.len() <= 2)
-        && items
-            .iter()
-            .step_by(2)
-            .all(|key| matches!(key, Json::Text(name) if !name.starts_with('$') && names.insert(name)));
+    let has_order_to_keep = form == Form::Key && items.len() > 2;
+    let is_object = !has_order_to_keep && are_keys_field_names(&items);
     let mut items = items.into_iter();
-    let entries = std::iter::from_fn(|| items.next().zip(items.next()));
-    match is_object {
-        true => {
-            Json::Object(entries.filter_map(|(key, value)| Some((key.as_text().ok()?.to_owned(), value))).collect())
+    if is_object {
+        let mut fields = Vec::new();
+        while let Some(Json::Text(name)) = items.next()
+            && let Some(value) = items.next()
+        {
+            fields.push((name, value));
         }
-        false => tag("$map", Json::List(entries.map(|(key, value)| Json::List(vec![key, value])).collect())),
+        return Json::Object(fields);
     }
+    let mut entries = Vec::new();
+    while let Some(key) = items.next()
+        && let Some(value) = items.next()
+    {
+        entries.push(Json::List(vec![key, value]));
+    }
+    tag("$map", Json::List(entries))
+}
+
+/// Whether the keys of a map are distinct texts, none of which looks like a tag.
+fn are_keys_field_names(items: &[Json]) -> bool {
+    let mut names = SortedSet::new();
+    for key in items.iter().step_by(2) {
+        let Json::Text(name) = key else { return false };
+        if name.starts_with('$') {
+            return false;
+        }
+        let is_new = names.insert(name);
+        if !is_new {
+            return false;
+        }
+    }
+    true
 }
 
 /// Puts a step in front of the path of an error.
@@ -168,23 +220,29 @@ fn len_of(len: usize) -> Result<u32, String> {
 }
 
 fn write_whole(json: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
-    match json {
-        Json::Object(fields) if fields.len() == 1 && fields[0].0 == "$raw" => {
-            fields[0].1.to_bytes().map(|raw| into.extend(raw))
+    let Json::Object(fields) = json else { return write(json, into, depth) };
+    match &fields[..] {
+        [(name, content)] if name == "$raw" => {
+            let raw = content.to_bytes()?;
+            into.extend(raw);
+            Ok(())
         }
-        Json::Object(fields) if fields.len() == 1 && fields[0].0 == "$v2" => {
+        [(name, content)] if name == "$v2" => {
             into.extend(VERSION_2);
-            write(&fields[0].1, into, depth)
+            write(content, into, depth)
         }
         _ => write(json, into, depth),
     }
 }
 
 fn write(json: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
+    if depth >= DEPTH_MAX {
+        return Err("it is nested too deeply".to_owned());
+    }
     match json {
-        _ if depth >= DEPTH_MAX => Err("it is nested too deeply".to_owned()),
         Json::List(items) => {
-            written(encode::write_array_len(into, len_of(items.len())?))?;
+            let len = len_of(items.len())?;
+            written(encode::write_array_len(into, len))?;
             for (at, item) in items.iter().enumerate() {
                 write(item, into, depth + 1).map_err(|error| within(at, error))?;
             }
@@ -206,88 +264,127 @@ fn write(json: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
 }
 
 fn write_text(text: &str, into: &mut Vec<u8>) -> Result<(), String> {
-    len_of(text.len()).and_then(|_| written(encode::write_str(into, text)))
+    len_of(text.len())?;
+    written(encode::write_str(into, text))
 }
 
 fn write_object(fields: &[(String, Json)], into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
-    written(encode::write_map_len(into, len_of(fields.len())?))?;
+    let len = len_of(fields.len())?;
+    written(encode::write_map_len(into, len))?;
     let mut names = SortedSet::new();
     for (name, value) in fields {
-        let checked = match name {
-            _ if name.starts_with('$') => Err("a tag must be the only field of its object".to_owned()),
-            _ if !names.insert(name) => Err("this field occurs twice".to_owned()),
-            _ => write_text(name, into),
-        };
-        checked.and_then(|()| write(value, into, depth + 1)).map_err(|error| within(name, error))?;
+        if name.starts_with('$') {
+            return Err(within(name, "a tag must be the only field of its object".to_owned()));
+        }
+        let is_new = names.insert(name);
+        if !is_new {
+            return Err(within(name, "this field occurs twice".to_owned()));
+        }
+        write_text(name, into).map_err(|error| within(name, error))?;
+        write(value, into, depth + 1).map_err(|error| within(name, error))?;
     }
     Ok(())
 }
 
 fn write_map(entries: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
     let entries = entries.as_list()?;
-    written(encode::write_map_len(into, len_of(entries.len())?))?;
+    let len = len_of(entries.len())?;
+    written(encode::write_map_len(into, len))?;
     for (at, entry) in entries.iter().enumerate() {
         let Ok([key, value]) = entry.as_list() else { return Err(within(at, entry.is_not("[key, value]"))) };
-        write(key, into, depth + 1).and_then(|()| write(value, into, depth + 1)).map_err(|error| within(at, error))?;
+        write(key, into, depth + 1).map_err(|error| within(at, error))?;
+        write(value, into, depth + 1).map_err(|error| within(at, error))?;
     }
     Ok(())
 }
 
 fn write_integer(digits: &str, into: &mut Vec<u8>) -> Result<(), String> {
-    match (digits.parse(), digits.parse()) {
-        (Ok(number), _) => written(encode::write_uint(into, number)),
-        (_, Ok(number)) => written(encode::write_sint(into, number)),
-        _ => {
-            Err(format!(r#"{digits:.50} is no whole number of 64 bits; write a larger one as {{"$int128":"DIGITS"}}"#))
-        }
+    if let Ok(number) = digits.parse::<u64>() {
+        return written(encode::write_uint(into, number));
     }
+    if let Ok(number) = digits.parse::<i64>() {
+        return written(encode::write_sint(into, number));
+    }
+    Err(format!(r#"{digits:.50} is no whole number of 64 bits; write a larger one as {{"$int128":"DIGITS"}}"#))
 }
 
 /// A number, `NaN`, `inf`, `-inf`, or the bytes of another NaN.
 macro_rules! float {
-    ($of:ty, $json:expr) => {
-        match $json {
+    ($of:ty, $json:expr) => {{
+        let float = match $json {
             Json::Number(digits) => digits.parse().ok().filter(|float: &$of| float.is_finite()),
             Json::Text(name) if ["NaN", "inf", "-inf"].contains(&name.as_str()) => name.parse().ok(),
-            other => other
-                .to_bytes()
-                .ok()
-                .and_then(|bytes| bytes.try_into().ok())
-                .map(<$of>::from_be_bytes)
-                .filter(|float| float.is_nan()),
-        }
-        .ok_or_else(|| $json.is_not(concat!("a number that fits ", stringify!($of), r#", "NaN", "inf" or "-inf""#)))
-    };
+            other => {
+                let bytes = other.to_bytes().ok().and_then(|bytes| bytes.try_into().ok());
+                bytes.map(<$of>::from_be_bytes).filter(|float| float.is_nan())
+            }
+        };
+        let expected = concat!("a number that fits ", stringify!($of), r#", "NaN", "inf" or "-inf""#);
+        float.ok_or_else(|| $json.is_not(expected))
+    }};
+}
+
+/// The digits of a whole number, which can also be written as a text.
+fn digits_of(json: &Json) -> Result<&str, String> {
+    match json {
+        Json::Number(digits) => Ok(digits),
+        _ => json.as_text(),
+    }
 }
 
 fn write_tag(name: &str, content: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
-    let digits = || if let Json::Number(digits) = content { Ok(digits.as_str()) } else { content.as_text() };
     let (extension, bytes) = match name {
-        "$f32" => return written(encode::write_f32(into, float!(f32, content)?)),
-        "$f64" => return written(encode::write_f64(into, float!(f64, content)?)),
-        "$int" => return write_integer(digits()?, into),
-        "$int128" => {
-            let bytes = digits()?.parse().map(i128::to_be_bytes).ok().or(digits()?.parse().map(u128::to_be_bytes).ok());
-            (None, bytes.ok_or_else(|| content.is_not("a whole number of 128 bits"))?.to_vec())
+        "$f32" => {
+            let float = float!(f32, content)?;
+            return written(encode::write_f32(into, float));
         }
-        "$bytes" => (None, content.to_bytes()?),
+        "$f64" => {
+            let float = float!(f64, content)?;
+            return written(encode::write_f64(into, float));
+        }
+        "$int" => {
+            let digits = digits_of(content)?;
+            return write_integer(digits, into);
+        }
+        "$int128" => {
+            let digits = digits_of(content)?;
+            let bytes = if let Ok(number) = digits.parse::<i128>() {
+                number.to_be_bytes()
+            } else if let Ok(number) = digits.parse::<u128>() {
+                number.to_be_bytes()
+            } else {
+                return Err(content.is_not("a whole number of 128 bits"));
+            };
+            (None, bytes.to_vec())
+        }
+        "$bytes" => {
+            let bytes = content.to_bytes()?;
+            (None, bytes)
+        }
         "$value" => {
             let mut nested = Vec::new();
             write_whole(content, &mut nested, depth + 1)?;
             (None, nested)
         }
-        "$some" => (Some(SOME), vec![content.to_integer()?]),
-        "$ext" => match content.as_list()? {
-            [kind, data] => (Some(kind.to_integer()?), data.to_bytes()?),
-            _ => return Err(content.is_not("[type, bytes]")),
-        },
+        "$some" => {
+            let count = content.to_integer()?;
+            (Some(SOME), vec![count])
+        }
+        "$ext" => {
+            let parts = content.as_list()?;
+            let [kind, data] = parts else { return Err(content.is_not("[type, bytes]")) };
+            let kind = kind.to_integer()?;
+            let data = data.to_bytes()?;
+            (Some(kind), data)
+        }
         _ => {
             return Err(r#"there is no such tag here; write a map with this key as {"$map":[[key, value]]}"#.to_owned())
         }
     };
+    let len = len_of(bytes.len())?;
     match extension {
-        Some(kind) => written(encode::write_ext_meta(into, len_of(bytes.len())?, kind))?,
-        None => written(encode::write_bin_len(into, len_of(bytes.len())?))?,
+        Some(kind) => written(encode::write_ext_meta(into, len, kind))?,
+        None => written(encode::write_bin_len(into, len))?,
     }
     into.extend(bytes);
     Ok(())

@@ -85,10 +85,13 @@ impl TcpNetwork {
         let other = other.clone();
         let (answer, answered) = reply::channel();
         self.arbiter.spawn_fn(move || {
-            spawn::local(async move { answer.send(shared.call(&other).await.err()) });
+            spawn::local(async move {
+                let error = shared.call(&other).await.err();
+                answer.send(error)
+            });
         });
-        match answered.recv().ok()?? {
-            NetError::Refused { refusal, .. } => Some(refusal),
+        match answered.recv() {
+            Ok(Some(NetError::Refused { refusal, .. })) => Some(refusal),
             _ => None,
         }
     }
@@ -108,7 +111,9 @@ impl Network for TcpNetwork {
 
     fn send(&self, link: LinkId, packet: Bytes) {
         let outgoing = self.shared.open.lock().get(&link).map(|open| open.outgoing.clone());
-        if outgoing.is_some_and(|outgoing| outgoing.push_bytes(&packet).is_err()) {
+        let Some(outgoing) = outgoing else { return };
+        let pushed = outgoing.push_bytes(&packet);
+        if pushed.is_err() {
             self.close(link);
         }
     }
@@ -132,7 +137,9 @@ impl Shared {
         let fingerprint = to.fingerprint.parse().map_err(|error| failed(io::Error::other(error)))?;
         let tls = Tls::pinned(fingerprint).map_err(|error| failed(io::Error::other(error)))?;
         let membership = Membership { tls, ..self.membership.clone() };
-        Ok(handshake::call(&to.address, &membership, Purpose::Entities, NetLimits::default().handshake_max).await?.0)
+        let time_limit = NetLimits::default().handshake_max;
+        let (stream, ..) = handshake::call(&to.address, &membership, Purpose::Entities, time_limit).await?;
+        Ok(stream)
     }
 
     async fn answer(self: Arc<Self>, socket: TcpStream) -> io::Result<()> {
@@ -146,7 +153,10 @@ impl Shared {
             }
         };
         match admitted {
-            Ok(()) => drop(self.link(Origin::Accepted(Box::new(caller.accept(Vec::new()).await?))).start()),
+            Ok(()) => {
+                let stream = caller.accept(Vec::new()).await?;
+                self.link(Origin::Accepted(Box::new(stream))).start();
+            }
             Err(refusal) => caller.refuse(refusal).await?,
         }
         Ok(())
@@ -162,7 +172,10 @@ impl Actor for Listener {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        let Some(Ok(socket)) = self.socket.take().map(TcpListener::from_std) else { return ctx.stop() };
+        let Some(Ok(socket)) = self.socket.take().map(TcpListener::from_std) else {
+            ctx.stop();
+            return;
+        };
         let shared = self.shared.clone();
         let accept = async move {
             let mut pending = PendingHandshakes::<SocketAddr>::new();
@@ -224,7 +237,10 @@ impl Actor for Link {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        let Some((origin, closed)) = self.start.take() else { return ctx.stop() };
+        let Some((origin, closed)) = self.start.take() else {
+            ctx.stop();
+            return;
+        };
         let id = self.id;
         let shared = self.shared.clone();
         let outgoing = self.outgoing.clone();

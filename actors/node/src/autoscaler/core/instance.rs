@@ -106,7 +106,8 @@ impl InstanceState {
         let is_being_stopped = matches!(self.phase, InstancePhase::Stopping { retry_at: None, .. });
         if !is_being_stopped && self.joined().is_none_or(|node| node.id != id) {
             effects.push(AutoscalerEffect::Inform(format!("{name} runs as node {}", id.short())));
-            if kind.learn(&seen.spec) {
+            let lacks_declared = kind.learn(&seen.spec);
+            if lacks_declared {
                 effects.push(AutoscalerEffect::Warn(format!(
                     "{name} lacks resources or labels that the kind {kind_name} declares; further nodes are expected to \
                      have {} and {:?}",
@@ -118,23 +119,30 @@ impl InstanceState {
             self.phase = InstancePhase::Joined(node);
         }
         let InstancePhase::Joined(node) = &mut self.phase else { return };
-        if node.on_trial_since.take_if(|since| now.since(*since) >= STABLE_MS).is_some() {
+        if let Some(since) = node.on_trial_since
+            && now.since(since) >= STABLE_MS
+        {
+            node.on_trial_since = None;
             kind.on_success();
         }
         if seen.is_busy {
             node.used_at = now;
         }
-        match (node.drain, seen.is_draining) {
-            (DrainState::Off, true) => node.drain = DrainState::Foreign,
-            (DrainState::Foreign | DrainState::Cancelled, false) => node.drain = DrainState::Off,
-            (DrainState::Requested(_), _) if seen.is_busy => self.cancel_drain(now, "it has work", effects),
-            (DrainState::Requested(since), _) if now.since(since) >= DRAIN_MS_MAX => {
-                node.kept_until = now.after(DRAIN_MS_MAX);
-                self.cancel_drain(now, "its drain does not finish", effects);
+        match node.drain {
+            DrainState::Off if seen.is_draining => node.drain = DrainState::Foreign,
+            DrainState::Cancelled if seen.is_draining => effects.push(AutoscalerEffect::Drain(id, false)),
+            DrainState::Foreign if seen.is_draining => {}
+            DrainState::Off | DrainState::Cancelled | DrainState::Foreign => node.drain = DrainState::Off,
+            DrainState::Requested(since) => {
+                if seen.is_busy {
+                    self.cancel_drain(now, "it has work", effects);
+                } else if now.since(since) >= DRAIN_MS_MAX {
+                    node.kept_until = now.after(DRAIN_MS_MAX);
+                    self.cancel_drain(now, "its drain does not finish", effects);
+                } else if !seen.is_draining {
+                    effects.push(AutoscalerEffect::Drain(id, true));
+                }
             }
-            (DrainState::Requested(_), false) => effects.push(AutoscalerEffect::Drain(id, true)),
-            (DrainState::Cancelled, true) => effects.push(AutoscalerEffect::Drain(id, false)),
-            _ => {}
         }
     }
 
@@ -181,7 +189,9 @@ impl InstanceState {
         kind: &mut KindState,
         effects: &mut Vec<AutoscalerEffect>,
     ) {
-        if let InstancePhase::Starting { has_failed: has_failed @ false, .. } = &mut self.phase {
+        if let InstancePhase::Starting { has_failed, .. } = &mut self.phase
+            && !*has_failed
+        {
             *has_failed = true;
             self.fail(now, why, kind, effects);
         }
@@ -201,8 +211,8 @@ impl InstanceState {
     fn fail(&self, now: Millis, why: &str, kind: &mut KindState, effects: &mut Vec<AutoscalerEffect>) {
         let seconds = kind.on_failure(now);
         let Instance { name, kind } = &self.id;
-        effects
-            .push(AutoscalerEffect::Warn(format!("{name} has failed: {why}; the kind {kind} pauses for {seconds} s")));
+        let text = format!("{name} has failed: {why}; the kind {kind} pauses for {seconds} s");
+        effects.push(AutoscalerEffect::Warn(text));
     }
 
     fn stop(&mut self, node: Option<NodeId>, failures: u32, effects: &mut Vec<AutoscalerEffect>) {

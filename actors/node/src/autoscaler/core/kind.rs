@@ -58,7 +58,7 @@ impl KindState {
 
     /// Expects further nodes to be like this one. Returns whether it is the first to lack something that was declared.
     pub(super) fn learn(&mut self, node: &NodeSpec) -> bool {
-        let was_true = self.is_as_declared();
+        let was_as_declared = self.is_as_declared();
         self.resources = node.resources.clone();
         self.labels = node.labels.clone();
         self.labels.remove(INSTANCE_LABEL);
@@ -68,7 +68,7 @@ impl KindState {
             self.labels.remove(HOST_LABEL);
         }
         self.last_host = host;
-        was_true && !self.is_as_declared()
+        was_as_declared && !self.is_as_declared()
     }
 
     fn is_as_declared(&self) -> bool {
@@ -94,7 +94,9 @@ impl KindState {
     /// Pauses the launches, and returns the seconds until they go on. Launches that fail together count once.
     pub(super) fn on_failure(&mut self, now: Millis) -> u64 {
         if !self.is_paused(now) {
-            self.paused_until = now.after((PAUSE_MS_MIN << self.failures.min(16)).min(PAUSE_MS_MAX));
+            let doublings = self.failures.min(16);
+            let pause_ms = (PAUSE_MS_MIN << doublings).min(PAUSE_MS_MAX);
+            self.paused_until = now.after(pause_ms);
             self.failures += 1;
         }
         self.paused_until.since(now).div_ceil(1_000)

@@ -72,19 +72,44 @@ impl<'a> Room<'a> {
         if !class.admits(self.labels) {
             return 0;
         }
-        let most = class.demand.iter().map(|(name, each)| self.free.free().of(name).0 / each.0).fold(count, u64::min);
-        let taken = if class.demand.of(GPU).is_zero() {
+        let mut most = count;
+        for (name, Quantity(each)) in class.demand.iter() {
+            let Quantity(free) = self.free.free().of(name);
+            most = most.min(free / each);
+        }
+        let mut taken = 0;
+        if class.demand.of(GPU).is_zero() {
             let mut all = ResourceSet::new();
-            for (name, each) in class.demand.iter() {
-                all.set(name, Quantity(each.0 * most));
+            for (name, Quantity(each)) in class.demand.iter() {
+                all.set(name, Quantity(each * most));
             }
-            self.free.try_allocate(&all).map_or(0, |_| most)
+            let is_allocated = self.free.try_allocate(&all).is_ok();
+            if is_allocated {
+                taken = most;
+            }
         } else {
             // Each lease must fit on its own devices.
-            (0..most).take_while(|_| self.free.try_allocate(&class.demand).is_ok()).count() as u64
-        };
-        self.is_needed |= taken > 0;
+            while taken < most {
+                let is_allocated = self.free.try_allocate(&class.demand).is_ok();
+                if !is_allocated {
+                    break;
+                }
+                taken += 1;
+            }
+        }
+        if taken > 0 {
+            self.is_needed = true;
+        }
         taken
+    }
+
+    /// The sort key of a new node that holds `leases` of a class. The cheapest node is the least.
+    fn cost(&self, class: &ClassSpec, leases: u64) -> impl Ord + use<> {
+        let is_unused = |name: &str| ![CPU, MEMORY].contains(&name) && class.demand.of(name).is_zero();
+        let unused_resources = self.total.iter().filter(|(name, _)| is_unused(name)).count();
+        let [Quantity(gpus), Quantity(cpus), memory] = size(self.total);
+        let misses_preference = !class.prefers(self.labels);
+        (misses_preference, unused_resources, gpus / leases, cpus / leases, Reverse(leases), memory)
     }
 }
 
@@ -113,7 +138,8 @@ impl<'a> Packing<'a> {
         let mut groups: Vec<&WaitingGroup> = nodes.iter().flat_map(|node| &node.groups).collect();
         groups.order_by_key(|group| Reverse(group.missing.iter().map(size).max()));
         for group in groups {
-            if !self.pack_group(group) && !self.can_ever_place(group, |_| true) {
+            let is_packed = self.pack_group(group);
+            if !is_packed && !self.can_ever_place(group, |_| true) {
                 let largest = group.missing.iter().max_by_key(|bundle| size(bundle)).cloned().unwrap_or_default();
                 let count = group.missing.len();
                 impossible.push(format!("a {} group with {count} bundles of up to {largest}", group.strategy));
@@ -121,16 +147,18 @@ impl<'a> Packing<'a> {
         }
         let mut counts: SortedMap<ClassSpec, u64> = SortedMap::new();
         for (class, count) in nodes.iter().flat_map(|node| &node.waiting).filter(|(_, count)| *count > 0) {
-            *counts.entry(ClassSpec { near: None, retriable: false, ..class.clone() }).or_default() +=
-                u64::from(*count);
+            let class = ClassSpec { near: None, retriable: false, ..class.clone() };
+            *counts.entry(class).or_default() += u64::from(*count);
         }
         let mut classes: Vec<_> = counts.into_iter().map(|(class, count)| (self.fall_back(class), count)).collect();
         // A class that few kinds can run must not find its room taken.
         classes.sort_by_cached_key(|(class, _)| {
-            (self.kinds.values().filter(|kind| kind.can_hold(class)).count(), Reverse(size(&class.demand)))
+            let fitting_kinds = self.kinds.values().filter(|kind| kind.can_hold(class)).count();
+            (fitting_kinds, Reverse(size(&class.demand)))
         });
         for (class, count) in classes {
-            if !self.pack_class(&class, count) {
+            let is_possible = self.pack_class(&class, count);
+            if !is_possible {
                 impossible.push(class.to_string());
             }
         }
@@ -144,13 +172,18 @@ impl<'a> Packing<'a> {
     /// The class with the first of its label selectors that a node or an available kind meets.
     fn fall_back(&self, class: ClassSpec) -> ClassSpec {
         let SchedulingStrategy::LabelFallback(fallbacks) = &class.strategy else { return class };
-        let is_met = |class: &ClassSpec| {
-            self.is_held_by_a_room(class)
-                || self.kinds.values().any(|kind| !kind.is_paused(self.now) && kind.can_hold(class))
-        };
-        let selectors = std::iter::once(&class.labels).chain(fallbacks);
-        let met = selectors.map(|labels| ClassSpec { labels: labels.clone(), ..class.clone() }).find(is_met);
-        met.unwrap_or(class)
+        for labels in std::iter::once(&class.labels).chain(fallbacks) {
+            let candidate = ClassSpec { labels: labels.clone(), ..class.clone() };
+            if self.is_held_by_a_room(&candidate) || self.available_kinds(&candidate).next().is_some() {
+                return candidate;
+            }
+        }
+        class
+    }
+
+    /// The kinds that are not paused, and can run a task of this class.
+    fn available_kinds(&self, class: &ClassSpec) -> impl Iterator<Item = (&'a String, &'a KindState)> {
+        self.kinds.iter().filter(|(_, kind)| !kind.is_paused(self.now) && kind.can_hold(class))
     }
 
     /// Returns false if the class needs a node that cannot exist.
@@ -161,7 +194,8 @@ impl<'a> Packing<'a> {
             SchedulingStrategy::NodeAffinity { node, soft } => {
                 let is_target = |room: &Room<'_>| room.source == RoomSource::Node(node) && room.can_hold(class);
                 if let Some(at) = self.drained.iter().position(is_target) {
-                    self.rooms.push(self.drained.remove(at));
+                    let room = self.drained.remove(at);
+                    self.rooms.push(room);
                 }
                 if let Some(room) = self.rooms.iter_mut().find(|room| is_target(room)) {
                     room.fill(class, count);
@@ -180,7 +214,11 @@ impl<'a> Packing<'a> {
         }
         for mut room in std::mem::take(&mut self.drained) {
             count -= room.fill(class, count);
-            if room.is_needed { &mut self.rooms } else { &mut self.drained }.push(room);
+            if room.is_needed {
+                self.rooms.push(room);
+            } else {
+                self.drained.push(room);
+            }
         }
         while count > 0 {
             let Some((room, taken)) = self.most_frugal(class, count) else { break };
@@ -192,21 +230,17 @@ impl<'a> Packing<'a> {
 
     /// The new node that spends least on each lease, filled with up to `count` of them, and their number.
     fn most_frugal(&self, class: &ClassSpec, count: u64) -> Option<(Room<'a>, u64)> {
-        let fitting = || self.kinds.iter().filter(|(_, kind)| !kind.is_paused(self.now) && kind.can_hold(class));
-        let spares_gpus = fitting().any(|(_, kind)| !kind.has_gpus());
-        let allowed =
-            fitting().filter(|(name, kind)| self.launchable[name.as_str()] > 0 && !(spares_gpus && kind.has_gpus()));
+        let spares_gpus = self.available_kinds(class).any(|(_, kind)| !kind.has_gpus());
+        let allowed = self.available_kinds(class).filter(|(name, kind)| {
+            let is_spared = spares_gpus && kind.has_gpus();
+            self.launchable[name.as_str()] > 0 && !is_spared
+        });
         let filled = allowed.map(|(name, kind)| {
             let mut room = Room::of_kind(RoomSource::New(name), kind);
             let taken = room.fill(class, count);
             (room, taken)
         });
-        filled.filter(|(_, taken)| *taken > 0).min_by_key(|(room, taken)| {
-            let is_unused = |name: &str| ![CPU, MEMORY].contains(&name) && class.demand.of(name).is_zero();
-            let unused = room.total.iter().filter(|(name, _)| is_unused(name)).count();
-            let [gpus, cpus, memory] = size(room.total);
-            (!class.prefers(room.labels), unused, gpus.0 / taken, cpus.0 / taken, Reverse(*taken), memory)
-        })
+        filled.filter(|(_, taken)| *taken > 0).min_by_key(|(room, taken)| room.cost(class, *taken))
     }
 
     fn add(&mut self, room: Room<'a>) {
@@ -228,24 +262,29 @@ impl<'a> Packing<'a> {
         let mut kinds: Vec<_> = self.kinds.iter().filter(|(_, kind)| is_allowed(kind)).collect();
         kinds.order_by_key(|(_, kind)| (kind.resources.of(GPU), kind.resources.iter().count(), size(&kind.resources)));
         let useful = if group.strategy == PlacementStrategy::StrictPack { 1 } else { group.missing.len() };
-        let rooms = |(name, kind): (&'a String, &'a KindState)| {
-            vec![Room::of_kind(RoomSource::New(name), kind); left[name.as_str()].min(useful)]
-        };
-        kinds.into_iter().map(rooms).collect()
+        let mut offers = Vec::with_capacity(kinds.len());
+        for (name, kind) in kinds {
+            let count = left[name.as_str()].min(useful);
+            offers.push(vec![Room::of_kind(RoomSource::New(name), kind); count]);
+        }
+        offers
     }
 
     /// Whether the group fits once all other work has ended, and the allowed kinds are at their maximum.
     fn can_ever_place(&self, group: &WaitingGroup, is_allowed: impl Fn(&KindState) -> bool) -> bool {
         let present: Vec<_> = self.rooms.iter().chain(&self.drained).map(Room::emptied).collect();
-        place(group, present.iter().chain(self.offers(group, &self.headroom, is_allowed).iter().flatten())).is_some()
+        let offers = self.offers(group, &self.headroom, is_allowed);
+        let rooms = present.iter().chain(offers.iter().flatten());
+        place(group, rooms).is_some()
     }
 
     /// Adds nodes for all bundles or for none. It begins with all offers, and gives up as many as it can, the most expensive first.
     fn pack_group(&mut self, group: &WaitingGroup) -> bool {
         let mut offers = Vec::new();
         if place(group, self.rooms.iter()).is_none() {
-            let spares_gpus = group.missing.iter().all(|bundle| bundle.of(GPU).is_zero())
-                && self.can_ever_place(group, |kind| !kind.has_gpus() && !kind.is_paused(self.now));
+            let needs_no_gpus = group.missing.iter().all(|bundle| bundle.of(GPU).is_zero());
+            let spares_gpus =
+                needs_no_gpus && self.can_ever_place(group, |kind| !kind.has_gpus() && !kind.is_paused(self.now));
             offers.push(self.drained.clone());
             offers.extend(self.offers(group, &self.launchable, |kind| !(spares_gpus && kind.has_gpus())));
         }
@@ -256,18 +295,19 @@ impl<'a> Packing<'a> {
         let mut counts: Vec<usize> = offers.iter().map(Vec::len).collect();
         let Some(mut placed) = place_with(&counts) else { return false };
         for at in (0..counts.len()).rev() {
-            let mut too_few = 0..counts[at];
-            while !too_few.is_empty() {
-                counts[at] = too_few.start.midpoint(too_few.end);
+            // A binary search for the least number of this offer's rooms with which the group fits.
+            let mut undecided = 0..counts[at];
+            while !undecided.is_empty() {
+                counts[at] = undecided.start.midpoint(undecided.end);
                 match place_with(&counts) {
                     Some(rooms) => {
                         placed = rooms;
-                        too_few.end = counts[at];
+                        undecided.end = counts[at];
                     }
-                    None => too_few.start = counts[at] + 1,
+                    None => undecided.start = counts[at] + 1,
                 }
             }
-            counts[at] = too_few.end;
+            counts[at] = undecided.end;
         }
         let added = placed.split_off(self.rooms.len());
         self.rooms = placed;
@@ -284,14 +324,17 @@ fn place<'a: 'r, 'r>(group: &WaitingGroup, rooms: impl Iterator<Item = &'r Room<
     let mut rooms: Vec<Room<'a>> = rooms.cloned().collect();
     // The planner prefers low ids, so positions stand for the nodes.
     let mut pools = rooms.iter().enumerate().map(|(at, room)| (NodeId(at as u128), room.free.clone())).collect();
-    let position = |(number, node): (usize, &NodeId)| {
-        let at = rooms.iter().position(|room| room.source == RoomSource::Node(*node));
-        NodeId(at.unwrap_or(rooms.len() + number) as u128)
-    };
-    let placed: Vec<NodeId> = group.placed.iter().enumerate().map(position).collect();
+    let mut placed = Vec::with_capacity(group.placed.len());
+    for (number, node) in group.placed.iter().enumerate() {
+        let position = rooms.iter().position(|room| room.source == RoomSource::Node(*node));
+        // A node without a room gets an unused position.
+        let position = position.unwrap_or(rooms.len() + number);
+        placed.push(NodeId(position as u128));
+    }
     let bundles: Vec<_> = group.missing.iter().enumerate().collect();
-    for (_, at) in plan_bundles(&mut pools, group.strategy, &bundles, &placed)? {
-        rooms[at.0 as usize].is_needed = true;
+    let plan = plan_bundles(&mut pools, group.strategy, &bundles, &placed)?;
+    for (_, NodeId(position)) in plan {
+        rooms[position as usize].is_needed = true;
     }
     for (room, free) in rooms.iter_mut().zip(pools.into_values()) {
         room.free = free;

@@ -25,7 +25,8 @@ impl LedgerCore {
     /// The outbox of `partition` has dropped a message. If that still arrives, it has no effect.
     pub fn on_dropped(&mut self, partition: u16, number: u64, now: UnixMs, changes: &mut Vec<Change>) {
         let receipt = Receipt { sender: partition.into(), number, floor: Floor::default(), previous: Vec::new() };
-        if self.begin(&receipt, now) == Seen::Never {
+        let seen = self.begin(&receipt, now);
+        if seen == Seen::Never {
             self.record(&receipt, Bytes::new(), None, changes);
         }
         self.senders.entry(receipt.sender).or_default().dropped.insert(number);
@@ -41,8 +42,9 @@ impl LedgerCore {
     pub fn erase_answers(&mut self, entity: u128, changes: &mut Vec<Change>) {
         for (id, sender) in &mut self.senders {
             for (number, recorded) in &mut sender.receipts {
-                let Some(recorded) = recorded.as_mut().filter(|recorded| !recorded.answer.is_empty()) else { continue };
-                if recorded.entity.is_none_or(|other| other == entity) {
+                let Some(recorded) = recorded else { continue };
+                let may_be_of_entity = recorded.entity.is_none_or(|other| other == entity);
+                if may_be_of_entity && !recorded.answer.is_empty() {
                     recorded.answer = Bytes::new();
                     let key = rows::numbered(RECEIPT, &id.to_be_bytes(), *number);
                     changes.push(Change::Put(key, sender.floor.to_bytes()));

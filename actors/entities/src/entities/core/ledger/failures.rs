@@ -28,7 +28,8 @@ pub struct FailureRecord {
 
 impl FailureRecord {
     fn to_change(&self, number: u64) -> Option<Change> {
-        Some(Change::Put(key_of(number), rmp_serde::to_vec_named(self).ok()?))
+        let value = rmp_serde::to_vec_named(self).ok()?;
+        Some(Change::Put(key_of(number), value))
     }
 }
 
@@ -56,9 +57,12 @@ impl LedgerCore {
         let mut record: FailureRecord = rmp_serde::from_slice(value).ok()?;
         // An earlier release may have delivered the message.
         let Some(message) = self.outbox.messages.get_mut(&number) else { return Some(()) };
-        if record.is_set_aside && record.set_aside_ms.is_none() && (self.retention_of)(&message.message).is_some() {
+        let lacks_time = record.is_set_aside && record.set_aside_ms.is_none();
+        if lacks_time && (self.retention_of)(&message.message).is_some() {
             record.set_aside_ms = Some(now);
-            self.outbox.stamped.extend(record.to_change(number));
+            if let Some(change) = record.to_change(number) {
+                self.outbox.stamped.push(change);
+            }
         }
         let failures = message.failures.get_or_insert_default();
         failures.set_aside_ms = record.set_aside_ms;
@@ -77,8 +81,14 @@ impl LedgerCore {
 
     /// `None` unless the message is set aside, and has a retention.
     fn expiry_of(&self, number: u64) -> Option<UnixMs> {
-        let message = self.outbox.messages.get(&number).filter(|message| message.is_set_aside())?;
-        Some(message.failures.as_ref()?.set_aside_ms?.saturating_add((self.retention_of)(&message.message)?))
+        let message = self.outbox.messages.get(&number)?;
+        let failures = message.failures.as_ref()?;
+        if !failures.is_set_aside {
+            return None;
+        }
+        let set_aside_ms = failures.set_aside_ms?;
+        let retention_ms = (self.retention_of)(&message.message)?;
+        Some(set_aside_ms.saturating_add(retention_ms))
     }
 
     fn plan_expiry(&mut self, number: u64) {
@@ -96,7 +106,9 @@ impl LedgerCore {
 
     pub(super) fn expire_messages(&mut self, now: UnixMs, changes: &mut Vec<Change>) {
         changes.append(&mut self.outbox.stamped);
-        while let Some((at, number)) = self.outbox.expiries.first().copied().filter(|(at, _)| *at <= now) {
+        while let Some(&(at, number)) = self.outbox.expiries.first()
+            && at <= now
+        {
             self.outbox.expiries.pop_first();
             if self.expiry_of(number) == Some(at) {
                 self.on_delivered(number, changes);
@@ -132,15 +144,18 @@ impl LedgerCore {
             keeps_place: is_repeated && policy.is_ordered,
             set_aside_ms,
         };
-        changes.extend(record.to_change(number));
+        if let Some(change) = record.to_change(number) {
+            changes.push(change);
+        }
         (is_repeated, released)
     }
 
     /// Gives a message that was set aside all its attempts again, or drops it. Returns `false` if there is no such message.
     pub fn resolve(&mut self, number: u64, retries: bool, changes: &mut Vec<Change>) -> bool {
-        let Some(message) = self.outbox.messages.get_mut(&number).filter(|message| message.is_set_aside()) else {
+        let Some(message) = self.outbox.messages.get_mut(&number) else { return false };
+        if !message.is_set_aside() {
             return false;
-        };
+        }
         if retries {
             message.failures = None;
             message.attempts = 0;

@@ -51,8 +51,12 @@ impl Floor {
     /// Reads the stored form. Also returns the bytes after it.
     pub fn from_bytes(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let (count, bytes) = bytes.split_first()?;
-        let (numbers, rest) = bytes.split_at_checked(8 * (1 + usize::from(*count)))?;
-        let mut numbers = numbers.as_chunks().0.iter().copied().map(u64::from_be_bytes);
-        Some((Self { limit: numbers.next()?, exceptions: numbers.collect() }, rest))
+        let limit_and_exceptions = 1 + usize::from(*count);
+        let (numbers, rest) = bytes.split_at_checked(8 * limit_and_exceptions)?;
+        let (numbers, _) = numbers.as_chunks();
+        let (limit, exceptions) = numbers.split_first()?;
+        let limit = u64::from_be_bytes(*limit);
+        let exceptions = exceptions.iter().copied().map(u64::from_be_bytes).collect();
+        Some((Self { limit, exceptions }, rest))
     }
 }

@@ -57,14 +57,18 @@ impl Order {
 
     /// The numbers of the messages that must begin before this one.
     pub(super) fn previous(&self, to: Addressee, number: u64) -> Vec<u64> {
-        let last_of = |lane| {
-            let to = Addressee { lane, ..to };
-            self.by_lane.range((to, 0)..(to, number)).next_back().map(|(_, number)| *number)
-        };
-        let barrier = last_of(if to.lane == Lane::Ledger { Lane::Ledger } else { Lane::Exclusive });
-        let mut previous = Vec::from_iter(barrier);
+        let barrier_lane = if to.lane == Lane::Ledger { Lane::Ledger } else { Lane::Exclusive };
+        let barrier = self.last_before(Addressee { lane: barrier_lane, ..to }, number);
+        let mut previous = Vec::new();
+        if let Some(barrier) = barrier {
+            previous.push(barrier);
+        }
         match to.lane {
-            Lane::Serial(_) => previous.extend(last_of(to.lane)),
+            Lane::Serial(_) => {
+                if let Some(last) = self.last_before(to, number) {
+                    previous.push(last);
+                }
+            }
             // A message outside of the order is no barrier. Many of them would each name the same readers.
             Lane::Exclusive if !self.readers.is_empty() && self.by_lane.contains(&(to, number)) => {
                 let readers = self.readers.range((to.entity, barrier.unwrap_or(0))..(to.entity, number));
@@ -73,5 +77,9 @@ impl Order {
             _ => {}
         }
         previous
+    }
+
+    fn last_before(&self, to: Addressee, number: u64) -> Option<u64> {
+        self.by_lane.range((to, 0)..(to, number)).next_back().map(|(_, number)| *number)
     }
 }

@@ -92,22 +92,33 @@ impl Reminders {
     /// Adds a stored row, unless memory has a later version. `None` if it is damaged.
     pub fn load(&mut self, key: &[u8], value: &[u8], now: UnixMs) -> Option<()> {
         let name = key.strip_prefix(REMINDER)?;
-        let ((due, period_ms), message) = split_row(value)?;
+        let ((mut due, period_ms), message) = split_row(value)?;
         // A build without calendars has added the period to the due time.
-        let due = (due >= BY_CALENDAR).then(|| self.next_date(period_ms, message, now)).flatten().unwrap_or(due);
+        if due >= BY_CALENDAR
+            && let Some(date) = self.next_date(period_ms, message, now)
+        {
+            due = date;
+        }
         let due = within_period((due, period_ms), now);
-        if !self.is_in_memory(name) && !self.note_if_far(due, now) {
-            self.hold(
-                Bytes::copy_from_slice(name),
-                Reminder { due, period_ms, message: Bytes::copy_from_slice(message) },
-            );
+        if self.is_in_memory(name) {
+            return Some(());
+        }
+        let is_far = self.note_if_far(due, now);
+        if !is_far {
+            let name = Bytes::copy_from_slice(name);
+            let message = Bytes::copy_from_slice(message);
+            self.hold(name, Reminder { due, period_ms, message });
         }
         Some(())
     }
 
     /// `None` unless the reminder follows a calendar that has a further date.
     pub(super) fn next_date(&self, period_ms: u64, message: &[u8], now: UnixMs) -> Option<UnixMs> {
-        self.calendar.filter(|_| period_ms >= BY_CALENDAR)?(message, now)
+        if period_ms < BY_CALENDAR {
+            return None;
+        }
+        let calendar = self.calendar?;
+        calendar(message, now)
     }
 
     fn is_in_memory(&self, name: &[u8]) -> bool {
@@ -141,10 +152,10 @@ impl Reminders {
 
     /// The schedule of a reminder. `earlier` is its schedule at any time since the begin of an open read.
     pub fn schedule_of(&self, name: &[u8], earlier: Option<Schedule>) -> Option<Schedule> {
-        match self.is_in_memory(name) {
-            true => self.held.get(name).map(|reminder| (reminder.due, reminder.period_ms)),
-            false => earlier,
+        if !self.is_in_memory(name) {
+            return earlier;
         }
+        self.held.get(name).map(|reminder| (reminder.due, reminder.period_ms))
     }
 
     pub(super) fn set(&mut self, name: Bytes, reminder: Reminder, changes: &mut Vec<Change>) {
@@ -172,7 +183,11 @@ impl Reminders {
     pub(super) fn on_clock_back(&mut self, now: UnixMs) {
         for (name, reminder) in &mut self.held {
             let due = within_period((reminder.due, reminder.period_ms), now);
-            if due != reminder.due && self.due.remove(&(reminder.due, name.clone())) {
+            if due == reminder.due {
+                continue;
+            }
+            let was_scheduled = self.due.remove(&(reminder.due, name.clone()));
+            if was_scheduled {
                 self.due.insert((due, name.clone()));
             }
             reminder.due = due;
@@ -199,7 +214,8 @@ impl Reminders {
             let Some((_, name)) = self.by_ticket.pop_first() else { break };
             self.unsettled.remove(&name);
             let Some(due) = self.held.get(&name).map(|reminder| reminder.due) else { continue };
-            if self.note_if_far(due, now) {
+            let is_far = self.note_if_far(due, now);
+            if is_far {
                 self.release(&name);
             } else {
                 self.due.insert((due, name));
@@ -225,24 +241,35 @@ impl Reminders {
 
     /// The earliest reminder, if it is due.
     pub(super) fn first_if_due(&self, now: UnixMs) -> Option<(&Bytes, &Reminder)> {
-        self.held.get_key_value(&self.due.first().filter(|(due, _)| *due <= now)?.1)
+        let (due, name) = self.due.first()?;
+        if *due > now {
+            return None;
+        }
+        self.held.get_key_value(name)
     }
 
     /// The time of the next [`Reminders::begin_page`].
     pub fn next_sweep(&self) -> Option<UnixMs> {
-        self.sweep.as_ref().map(|sweep| sweep.not_before).or(self.far_due.map(|due| due.saturating_sub(LEAD_MS)))
+        match &self.sweep {
+            Some(sweep) => Some(sweep.not_before),
+            None => self.far_due.map(|due| due.saturating_sub(LEAD_MS)),
+        }
     }
 
     /// If a sweep is due: the keys of which the shell must [load](Reminders::load) the first rows, before [`Reminders::end_page`].
     pub fn begin_page(&mut self, now: UnixMs) -> Option<(Read, Range<Vec<u8>>)> {
-        self.next_sweep().filter(|at| *at <= now)?;
-        let sweep = self.sweep.get_or_insert_with(|| {
+        let due = self.next_sweep()?;
+        if due > now {
+            return None;
+        }
+        if self.sweep.is_none() {
             self.far_due = None;
-            Sweep { next: REMINDER.to_vec(), not_before: now }
-        });
+        }
+        let sweep = self.sweep.get_or_insert_with(|| Sweep { next: REMINDER.to_vec(), not_before: now });
         // If the read fails, this pause delays the next attempt. Otherwise `end_page` resets it.
         sweep.not_before = now.saturating_add(RETRY_MS);
-        let keys = sweep.next.clone()..vec![REMINDER[0], REMINDER[1] + 1];
+        let after_all_reminders = vec![REMINDER[0], REMINDER[1] + 1];
+        let keys = sweep.next.clone()..after_all_reminders;
         Some((self.begin_read(), keys))
     }
 

@@ -18,9 +18,12 @@ impl LedgerCore {
         for change in changes {
             match change {
                 Change::Put(key, _) if key.starts_with(OUTBOX) => {
-                    self.on_delivered(rows::number_of(key).unwrap_or_default(), &mut Vec::new());
+                    let number = rows::number_of(key).unwrap_or_default();
+                    self.on_delivered(number, &mut Vec::new());
                 }
-                Change::Put(key, _) if key.starts_with(RECEIPT) => _ = self.undo_receipt(&key[RECEIPT.len()..]),
+                Change::Put(key, _) if key.starts_with(RECEIPT) => {
+                    self.undo_receipt(&key[RECEIPT.len()..]);
+                }
                 Change::Put(key, _) | Change::Delete(std::ops::Range { start: key, .. }) => {
                     if key.starts_with(REMINDER) {
                         reminders.push(key.clone());
@@ -32,11 +35,16 @@ impl LedgerCore {
     }
 
     fn undo_receipt(&mut self, key: &[u8]) -> Option<()> {
-        let sender = u128::from_be_bytes(*key.first_chunk()?);
+        let id = key.first_chunk()?;
+        let id = u128::from_be_bytes(*id);
         let number = rows::number_of(key)?;
-        self.senders.get_mut(&sender)?.receipts.remove(&number);
+        let sender = self.senders.get_mut(&id)?;
+        sender.receipts.remove(&number);
+        if id != self.partition.into() {
+            return None;
+        }
         // The call may have withdrawn a tick.
-        let tick = self.outbox.messages.get(&number).filter(|_| sender == self.partition.into())?;
+        let tick = self.outbox.messages.get(&number)?;
         if !tick.reminder.is_empty() {
             self.outbox.ticks.insert((tick.reminder.clone(), number));
         }
@@ -48,11 +56,8 @@ impl LedgerCore {
         let name = Bytes::copy_from_slice(&key[REMINDER.len()..]);
         match value.and_then(reminders::split_row) {
             Some(((due, period_ms), message)) => {
-                self.reminders.set(
-                    name,
-                    Reminder { due, period_ms, message: Bytes::copy_from_slice(message) },
-                    changes,
-                );
+                let message = Bytes::copy_from_slice(message);
+                self.reminders.set(name, Reminder { due, period_ms, message }, changes);
             }
             None => self.reminders.delete(name, changes),
         }

@@ -39,12 +39,16 @@ struct MadeUp<'a> {
 
 impl<'a> MadeUp<'a> {
     fn one_of<T: Copy>(&mut self, all: &[T]) -> Result<T, Error> {
-        all.get(self.choices.next(all.len())).copied().ok_or_else(|| de::Error::custom("the type has no value"))
+        let choice = self.choices.next(all.len());
+        all.get(choice).copied().ok_or_else(|| de::Error::custom("the type has no value"))
     }
 
     fn part(&mut self) -> Result<&mut Self, Error> {
         self.parts += 1;
-        (self.parts <= PARTS_MAX).then_some(self).ok_or_else(|| de::Error::custom("the value is too large"))
+        if self.parts > PARTS_MAX {
+            return Err(de::Error::custom("the value is too large"));
+        }
+        Ok(self)
     }
 
     fn parts(&mut self, left: usize) -> Parts<'_, 'a> {
@@ -69,19 +73,37 @@ impl<'de> de::Deserializer<'de> for &mut MadeUp<'_> {
     }
 
     make! {
-        deserialize_bool => |own, visitor| visitor.visit_bool(own.one_of(&[true, false])?);
+        deserialize_bool => |own, visitor| {
+            let value = own.one_of(&[true, false])?;
+            visitor.visit_bool(value)
+        };
         deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
         deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128
-        deserialize_f32 deserialize_f64 => |own, visitor| visitor.visit_u8(own.one_of(&NUMBERS)?);
-        deserialize_char deserialize_str deserialize_string deserialize_identifier => |own, visitor| visitor.visit_str(own.one_of(&TEXTS)?);
+        deserialize_f32 deserialize_f64 => |own, visitor| {
+            let number = own.one_of(&NUMBERS)?;
+            visitor.visit_u8(number)
+        };
+        deserialize_char deserialize_str deserialize_string deserialize_identifier => |own, visitor| {
+            let text = own.one_of(&TEXTS)?;
+            visitor.visit_str(text)
+        };
         deserialize_bytes deserialize_byte_buf => |_own, visitor| visitor.visit_bytes(&[0; 16]);
         deserialize_unit deserialize_ignored_any => |_own, visitor| visitor.visit_unit();
         deserialize_option => |own, visitor| match own.choices.next(2) {
             0 => visitor.visit_none(),
-            _ => visitor.visit_some(own.part()?),
+            _ => {
+                let part = own.part()?;
+                visitor.visit_some(part)
+            }
         };
-        deserialize_seq => |own, visitor| { let len = own.choices.next(2); visitor.visit_seq(own.parts(len)) };
-        deserialize_map => |own, visitor| { let len = own.choices.next(2); visitor.visit_map(own.parts(len)) };
+        deserialize_seq => |own, visitor| {
+            let len = own.choices.next(2);
+            visitor.visit_seq(own.parts(len))
+        };
+        deserialize_map => |own, visitor| {
+            let len = own.choices.next(2);
+            visitor.visit_map(own.parts(len))
+        };
         deserialize_any => |own, visitor| match own.choices.next(5) {
             0 => own.deserialize_unit(visitor),
             1 => own.deserialize_bool(visitor),
@@ -96,7 +118,8 @@ impl<'de> de::Deserializer<'de> for &mut MadeUp<'_> {
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_newtype_struct(self.part()?)
+        let part = self.part()?;
+        visitor.visit_newtype_struct(part)
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
@@ -143,9 +166,12 @@ impl<'de> de::SeqAccess<'de> for Parts<'_, '_> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
-        self.left = left;
-        seed.deserialize(self.source.part()?).map(Some)
+        if self.left == 0 {
+            return Ok(None);
+        }
+        self.left -= 1;
+        let part = self.source.part()?;
+        seed.deserialize(part).map(Some)
     }
 }
 
@@ -157,7 +183,8 @@ impl<'de> de::MapAccess<'de> for Parts<'_, '_> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(self.source.part()?)
+        let part = self.source.part()?;
+        seed.deserialize(part)
     }
 }
 
@@ -166,8 +193,10 @@ impl<'de> de::EnumAccess<'de> for Parts<'_, '_> {
     type Variant = Self;
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
-        let name: de::value::StrDeserializer<'_, Error> = self.source.one_of(self.names)?.into_deserializer();
-        Ok((seed.deserialize(name)?, self))
+        let name = self.source.one_of(self.names)?;
+        let name: de::value::StrDeserializer<'_, Error> = name.into_deserializer();
+        let variant = seed.deserialize(name)?;
+        Ok((variant, self))
     }
 }
 
@@ -179,7 +208,8 @@ impl<'de> de::VariantAccess<'de> for Parts<'_, '_> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(self.source.part()?)
+        let part = self.source.part()?;
+        seed.deserialize(part)
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {

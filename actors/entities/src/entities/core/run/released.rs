@@ -51,9 +51,14 @@ impl From<RunOfVersion1> for RunState {
             let step = match step {
                 Step::Waits { until, failures, error } => StepState { until_ms: until, failures, error, ..begun },
                 Step::Ended(outcome) => {
-                    run.failed.extend(history.failed.clone().filter(|failed| *failed == key));
-                    let outcome = outcome
-                        .map_or_else(StepOutcome::Failed, |value| value.map_or(StepOutcome::Empty, StepOutcome::Value));
+                    if history.failed.as_ref() == Some(&key) {
+                        run.failed.push(key.clone());
+                    }
+                    let outcome = match outcome {
+                        Ok(Some(value)) => StepOutcome::Value(value),
+                        Ok(None) => StepOutcome::Empty,
+                        Err(error) => StepOutcome::Failed(error),
+                    };
                     StepState { end: Some((0, 0, outcome)), ..begun }
                 }
             };

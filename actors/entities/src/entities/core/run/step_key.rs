@@ -31,12 +31,14 @@ pub fn keys_of(step: &str) -> Vec<String> {
 #[must_use]
 pub fn kind_and_name(step: &str) -> (&str, &str) {
     let (kind, rest) = step.split_once(' ').unwrap_or_default();
-    (kind, rest.rsplit_once(' ').unwrap_or_default().0)
+    let (name, _) = rest.rsplit_once(' ').unwrap_or_default();
+    (kind, name)
 }
 
 #[must_use]
 pub fn has_effects(step: &str) -> bool {
-    matches!(kind_and_name(step).0, "run" | "child")
+    let (kind, _) = kind_and_name(step);
+    matches!(kind, "run" | "child")
 }
 
 #[cfg(test)]
