@@ -165,13 +165,13 @@ impl GcsServer {
                 serve(listener, config, connection_sink, (thread_places, thread_refused), of_thread, &started)
             })
             .map_err(|error| ServerError::Thread(Some(error)))?;
-        match starting.recv() {
-            Ok(Ok(system)) => Ok(Self { address, system, thread: Some(thread), common, places, limits, refused }),
-            Ok(Err(error)) => {
+        let Ok(outcome) = starting.recv() else { return Err(ServerError::Thread(None)) };
+        match outcome {
+            Ok(system) => Ok(Self { address, system, thread: Some(thread), common, places, limits, refused }),
+            Err(error) => {
                 let _ = thread.join();
                 Err(error)
             }
-            Err(_) => Err(ServerError::Thread(None)),
         }
     }
 
@@ -189,13 +189,18 @@ impl GcsServer {
             let mut replicas = BTreeMap::new();
             let mut failures = BTreeMap::new();
             for (index, shard) in shards {
-                replicas.insert(index, shard.send(GetStatus).await.ok().flatten());
-                failures.extend(shard.send(GetFailure).await.ok().flatten().map(|failure| (index, failure)));
+                let status = shard.send(GetStatus).await.unwrap_or(None);
+                replicas.insert(index, status);
+                if let Ok(Some(failure)) = shard.send(GetFailure).await {
+                    failures.insert(index, failure);
+                }
             }
             (replicas, failures)
         });
-        let unknown = || (self.common.shards().into_keys().map(|index| (index, None)).collect(), BTreeMap::new());
-        let (replicas, failures) = looked.unwrap_or_else(unknown);
+        let (replicas, failures) = looked.unwrap_or_else(|| {
+            let unknown = self.common.shards().into_keys().map(|index| (index, None)).collect();
+            (unknown, BTreeMap::new())
+        });
         ServerStatus {
             replicas,
             failures,
@@ -219,8 +224,8 @@ impl GcsServer {
     pub fn hand_over(&self) {
         let shards: Vec<Addr<GcsShard>> = self.common.shards().into_values().collect();
         let handed_over = self.run(move || async move {
-            let leaders = futures::future::join_all(shards.iter().map(hand_over)).await;
-            leaders.into_iter().all(|handed_over| handed_over)
+            let outcomes = futures::future::join_all(shards.iter().map(hand_over)).await;
+            outcomes.into_iter().all(|handed_over| handed_over)
         });
         if handed_over != Some(true) {
             actinic_actors_base::log!(
@@ -238,7 +243,10 @@ impl GcsServer {
     {
         let (result, answer) = mpsc::sync_channel(1);
         self.system.arbiter().spawn_fn(move || {
-            spawn::local(async move { drop(result.send(make().await)) });
+            spawn::local(async move {
+                let value = make().await;
+                let _ = result.send(value);
+            });
         });
         answer.recv_timeout(ANSWER_MAX).ok()
     }
@@ -247,7 +255,8 @@ impl GcsServer {
 impl Drop for GcsServer {
     fn drop(&mut self) {
         self.system.stop();
-        if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
+        let Some(thread) = self.thread.take() else { return };
+        if thread.join().is_err() {
             actinic_actors_base::log!(error, "the thread of a control store server panicked");
         }
     }
@@ -274,7 +283,8 @@ fn check(config: &ServerConfig) -> Result<(), ServerError> {
     }
     let mut seen = BTreeSet::new();
     for ShardSpec { index, replica, .. } in shards {
-        if !seen.insert(*index) {
+        let is_new = seen.insert(*index);
+        if !is_new {
             return Err(ServerError::Twice(*index));
         }
         if replica.id == ReplicaId(0) {
@@ -289,15 +299,15 @@ async fn hand_over(shard: &Addr<GcsShard>) -> bool {
     let since = Instant::now();
     let mut asked = false;
     while since.elapsed() < TRANSFER_MAX {
-        match shard.send(GetStatus).await.ok().flatten() {
-            Some(status) if status.leads && status.voters.len() > 1 => {
-                if !std::mem::replace(&mut asked, true) {
-                    shard.do_send(TransferLeadership(None));
-                }
-                sleep(LOOK).await;
-            }
-            _ => return true,
+        let Ok(Some(status)) = shard.send(GetStatus).await else { return true };
+        if !status.leads || status.voters.len() <= 1 {
+            return true;
         }
+        if !asked {
+            asked = true;
+            shard.do_send(TransferLeadership(None));
+        }
+        sleep(LOOK).await;
     }
     false
 }

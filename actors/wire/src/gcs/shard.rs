@@ -161,7 +161,10 @@ impl GcsShard {
         let addresses = recovered.position.addresses.clone();
         match ReplicaCore::open(self.setup.replica.clone(), recovered) {
             Ok(core) => self.core = Some(core),
-            Err(error) => return self.step_aside(&error, ctx),
+            Err(error) => {
+                self.step_aside(&error, ctx);
+                return;
+            }
         }
         if let Some(links) = &mut self.setup.links {
             links.set_members(&addresses);
@@ -171,11 +174,15 @@ impl GcsShard {
     }
 
     fn set_timer(&mut self, number: u64, after: Duration, ctx: &mut Context<Self>) {
-        self.timer.take().map(|timer| ctx.cancel_future(timer));
+        if let Some(timer) = self.timer.take() {
+            ctx.cancel_future(timer);
+        }
         let opening = self.opening;
         self.timer = Some(ctx.run_later(after, move |this, ctx| {
             this.timer = None;
-            if let Some(core) = this.core.as_mut().filter(|_| this.opening == opening) {
+            if this.opening == opening
+                && let Some(core) = &mut this.core
+            {
                 core.on_timer(number, &mut this.effects);
             }
             this.work(ctx);
@@ -187,7 +194,8 @@ impl GcsShard {
         if matches!(failure, ReplicaFailed::Contradicted(_)) {
             actinic_actors_base::log!(error, shard = self.setup.index, error = %failure, "a replica of the control store ends");
             self.core = None;
-            return ctx.stop();
+            ctx.stop();
+            return;
         }
         let failure = error::describe(failure);
         // Repeated attempts may fail in the same way for a long time.
@@ -206,13 +214,15 @@ impl GcsShard {
             // Only messages are sent, since no disk can carry out other effects.
             let _ = core.poll(&mut self.effects);
             for effect in std::mem::take(&mut self.effects) {
-                if let (ReplicaEffect::Send { to, message }, Some(links)) = (effect, &mut self.setup.links) {
+                if let ReplicaEffect::Send { to, message } = effect
+                    && let Some(links) = &mut self.setup.links
+                {
                     links.send(to, message);
                 }
             }
         }
         for answer in self.admin.drain(..) {
-            drop(answer.send(Err(AdminError::Closed)));
+            let _ = answer.send(Err(AdminError::Closed));
         }
         self.send_all(&AnswerFrame::NotLeader { leader: None });
         self.disk = None;
@@ -221,7 +231,8 @@ impl GcsShard {
 
     fn on_frame(&mut self, now: Millis, client: ClientId, frame: Frame, out: &mut Outbox) {
         let Some(core) = &mut self.core else {
-            return out.entry(client).or_default().push(AnswerFrame::NotLeader { leader: None });
+            out.entry(client).or_default().push(AnswerFrame::NotLeader { leader: None });
+            return;
         };
         match frame {
             Frame::Request { request, what } => {
@@ -255,7 +266,8 @@ impl GcsShard {
             if let Some(core) = &mut self.core
                 && let Err(failure) = core.poll(&mut self.effects)
             {
-                return self.step_aside(&failure, ctx);
+                self.step_aside(&failure, ctx);
+                return;
             }
             let mut effects = std::mem::take(&mut self.effects);
             for effect in effects.drain(..) {
@@ -266,13 +278,10 @@ impl GcsShard {
             self.hasten_ticks(ctx);
             let Some(disk) = &mut self.disk else { return };
             // A store in memory has completed all jobs.
-            match disk.work() {
-                None => return,
-                Some(report) => {
-                    if !self.take_report(report, ctx) {
-                        return;
-                    }
-                }
+            let Some(report) = disk.work() else { return };
+            let is_open = self.take_report(report, ctx);
+            if !is_open {
+                return;
             }
         }
     }
@@ -320,7 +329,8 @@ impl GcsShard {
                 let mut judge = None;
                 if matches!(effect, Effect::LeaseExpired { .. }) {
                     self.judge = self.judge.wrapping_add(1);
-                    judge = self.clients.keys().nth(self.judge % self.clients.len().max(1));
+                    let index = self.judge % self.clients.len().max(1);
+                    judge = self.clients.keys().nth(index);
                 }
                 if let Some((client, frame)) = addressed(effect, judge) {
                     out.entry(client).or_default().push(frame);
@@ -350,7 +360,7 @@ impl GcsShard {
                 );
                 if led {
                     for answer in self.admin.drain(..) {
-                        drop(answer.send(Err(AdminError::Unknown)));
+                        let _ = answer.send(Err(AdminError::Unknown));
                     }
                     let frame = self.not_leader();
                     for client in self.clients.keys() {
@@ -368,7 +378,7 @@ impl GcsShard {
                     out.entry(*client).or_default().push(frame.clone());
                 }
                 for answer in self.admin.drain(..) {
-                    drop(answer.send(Ok(())));
+                    let _ = answer.send(Ok(()));
                 }
             }
             ReplicaEffect::Timer { number, after_ms } => self.set_timer(number, Duration::from_millis(after_ms), ctx),
@@ -492,7 +502,8 @@ impl Handler<DiskReport> for GcsShard {
     type Result = ();
 
     fn handle(&mut self, report: DiskReport, ctx: &mut Context<Self>) {
-        if self.take_report(report, ctx) {
+        let is_open = self.take_report(report, ctx);
+        if is_open {
             self.work(ctx);
         }
     }
@@ -503,10 +514,15 @@ impl Handler<ChangeMembers> for GcsShard {
 
     fn handle(&mut self, ChangeMembers(change): ChangeMembers, ctx: &mut Context<Self>) -> Self::Result {
         let (answer, answered) = oneshot::channel();
-        match self.core.as_mut().map(|core| core.change_members(&change)) {
-            None => drop(answer.send(Err(AdminError::Closed))),
-            Some(Err(error)) => drop(answer.send(Err(error.into()))),
-            Some(Ok(())) => self.admin.push(answer),
+        let begun = match &mut self.core {
+            Some(core) => core.change_members(&change).map_err(AdminError::from),
+            None => Err(AdminError::Closed),
+        };
+        match begun {
+            Ok(()) => self.admin.push(answer),
+            Err(error) => {
+                let _ = answer.send(Err(error));
+            }
         }
         self.work(ctx);
         Box::pin(async move { answered.await.unwrap_or(Err(AdminError::Closed)) })

@@ -35,7 +35,8 @@ impl BlockingStream {
     /// Takes a connection from the listener's thread.
     pub fn accept(stream: Stream) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { stream: runtime.block_on(async { stream.arrive() })?, runtime, patience: STALL_MAX })
+        let stream = runtime.block_on(async { stream.arrive() })?;
+        Ok(Self { stream, runtime, patience: STALL_MAX })
     }
 
     /// Replaces [`STALL_MAX`].

@@ -150,8 +150,13 @@ impl Actor for Connection {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        let (Some((reading, mut writing)), Some(mut handler)) = (self.halves.take(), self.handler.take()) else {
-            return ctx.stop();
+        let Some((reading, mut writing)) = self.halves.take() else {
+            ctx.stop();
+            return;
+        };
+        let Some(mut handler) = self.handler.take() else {
+            ctx.stop();
+            return;
         };
         let outgoing = self.sender.0.clone();
         let conversation = async move {
@@ -203,7 +208,8 @@ pub fn connect_unix(socket: &Path, hello: &impl Serialize) -> io::Result<std::os
     use io::Write;
     let mut stream = std::os::unix::net::UnixStream::connect(socket)?;
     let body = actinic_gcs::msgpack::to_vec(hello).map_err(io::Error::other)?;
-    let mut bytes = u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes().to_vec();
+    let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
+    let mut bytes = length.to_le_bytes().to_vec();
     bytes.extend(body);
     stream.write_all(&bytes)?;
     Ok(stream)
@@ -226,10 +232,11 @@ pub async fn read_hello<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpi
         stream.read_exact(&mut body).await?;
         Ok(body)
     };
-    match timeout(GREETING_MAX, received).await {
-        Err(_) => Err("no handshake arrived in time".to_owned()),
-        Ok(body) => decode_hello(&body.map_err(|error| error.to_string())?),
-    }
+    let Ok(body) = timeout(GREETING_MAX, received).await else {
+        return Err("no handshake arrived in time".to_owned());
+    };
+    let body = body.map_err(|error| error.to_string())?;
+    decode_hello(&body)
 }
 
 /// The version comes first: messages of another version cannot be decoded.
@@ -238,7 +245,7 @@ fn decode_hello<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
     struct Beginning {
         version: u16,
     }
-    let theirs = decode::<Beginning>(body).map_err(|error| error.to_string())?.version;
+    let Beginning { version: theirs } = decode(body).map_err(|error| error.to_string())?;
     if agreed_version(theirs).is_none() {
         return Err(format!(
             "it uses version {theirs} of the protocol, this node version {PROTOCOL_VERSION}; use the same release, or \

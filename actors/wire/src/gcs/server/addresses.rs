@@ -36,10 +36,11 @@ impl ReplicaAddresses {
     /// The addresses of a shard's replicas.
     pub(crate) fn addresses(&self, shard: usize) -> Vec<String> {
         let lists = self.0.lock();
-        let members = lists.members.get(&shard).into_iter().flatten();
-        let received = lists.received.get(&shard).into_iter().flatten();
+        let no_members = Addresses::default();
+        let members = lists.members.get(&shard).unwrap_or(&no_members);
+        let received: &[String] = lists.received.get(&shard).map_or(&[], Vec::as_slice);
         let mut known: Vec<String> = Vec::new();
-        for address in members.map(|(_, address)| address).chain(received) {
+        for address in members.values().chain(received) {
             if !address.is_empty() && !known.contains(address) && known.len() < TOLD_MAX {
                 known.push(address.clone());
             }

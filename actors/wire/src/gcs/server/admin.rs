@@ -92,21 +92,18 @@ pub struct ReplicaSummary {
 impl ReplicaSummary {
     pub(super) fn new(shard: usize, id: ReplicaId, status: Option<ReplicaStatus>, failure: Option<String>) -> Self {
         let Some(status) = status else {
-            let (voters, learners, matched) = Default::default();
-            let (leader, term, last, committed, applied) = Default::default();
-            let work = ReplicaWork::default();
             return Self {
                 shard,
                 id,
-                leader,
-                term,
-                last,
-                committed,
-                applied,
-                voters,
-                learners,
-                matched,
-                work,
+                leader: None,
+                term: None,
+                last: 0,
+                committed: 0,
+                applied: 0,
+                voters: Vec::new(),
+                learners: Vec::new(),
+                matched: Vec::new(),
+                work: ReplicaWork::default(),
                 failure,
             };
         };
@@ -122,7 +119,8 @@ impl ReplicaSummary {
 /// [`NetError`].
 pub fn ask_admin(address: &str, membership: &Membership, ask: &AdminRequest) -> Result<AdminReply, NetError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| NetError::Thread(Some(error)))?.block_on(administer(address, membership, ask))
+    let runtime = runtime.map_err(|error| NetError::Thread(Some(error)))?;
+    runtime.block_on(administer(address, membership, ask))
 }
 
 async fn administer(address: &str, membership: &Membership, ask: &AdminRequest) -> Result<AdminReply, NetError> {
@@ -143,8 +141,9 @@ async fn administer(address: &str, membership: &Membership, ask: &AdminRequest) 
         Err(_) => return Err(NetError::Silent { address: address.to_owned(), waited: ANSWER_MAX }),
         Ok(frames) => frames.map_err(|error| error.at(address.to_owned()))?,
     };
-    let closed = || failed(io::ErrorKind::ConnectionAborted.into());
-    let body = frames.and_then(|frames| frames.into_iter().next()).ok_or_else(closed)?;
+    let Some(body) = frames.and_then(|frames| frames.into_iter().next()) else {
+        return Err(failed(io::ErrorKind::ConnectionAborted.into()));
+    };
     decode(&body).map_err(|source| NetError::Garbled { address: address.to_owned(), source })
 }
 
@@ -162,7 +161,9 @@ pub(crate) async fn serve(
         while let Ok(Some(asks)) = incoming.frames_within(limits.idle_max).await {
             for ask in asks {
                 let Ok(ask) = decode::<AdminRequest>(&ask) else { return };
-                if outgoing.push(&answer(ask, &routes, &roster).await).is_err() {
+                let reply = answer(ask, &routes, &roster).await;
+                let pushed = outgoing.push(&reply);
+                if pushed.is_err() {
                     return;
                 }
             }
@@ -182,8 +183,8 @@ async fn answer(ask: AdminRequest, routes: &SortedMap<usize, ShardRoute>, roster
         AdminRequest::Status => {
             let mut all = Vec::new();
             for (shard, route) in routes {
-                let status = route.shard.send(GetStatus).await.ok().flatten();
-                let failure = route.shard.send(GetFailure).await.ok().flatten();
+                let status = route.shard.send(GetStatus).await.unwrap_or(None);
+                let failure = route.shard.send(GetFailure).await.unwrap_or(None);
                 all.push(ReplicaSummary::new(*shard, route.replica, status, failure));
             }
             AdminReply::Status(all)
@@ -198,13 +199,15 @@ async fn answer(ask: AdminRequest, routes: &SortedMap<usize, ShardRoute>, roster
         },
         AdminRequest::Change { shard, change } => {
             let Some(route) = routes.get(&shard) else { return absent(shard) };
-            match timeout(ANSWER_MAX, route.shard.send(ChangeMembers(change))).await {
-                Ok(Ok(Ok(()))) => AdminReply::Done,
-                Ok(Ok(Err(error))) => AdminReply::Refused(error.to_string()),
-                Ok(Err(_)) => AdminReply::Refused("the replica has ended".to_owned()),
-                Err(_) => AdminReply::Refused(
+            let Ok(answered) = timeout(ANSWER_MAX, route.shard.send(ChangeMembers(change))).await else {
+                return AdminReply::Refused(
                     "the group has not committed the change yet; check its members later".to_owned(),
-                ),
+                );
+            };
+            let Ok(changed) = answered else { return AdminReply::Refused("the replica has ended".to_owned()) };
+            match changed {
+                Ok(()) => AdminReply::Done,
+                Err(error) => AdminReply::Refused(error.to_string()),
             }
         }
     }

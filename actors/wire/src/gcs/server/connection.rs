@@ -67,7 +67,8 @@ impl NewestConnections {
     /// Registers a connection. Returns its number, and whether it replaces another one.
     fn enter(&self, key: (usize, PeerKind)) -> (u64, bool) {
         let number = self.last.fetch_add(1, Ordering::Relaxed) + 1;
-        (number, self.numbers.lock().insert(key, number).is_some())
+        let replaces = self.numbers.lock().insert(key, number).is_some();
+        (number, replaces)
     }
 
     /// Whether there is no newer connection.
@@ -163,7 +164,8 @@ struct Reader {
 impl Reader {
     async fn next(&mut self) -> Result<Vec<Bytes>, Ended> {
         self.outgoing.at_most(PAUSE_BYTES).await;
-        self.incoming.frames_within(self.limits.idle_max).await?.ok_or(Ended::Closed)
+        let bodies = self.incoming.frames_within(self.limits.idle_max).await?;
+        bodies.ok_or(Ended::Closed)
     }
 
     async fn give<M>(&self, message: M) -> Result<(), Ended>
@@ -189,7 +191,8 @@ impl Reader {
                     // Answers a ping.
                     let _ = self.outgoing.push_bytes(&[]);
                 } else {
-                    frames.push(decoder.decode(&body)?);
+                    let frame = decoder.decode(&body)?;
+                    frames.push(frame);
                 }
             }
             if !self.newest.is_newest(self.me, self.number) {
@@ -203,7 +206,8 @@ impl Reader {
 
     async fn read_replica(mut self, from: ReplicaId) -> Result<(), Ended> {
         loop {
-            for body in self.next().await?.iter().filter(|body| !body.is_empty()) {
+            let bodies = self.next().await?;
+            for body in bodies.iter().filter(|body| !body.is_empty()) {
                 let message = PeerMessage::decode(body).map_err(FrameError::from)?;
                 self.give(FromPeer { from, message }).await?;
             }
@@ -215,7 +219,10 @@ impl Actor for ServerConnection {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        let Some(stream) = self.stream.take() else { return ctx.stop() };
+        let Some(stream) = self.stream.take() else {
+            ctx.stop();
+            return;
+        };
         let ConnectionSetup { shard, peer, to, limits, newest, .. } = &self.setup;
         let (number, replaces) = newest.enter((*shard, *peer));
         self.number = number;
@@ -227,7 +234,7 @@ impl Actor for ServerConnection {
         let reader = Reader { incoming, outgoing, to: to_shard, limits: *limits, newest, me: (*shard, *peer), number };
         let answers = ctx.address().recipient();
         let peer = *peer;
-        if let (PeerKind::Client(client), true) = (peer, replaces) {
+        if replaces && let PeerKind::Client(client) = peer {
             // The subscriptions belong to the previous connection.
             to.do_send(ClientGone(client));
         }
@@ -257,7 +264,8 @@ impl Actor for ServerConnection {
 
     fn stopped(&mut self, _: &mut Context<Self>) {
         let ConnectionSetup { shard, peer, to, newest, .. } = &self.setup;
-        if newest.leave((*shard, *peer), self.number) {
+        let was_newest = newest.leave((*shard, *peer), self.number);
+        if was_newest {
             match peer {
                 PeerKind::Client(client) => to.do_send(ClientGone(*client)),
                 PeerKind::Replica(replica) => to.do_send(PeerGone(*replica)),
@@ -276,15 +284,21 @@ impl Handler<Answers> for ServerConnection {
                 Err(unsent) => unsent,
             };
             let error = match unsent {
-                WriteError::Full => return self.cut_off("it does not read", ctx),
+                WriteError::Full => {
+                    self.cut_off("it does not read", ctx);
+                    return;
+                }
                 WriteError::TooLong { bytes } => RequestError::TooLarge { bytes, max: FRAME_BYTES_MAX },
                 WriteError::Unencodable => RequestError::Unreadable,
             };
             let AnswerFrame::Reply { request, .. } = frame else {
-                return self.cut_off("a change does not fit into a frame", ctx);
+                self.cut_off("a change does not fit into a frame", ctx);
+                return;
             };
-            if self.outgoing.push(&AnswerFrame::Reply { request, outcome: Err(error) }).is_err() {
-                return self.cut_off("it does not read", ctx);
+            let pushed = self.outgoing.push(&AnswerFrame::Reply { request, outcome: Err(error) });
+            if pushed.is_err() {
+                self.cut_off("it does not read", ctx);
+                return;
             }
         }
     }

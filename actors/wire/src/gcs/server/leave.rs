@@ -65,14 +65,16 @@ impl GcsServer {
         self.hand_over();
         let routes = self.common.routes.read().clone();
         let mut shards = self.common.shards();
-        let leaving = routes.into_iter().filter_map(|(shard, route)| {
-            let own = shards.remove(&shard)?;
+        let mut leaving = Vec::new();
+        for (shard, route) in routes {
+            let Some(own) = shards.remove(&shard) else { continue };
             let own_address = self.members(shard).remove(&route.replica);
             let mut others = self.common.replica_addresses.addresses(shard);
             others.retain(|address| Some(address) != own_address.as_ref());
-            Some(Leaving { shard, replica: route.replica, own, others })
-        });
-        let leaving: Vec<Leaving> = leaving.filter(|leaving| !leaving.others.is_empty()).collect();
+            if !others.is_empty() {
+                leaving.push(Leaving { shard, replica: route.replica, own, others });
+            }
+        }
         if leaving.is_empty() {
             return;
         }
@@ -81,9 +83,11 @@ impl GcsServer {
         let (done, all_done) = mpsc::sync_channel(1);
         // A thread of its own, because a request to an unreachable host can take longer than the limit.
         let thread = thread::Builder::new().name("actinic-gcs-leave".to_owned()).spawn(move || {
-            let _ = done.send(leaving.iter().all(|leaving| leaving.leave(&membership, until)));
+            let have_all_left = leaving.iter().all(|leaving| leaving.leave(&membership, until));
+            let _ = done.send(have_all_left);
         });
-        if thread.is_err() || all_done.recv_timeout(HAND_OVER_MAX) != Ok(true) {
+        let have_all_left = thread.is_ok() && all_done.recv_timeout(HAND_OVER_MAX) == Ok(true);
+        if !have_all_left {
             actinic_actors_base::log!(warn, "the control store ends before its group has removed this replica");
         }
     }

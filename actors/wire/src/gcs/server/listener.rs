@@ -121,7 +121,8 @@ async fn accept_all(socket: TcpListener, admission: Rc<Admission>) {
     loop {
         match socket.accept().await {
             Ok((stream, caller)) => {
-                if let Some(slowest) = pending_handshakes.admit(caller, admission.clone().answer(stream, caller)) {
+                let answering = admission.clone().answer(stream, caller);
+                if let Some(slowest) = pending_handshakes.admit(caller, answering) {
                     admission.note(slowest, "too many pending handshakes, and this one was the oldest");
                 }
             }
@@ -151,21 +152,33 @@ impl Admission {
     async fn answer(self: Rc<Self>, socket: TcpStream, address: SocketAddr) {
         let receiving = timeout(self.limits.handshake_max, handshake::receive(socket, &self.membership));
         let (mut caller, received) = match receiving.await {
-            Err(_) => return self.note(address, "its handshake was not complete in time"),
+            Err(_) => {
+                self.note(address, "its handshake was not complete in time");
+                return;
+            }
             Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                return self.note(address, &format!("TLS with it failed: {error}"));
+                self.note(address, &format!("TLS with it failed: {error}"));
+                return;
             }
             Ok(Err(error)) => {
-                return actinic_actors_base::log!(debug, %address, %error, "connection closed during the handshake")
+                actinic_actors_base::log!(debug, %address, %error, "connection closed during the handshake");
+                return;
             }
             Ok(Ok(received)) => received,
         };
         let refusal = match received {
-            FirstMessage::Foreign => return self.note(address, "it does not speak the control store's protocol"),
-            FirstMessage::Encrypted => return self.note(address, "it uses TLS, and this cluster is not encrypted"),
+            FirstMessage::Foreign => {
+                self.note(address, "it does not speak the control store's protocol");
+                return;
+            }
+            FirstMessage::Encrypted => {
+                self.note(address, "it uses TLS, and this cluster is not encrypted");
+                return;
+            }
             FirstMessage::TlsFailed(error) => {
                 self.note(address, &format!("TLS with it failed: {error}"));
-                return drop(caller.linger().await);
+                let _ = caller.linger().await;
+                return;
             }
             FirstMessage::Refuse(refusal) => refusal,
             FirstMessage::Hello(hello) => match self.destination(&hello, caller.is_previous) {
@@ -184,7 +197,8 @@ impl Admission {
             },
         };
         // A caller that names no cluster only asks for the id of this one. Members look for a replica also while it starts or moves.
-        if !matches!(refusal, Refusal::Cluster { asked: 0, .. } | Refusal::Shard(_)) {
+        let is_routine = matches!(refusal, Refusal::Cluster { asked: 0, .. } | Refusal::Shard(_));
+        if !is_routine {
             self.note(address, &refusal.to_string());
         }
         let _ = timeout(self.limits.handshake_max, caller.refuse(refusal)).await;
@@ -194,6 +208,11 @@ impl Admission {
         self.connection_sink.clone().ok_or(Refusal::NoNode)
     }
 
+    fn inbound(&self, connection: InboundConnection) -> Result<Destination, Refusal> {
+        let connection_sink = self.connection_sink()?;
+        Ok(Destination::Inbound(connection_sink, connection))
+    }
+
     fn destination(
         &self,
         hello: &Handshake,
@@ -201,7 +220,10 @@ impl Admission {
     ) -> Result<(Destination, OwnedSemaphorePermit), Refusal> {
         self.membership.admit(hello)?;
         let route = |shard: usize| self.routes.read().get(&shard).cloned().ok_or(Refusal::Shard(shard));
-        let proved = self.membership.previous.as_deref().filter(|_| is_previous).unwrap_or(&self.membership);
+        let proved = match self.membership.previous.as_deref() {
+            Some(previous) if is_previous => previous,
+            _ => &self.membership,
+        };
         let destination = match &hello.purpose {
             Purpose::Admin => Destination::Admin,
             // Workers and the replicas of a service have their own listeners.
@@ -210,16 +232,15 @@ impl Admission {
                 Some(identity) => Destination::Identity(identity.to_pem().to_owned()),
                 None => return Err(Refusal::NoIdentity),
             },
-            Purpose::Node(request) => {
-                Destination::Inbound(self.connection_sink()?, InboundConnection::Node(request.clone()))
+            Purpose::Node(request) => self.inbound(InboundConnection::Node(request.clone()))?,
+            Purpose::Objects(node) => self.inbound(InboundConnection::Objects(*node))?,
+            Purpose::Backup => self.inbound(InboundConnection::Backup)?,
+            Purpose::BackupShard(shard) => self.inbound(InboundConnection::BackupShard(*shard))?,
+            Purpose::Tool => self.inbound(InboundConnection::Tool)?,
+            Purpose::Client { shard, client } => {
+                let route = route(*shard)?;
+                Destination::Shard(*shard, PeerKind::Client(*client), route)
             }
-            Purpose::Objects(node) => Destination::Inbound(self.connection_sink()?, InboundConnection::Objects(*node)),
-            Purpose::Backup => Destination::Inbound(self.connection_sink()?, InboundConnection::Backup),
-            Purpose::BackupShard(shard) => {
-                Destination::Inbound(self.connection_sink()?, InboundConnection::BackupShard(*shard))
-            }
-            Purpose::Tool => Destination::Inbound(self.connection_sink()?, InboundConnection::Tool),
-            Purpose::Client { shard, client } => Destination::Shard(*shard, PeerKind::Client(*client), route(*shard)?),
             Purpose::Peer { shard, from, to, address } => {
                 let shard = *shard;
                 let from = *from;
@@ -257,11 +278,13 @@ impl Admission {
                 return Ok(());
             }
             Destination::Identity(pem) => {
-                stream.write_all(&handshake::short_frame(&pem)?).await?;
+                let frame = handshake::short_frame(&pem)?;
+                stream.write_all(&frame).await?;
                 return stream.shutdown().await;
             }
-            Destination::Inbound(connection_sink, inbound) => {
-                (connection_sink.0)(inbound, stream.leave()?);
+            Destination::Inbound(ConnectionSink(take), inbound) => {
+                let stream = stream.leave()?;
+                take(inbound, stream);
                 return Ok(());
             }
         };

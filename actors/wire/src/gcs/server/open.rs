@@ -38,7 +38,8 @@ impl GcsServer {
     #[must_use]
     pub fn replica(&self, index: usize) -> Option<ReplicaStatus> {
         let shard = self.shard(index)?;
-        self.run(move || async move { shard.send(GetStatus).await.ok().flatten() }).flatten()
+        let status = self.run(move || async move { shard.send(GetStatus).await.unwrap_or(None) });
+        status.flatten()
     }
 
     /// Changes the members of a group and waits until the group has committed the change. The leader must be in this process.
@@ -47,13 +48,11 @@ impl GcsServer {
     /// The reason why the change was not committed, or not yet.
     pub fn change_members(&self, index: usize, change: MembershipChange) -> Result<(), String> {
         let shard = self.shard(index).ok_or_else(|| format!("there is no replica of shard {index} here"))?;
-        let changed = self.run(move || async move { shard.send(ChangeMembers(change)).await });
-        match changed {
-            Some(Ok(Ok(()))) => Ok(()),
-            Some(Ok(Err(error))) => Err(error.to_string()),
-            Some(Err(_)) => Err("the replica has ended".to_owned()),
-            None => Err("the group has not committed the change yet".to_owned()),
-        }
+        let Some(answered) = self.run(move || async move { shard.send(ChangeMembers(change)).await }) else {
+            return Err("the group has not committed the change yet".to_owned());
+        };
+        let Ok(changed) = answered else { return Err("the replica has ended".to_owned()) };
+        changed.map_err(|error| error.to_string())
     }
 
     /// Sets the addresses that callers receive for a shard, after those of a replica in this process.

@@ -91,7 +91,7 @@ impl TcpLinks {
             purpose: Purpose::Peer { shard: self.shard, from: self.me, to, address: self.address.clone() },
             outgoing: outgoing.clone(),
             gone: self.gone.clone(),
-            seed: self.me.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ to.0 ^ (self.shard as u64) << 32,
+            seed: self.me.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ to.0 ^ ((self.shard as u64) << 32),
         };
         PeerLink { address: address.to_owned(), outgoing, task: spawn::local(caller.keep_connected()) }
     }
@@ -211,7 +211,9 @@ impl PeerConnector {
     /// A random time between half and all of the pause.
     fn jittered(&mut self, pause: Duration) -> Duration {
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        // The upper 24 bits give a uniform `f64` in [0, 1).
+        let chance = (self.seed >> 40) as f64 / (1_u64 << 24) as f64;
         let half = pause / 2;
-        half + half.mul_f64((self.seed >> 40) as f64 / (1_u64 << 24) as f64)
+        half + half.mul_f64(chance)
     }
 }

@@ -95,7 +95,9 @@ pub(super) fn serve(
         let address = config.listen;
         let listener =
             tokio::net::TcpListener::from_std(listener).map_err(|source| ServerError::Listen { address, source })?;
-        config.shards.into_iter().try_for_each(|spec| common.start(spec).map(drop))?;
+        for spec in config.shards {
+            common.start(spec)?;
+        }
         let routes = common.routes.clone();
         let replica_addresses = common.replica_addresses.clone();
         let newest = Arc::new(NewestConnections::default());
@@ -111,9 +113,10 @@ pub(super) fn serve(
         }
         Ok(system.clone())
     });
-    let runs = beginning.is_ok();
-    if started.send(beginning).is_ok()
-        && runs
+    let has_begun = beginning.is_ok();
+    let is_reported = started.send(beginning).is_ok();
+    if has_begun
+        && is_reported
         && let Err(error) = runner.run()
     {
         actinic_actors_base::log!(error, %error, "the thread of the control store server failed");

@@ -67,7 +67,7 @@ enum Kind {
 impl Disk {
     /// Opens a disk. The first report has the result.
     pub(super) fn open(store: ShardStore, bootstrap: Bootstrap, limits: ShardLimits, to: To) -> Self {
-        let opening = to.0;
+        let (opening, _) = to;
         let kind = match store {
             ShardStore::Memory => match DiskCore::open(MemoryStore::new(), &bootstrap, limits) {
                 Ok((disk, opened)) => Kind::Inline { disk: Box::new(disk), opened: Some(opened) },
@@ -92,8 +92,13 @@ impl Disk {
 
     pub(super) fn take_view(&self, request: TakeView) {
         match &self.kind {
-            Kind::Inline { disk, .. } => drop(request.0.send(disk.shard().store().view())),
-            Kind::Thread { jobs: Some(jobs), .. } => drop(jobs.send(DiskWork::View(request))),
+            Kind::Inline { disk, .. } => {
+                let TakeView(answer) = request;
+                let _ = answer.send(disk.shard().store().view());
+            }
+            Kind::Thread { jobs: Some(jobs), .. } => {
+                let _ = jobs.send(DiskWork::View(request));
+            }
             Kind::Thread { jobs: None, .. } | Kind::Failed(_) => {}
         }
     }
@@ -102,13 +107,16 @@ impl Disk {
     pub(super) fn work(&mut self) -> Option<DiskReport> {
         match &mut self.kind {
             Kind::Failed(failure) => {
-                let failure = Some(failure.take()?);
-                Some(DiskReport { failure, ..DiskReport::new(self.opening) })
+                let failure = failure.take()?;
+                Some(DiskReport { failure: Some(failure), ..DiskReport::new(self.opening) })
             }
             Kind::Thread { jobs, .. } => {
-                if !self.queue.is_empty() {
+                if !self.queue.is_empty()
+                    && let Some(jobs) = jobs
+                {
+                    let queued = std::mem::take(&mut self.queue);
                     // A thread that has ended has already reported why.
-                    let _ = jobs.as_ref()?.send(DiskWork::Jobs(std::mem::take(&mut self.queue)));
+                    let _ = jobs.send(DiskWork::Jobs(queued));
                 }
                 None
             }
@@ -118,7 +126,8 @@ impl Disk {
                 }
                 let mut report = DiskReport { opened: opened.take(), ..DiskReport::new(self.opening) };
                 let ran = disk.run(self.queue.drain(..), &mut report.done);
-                report.failure = ran.and_then(|()| disk.flush(&mut report.done)).err();
+                let flushed = ran.and_then(|()| disk.flush(&mut report.done));
+                report.failure = flushed.err();
                 Some(report)
             }
         }
@@ -130,7 +139,8 @@ impl Drop for Disk {
         if let Kind::Thread { jobs, thread } = &mut self.kind {
             drop(jobs.take());
             // The folder can be opened again once the thread has ended.
-            if thread.take().is_some_and(|thread| thread.join().is_err()) {
+            let Some(thread) = thread.take() else { return };
+            if thread.join().is_err() {
                 actinic_actors_base::log!(error, "the disk thread of a replica panicked");
             }
         }
@@ -183,7 +193,7 @@ fn work_until_closed<S: Store>(
         disk.flush(&mut done)?;
         notify(done, opening, to);
         for TakeView(answer) in views {
-            drop(answer.send(disk.shard().store().view()));
+            let _ = answer.send(disk.shard().store().view());
         }
     }
     Ok(())
