@@ -127,7 +127,10 @@ impl StreakWait {
     /// The future is ready.
     pub fn end(&mut self) {
         let was_polling = matches!(self, Self::Polling { .. });
-        let (Self::Polling { number, .. } | Self::Asleep { number }) = std::mem::take(self) else { return };
+        let number = match std::mem::take(self) {
+            Self::Polling { number, .. } | Self::Asleep { number } => number,
+            Self::New | Self::Apart => return,
+        };
         let _ = context::with_thread(|thread| {
             thread.await_streak.borrow_mut().on_answer(Instant::now(), number, was_polling);
         });

@@ -41,7 +41,8 @@ impl Turn for Callback {
 
     fn run(self: Arc<Self>, engine: &Arc<Engine>) {
         let body = self.body.lock().take();
-        if let Some(Err(panic)) = body.map(|body| panics::catch(|| body(engine))) {
+        let Some(body) = body else { return };
+        if let Err(panic) = panics::catch(|| body(engine)) {
             actinic_actors_base::log!(error, callback = self.name, at = %panic.location, message = %panic.message, "a callback panicked");
         }
     }

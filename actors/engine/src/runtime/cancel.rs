@@ -62,19 +62,19 @@ fn on_caller_ended(task: &Arc<dyn Task>, has_left: bool) {
 
 /// An attempt of a task starts, in any process. If it has a time limit, this ends it then.
 pub fn limit_time(engine: &Arc<Engine>, task: &Arc<dyn Task>) {
-    let Some(limit) = task.head().options.as_ref().and_then(|options| RunSettings::of(&options.labels).time_limit)
-    else {
-        return;
-    };
+    let Some(options) = &task.head().options else { return };
+    let Some(limit) = RunSettings::of(&options.labels).time_limit else { return };
     let attempt = task.head().attempts();
     let task = Arc::downgrade(task);
     engine.call_back_after(limit, "a time limit", move |_| {
-        let runs = |task: &Arc<dyn Task>| {
-            task.head().attempts() == attempt && task.head().has_begun() && task.head().state() != TaskState::Done
-        };
-        let Some(task) = task.upgrade().filter(runs) else { return };
+        let Some(task) = task.upgrade() else { return };
+        let head = task.head();
+        let attempt_runs = head.attempts() == attempt && head.has_begun() && head.state() != TaskState::Done;
+        if !attempt_runs {
+            return;
+        }
         let limit = usize::try_from(limit.as_millis()).unwrap_or(usize::MAX);
-        task.fail_results(KnownCause::time_limit(&format!("task `{}`", task.head().name()), limit).into());
+        task.fail_results(KnownCause::time_limit(&format!("task `{}`", head.name()), limit).into());
         cancel_as(&task, CancelMode::Force);
     });
 }
@@ -87,7 +87,7 @@ fn cancel_below(mut parents: Vec<Arc<dyn Task>>) {
         cancel_children(head.children_or_default(), head.id, runs, head.is_forced(), head.is_withdrawn(), &mut parents);
         // The parent is interrupted after its children are cancelled. Otherwise its wait would end first, and the awaited call would not be
         // cancelled.
-        if let Some(engine) = runs.then(|| context::engine_of(head)).flatten() {
+        if runs && let Some(engine) = context::engine_of(head) {
             wait::interrupt(&engine, || [head.id]);
         }
     }
@@ -115,15 +115,22 @@ fn cancel_children(
     cancelled: &mut Vec<Arc<dyn Task>>,
 ) {
     for child in children.of(parent) {
-        let mode = match child.head().kind() {
-            TaskKind::Function if is_forced => CancelMode::Force,
-            TaskKind::Function => CancelMode::Settle,
-            _ if !(may_wait && child.is_awaited()) => continue,
-            _ if child.outlasts_caller(has_left) => {
+        let mode = if child.head().kind() == TaskKind::Function {
+            if is_forced {
+                CancelMode::Force
+            } else {
+                CancelMode::Settle
+            }
+        } else {
+            let is_awaited = may_wait && child.is_awaited();
+            if !is_awaited {
+                continue;
+            }
+            if child.outlasts_caller(has_left) {
                 on_caller_ended(&child, has_left);
                 continue;
             }
-            _ => CancelMode::Interrupt,
+            CancelMode::Interrupt
         };
         if has_left {
             child.head().mark_withdrawn();
@@ -151,7 +158,8 @@ pub fn on_wait(objects: &[Arc<dyn Object>]) {
             && !head.is_cleanup()
             && context::runs_cancelled(|task| task == head.parent)
         {
-            on_caller_ended(&call, context::current_task().is_some_and(|task| task.head().is_withdrawn()));
+            let has_left = context::current_task().is_some_and(|task| task.head().is_withdrawn());
+            on_caller_ended(&call, has_left);
         }
     }
 }
@@ -160,23 +168,26 @@ fn cancel_one(task: &Arc<dyn Task>, mode: CancelMode) -> bool {
     let head = task.head();
     if mode == CancelMode::Force && !head.is_forced() {
         head.mark_forced();
-        let is_exposed = |engine: &Arc<Engine>| {
-            engine.config.cluster.is_none() && head.kind() == TaskKind::Function && head.has_begun()
-        };
-        context::engine_of(head)
-            .filter(is_exposed)
-            .inspect(|engine| lend_cpu_while_stuck(engine, Arc::downgrade(task), false));
+        if let Some(engine) = context::engine_of(head)
+            && engine.config.cluster.is_none()
+            && head.kind() == TaskKind::Function
+            && head.has_begun()
+        {
+            lend_cpu_while_stuck(&engine, Arc::downgrade(task), false);
+        }
     }
     if mode == CancelMode::Force || (mode == CancelMode::Settle && head.kind() == TaskKind::Function) {
         head.overrule();
     }
     let is_done = head.state() == TaskState::Done;
-    if !is_done && head.cancel_before_start() {
-        task.fail(head.cancelled_error());
-        leave_queue(head);
-    } else if !is_done && !head.is_kept_here() && head.is_overruled() {
-        // A worker answers only when its code has ended.
-        task.fail_results(head.cancelled_error());
+    if !is_done {
+        if head.cancel_before_start() {
+            task.fail(head.cancelled_error());
+            leave_queue(head);
+        } else if !head.is_kept_here() && head.is_overruled() {
+            // A worker answers only when its code has ended.
+            task.fail_results(head.cancelled_error());
+        }
     }
     // Whatever its state: it may have left children in another process.
     task.clone().nudge();
@@ -188,17 +199,22 @@ fn lend_cpu_while_stuck(engine: &Arc<Engine>, task: Weak<dyn Task>, has_lent_per
     engine.call_back_after(GRACE, "the CPU of a stuck task", move |engine| {
         let stuck =
             task.upgrade().filter(|task| matches!(task.head().state(), TaskState::Running | TaskState::Notified));
-        match stuck.map(|task| task.head().grant()) {
-            None if has_lent_permit => engine.run_queue.force_permit(),
-            None => {}
-            Some(Some(grant)) => engine.scheduler.blocked(grant.id),
-            Some(None) => {
-                if !has_lent_permit {
-                    engine.put_permit();
-                }
-                lend_cpu_while_stuck(engine, task, true);
+        let Some(stuck) = stuck else {
+            if has_lent_permit {
+                engine.run_queue.force_permit();
             }
+            return;
+        };
+        let grant = stuck.head().grant();
+        drop(stuck);
+        if let Some(grant) = grant {
+            engine.scheduler.blocked(grant.id);
+            return;
         }
+        if !has_lent_permit {
+            engine.put_permit();
+        }
+        lend_cpu_while_stuck(engine, task, true);
     });
 }
 

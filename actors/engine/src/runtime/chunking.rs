@@ -37,7 +37,9 @@ impl Ahead {
     /// Whether the map may submit another chunk. Each stall doubles the limit, since calls may wait for each other, or for nodes that only
     /// a larger demand starts.
     pub fn may_submit(self) -> bool {
-        self.running < (CHUNKS_PER_SLOT * self.slots).max(STALLED_MAX.min(2 * self.stalled))
+        let steady_limit = CHUNKS_PER_SLOT * self.slots;
+        let limit_after_stall = STALLED_MAX.min(2 * self.stalled);
+        self.running < steady_limit.max(limit_after_stall)
     }
 
     pub fn may_read(self) -> bool {
@@ -53,8 +55,9 @@ impl Ahead {
 
 /// Divides the retries of a call: those of a chunk with several inputs, and those of each input after that chunk has failed.
 pub fn retries(max_retries: u32) -> (u32, u32) {
-    let of_chunk = u32::from(max_retries >= 3);
-    (of_chunk, max_retries.saturating_sub(of_chunk + 1))
+    let of_chunk = if max_retries >= 3 { 1 } else { 0 };
+    let of_input = max_retries.saturating_sub(of_chunk + 1);
+    (of_chunk, of_input)
 }
 
 /// The intended duration of a chunk that first needs `setup` to read its shared argument.
@@ -71,7 +74,8 @@ pub fn duration_max(setup: Duration) -> Duration {
 pub fn next_len(len: usize, setup: Duration, took: Duration, bytes: usize) -> usize {
     let by_time = (len as u128 * duration(setup).as_nanos() / took.as_nanos().max(1)) as usize;
     let by_growth = if setup > DURATION { LEN_MAX } else { len * GROWTH_MAX };
-    by_time.min(len * BYTES_MAX / bytes.max(1)).min(by_growth).clamp(1, LEN_MAX)
+    let by_size = len * BYTES_MAX / bytes.max(1);
+    by_time.min(by_size).min(by_growth).clamp(1, LEN_MAX)
 }
 
 #[cfg(test)]

@@ -67,12 +67,20 @@ impl Frame {
     /// The actor of a method or constructor.
     fn actor(&self) -> Option<ActorId> {
         let head = self.task.as_ref()?.head();
-        (head.kind() != TaskKind::Function).then(|| head.actor())
+        if head.kind() == TaskKind::Function {
+            return None;
+        }
+        Some(head.actor())
     }
 
     /// See [`ThreadState::caller`].
     fn caller(&self) -> TaskId {
         self.actor().map_or(self.id, |actor| TaskId(actor.0))
+    }
+
+    #[inline]
+    fn is_cancelled(&self) -> bool {
+        self.task.as_ref().is_some_and(|task| task.head().is_cancelled())
     }
 
     /// A frame for a new run of `task`.
@@ -187,7 +195,11 @@ impl ThreadState {
         if parent == self.node.driver.id() {
             self.caller
         } else {
-            with_stack(|stack| stack.last().filter(|frame| frame.id == parent).map(Frame::caller)).unwrap_or(parent)
+            let of_frame = with_stack(|stack| match stack.last() {
+                Some(frame) if frame.id == parent => Some(frame.caller()),
+                _ => None,
+            });
+            of_frame.unwrap_or(parent)
         }
     }
 }
@@ -231,15 +243,16 @@ pub fn with_io<R>(engine: &Engine, f: impl FnOnce() -> R) -> R {
         return f();
     }
     let _io = engine.io.enter();
-    let _restore = Restore(IO.replace(engine.tag));
+    let former_tag = IO.replace(engine.tag);
+    let _restore = Restore(former_tag);
     f()
 }
 
 /// Whether this thread runs async code of the program, or of the engine's I/O runtime. A task that starts an executor of its own
 /// would panic there.
 pub fn is_in_executor(engine: &Engine) -> bool {
-    let is_in_tokio = || IO.get() != engine.tag && tokio::runtime::Handle::try_current().is_ok();
-    is_in_tokio() || futures::executor::enter().is_err()
+    let is_in_tokio = IO.get() != engine.tag && tokio::runtime::Handle::try_current().is_ok();
+    is_in_tokio || futures::executor::enter().is_err()
 }
 
 /// Whether an engine has started this thread.
@@ -314,12 +327,17 @@ pub fn enter(engine: &Arc<Engine>) -> Entered {
 #[must_use]
 #[inline]
 pub fn enter_if_other(engine: &Arc<Engine>) -> Option<Entered> {
-    with_thread(|thread| !Arc::ptr_eq(thread.engine(), engine)).unwrap_or(true).then(|| enter(engine))
+    let is_other = with_thread(|thread| !Arc::ptr_eq(thread.engine(), engine)).unwrap_or(true);
+    if is_other {
+        Some(enter(engine))
+    } else {
+        None
+    }
 }
 
 impl Drop for Entered {
     fn drop(&mut self) {
-        self.cpu.take();
+        drop(self.cpu.take());
         let entered = THREAD.try_with(|thread| thread.replace(self.former.take()));
         drop(entered);
     }
@@ -334,7 +352,7 @@ fn keep(state: Rc<ThreadState>) {
 /// The state of this thread, if it has one.
 #[inline(always)]
 pub(super) fn state() -> Option<Rc<ThreadState>> {
-    THREAD.try_with(|thread| thread.borrow().clone()).ok().flatten()
+    THREAD.try_with(|thread| thread.borrow().clone()).unwrap_or_default()
 }
 
 /// Runs `f` with the frames of this thread. A thread that is ending may have lost its thread-local state; then the result is the
@@ -389,31 +407,54 @@ pub fn with_thread<R>(f: impl FnOnce(&ThreadState) -> R) -> Result<R, TaskError>
 /// As [`with_thread`].
 #[inline(always)]
 pub fn running_state() -> Result<Rc<ThreadState>, TaskError> {
-    state().filter(|state| !state.node.is_down()).map_or_else(join_latest, Ok)
+    if let Some(state) = state()
+        && !state.node.is_down()
+    {
+        return Ok(state);
+    }
+    join_latest()
 }
 
 /// The engine of a task, or else that of this thread, if it runs. Unlike [`with_thread`], this joins the thread to none.
 #[must_use]
 pub fn engine_of(task: &TaskHead) -> Option<Arc<Engine>> {
     let tag = task.live().engine();
-    let own = state().map(|state| state.node.clone()).filter(|own| tag.is_none_or(|tag| own.tag == tag));
-    let other = || {
+    let engine = if let Some(state) = state()
+        && tag.is_none_or(|tag| state.node.tag == tag)
+    {
+        Some(state.node.clone())
+    } else {
         let all: Vec<_> = STARTED.read().iter().filter_map(|(engine, _)| engine.upgrade()).collect();
         all.into_iter().find(|engine| Some(engine.tag) == tag)
     };
-    own.or_else(other).filter(|engine| !engine.is_down())
+    engine.filter(|engine| !engine.is_down())
 }
 
 #[cold]
 fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
-    let home = state().filter(|_| depth() > 0).map(|state| state.node.id).or(HOME.get());
-    let mut running: Vec<_> =
-        STARTED.read().iter().rev().filter_map(|(engine, within)| Some((engine.upgrade()?, *within))).collect();
-    running.retain(|(engine, _)| !engine.is_down() && home.is_none_or(|home| engine.id == home));
+    let home = match state() {
+        Some(state) if depth() > 0 => Some(state.node.id),
+        _ => HOME.get(),
+    };
+    let mut running = Vec::new();
+    for (engine, within) in STARTED.read().iter().rev() {
+        if let Some(engine) = engine.upgrade() {
+            running.push((engine, *within));
+        }
+    }
+    running.retain(|(engine, _)| !engine.is_down());
+    if let Some(home) = home {
+        running.retain(|(engine, _)| engine.id == home);
+    }
     let origin = Origin::current();
     let of_task = running.iter().find(|(engine, _)| depth() == 0 && origin.is_task_of(engine.tag));
-    let related = of_task.or_else(|| running.iter().find(|(_, within)| within.is_some() && *within == executor()));
-    let related = related.or_else(|| running.iter().find(|(engine, _)| origin.is_program_of(engine.tag)));
+    let mut related = of_task;
+    if related.is_none() {
+        related = running.iter().find(|(_, within)| within.is_some() && *within == executor());
+    }
+    if related.is_none() {
+        related = running.iter().find(|(engine, _)| origin.is_program_of(engine.tag));
+    }
     if related.is_none() && running.len() > 1 {
         actinic_actors_base::report::warn_once(
             "a thread uses the latest of several runtimes; call `rt.enter()` on it to choose one",
@@ -547,7 +588,10 @@ pub fn frames() -> Vec<(TaskId, &'static str)> {
 
 /// The methods and constructors on this thread, with their actors.
 pub(super) fn calls() -> Vec<(TaskId, ActorId)> {
-    map_frames(|frame| Some((frame.id, frame.actor()?)))
+    map_frames(|frame| {
+        let actor = frame.actor()?;
+        Some((frame.id, actor))
+    })
 }
 
 /// The values that `of` gives for the frames of this thread. It must not run user code.
@@ -584,15 +628,12 @@ pub fn current_task() -> Option<Arc<dyn Task>> {
 #[must_use]
 #[inline]
 pub fn is_cancelled() -> bool {
-    with_stack(|stack| {
-        stack.last().and_then(|frame| frame.task.as_ref()).is_some_and(|task| task.head().is_cancelled())
-    })
+    with_stack(|stack| stack.last().is_some_and(Frame::is_cancelled))
 }
 
 /// Whether this thread runs a cancelled task for which `is_meant` holds.
 pub(super) fn runs_cancelled(is_meant: impl Fn(TaskId) -> bool) -> bool {
-    let is_cancelled = |frame: &Frame| frame.task.as_ref().is_some_and(|task| task.head().is_cancelled());
-    with_stack(|stack| stack.iter().any(|frame| is_cancelled(frame) && is_meant(frame.id)))
+    with_stack(|stack| stack.iter().any(|frame| frame.is_cancelled() && is_meant(frame.id)))
 }
 
 /// The id of the current task, or of the driver outside of tasks.
@@ -609,7 +650,11 @@ pub fn with_essential_calls<R>(callback: impl FnOnce() -> R) -> R {
             let _ = with_thread(|thread| thread.essential_parent.set(self.0));
         }
     }
-    let _restore = with_thread(|thread| Restore(thread.essential_parent.replace(Some(current_id(thread.engine())))));
+    let _restore = with_thread(|thread| {
+        let parent = current_id(thread.engine());
+        let former = thread.essential_parent.replace(Some(parent));
+        Restore(former)
+    });
     callback()
 }
 
@@ -617,7 +662,11 @@ pub fn with_essential_calls<R>(callback: impl FnOnce() -> R) -> R {
 #[must_use]
 pub fn current_gpus() -> Arc<[u32]> {
     let of_task = with_stack(|stack| stack.last().map(|frame| frame.gpus.clone()));
-    of_task.unwrap_or_else(|| GPUS.try_with(|gpus| gpus.borrow().clone()).unwrap_or_default()).unwrap_or_default()
+    let gpus = match of_task {
+        Some(gpus) => gpus,
+        None => GPUS.try_with(|gpus| gpus.borrow().clone()).unwrap_or_default(),
+    };
+    gpus.unwrap_or_default()
 }
 
 /// Runs code of an actor that is no task, such as a hook or an Actix handler, with the GPUs of that actor.
@@ -629,7 +678,13 @@ pub fn with_gpus<R>(gpus: Option<Arc<[u32]>>, f: impl FnOnce() -> R) -> R {
             GPUS.set(self.0.take());
         }
     }
-    let _restore = gpus.and_then(|gpus| GPUS.try_with(|own| Restore(own.replace(Some(gpus)))).ok());
+    let _restore = match gpus {
+        Some(gpus) => {
+            let former = GPUS.try_with(|own| own.replace(Some(gpus)));
+            former.ok().map(Restore)
+        }
+        None => None,
+    };
     f()
 }
 
@@ -638,10 +693,9 @@ pub fn with_gpus<R>(gpus: Option<Arc<[u32]>>, f: impl FnOnce() -> R) -> R {
 #[inline]
 pub fn next_child(engine: &Engine) -> (TaskId, TaskId) {
     let of_task = with_stack(|stack| {
-        stack.last_mut().map(|frame| {
-            frame.children += 1;
-            (frame.id, frame.seed.child(frame.children))
-        })
+        let frame = stack.last_mut()?;
+        frame.children += 1;
+        Some((frame.id, frame.seed.child(frame.children)))
     });
     of_task.unwrap_or_else(|| (engine.driver.id(), engine.driver.next_child()))
 }
@@ -689,7 +743,10 @@ pub fn next_call(thread: &ThreadState) -> NewCall {
         }
         Some(frame.children)
     });
-    call.id = number.map_or_else(|| driver.next_child(), |number| call.id.child(number));
+    call.id = match number {
+        Some(number) => call.id.child(number),
+        None => driver.next_child(),
+    };
     call
 }
 
@@ -713,10 +770,9 @@ pub fn add_child(child: &TaskHead) {
 #[must_use]
 pub fn next_put(engine: &Engine) -> (TaskId, ObjectId) {
     let of_task = with_stack(|stack| {
-        stack.last_mut().map(|frame| {
-            frame.puts += 1;
-            (frame.id, ObjectId::of_put(frame.seed, frame.puts))
-        })
+        let frame = stack.last_mut()?;
+        frame.puts += 1;
+        Some((frame.id, ObjectId::of_put(frame.seed, frame.puts)))
     });
     of_task.unwrap_or_else(|| (engine.driver.id(), engine.driver.next_put()))
 }
@@ -725,10 +781,9 @@ pub fn next_put(engine: &Engine) -> (TaskId, ObjectId) {
 #[must_use]
 pub fn next_group(engine: &Engine) -> PlacementGroupId {
     let of_task = with_stack(|stack| {
-        stack.last_mut().map(|frame| {
-            frame.groups += 1;
-            PlacementGroupId::of_task(frame.seed, frame.groups.into())
-        })
+        let frame = stack.last_mut()?;
+        frame.groups += 1;
+        Some(PlacementGroupId::of_task(frame.seed, frame.groups.into()))
     });
     of_task.unwrap_or_else(|| engine.driver.next_group())
 }

@@ -137,11 +137,17 @@ impl TaskStatistics {
 
     /// For each worker thread that has ended calls or tasks since the latest tally: their number.
     pub(super) fn tally_workers(&self) -> Vec<u64> {
-        let ended = |counters: &Arc<Counters>| {
-            let now = counters.cells[Count::TasksFinished as usize].load(Ordering::Relaxed);
-            Some(now - counters.tallied.get()?.swap(now, Ordering::Relaxed)).filter(|ended| *ended > 0)
-        };
-        self.counters.lock().threads.iter().filter_map(ended).collect()
+        let mut tallies = Vec::new();
+        for counters in &self.counters.lock().threads {
+            let total = counters.cells[Count::TasksFinished as usize].load(Ordering::Relaxed);
+            let Some(tallied) = counters.tallied.get() else { continue };
+            let former_total = tallied.swap(total, Ordering::Relaxed);
+            let ended = total - former_total;
+            if ended > 0 {
+                tallies.push(ended);
+            }
+        }
+        tallies
     }
 
     /// The sums by function.

@@ -49,9 +49,12 @@ impl Edge {
     /// task from another process does not fail here, since its owner may recover the argument.
     fn fail_early(&self, error: TaskError) {
         let head = self.task.head();
-        let waits =
-            self.missing.0.load(Ordering::Acquire) > 1 && head.kind() == TaskKind::Function && !head.is_kept_here();
-        if waits && head.end_unstarted() {
+        let lacks_others = self.missing.0.load(Ordering::Acquire) > 1;
+        let may_fail = lacks_others && head.kind() == TaskKind::Function && !head.is_kept_here();
+        if !may_fail {
+            return;
+        }
+        if head.end_unstarted() {
             self.task.fail(error);
         }
     }
@@ -88,7 +91,9 @@ pub fn arm(engine: &Arc<Engine>, task: &Arc<dyn Task>) -> bool {
             }
             let _ = edge.missing.one_ready();
         }
-        failure = failure.take().or_else(|| object.error());
+        if failure.is_none() {
+            failure = object.error();
+        }
     });
     if let Some(error) = failure {
         edge.fail_early(error);

@@ -33,47 +33,70 @@ use super::{
 pub(super) fn run(engine: &Engine, timeout: Duration) -> bool {
     let port = &engine.actors.port;
     let began = Instant::now();
-    let after = |ended| port.drain.lock().after(ended, timeout.saturating_sub(began.elapsed()));
     let mut ended = None;
-    while let Some((phase, time)) = after(ended) {
+    loop {
+        let next = port.drain.lock().after(ended, timeout.saturating_sub(began.elapsed()));
+        let Some((phase, time)) = next else { return true };
         let is_in_time = match phase {
             DrainPhase::Tasks | DrainPhase::LastTasks => let_all_end(engine, deadline_after(time)),
-            _ => port.services.get().is_none_or(|services| services.drain(phase, deadline_after(time))),
+            _ => match port.services.get() {
+                Some(services) => services.drain(phase, deadline_after(time)),
+                None => true,
+            },
         };
         if !is_in_time {
-            port.services.get().inspect(|services| services.on_drain_timeout());
+            if let Some(services) = port.services.get() {
+                services.on_drain_timeout();
+            }
             return false;
         }
         ended = Some(phase);
     }
-    true
 }
 
 /// Waits until all tasks have ended, also those of other processes of the job, but not after `until`. Returns whether they have.
 pub fn let_all_end(engine: &Engine, until: Option<Instant>) -> bool {
     let own: SortedSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
     let began = Instant::now();
-    let look = |lull: &mut Lull| {
-        let tasks = tasks_left(engine, &own);
-        let has_side_work = || engine.actors.port.has_side_work() && !callback::is_running();
-        let has_other_work =
-            tasks != TasksLeft::Some && own.is_empty() && (engine.actors.has_ending() || has_side_work());
-        // Also while this process is busy: its calls may wait until the workers have learned of the drain.
-        let cluster = engine.config.cluster.clone();
-        let submitted =
-            cluster.map_or_else(|| Some(engine.stats().tasks_submitted), |cluster| cluster.work_elsewhere());
-        lull.on_look(began.elapsed(), tasks, submitted.filter(|_| !has_other_work))
-    };
     let mut lull = Lull::default();
-    wait_until(until, || look(&mut lull) || (lull.has_begun() && look(&mut lull)))
+    wait_until(until, || {
+        if look(engine, &own, began, &mut lull) {
+            return true;
+        }
+        // The second look follows at once.
+        if lull.has_begun() {
+            look(engine, &own, began, &mut lull)
+        } else {
+            false
+        }
+    })
+}
+
+/// Looks for work besides the `own` tasks of this thread. Returns whether all has ended.
+fn look(engine: &Engine, own: &SortedSet<TaskId>, began: Instant, lull: &mut Lull) -> bool {
+    let tasks = tasks_left(engine, own);
+    let has_other_work = tasks != TasksLeft::Some && own.is_empty() && has_work_besides_tasks(engine);
+    // Also while this process is busy: its calls may wait until the workers have learned of the drain.
+    let submitted = match engine.config.cluster.clone() {
+        Some(cluster) => cluster.work_elsewhere(),
+        None => Some(engine.stats().tasks_submitted),
+    };
+    let submitted = if has_other_work { None } else { submitted };
+    lull.on_look(began.elapsed(), tasks, submitted)
+}
+
+fn has_work_besides_tasks(engine: &Engine) -> bool {
+    engine.actors.has_ending() || (engine.actors.port.has_side_work() && !callback::is_running())
 }
 
 fn tasks_left(engine: &Engine, own: &SortedSet<TaskId>) -> TasksLeft {
     let mut tasks = unfinished(engine);
     tasks.retain(|task| !own.contains(&task.head().id));
-    match tasks.iter().all(|task| lacks_resources(task.head())) {
-        true if tasks.is_empty() => TasksLeft::None,
-        true => TasksLeft::OnlyActorsWithoutResources,
-        false => TasksLeft::Some,
+    if tasks.is_empty() {
+        TasksLeft::None
+    } else if tasks.iter().all(|task| lacks_resources(task.head())) {
+        TasksLeft::OnlyActorsWithoutResources
+    } else {
+        TasksLeft::Some
     }
 }

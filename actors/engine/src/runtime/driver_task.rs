@@ -25,11 +25,14 @@ impl DriverTask {
         let id = match &config.cluster {
             Some(cluster) if !cluster.is_driver() => {
                 let me = cluster.me();
-                driver.child(me.node.0 as u64).child((me.node.0 >> 64) as u64).child(u64::from(me.worker.0))
+                let node_low = me.node.0 as u64;
+                let node_high = (me.node.0 >> 64) as u64;
+                driver.child(node_low).child(node_high).child(u64::from(me.worker.0))
             }
             _ => driver,
         };
-        let seed = id.attempt(number.unwrap_or_else(|| ENGINES.fetch_add(1, Ordering::Relaxed)));
+        let number = number.unwrap_or_else(|| ENGINES.fetch_add(1, Ordering::Relaxed));
+        let seed = id.attempt(number);
         Self { id, seed, children: AtomicU64::new(0), puts: AtomicU32::new(0), groups: AtomicU64::new(0) }
     }
 
@@ -40,15 +43,18 @@ impl DriverTask {
 
     #[inline]
     pub(super) fn next_child(&self) -> TaskId {
-        self.seed.child(self.children.fetch_add(1, Ordering::Relaxed) + 1)
+        let earlier = self.children.fetch_add(1, Ordering::Relaxed);
+        self.seed.child(earlier + 1)
     }
 
     #[inline]
     pub(super) fn next_put(&self) -> ObjectId {
-        ObjectId::of_put(self.seed, self.puts.fetch_add(1, Ordering::Relaxed) + 1)
+        let earlier = self.puts.fetch_add(1, Ordering::Relaxed);
+        ObjectId::of_put(self.seed, earlier + 1)
     }
 
     pub(super) fn next_group(&self) -> PlacementGroupId {
-        PlacementGroupId::of_task(self.seed, self.groups.fetch_add(1, Ordering::Relaxed) + 1)
+        let earlier = self.groups.fetch_add(1, Ordering::Relaxed);
+        PlacementGroupId::of_task(self.seed, earlier + 1)
     }
 }

@@ -166,13 +166,18 @@ static NEXT_TAG: AtomicU32 = AtomicU32::new(1);
 /// The tag of a new engine. A process that a task has started inherits the mark of an engine in another process. The threads of this
 /// process must not count as threads of tasks, so that tag is left out.
 fn new_tag() -> u32 {
-    let next = || NEXT_TAG.fetch_add(1, Ordering::Relaxed).wrapping_sub(1) % task_registry::ENGINE_MAX + 1;
-    let tag = next();
+    let tag = next_tag();
     if Origin::current().is_task_of(tag) {
-        next()
+        next_tag()
     } else {
         tag
     }
+}
+
+/// Tags count from 1 to `ENGINE_MAX`, and then begin again.
+fn next_tag() -> u32 {
+    let number = NEXT_TAG.fetch_add(1, Ordering::Relaxed);
+    number.wrapping_sub(1) % task_registry::ENGINE_MAX + 1
 }
 
 impl Engine {
@@ -219,10 +224,12 @@ impl Engine {
         self.register_weak(head, Arc::downgrade(&task), thread);
         if self.is_down() {
             // `shut_down` fails all tasks in the registry, but may have read it before this task was entered.
-            return task.fail(shutdown::not_run());
+            task.fail(shutdown::not_run());
+            return;
         }
         if thread.is_refused_by_drain(head.parent) {
-            return task.fail(services::refusal_of(head.function()));
+            task.fail(services::refusal_of(head.function()));
+            return;
         }
         // Most tasks of an embedded runtime need none of the checks below.
         if head.dependencies().is_none() && head.options.is_none() && self.config.cluster.is_none() {
@@ -307,18 +314,23 @@ impl Engine {
         }
         // The future of a started task cannot leave this process.
         let is_bound = task.head().is_kept_here() || task.head().is_inflight();
-        if let Some(cluster) = self.config.cluster.as_ref().filter(|_| !is_bound && task.can_leave()) {
-            return cluster.clone().submit(task);
+        if let Some(cluster) = &self.config.cluster
+            && !is_bound
+            && task.can_leave()
+        {
+            cluster.clone().submit(task);
+            return;
         }
-        match (&task.head().options, thread) {
+        let is_creation = matches!(task.head().kind(), TaskKind::Creation(_));
+        match &task.head().options {
             // An actor without demands and constraints waits for no resources. Its constructor runs in a turn.
-            (None, _) if matches!(task.head().kind(), TaskKind::Creation(_)) => task.execute(self),
+            None if is_creation => task.execute(self),
             // An actor keeps its CPU for its life.
-            (Some(options), _) if !options.is_plain() || matches!(task.head().kind(), TaskKind::Creation(_)) => {
-                self.scheduler.submit(task);
-            }
-            (_, Some(thread)) => self.run_queue.submit(Work::Task(task), &thread.lifo_slot),
-            (_, None) => self.run_queue.push(task),
+            Some(options) if !options.is_plain() || is_creation => self.scheduler.submit(task),
+            _ => match thread {
+                Some(thread) => self.run_queue.submit(Work::Task(task), &thread.lifo_slot),
+                None => self.run_queue.push(task),
+            },
         }
     }
 
@@ -334,12 +346,14 @@ impl Engine {
     /// Frees the resources of a failed attempt, and then runs `f`. Its `retry_exceptions` may wait for a task that needs them.
     pub fn after_attempt<R>(&self, head: &TaskHead, f: impl FnOnce() -> R) -> R {
         let has_predicate = head.options.as_ref().is_some_and(|options| options.retry_exceptions.is_some());
-        let Some(grant) = has_predicate.then(|| head.take_own_grant()).flatten() else { return f() };
+        let grant = if has_predicate { head.take_own_grant() } else { None };
+        let Some(grant) = grant else { return f() };
         self.scheduler.finished(grant.id);
         // A task that its waiter runs has the CPU of that waiter, which `f` must still be able to lend.
-        match context::cpu() == context::Cpu::Granted(grant.id) {
-            true => context::with_cpu(context::Cpu::None, f),
-            false => f(),
+        if context::cpu() == context::Cpu::Granted(grant.id) {
+            context::with_cpu(context::Cpu::None, f)
+        } else {
+            f()
         }
     }
 
@@ -403,7 +417,12 @@ impl Engine {
 
     /// A thread is about to block, so another one should run the queued work.
     pub fn note_blocked(&self) {
-        if self.run_queue.has_runnable() && self.run_queue.searching() == 0 && !self.run_queue.wake_one() {
+        let needs_thread = self.run_queue.has_runnable() && self.run_queue.searching() == 0;
+        if !needs_thread {
+            return;
+        }
+        let has_woken = self.run_queue.wake_one();
+        if !has_woken {
             self.threads.note_blocked();
             self.run_queue.wake_monitor();
         }

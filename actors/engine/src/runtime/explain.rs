@@ -18,7 +18,9 @@ pub fn explain(engine: &Arc<Engine>, object: &Arc<dyn Object>) -> String {
     if let Some(error) = object.error() {
         return format!("it is ready, with an error: {error}");
     }
-    if let Some(remote) = object.remote().filter(|remote| is_elsewhere(engine, remote)) {
+    if let Some(remote) = object.remote()
+        && is_elsewhere(engine, &remote)
+    {
         let bytes = remote.size_bytes();
         let place = remote.locator().stored.node.short();
         return format!(
@@ -75,9 +77,9 @@ pub(super) fn explain_task(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: us
             let Some(first) = missing.first() else {
                 return format!("`{name}` is about to be queued, or waits for the recovery of a lost argument");
             };
-            let why = match first.clone().producer().filter(|_| depth < CHAIN_MAX) {
-                Some(producer) => explain_task(engine, &producer, depth + 1),
-                None => without_task(first),
+            let why = match first.clone().producer() {
+                Some(producer) if depth < CHAIN_MAX => explain_task(engine, &producer, depth + 1),
+                _ => without_task(first),
             };
             let more = missing.len() - 1;
             let others = if more > 0 { format!(" and {more} more") } else { String::new() };
@@ -90,12 +92,15 @@ pub(super) fn explain_task(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: us
 fn queued(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
     let head = task.head();
     let name = head.name();
-    let here = match head.kind() {
+    let is_here = match head.kind() {
         TaskKind::Method(actor) => engine.actors.get(actor).is_some(),
         _ => head.is_kept_here(),
     };
     // The owner knows why a task for other processes has not started.
-    if let Some(why) = engine.config.cluster.as_ref().filter(|_| !here).and_then(|core| core.explain(&**task)) {
+    if !is_here
+        && let Some(cluster) = &engine.config.cluster
+        && let Some(why) = cluster.explain(&**task)
+    {
         return format!("`{name}` has its arguments; {why}");
     }
     match head.kind() {

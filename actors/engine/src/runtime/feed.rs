@@ -21,9 +21,15 @@ pub struct Feed<T> {
 /// Tells the map about an input, and by its drop about the end of the inputs.
 struct Bell(Box<dyn Fn() + Send>);
 
+impl Bell {
+    fn ring(&self) {
+        (self.0)();
+    }
+}
+
 impl Drop for Bell {
     fn drop(&mut self) {
-        (self.0)();
+        self.ring();
     }
 }
 
@@ -39,7 +45,7 @@ impl<T: Send + 'static> Feed<T> {
                 if sender.send(input).is_err() {
                     break;
                 }
-                (bell.0)();
+                bell.ring();
             }
         };
         Self { inputs: receiver, first: RefCell::default(), thread: Some(thread::spawn(read)) }
@@ -57,7 +63,10 @@ impl<T> Iterator for Feed<T> {
     fn next(&mut self) -> Option<T> {
         let input = self.first.take().or_else(|| self.inputs.recv().ok());
         // Otherwise a panic of the inputs would look like their end.
-        if let Some(Err(payload)) = self.thread.take_if(|_| input.is_none()).map(JoinHandle::join) {
+        if input.is_none()
+            && let Some(thread) = self.thread.take()
+            && let Err(payload) = thread.join()
+        {
             panic::resume_unwind(payload);
         }
         input
@@ -65,7 +74,10 @@ impl<T> Iterator for Feed<T> {
 
     fn size_hint(&self) -> (usize, Option<usize>) {
         let mut first = self.first.borrow_mut();
-        match first.take().map_or_else(|| self.inputs.try_recv(), Ok) {
+        if first.is_some() {
+            return (1, None);
+        }
+        match self.inputs.try_recv() {
             Ok(input) => {
                 *first = Some(input);
                 (1, None)

@@ -28,28 +28,46 @@ fn without_cpus(mut resources: ResourceSet) -> ResourceSet {
 
 /// The holders on this thread.
 pub(super) fn here() -> Vec<Holder> {
-    let holder = |frame: &Frame| {
-        let task = frame.task.as_ref()?;
-        let (owner, demand) = match task.head().kind() {
-            TaskKind::Function => (frame.id, task.head().options.as_ref().and_then(|options| options.demand.clone())),
-            _ => (TaskId(task.head().actor().0), task.local_actor().map(|actor| actor.options().demand.clone())),
-        };
-        let resources = without_cpus(demand?);
-        (!resources.is_empty()).then_some(Holder { task: frame.id, owner, resources })
+    context::map_frames(holder_of)
+}
+
+fn holder_of(frame: &Frame) -> Option<Holder> {
+    let task = frame.task.as_ref()?;
+    let head = task.head();
+    let (owner, demand) = if head.kind() == TaskKind::Function {
+        let options = head.options.as_ref()?;
+        let demand = options.demand.clone()?;
+        (frame.id, demand)
+    } else {
+        let actor = task.local_actor()?;
+        (TaskId(head.actor().0), actor.options().demand.clone())
     };
-    context::map_frames(holder)
+    let resources = without_cpus(demand);
+    if resources.is_empty() {
+        return None;
+    }
+    Some(Holder { task: frame.id, owner, resources })
 }
 
 /// What an unstarted task needs besides CPUs. Nothing if its placement group has reserved that.
 fn needs_of(task: &dyn Task) -> ResourceSet {
-    let options = task.head().options.as_ref().filter(|_| task.head().kind() == TaskKind::Function);
-    let options = options.filter(|options| !matches!(options.strategy, SchedulingStrategy::PlacementGroup { .. }));
-    options.map(|options| without_cpus(options.resources())).unwrap_or_default()
+    let head = task.head();
+    if let Some(options) = &head.options
+        && head.kind() == TaskKind::Function
+        && !matches!(options.strategy, SchedulingStrategy::PlacementGroup { .. })
+    {
+        without_cpus(options.resources())
+    } else {
+        ResourceSet::default()
+    }
 }
 
 /// The waiting holders of which one must end before this task can start, and the resource.
 pub(super) fn blocking(engine: &Engine, task: &dyn Task) -> Option<(Vec<TaskId>, String)> {
-    let needs = Some(needs_of(task)).filter(|needs| !needs.is_empty())?;
+    let needs = needs_of(task);
+    if needs.is_empty() {
+        return None;
+    }
     let holders: SortedMap<TaskId, Holder> = {
         let graph = engine.waits.lock();
         graph.all().flat_map(|(_, wait)| &wait.holders).map(|holder| (holder.owner, holder.clone())).collect()

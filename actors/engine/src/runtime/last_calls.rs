@@ -32,7 +32,10 @@ pub fn on_return(engine: &Arc<Engine>) {
     }
     let until = Instant::now() + LAST_CALLS_WAIT;
     let calls = lasting_calls(engine);
-    let of_workers = engine.config.cluster.as_ref().map(|cluster| cluster.left_in_workers()).unwrap_or_default();
+    let of_workers = match &engine.config.cluster {
+        Some(cluster) => cluster.left_in_workers(),
+        None => Vec::new(),
+    };
     let mut left = deliver(engine, calls, until);
     for worker in of_workers {
         left.lasting.add(worker.lasting);
@@ -74,17 +77,21 @@ fn is_open(task: &dyn Task) -> bool {
 /// The open calls of this process to actors and entities that outlive the job.
 fn lasting_calls(engine: &Engine) -> Vec<Arc<dyn Task>> {
     let cluster = engine.config.cluster.as_ref();
-    let mut known: SortedMap<ActorId, bool> = SortedMap::new();
-    let mut outlives_job = |actor: ActorId| {
-        *known.entry(actor).or_insert_with(|| cluster.is_some_and(|cluster| cluster.outlives_job(actor)))
-    };
+    let mut outlives_job: SortedMap<ActorId, bool> = SortedMap::new();
     let mut calls = task_registry::snapshot(engine.tag);
     calls.retain(|call| {
         let TaskKind::Method(actor) = call.head().kind() else { return false };
-        let is_detached = || call.local_actor().is_some_and(|local| local.options().lifetime == Lifetime::Detached);
         // A long poll and a stream exist for their reader, and may never end.
         let is_wanted = is_open(&**call) && !call.has_reply() && call.stream().is_none();
-        is_wanted && (is_detached() || call.is_durable_call() || outlives_job(actor))
+        if !is_wanted {
+            return false;
+        }
+        let is_detached = call.local_actor().is_some_and(|local| local.options().lifetime == Lifetime::Detached);
+        if is_detached || call.is_durable_call() {
+            return true;
+        }
+        let Some(cluster) = cluster else { return false };
+        *outlives_job.entry(actor).or_insert_with(|| cluster.outlives_job(actor))
     });
     calls
 }

@@ -27,12 +27,16 @@ const LIMIT_OF_ASYNC_CLASSES: usize = 1_000;
 /// interrupt code that may not survive that, since any client of a service can leave.
 #[must_use]
 pub fn must_end() -> bool {
-    context::current_task().is_some_and(|task| {
-        let head = task.head();
-        let has_left = head.is_withdrawn() || (task.stream().is_some() && !head.is_cancelled());
-        let has_actor_ended = || task.local_actor().is_some_and(|actor| actor.is_taken_down());
-        wait::is_interrupted(&*task) && (!has_left || head.is_forced() || has_actor_ended())
-    })
+    let Some(task) = context::current_task() else { return false };
+    let head = task.head();
+    let has_left = head.is_withdrawn() || (task.stream().is_some() && !head.is_cancelled());
+    if !wait::is_interrupted(&*task) {
+        return false;
+    }
+    if !has_left || head.is_forced() {
+        return true;
+    }
+    task.local_actor().is_some_and(|actor| actor.is_taken_down())
 }
 
 /// The CPUs of this worker's lease, rounded up. A task of another process arrives without its demand.
@@ -52,18 +56,34 @@ pub fn num_cpus() -> Option<u32> {
         return Some(own.max(LEASED_CPUS.load(Ordering::Relaxed)));
     }
     let actor = task.local_actor()?;
-    let leased =
-        context::engine_of(task.head()).and_then(|engine| engine.config.cluster.as_ref()?.cpus_of_hosted(actor.id()));
-    Some(leased.unwrap_or_else(|| actor.options().demand.of(CPU)).units().ceil() as u32).filter(|cpus| *cpus > 0)
+    let leased = if let Some(engine) = context::engine_of(task.head())
+        && let Some(cluster) = &engine.config.cluster
+    {
+        cluster.cpus_of_hosted(actor.id())
+    } else {
+        None
+    };
+    let cpus = leased.unwrap_or_else(|| actor.options().demand.of(CPU));
+    let whole_cpus = cpus.units().ceil() as u32;
+    if whole_cpus == 0 {
+        None
+    } else {
+        Some(whole_cpus)
+    }
 }
 
 /// The value of `CUDA_VISIBLE_DEVICES` for a process that the current task or actor starts. `None` if it has no real GPU.
 #[must_use]
 pub fn visible_gpus() -> Option<String> {
-    let ids = Some(context::current_gpus()).filter(|ids| !ids.is_empty())?;
-    match context::with_thread(|thread| thread.engine().config.cluster.is_some()).ok()? {
-        true => std::env::var(gpus::VISIBLE_DEVICES).ok(),
-        false => gpus::visible(&ids, &gpus::DEVICES),
+    let ids = context::current_gpus();
+    if ids.is_empty() {
+        return None;
+    }
+    let is_in_cluster = context::with_thread(|thread| thread.engine().config.cluster.is_some()).ok()?;
+    if is_in_cluster {
+        std::env::var(gpus::VISIBLE_DEVICES).ok()
+    } else {
+        gpus::visible(&ids, &gpus::DEVICES)
     }
 }
 
@@ -106,7 +126,9 @@ impl ActorLife {
 
     /// Ends this life like a panic, from any thread. It has no effect on a later life, or before the constructor has returned.
     pub fn crash(&self, reason: &str) {
-        if let Some(actor) = self.actor.upgrade().filter(|actor| life_number(actor) == self.number) {
+        if let Some(actor) = self.actor.upgrade()
+            && life_number(&actor) == self.number
+        {
             actor.crash(reason.to_owned());
         }
     }
@@ -134,7 +156,10 @@ impl Call {
     pub fn waits_for_resources(&self) -> bool {
         let Some(engine) = context::engine_of(self.0.head()) else { return false };
         let creation = self.0.local_actor().map(AnyActor::creation);
-        let waiting = creation.as_ref().filter(|_| !self.0.head().has_begun()).unwrap_or(&self.0);
+        let waiting = match &creation {
+            Some(creation) if !self.0.head().has_begun() => creation,
+            _ => &self.0,
+        };
         long_waits::lacking(&engine, &**waiting).is_some_and(|demand| !demand.is_empty())
     }
 
@@ -158,14 +183,21 @@ impl Call {
             Some(actor) => {
                 let is_async = head.is_inflight();
                 let limit = actor.options().concurrency_limits(is_async).into_iter().fold(0, usize::saturating_add);
-                (actor.runs_alone_in(&[(head.id, "")]).is_some(), is_async, limit)
+                let is_alone = actor.runs_alone_in(&[(head.id, "")]).is_some();
+                (is_alone, is_async, limit)
             }
             None => {
-                let limit = context::engine_of(head)?.config.cluster.as_ref()?.max_concurrency(self.actor()?)?;
+                let engine = context::engine_of(head)?;
+                let cluster = engine.config.cluster.as_ref()?;
+                let actor = self.actor()?;
+                let limit = cluster.max_concurrency(actor)?;
                 (call.is_exclusive(), call.is_async(), limit)
             }
         };
+        if head.state() == TaskState::Done {
+            return None;
+        }
         let is_serial = is_alone || (!is_async && limit >= LIMIT_OF_ASYNC_CLASSES);
-        (head.state() != TaskState::Done).then_some(if is_serial { 1 } else { limit })
+        Some(if is_serial { 1 } else { limit })
     }
 }

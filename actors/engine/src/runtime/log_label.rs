@@ -89,7 +89,11 @@ pub fn take_up(socket: &Path, worker: WorkerId) -> io::Result<()> {
 
 #[inline]
 fn current_label() -> Option<&'static Mutex<CurrentLabel>> {
-    HAS_PAGE.load(Ordering::Relaxed).then(|| CURRENT_LABEL.get()).flatten()
+    if HAS_PAGE.load(Ordering::Relaxed) {
+        CURRENT_LABEL.get()
+    } else {
+        None
+    }
 }
 
 /// A task starts or continues on this thread.
@@ -135,7 +139,8 @@ fn pop_label(current_label: &Mutex<CurrentLabel>) {
 
 /// Shows the current name in `ps` and `top`. The kernel keeps 15 bytes (proc(5), `/proc/PID/comm`).
 pub(crate) fn name_process() {
-    let Some(mut label) = current_label().map(Mutex::lock) else { return };
+    let Some(label) = current_label() else { return };
+    let mut label = label.lock();
     let name = match label.running.last() {
         Some((_, source)) => label.name_of(*source),
         None => label.actors.values().next().map_or("idle", String::as_str),
@@ -151,7 +156,10 @@ pub(crate) fn name_process() {
 pub fn hosts(actor: ActorId, class: &str, name: Option<&str>) {
     let Some(current_label) = current_label() else { return };
     let class = short(class);
-    let shown = name.map_or_else(|| class.to_owned(), |name| format!("{class}:{name}"));
+    let shown = match name {
+        Some(name) => format!("{class}:{name}"),
+        None => class.to_owned(),
+    };
     current_label.lock().actors.insert(actor, shown);
 }
 
@@ -168,7 +176,10 @@ impl CurrentLabel {
             LabelSource::Function(name) => short(name),
             LabelSource::Actor(actor, method) => match self.actors.get(&actor) {
                 Some(name) => name,
-                None => short(method.rsplit_once("::").map_or(method, |(class, _)| class)),
+                None => {
+                    let class = method.rsplit_once("::").map_or(method, |(class, _)| class);
+                    short(class)
+                }
             },
         }
     }
@@ -201,17 +212,21 @@ impl CurrentLabel {
 
 /// Waits until the node has read all output of this process, up to the maximum time.
 fn until_all_is_read() {
-    let unread = |pipe: &dyn AsFd| rustix::io::ioctl_fionread(pipe.as_fd()).is_ok_and(|bytes| bytes > 0);
-    let stdout = io::stdout();
-    let stderr = io::stderr();
-    let is_unread = || unread(&stdout) || unread(&stderr);
-    if !is_unread() {
+    if !has_unread_output() {
         return;
     }
     let until = Instant::now() + DRAIN_MAX;
-    while is_unread() && Instant::now() < until {
+    while has_unread_output() && Instant::now() < until {
         std::thread::sleep(DRAIN_LOOK);
     }
+}
+
+fn has_unread_output() -> bool {
+    has_unread_bytes(&io::stdout()) || has_unread_bytes(&io::stderr())
+}
+
+fn has_unread_bytes(pipe: &dyn AsFd) -> bool {
+    rustix::io::ioctl_fionread(pipe.as_fd()).is_ok_and(|bytes| bytes > 0)
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use super::{
     engine::Engine,
     explain::explain_task,
     shutdown::lacks_resources,
-    task::{Object, Task, TaskHead, TaskKind, TaskState},
+    task::{Task, TaskHead, TaskKind, TaskState},
     task_registry,
 };
 
@@ -54,22 +54,38 @@ fn look_after(engine: &Arc<Engine>, pause: Duration, before: Waits) {
             stopped: stopped(engine, &before),
             watchers: watchers(engine, &before),
         };
-        look_after(engine, (began.elapsed() * PAUSE_FACTOR).clamp(LOOK_EVERY, 6 * LOOK_EVERY), now);
+        let next_pause = (began.elapsed() * PAUSE_FACTOR).clamp(LOOK_EVERY, 6 * LOOK_EVERY);
+        look_after(engine, next_pause, now);
     });
 }
 
 fn demand_of(head: &TaskHead) -> ResourceSet {
-    head.options.as_ref().map_or_else(|| ResourceSet::new().with(CPU, 1.0), |options| options.resources())
+    match &head.options {
+        Some(options) => options.resources(),
+        None => ResourceSet::new().with(CPU, 1.0),
+    }
 }
 
 /// The resources that a queued task waits for. For a call or a constructor, those of its actor.
 pub(super) fn lacking(engine: &Engine, task: &dyn Task) -> Option<ResourceSet> {
     let head = task.head();
+    if head.state() != TaskState::Queued || head.is_inflight() {
+        return None;
+    }
     match head.kind() {
-        _ if head.state() != TaskState::Queued || head.is_inflight() => None,
-        TaskKind::Function => head.grant().is_none().then(|| demand_of(head)),
+        TaskKind::Function if head.grant().is_some() => None,
+        TaskKind::Function => Some(demand_of(head)),
         TaskKind::Creation(actor) => {
-            (lacks_resources(head) && engine.actors.get(actor)?.load().0 > 0).then(|| demand_of(head))
+            if !lacks_resources(head) {
+                return None;
+            }
+            let actor = engine.actors.get(actor)?;
+            let (waiting_calls, _) = actor.load();
+            if waiting_calls > 0 {
+                Some(demand_of(head))
+            } else {
+                None
+            }
         }
         TaskKind::Method(actor) => engine.config.cluster.as_ref()?.unmet_demand(actor),
     }
@@ -79,7 +95,14 @@ pub(super) fn lacking(engine: &Engine, task: &dyn Task) -> Option<ResourceSet> {
 fn in_use(engine: &Engine, task: &dyn Task) -> Option<ResourceSet> {
     let head = task.head();
     let runs = head.kind() == TaskKind::Function && head.has_begun() && !task.is_paused();
-    let mut used = (runs && engine.waits.lock().of(head.id).next().is_none()).then(|| demand_of(head))?;
+    if !runs {
+        return None;
+    }
+    let is_waiting = engine.waits.lock().of(head.id).next().is_some();
+    if is_waiting {
+        return None;
+    }
+    let mut used = demand_of(head);
     if head.state() == TaskState::Suspended {
         used.set(CPU, Quantity::default());
     }
@@ -93,20 +116,21 @@ fn starved(engine: &Arc<Engine>, before: &Waits) -> SortedMap<&'static str, Task
     for resources in tasks.iter().filter_map(|task| in_use(engine, &**task)) {
         used.add(&resources);
     }
-    let is_starved = |task: &&Arc<dyn Task>| {
-        lacking(engine, &***task)
-            .is_some_and(|demand| !demand.is_empty() && demand.iter().all(|(name, _)| used.of(name).is_zero()))
-    };
     let mut starved = SortedMap::new();
-    for task in tasks.iter().filter(is_starved) {
+    for task in &tasks {
+        let Some(demand) = lacking(engine, &**task) else { continue };
+        let is_starved = !demand.is_empty() && demand.iter().all(|(name, _)| used.of(name).is_zero());
+        if !is_starved {
+            continue;
+        }
         let id = task.head().id;
         let function = *task.head().function();
         let least = starved.entry(function).or_insert(id);
         *least = id.min(*least);
         // The libraries show what their own tasks and actors wait for. A chunk of a map has the name of its function.
-        if before.starved.get(function) == Some(&id)
-            && !(report::is_built_in(function) && report::is_built_in(task.head().name()))
-        {
+        let is_of_library = report::is_built_in(function) && report::is_built_in(task.head().name());
+        let was_starved = before.starved.get(function) == Some(&id);
+        if was_starved && !is_of_library {
             let why = explain_task(engine, task, 0);
             report::warn_once_for(&format!("the resources of {function}"), || {
                 format!(
@@ -123,7 +147,8 @@ fn stopped(engine: &Engine, before: &Waits) -> SortedMap<ActorId, (usize, Vec<Ta
     let new = std::mem::take(&mut *engine.actors.stopped.lock());
     let mut stopped = SortedMap::new();
     for actor in before.stopped.keys().chain(&new).filter_map(|id| engine.actors.get(*id)) {
-        let calls = (actor.load().0, actor.running_calls());
+        let (waiting_calls, _) = actor.load();
+        let calls = (waiting_calls, actor.running_calls());
         if before.stopped.get(&actor.id()) != Some(&calls) {
             stopped.insert(actor.id(), calls);
             continue;
@@ -138,13 +163,20 @@ fn stopped(engine: &Engine, before: &Waits) -> SortedMap<ActorId, (usize, Vec<Ta
 }
 
 fn watchers(engine: &Engine, before: &Waits) -> SortedSet<TaskId> {
-    let watches = engine.actors.port.services.get().map(|services| services.unheld_watches()).unwrap_or_default();
-    let Some(cluster) = engine.config.cluster.as_ref().filter(|_| !watches.is_empty()) else { return SortedSet::new() };
-    let is_watch = |object: &Arc<dyn Object>| watches.contains(&object.id());
-    let waiting: SortedSet<TaskId> =
-        engine.waits.lock().all().filter(|(_, wait)| wait.objects.iter().any(is_watch)).map(|(task, _)| task).collect();
-    for task in waiting.iter().filter(|task| before.watchers.contains(task)).filter_map(|task| cluster.received(*task))
-    {
+    let Some(services) = engine.actors.port.services.get() else { return SortedSet::new() };
+    let watches = services.unheld_watches();
+    let Some(cluster) = &engine.config.cluster else { return SortedSet::new() };
+    if watches.is_empty() {
+        return SortedSet::new();
+    }
+    let mut waiting = SortedSet::new();
+    for (task, wait) in engine.waits.lock().all() {
+        if wait.objects.iter().any(|object| watches.contains(&object.id())) {
+            waiting.insert(task);
+        }
+    }
+    for id in waiting.iter().filter(|id| before.watchers.contains(id)) {
+        let Some(task) = cluster.received(*id) else { continue };
         let function = *task.head().function();
         let name = task.head().name();
         if !report::is_built_in(function) {

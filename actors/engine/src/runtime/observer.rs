@@ -77,12 +77,16 @@ impl Budget {
 
     #[inline]
     fn take(&self) -> bool {
-        !self.is_empty() && self.left.fetch_sub(1, Relaxed) > 0
+        if self.is_empty() {
+            return false;
+        }
+        let left_before = self.left.fetch_sub(1, Relaxed);
+        left_before > 0
     }
 
     fn refill(&self) {
-        let refilled = |left: i64| Some((left + (self.max / REFILLS).max(1)).min(self.max));
-        let _ = self.left.try_update(Relaxed, Relaxed, refilled);
+        let portion = (self.max / REFILLS).max(1);
+        let _ = self.left.try_update(Relaxed, Relaxed, |left| Some((left + portion).min(self.max)));
     }
 
     fn is_full(&self) -> bool {
@@ -132,7 +136,6 @@ pub enum Ending<'a> {
 impl Observer {
     pub(super) fn new(engine: Weak<Engine>, config: &EngineConfig) -> Self {
         let events_max = config.task_events;
-        let (functions, metrics, archive) = Default::default();
         let starts = Budget::new(events_max.min(1 << 30) as i64);
         Self {
             engine,
@@ -144,7 +147,12 @@ impl Observer {
             has_timer: AtomicBool::new(false),
             events: Mutex::default(),
             shared_counters: Mutex::default(),
-            flushed: Mutex::new(Flushed { functions, metrics, history: History::new(events_max), archive }),
+            flushed: Mutex::new(Flushed {
+                functions: FunctionCounts::new(),
+                metrics: SortedMap::new(),
+                history: History::new(events_max),
+                archive: None,
+            }),
             on_job_end: OnceLock::new(),
             objects: Mutex::default(),
         }
@@ -153,20 +161,27 @@ impl Observer {
     /// An attempt starts on this thread.
     #[inline]
     pub fn on_start(&self, head: &TaskHead) {
-        match self.starts.is_empty() {
-            true => head.set_run_mark(RunMark::Untimed),
-            false => self.start_with_event(head),
+        if self.starts.is_empty() {
+            head.set_run_mark(RunMark::Untimed);
+        } else {
+            self.start_with_event(head);
         }
     }
 
     fn start_with_event(&self, head: &TaskHead) {
         let is_excluded = head.run_mark() == RunMark::Untimed && matches!(head.kind(), TaskKind::Method(_));
-        head.set_run_mark(if !is_excluded && self.starts.take() { self.stamp() } else { RunMark::Untimed });
+        let has_event = if is_excluded { false } else { self.starts.take() };
+        let mark = if has_event { self.stamp() } else { RunMark::Untimed };
+        head.set_run_mark(mark);
     }
 
     /// A call is about to run inline. If such calls have used their share of the events, it gets none.
     pub(super) fn on_inline(&self, head: &TaskHead) {
-        if context::current_task().is_none() && !self.inline_starts.take() {
+        if context::current_task().is_some() {
+            return;
+        }
+        let has_event = self.inline_starts.take();
+        if !has_event {
             head.set_run_mark(RunMark::Untimed);
         }
     }
@@ -200,9 +215,10 @@ impl Observer {
 
     /// Counts a successful call without an event, and its empty result. Returns `false` if this thread belongs to another engine.
     pub(super) fn count_unread(&self, head: &TaskHead) -> bool {
-        let Some(thread) = context::state().filter(|thread| std::ptr::eq(self, &thread.engine().observer)) else {
+        let Some(thread) = context::state() else { return false };
+        if !std::ptr::eq(self, &thread.engine().observer) {
             return false;
-        };
+        }
         thread.counters.add(Count::TasksFinished, 1);
         thread.counters.add(Count::Objects, 1);
         let tallies = thread.counters.functions.of(head.function());
@@ -232,25 +248,34 @@ impl Observer {
         let actor = actor.to_owned();
         let method = method.to_owned();
         let reason = "it has crashed or was lost; the call runs again".to_owned();
-        self.on_end_elsewhere(head, Ending::Retried(&TaskErrorKind::ActorUnavailable { actor, method, reason }.into()));
+        let error = TaskErrorKind::ActorUnavailable { actor, method, reason }.into();
+        self.on_end_elsewhere(head, Ending::Retried(&error));
     }
 
     /// The constructor of an actor has run. Each life counts.
     pub(super) fn on_constructed(&self, head: &TaskHead, node: &str, failure: Option<&str>) {
-        let error = failure.map(|message| TaskErrorKind::Failed {
+        let Some(message) = failure else {
+            self.on_end_elsewhere(head, Ending::Finished);
+            return;
+        };
+        let error = TaskError::from(TaskErrorKind::Failed {
             task: head.function().to_string(),
             node: node.to_owned(),
             message: message.into(),
             causes: vec![],
         });
-        self.on_end_elsewhere(head, error.map(TaskError::from).as_ref().map_or(Ending::Finished, Ending::Failed));
+        self.on_end_elsewhere(head, Ending::Failed(&error));
     }
 
     #[inline]
     fn record(&self, counters: &FunctionCounters, head: &TaskHead, ending: Ending<'_>) {
         let is_constructor = matches!(head.kind(), TaskKind::Creation(_));
-        if !matches!(ending, Ending::Retried(_)) && !is_constructor && !head.mark_counted() {
-            return;
+        let is_counted_once = !matches!(ending, Ending::Retried(_)) && !is_constructor;
+        if is_counted_once {
+            let is_first = head.mark_counted();
+            if !is_first {
+                return;
+            }
         }
         let tallies = counters.of(head.function());
         let (status, tally) = match ending {
@@ -262,14 +287,26 @@ impl Observer {
             Ending::Retried(_) => (TaskStatus::Failed, None),
             Ending::Abandoned(_) => (TaskStatus::Cancelled, Some(Tally::Cancelled)),
         };
-        if let Some(tally) = tally.filter(|_| !head.is_kept_here() || is_constructor) {
+        if let Some(tally) = tally
+            && (!head.is_kept_here() || is_constructor)
+        {
             tallies.add(tally, 1);
         }
         match head.run_mark() {
             RunMark::Elsewhere => {}
-            RunMark::Timed { .. } => tallies.add_duration(self.add_event(head, status, ending)),
-            _ if status != TaskStatus::Finished && self.failures.take() => _ = self.add_event(head, status, ending),
-            _ => tallies.add(Tally::Dropped, 1),
+            RunMark::Timed { .. } => {
+                let duration_us = self.add_event(head, status, ending);
+                tallies.add_duration(duration_us);
+            }
+            _ if status == TaskStatus::Finished => tallies.add(Tally::Dropped, 1),
+            _ => {
+                let has_event = self.failures.take();
+                if has_event {
+                    self.add_event(head, status, ending);
+                } else {
+                    tallies.add(Tally::Dropped, 1);
+                }
+            }
         }
     }
 
@@ -326,7 +363,9 @@ impl Observer {
 
     /// Names the origin of an object that was just passed to [`Observer::on_object`].
     pub fn on_object_made(&self, id: ObjectId, made_by: String) {
-        if let Some((_, row)) = self.objects.lock().iter_mut().rev().take(1_024).find(|(_, row)| row.id == id) {
+        let mut objects = self.objects.lock();
+        let mut latest = objects.iter_mut().rev().take(1_024);
+        if let Some((_, row)) = latest.find(|(_, row)| row.id == id) {
             row.made_by = Some(made_by);
         }
     }
@@ -339,24 +378,37 @@ impl Observer {
 
     /// Completes the files, if there are any.
     pub(super) fn save(&self) {
-        let Some(engine) = self.engine.upgrade().filter(|_| self.flushed.lock().archive.is_some()) else { return };
+        let Some(engine) = self.engine.upgrade() else { return };
+        let has_archive = self.flushed.lock().archive.is_some();
+        if !has_archive {
+            return;
+        }
         engine.abandon_unfinished();
         self.flush();
         let Ok(rows) = GcsRows::read(&engine.gcs, true) else { return };
-        if let Some(Err(error)) = self.flushed.lock().archive.as_ref().map(|archive| archive.save(&rows)) {
+        if let Some(archive) = &self.flushed.lock().archive
+            && let Err(error) = archive.save(&rows)
+        {
             actinic_actors_base::log!(warn, %error, "cannot write the history");
         }
     }
 
     pub fn start_timer(&self) {
-        if self.has_timer.load(Relaxed) || self.has_timer.swap(true, Relaxed) {
+        if self.has_timer.load(Relaxed) {
             return;
         }
-        let (weak, Some(engine)) = (self.engine.clone(), self.engine.upgrade()) else { return };
+        let had_timer = self.has_timer.swap(true, Relaxed);
+        if had_timer {
+            return;
+        }
+        let Some(engine) = self.engine.upgrade() else { return };
+        let weak = self.engine.clone();
         super::own_tasks::spawn(&engine.io, async move {
             loop {
                 tokio::time::sleep(FLUSH_EVERY).await;
-                if !weak.upgrade().is_some_and(|engine| engine.observer.on_timer(engine.config.cluster.is_some())) {
+                let Some(engine) = weak.upgrade() else { return };
+                let goes_on = engine.observer.on_timer(engine.config.cluster.is_some());
+                if !goes_on {
                     return;
                 }
             }
@@ -408,8 +460,10 @@ impl Flushed {
                 batch.dropped_tasks += dropped;
             }
         }
-        for (series, mut sample) in metrics::snapshot().into_iter().filter(|(_, sample)| sample.of != MetricType::Gauge)
-        {
+        for (series, mut sample) in metrics::snapshot() {
+            if sample.of == MetricType::Gauge {
+                continue;
+            }
             match self.metrics.insert(series.clone(), sample.clone()) {
                 Some(before) if before == sample => continue,
                 Some(before) => sample.add(&before, -1.0),
@@ -422,9 +476,12 @@ impl Flushed {
 
     fn pass_on(&mut self, engine: &Engine, batch: Batch) {
         if let Some(cluster) = &engine.config.cluster {
-            return cluster.send_batch(&batch);
+            cluster.send_batch(&batch);
+            return;
         }
-        if let Some(Err(error)) = self.archive.as_mut().map(|archive| archive.append(&batch, &self.history)) {
+        if let Some(archive) = &mut self.archive
+            && let Err(error) = archive.append(&batch, &self.history)
+        {
             actinic_actors_base::log!(warn, %error, "cannot write the history; it is kept in memory from now on");
             self.archive = None;
         }
@@ -457,17 +514,23 @@ impl Engine {
             RunMark::Timed { at_us, thread } => (Some(at_us), Some(thread.into())),
             _ => (None, None),
         };
-        let given = head.options.as_ref().and_then(|options| options.name.as_deref());
+        let name = match head.options.as_ref().and_then(|options| options.name.as_deref()) {
+            Some(given) => shortened(given, 200).into(),
+            None => Cow::Borrowed(*head.function()),
+        };
+        let retries = head.attempts() % (1 << 16);
+        // Bits 16 to 29 count the recoveries of a lost object. The first one continues the low bits.
+        let recoveries = (head.attempts() >> 16) & 0x3fff;
+        let is_of_driver = head.parent == TaskId::driver(self.config.job);
         let worker = self.process();
         TaskRow {
             id: head.id,
-            // Bits 16 to 29 count the recoveries of a lost object. The first one continues the low bits.
-            attempt: head.attempts() % (1 << 16) + (head.attempts() >> 16 & 0x3fff).saturating_sub(1),
-            name: given.map_or(Cow::Borrowed(head.function()), |name| shortened(name, 200).into()),
+            attempt: retries + recoveries.saturating_sub(1),
+            name,
             kind: kind.into(),
             state,
             job: self.config.job.origin(),
-            parent: Some(head.parent).filter(|parent| *parent != TaskId::driver(self.config.job)),
+            parent: if is_of_driver { None } else { Some(head.parent) },
             actor,
             inputs: head.dependencies().into_iter().flatten().take(RunTask::INPUTS_MAX).copied().collect(),
             node: worker.node,

@@ -86,16 +86,19 @@ fn count_poll(cost: Duration) -> Option<bool> {
     let task = context::current_task().map(|task| task.head().id);
     let now = Instant::now();
     WINDOW.with_borrow_mut(|window| {
-        window.take_if(|window| window.task != task);
-        let new = || PollWindow { task, began: now, excused: processor_time(), polls: 0 };
-        window.get_or_insert_with(new).on_poll(now, cost, processor_time)
+        if window.as_ref().is_some_and(|window| window.task != task) {
+            *window = None;
+        }
+        let window = window.get_or_insert_with(|| PollWindow { task, began: now, excused: processor_time(), polls: 0 });
+        window.on_poll(now, cost, processor_time)
     })
 }
 
 /// A poll for `objects` has failed. It may have needed `cost` of processor time.
 pub fn on_not_ready(objects: &[Arc<dyn Object>], cost: Duration) {
     if let Some(only_polls) = count_poll(cost) {
-        replace_loan(if only_polls { lend_until_ready(objects) } else { Vec::new() }, None);
+        let registered = if only_polls { lend_until_ready(objects) } else { Vec::new() };
+        replace_loan(registered, None);
     }
 }
 
@@ -104,7 +107,8 @@ pub fn on_attempt(has_succeeded: bool) {
     if has_succeeded {
         let _ = ATTEMPTS.try_with(RefCell::take);
     } else if let Some(only_polls) = count_poll(CALL_COST) {
-        replace_loan(Vec::new(), only_polls.then(lend));
+        let attempts = if only_polls { Some(lend()) } else { None };
+        replace_loan(Vec::new(), attempts);
     }
 }
 
@@ -112,7 +116,8 @@ pub fn on_attempt(has_succeeded: bool) {
 /// gap.
 fn replace_loan(registered: Registrations, attempts: Option<PendingAwait>) {
     let _ = ATTEMPTS.try_with(|former| former.replace(attempts));
-    for (object, key) in REGISTERED.try_with(|former| former.replace(registered)).unwrap_or_default() {
+    let former_registered = REGISTERED.try_with(|former| former.replace(registered)).unwrap_or_default();
+    for (object, key) in former_registered {
         if let Some(object) = object.upgrade() {
             object.unregister(key);
         }
@@ -133,9 +138,13 @@ fn lend() -> PendingAwait {
 
 fn lend_until_ready(objects: &[Arc<dyn Object>]) -> Registrations {
     let loan = Arc::new(PollLoan(Mutex::new(lend())));
-    let register =
-        |object: &Arc<dyn Object>| Some((Arc::downgrade(object), object.register(Waiter::Dependent(loan.clone()))?));
-    objects.iter().filter_map(register).collect()
+    let mut registered = Vec::new();
+    for object in objects {
+        if let Some(key) = object.register(Waiter::Dependent(loan.clone())) {
+            registered.push((Arc::downgrade(object), key));
+        }
+    }
+    registered
 }
 
 #[cfg(test)]

@@ -88,26 +88,35 @@ impl<'a> ReceivedArgs<'a> {
     pub fn without_refs(args: Vec<WireArg>) -> Self {
         Self { ends: None, args: args.into_iter() }
     }
+
+    fn receive(&self, value: WireValue) -> WireForm {
+        match self.ends {
+            Some((values, from)) => values.import(from, value),
+            None => WireForm::Inline(Parts { meta: value.meta, buffers: value.buffers, refs: Arc::default() }),
+        }
+    }
 }
 
 impl Iterator for ReceivedArgs<'_> {
     type Item = ReceivedArg;
 
     fn next(&mut self) -> Option<ReceivedArg> {
-        let receive = |value: WireValue| match self.ends {
-            Some((values, from)) => values.import(from, value),
-            None => WireForm::Inline(Parts { meta: value.meta, buffers: value.buffers, refs: Arc::default() }),
+        let arg = self.args.next()?;
+        let received = match arg {
+            WireArg::Value(value) => ReceivedArg::Value(self.receive(value)),
+            WireArg::Gather(values) => {
+                ReceivedArg::Gather(values.into_iter().map(|value| self.receive(value)).collect())
+            }
         };
-        Some(match self.args.next()? {
-            WireArg::Value(value) => ReceivedArg::Value(receive(value)),
-            WireArg::Gather(values) => ReceivedArg::Gather(values.into_iter().map(receive).collect()),
-        })
+        Some(received)
     }
 }
 
 impl Drop for ReceivedArgs<'_> {
     fn drop(&mut self) {
-        self.for_each(drop);
+        for unread in self {
+            drop(unread);
+        }
     }
 }
 

@@ -32,6 +32,11 @@ impl Queued {
     fn next(&mut self) -> Option<Step> {
         self.wakes.pop_front().or_else(|| self.others.pop_front())
     }
+
+    #[inline]
+    fn is_allocated(&self) -> bool {
+        self.wakes.capacity() + self.others.capacity() > 0
+    }
 }
 
 thread_local! {
@@ -63,12 +68,13 @@ pub fn bounded_wake(step: impl FnOnce() + 'static) {
 fn run_or_queue(step: impl FnOnce() + 'static, queue: impl FnOnce(&mut Queued) -> &mut VecDeque<Step>) {
     let depth = DEPTH.get();
     if depth >= DEPTH_MAX {
-        return LATER.with_borrow_mut(|later| queue(later).push_back(Box::new(step)));
+        LATER.with_borrow_mut(|later| queue(later).push_back(Box::new(step)));
+        return;
     }
     DEPTH.set(depth + 1);
     let _leave = Leave;
     step();
-    if depth == 0 && LATER.with_borrow(|later| later.wakes.capacity() + later.others.capacity() > 0) {
+    if depth == 0 && LATER.with_borrow(|later| later.is_allocated()) {
         run_queued();
     }
 }
@@ -97,12 +103,13 @@ pub fn outside<R>(f: impl FnOnce() -> R) -> R {
     struct Return(u32, Queued);
     impl Drop for Return {
         fn drop(&mut self) {
-            DEPTH.set(self.0);
+            let Self(depth, queued) = self;
+            DEPTH.set(*depth);
             // `f` leaves steps only if it panics.
             LATER.with_borrow_mut(|later| {
-                std::mem::swap(&mut **later, &mut self.1);
-                later.wakes.append(&mut self.1.wakes);
-                later.others.append(&mut self.1.others);
+                std::mem::swap(&mut **later, queued);
+                later.wakes.append(&mut queued.wakes);
+                later.others.append(&mut queued.others);
             });
         }
     }
@@ -111,7 +118,8 @@ pub fn outside<R>(f: impl FnOnce() -> R) -> R {
     }
     wake_all();
     let queued = LATER.with_borrow_mut(|later| std::mem::replace(&mut **later, Queued::new()));
-    let _return = Return(DEPTH.replace(0), queued);
+    let depth = DEPTH.replace(0);
+    let _return = Return(depth, queued);
     f()
 }
 

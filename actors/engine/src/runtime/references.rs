@@ -92,7 +92,8 @@ impl BorrowedRef {
     /// Whether this is the first check for the value without waiting. The first one requests it.
     #[must_use]
     pub fn is_first_look(&self) -> bool {
-        !self.looked.swap(true, Ordering::AcqRel)
+        let has_looked = self.looked.swap(true, Ordering::AcqRel);
+        !has_looked
     }
 
     /// The core worker of this process, while it is connected.

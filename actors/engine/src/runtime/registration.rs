@@ -18,7 +18,10 @@ impl ClientHost for Engine {
     }
 
     fn registration(&self) -> Option<(NodeSpec, JobSpec)> {
-        self.config.cluster.is_none().then(|| (node_spec(self), job_spec(self)))
+        if self.config.cluster.is_some() {
+            return None;
+        }
+        Some((node_spec(self), job_spec(self)))
     }
 }
 

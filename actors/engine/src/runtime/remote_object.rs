@@ -90,7 +90,8 @@ struct SharedWhole(Arc<Whole>);
 
 impl AsRef<[u8]> for SharedWhole {
     fn as_ref(&self) -> &[u8] {
-        &self.0 .0
+        let Whole(bytes) = &*self.0;
+        bytes
     }
 }
 
@@ -141,7 +142,8 @@ impl RemoteObject {
 
     /// As [`RemoteObject::replace`], unless the object is replaced already.
     pub fn replace_once(&self, form: &WireForm) {
-        if !matches!(form.latest(), WireForm::Remote(latest) if std::ptr::eq(&*latest, self)) {
+        let leads_here = matches!(form.latest(), WireForm::Remote(latest) if std::ptr::eq(&*latest, self));
+        if !leads_here {
             self.recovered.lock().get_or_insert_with(|| form.clone());
         }
     }
@@ -225,22 +227,25 @@ impl RemoteObject {
 
     fn bring(self: &Arc<Self>, is_argument: bool, then: OnParts) {
         if let Some(parts) = self.parts_now() {
-            return then(Ok(parts));
+            then(Ok(parts));
+            return;
         }
-        let WireForm::Remote(latest) = self.latest() else { return self.bring(is_argument, then) };
+        let WireForm::Remote(latest) = self.latest() else {
+            self.bring(is_argument, then);
+            return;
+        };
         let this = self.clone();
-        latest.client.clone().pin(
-            &latest.locator.clone(),
-            is_argument,
-            Box::new(move |bytes| match bytes {
-                Ok(bytes) => {
-                    let whole = Arc::new(Whole(bytes));
-                    *latest.view.lock() = Arc::downgrade(&whole);
-                    then(latest.parts_of(whole));
-                }
-                Err(error) => this.bring_recovered(latest, is_argument, error, then),
-            }),
-        );
+        let client = latest.client.clone();
+        let locator = latest.locator.clone();
+        let on_pinned: OnPinned = Box::new(move |bytes| match bytes {
+            Ok(bytes) => {
+                let whole = Arc::new(Whole(bytes));
+                *latest.view.lock() = Arc::downgrade(&whole);
+                then(latest.parts_of(whole));
+            }
+            Err(error) => this.bring_recovered(latest, is_argument, error, then),
+        });
+        client.pin(&locator, is_argument, on_pinned);
     }
 
     /// `latest` could not be read, because of `error`.
@@ -250,7 +255,8 @@ impl RemoteObject {
             Ok(Some(form)) => {
                 // The heir of a lost owner has the same bytes under another locator.
                 if matches!(form.latest(), WireForm::Remote(remote) if remote.locator == lost.locator) {
-                    return then(Err(error));
+                    then(Err(error));
+                    return;
                 }
                 lost.replace_once(&form);
                 self.bring(is_argument, then);
@@ -283,7 +289,8 @@ impl RemoteObject {
         }
         let fetching = self.fetch();
         let object: Arc<dyn Object> = fetching.clone();
-        blocking::wait_ready(engine, &object, deadline.map(|deadline| deadline.max(Instant::now() + PIN_WAIT_MIN)))?;
+        let deadline = deadline.map(|deadline| deadline.max(Instant::now() + PIN_WAIT_MIN));
+        blocking::wait_ready(engine, &object, deadline)?;
         fetching.parts().unwrap_or_else(|| Err(super::cluster_port::disconnected()))
     }
 }
@@ -315,7 +322,8 @@ impl Fetching {
     /// The parts of the object, once they are on this machine.
     #[must_use]
     pub fn parts(&self) -> Option<Result<Parts, TaskError>> {
-        match self.slot.outcome()? {
+        let outcome = self.slot.outcome()?;
+        match outcome {
             Ok(Stored::Live(parts)) => Some(Ok(parts.clone())),
             Ok(_) => None,
             Err(error) => Some(Err(error.clone())),

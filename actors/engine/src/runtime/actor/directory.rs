@@ -36,6 +36,12 @@ struct Tables {
     dropping: SortedMap<Option<(String, String)>, usize>,
 }
 
+impl Tables {
+    fn cell(&self, id: ActorId) -> Option<Arc<dyn AnyActor>> {
+        self.by_id.get(&id.into()).map(|entry| entry.cell.clone())
+    }
+}
+
 #[derive(Default)]
 pub struct Directory {
     tables: Mutex<Tables>,
@@ -63,7 +69,9 @@ impl Directory {
     pub fn insert(&self, cell: Arc<dyn AnyActor>, due: Due) {
         let id = cell.id();
         let mut tables = self.tables.lock();
-        tables.by_group.extend(cell.options().strategy.group().map(|group| (group, cell.id())));
+        if let Some(group) = cell.options().strategy.group() {
+            tables.by_group.insert((group, cell.id()));
+        }
         tables.by_id.insert(cell.id().into(), Box::new(Entry { cell, address: None }));
         drop(tables);
         self.changed.notify_all();
@@ -76,7 +84,10 @@ impl Directory {
     /// Starts the `UserActor`s of the new actors, with one message to their arbiter.
     pub(in crate::runtime) fn start_user_actors(&self, engine: &Arc<Engine>) {
         let new = std::mem::take(&mut *self.new.lock());
-        let Some(arbiter) = self.arbiter.get().filter(|_| !new.is_empty()) else { return };
+        let Some(arbiter) = self.arbiter.get() else { return };
+        if new.is_empty() {
+            return;
+        }
         let engine = engine.clone();
         arbiter.spawn_fn(move || {
             let started: Vec<_> = new.into_iter().map(|id| (id, UserActor::start_here(id, &engine))).collect();
@@ -100,25 +111,30 @@ impl Directory {
     pub fn find(&self, namespace: &str, name: &str) -> Option<Arc<dyn AnyActor>> {
         let tables = self.tables.lock();
         let id = tables.by_name.get(&(namespace.to_owned(), name.to_owned()))?;
-        tables.by_id.get(&(*id).into()).map(|entry| entry.cell.clone())
+        tables.cell(*id)
     }
 
     #[must_use]
     pub fn names(&self, namespace: &str) -> Vec<String> {
         let tables = self.tables.lock();
         let named = tables.by_name.iter().filter(|((of, _), _)| of == namespace);
-        let cell_of = |id: &ActorId| tables.by_id.get(&(*id).into()).map(|entry| entry.cell.clone());
-        let all: Vec<_> = named.map(|((_, name), id)| (name.clone(), cell_of(id))).collect();
+        let all: Vec<_> = named.map(|((_, name), id)| (name.clone(), tables.cell(*id))).collect();
         drop(tables);
-        // An actor without a cell is being created.
-        let lives = |cell: &Option<Arc<dyn AnyActor>>| cell.as_ref().is_none_or(|cell| !cell.is_ending());
-        all.into_iter().filter(|(_, cell)| lives(cell)).map(|(name, _)| name).collect()
+        let mut names = Vec::new();
+        for (name, cell) in all {
+            // An actor without a cell is being created.
+            let is_ending = cell.is_some_and(|cell| cell.is_ending());
+            if !is_ending {
+                names.push(name);
+            }
+        }
+        names
     }
 
     /// The living actor with this id.
     #[must_use]
     pub fn get(&self, id: ActorId) -> Option<Arc<dyn AnyActor>> {
-        self.tables.lock().by_id.get(&id.into()).map(|entry| entry.cell.clone())
+        self.tables.lock().cell(id)
     }
 
     /// The address of the `UserActor` of a living actor.
@@ -126,15 +142,18 @@ impl Directory {
     pub fn address(&self, id: ActorId) -> Option<Addr<UserActor>> {
         let arbiter = self.arbiter.get()?;
         let mut tables = self.tables.lock();
-        let Entry { cell, address } = &mut **tables.by_id.get_mut(&id.into())?;
-        Some(address.get_or_insert_with(|| UserActor::start(id, cell.clone().into_cell().engine(), arbiter)).clone())
+        let entry = tables.by_id.get_mut(&id.into())?;
+        let address =
+            entry.address.get_or_insert_with(|| UserActor::start(id, entry.cell.clone().into_cell().engine(), arbiter));
+        Some(address.clone())
     }
 
     /// Waits until the actor is in the directory or, if `added` is not set, until it is not. Returns `false` after `timeout`.
     #[must_use]
     pub fn wait_until(&self, id: ActorId, added: bool, timeout: Duration) -> bool {
         let is_pending = |tables: &mut Tables| tables.by_id.contains_key(&id.into()) != added;
-        !self.changed.wait_while_for(&mut self.tables.lock(), is_pending, timeout).timed_out()
+        let waited = self.changed.wait_while_for(&mut self.tables.lock(), is_pending, timeout);
+        !waited.timed_out()
     }
 
     /// All living actors.
@@ -148,7 +167,7 @@ impl Directory {
     pub fn in_group(&self, group: PlacementGroupId) -> Vec<Arc<dyn AnyActor>> {
         let tables = self.tables.lock();
         let members = tables.by_group.range((group, ActorId(0))..=(group, ActorId(u128::MAX)));
-        members.filter_map(|(_, id)| Some(tables.by_id.get(&(*id).into())?.cell.clone())).collect()
+        members.filter_map(|(_, id)| tables.cell(*id)).collect()
     }
 
     #[must_use]
@@ -165,7 +184,8 @@ impl Directory {
     #[must_use]
     pub fn has_ending(&self) -> bool {
         // The directory is checked before `dropping`, since an ending actor passes through them in this order.
-        self.all().iter().any(|actor| !actor.is_held() || actor.is_ending()) || !self.tables.lock().dropping.is_empty()
+        let is_about_to_drop = self.all().iter().any(|actor| !actor.is_held() || actor.is_ending());
+        is_about_to_drop || !self.tables.lock().dropping.is_empty()
     }
 
     /// An actor has died. [`Directory::on_dropped`] follows.

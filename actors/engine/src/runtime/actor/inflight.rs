@@ -89,7 +89,10 @@ impl Inflight {
 
     /// `None` after its end.
     pub(super) fn running_task(&self) -> Option<Arc<dyn Task>> {
-        (!self.has_ended.load(Ordering::Acquire)).then(|| self.task.clone())
+        if self.has_ended.load(Ordering::Acquire) {
+            return None;
+        }
+        Some(self.task.clone())
     }
 
     /// Only this arbiter polls the method.
@@ -99,10 +102,18 @@ impl Inflight {
 
     /// The grant of this process with the CPUs that the future uses while it is polled.
     fn grant(&self) -> Option<u64> {
-        match self.of_actor {
-            Some(Cpu::Granted(grant)) if grant != Grant::ELSEWHERE => Some(grant),
-            Some(_) => None,
-            None => self.task.head().grant().map(|grant| grant.id).filter(|grant| *grant != Grant::ELSEWHERE),
+        let grant = match self.of_actor {
+            Some(Cpu::Granted(grant)) => grant,
+            Some(_) => return None,
+            None => {
+                let of_task = self.task.head().grant()?;
+                of_task.id
+            }
+        };
+        if grant == Grant::ELSEWHERE {
+            None
+        } else {
+            Some(grant)
         }
     }
 
@@ -115,9 +126,8 @@ impl Inflight {
     }
 
     fn take_cpus_back(&self) {
-        if self.has_lent.swap(false, Ordering::Relaxed)
-            && let Some(grant) = self.grant()
-        {
+        let had_lent = self.has_lent.swap(false, Ordering::Relaxed);
+        if had_lent && let Some(grant) = self.grant() {
             self.engine.scheduler.unblocked(grant);
         }
     }
@@ -127,12 +137,16 @@ impl Inflight {
         let head = self.task.head();
         *self.wake_up.lock() = None;
         let taken = self.future.lock().take();
-        let Some(mut future) = taken else { return self.pass_on_wake() };
+        let Some(mut future) = taken else {
+            self.pass_on_wake();
+            return;
+        };
         self.take_cpus_back();
         if head.is_cancelled() || self.is_abandoned.load(Ordering::Acquire) {
             panics::contain_drop(future);
             let reason = self.abandoned.lock().take();
-            return self.end(reason.map_or(End::Cancelled, End::Abandoned));
+            self.end(reason.map_or(End::Cancelled, End::Abandoned));
+            return;
         }
         let waker = Waker::from(self.clone());
         if let Some(frame) = self.frame.lock().take() {
@@ -165,7 +179,16 @@ impl Inflight {
     /// A wake-up that arrives when this future has ended may be meant for the next attempt of the call, which has a new future.
     fn pass_on_wake(&self) {
         let head = self.task.head();
-        while !head.suspend() && head.claim() {}
+        loop {
+            let is_suspended = head.suspend();
+            if is_suspended {
+                break;
+            }
+            let is_claimed = head.claim();
+            if !is_claimed {
+                break;
+            }
+        }
         self.task.clone().nudge();
     }
 
@@ -187,10 +210,12 @@ impl Inflight {
 
     fn requeue(self: &Arc<Self>) {
         if let Some(arbiter) = self.arbiter.get() {
-            return arbiter.push_turn(&self.engine, self.clone());
+            arbiter.push_turn(&self.engine, self.clone());
+            return;
         }
         if self.of_actor.is_some() || self.is_plain_iterator() {
-            return self.engine.run_queue.push_turn(self.clone());
+            self.engine.run_queue.push_turn(self.clone());
+            return;
         }
         if self.task.head().grant().is_none() {
             *self.wake_up.lock() = Some(self.engine.threads.resumed.on_woken(self));
@@ -240,7 +265,11 @@ impl Wake for Inflight {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if !self.has_ended.load(Ordering::Acquire) && self.task.head().wake() {
+        if self.has_ended.load(Ordering::Acquire) {
+            return;
+        }
+        let must_queue = self.task.head().wake();
+        if must_queue {
             self.requeue();
         }
     }
@@ -251,9 +280,10 @@ impl Turn for Inflight {
         if !self.task.head().claim() {
             return;
         }
-        if !self.is_plain_iterator() {
-            return self.poll_claimed();
+        if self.is_plain_iterator() {
+            self.with_forced_permit(|| self.poll_claimed());
+        } else {
+            self.poll_claimed();
         }
-        self.with_forced_permit(|| self.poll_claimed());
     }
 }

@@ -122,7 +122,8 @@ impl TurnState {
 
     /// Returns `false` if another turn is active.
     fn begin(&mut self) -> bool {
-        !std::mem::replace(&mut self.active, true)
+        let was_active = std::mem::replace(&mut self.active, true);
+        !was_active
     }
 }
 
@@ -159,6 +160,11 @@ pub struct MailboxCore<C> {
 /// No process has the memory for more than `u32::MAX` calls.
 fn as_limit(calls: usize) -> u32 {
     u32::try_from(calls).unwrap_or(u32::MAX).max(1)
+}
+
+/// The number of the first of a caller's stalled calls, or `u64::MAX` if there is none.
+fn first_sequence<C>(calls: &VecDeque<Stalled<C>>) -> u64 {
+    calls.front().map_or(u64::MAX, |stalled| stalled.queued.sequence)
 }
 
 impl<C> MailboxCore<C> {
@@ -221,15 +227,18 @@ impl<C> MailboxCore<C> {
     /// arguments, since this caller may be the one that computes them.
     #[must_use]
     pub fn may_exceed_limit(&self, caller: TaskId, ready: bool) -> bool {
-        let all_are_stalled =
-            || self.is_full() && self.stalled.values().map(VecDeque::len).sum::<usize>() == self.pending();
         let can_run = ready && !self.stalled.contains_key(&caller);
-        self.overflow == Overflow::Block && can_run && all_are_stalled()
+        if self.overflow != Overflow::Block || !can_run || !self.is_full() {
+            return false;
+        }
+        let stalled_calls: usize = self.stalled.values().map(VecDeque::len).sum();
+        stalled_calls == self.pending()
     }
 
     #[must_use]
     pub fn running(&self) -> usize {
-        self.shared as usize + usize::from(self.exclusive)
+        let exclusive_calls = if self.exclusive { 1 } else { 0 };
+        self.shared as usize + exclusive_calls
     }
 
     /// Whether a call waits until all running ones have ended.
@@ -243,8 +252,11 @@ impl<C> MailboxCore<C> {
 
     /// An exclusive call that waits only for shared ones.
     pub(super) fn blocked_exclusive(&self) -> Option<&C> {
+        if self.shared == 0 {
+            return None;
+        }
         let mut fronts = self.groups.iter().filter_map(|group| group.queue.front());
-        fronts.find(|call| self.shared > 0 && call.access.is_exclusive()).map(|queued| &queued.call)
+        fronts.find(|call| call.access.is_exclusive()).map(|queued| &queued.call)
     }
 
     // --- calls -----------------------------------------------------------------------------------------------------
@@ -300,7 +312,8 @@ impl<C> MailboxCore<C> {
             return Offer::Dead(call);
         }
         let queued = Queued { call, access, sequence: self.next_sequence(), is_essential: true };
-        Offer::Accepted { wake: self.accept(queued, caller, group, ready) }
+        let wake = self.accept(queued, caller, group, ready);
+        Offer::Accepted { wake }
     }
 
     /// As [`MailboxCore::offer_essential`], even if the mailbox is [closed](MailboxCore::close).
@@ -309,7 +322,8 @@ impl<C> MailboxCore<C> {
             return Offer::Dead(call);
         }
         let queued = Queued { call, access, sequence: self.next_sequence(), is_essential: true };
-        Offer::Accepted { wake: self.accept(queued, caller, group, ready) }
+        let wake = self.accept(queued, caller, group, ready);
+        Offer::Accepted { wake }
     }
 
     /// Returns whether to queue a turn.
@@ -340,23 +354,25 @@ impl<C> MailboxCore<C> {
         self.wants_turn()
     }
 
-    /// Removes and returns the waiting calls that `over` selects, such as cancelled ones.
-    pub fn remove_ended(&mut self, over: impl Fn(&C) -> bool) -> Vec<C> {
+    /// Removes and returns the waiting calls that `is_over` selects, such as cancelled ones.
+    pub fn remove_ended(&mut self, is_over: impl Fn(&C) -> bool) -> Vec<C> {
         let mut ended = Vec::new();
         for group in &mut self.groups {
             for queued in std::mem::take(&mut group.queue) {
-                match over(&queued.call) {
-                    true => ended.push(queued.call),
-                    false => group.queue.push_back(queued),
+                if is_over(&queued.call) {
+                    ended.push(queued.call);
+                } else {
+                    group.queue.push_back(queued);
                 }
             }
         }
         // A list that is empty now is removed by `on_ready`, which follows for a cancelled call without its arguments.
         for calls in self.stalled.values_mut() {
             for stalled in std::mem::take(calls) {
-                match over(&stalled.queued.call) {
-                    true => ended.push(stalled.queued.call),
-                    false => calls.push_back(stalled),
+                if is_over(&stalled.queued.call) {
+                    ended.push(stalled.queued.call);
+                } else {
+                    calls.push_back(stalled);
                 }
             }
         }
@@ -366,20 +382,23 @@ impl<C> MailboxCore<C> {
 
     /// Removes the oldest call with ready arguments that is not essential. If there is none, the oldest of those without.
     fn take_oldest(&mut self) -> Option<C> {
-        let oldest = self.groups.iter_mut().filter_map(|group| {
-            let at = group.queue.iter().position(|queued| !queued.is_essential)?;
-            Some((&mut group.queue, at))
-        });
-        let queued = oldest.min_by_key(|(queue, at)| queue[*at].sequence).and_then(|(queue, at)| queue.remove(at));
-        let queued = queued.or_else(|| self.take_oldest_stalled())?;
+        let queued = self.take_oldest_ready().or_else(|| self.take_oldest_stalled())?;
         self.pending -= 1;
         Some(queued.call)
     }
 
+    fn take_oldest_ready(&mut self) -> Option<Queued<C>> {
+        let oldest_of_groups = self.groups.iter_mut().filter_map(|group| {
+            let at = group.first_inessential()?;
+            Some((&mut group.queue, at))
+        });
+        let (queue, at) = oldest_of_groups.min_by_key(|(queue, at)| queue[*at].sequence)?;
+        queue.remove(at)
+    }
+
     fn take_oldest_stalled(&mut self) -> Option<Queued<C>> {
-        let oldest = |calls: &VecDeque<Stalled<C>>| calls.front().map_or(u64::MAX, |stalled| stalled.queued.sequence);
-        let caller = self.stalled.iter().min_by_key(|(_, calls)| oldest(calls)).map(|(caller, _)| *caller)?;
-        let stalled = self.stalled.get_mut(&caller)?.pop_front()?;
+        let (&caller, calls) = self.stalled.iter_mut().min_by_key(|(_, calls)| first_sequence(calls))?;
+        let stalled = calls.pop_front()?;
         self.release(caller);
         Some(stalled.queued)
     }
@@ -397,10 +416,8 @@ impl<C> MailboxCore<C> {
     /// Queues the calls of `caller`, up to the first one that waits for an argument.
     fn release(&mut self, caller: TaskId) {
         let Some(calls) = self.stalled.get_mut(&caller) else { return };
-        while calls.front().is_some_and(|call| call.ready) {
-            if let Some(next) = calls.pop_front() {
-                self.groups[next.group].insert(next.queued);
-            }
+        while let Some(next) = calls.pop_front_if(|call| call.ready) {
+            self.groups[next.group].insert(next.queued);
         }
         if calls.is_empty() {
             self.stalled.remove(&caller);
@@ -427,7 +444,10 @@ impl<C> MailboxCore<C> {
             return None;
         }
         let [group] = &mut *self.groups else { return None };
-        group.queue.front().filter(|call| matches!(call.access, Access::Exclusive | Access::Reader))?;
+        let next = group.queue.front()?;
+        if !matches!(next.access, Access::Exclusive | Access::Reader) {
+            return None;
+        }
         group.running += 1;
         self.pending -= 1;
         self.exclusive = true;
@@ -465,20 +485,24 @@ impl<C> MailboxCore<C> {
         if self.exclusive || self.holders.killed {
             return None;
         }
-        let first = |group: &ConcurrencyGroup<C>| {
-            let call = group.queue.front().filter(|_| group.running < group.limit)?;
-            // The calls behind it wait, too.
-            (!group.runs_serial || call.access != Access::Serial).then_some((call.sequence, call.access))
-        };
         // The oldest call is next, so that none waits for ever. An exclusive call lets the shared ones that run end.
-        let ((_, access), group) = match &self.groups[..] {
-            [only] => (first(only)?, 0),
+        let (group, next) = match &self.groups[..] {
+            [only] => {
+                let next = only.startable_call()?;
+                (0, next)
+            }
             groups => {
-                let fronts = groups.iter().enumerate().filter_map(|(at, group)| Some((first(group)?, at)));
-                fronts.min_by_key(|((sequence, _), _)| *sequence)?
+                let fronts = groups.iter().enumerate().filter_map(|(at, group)| {
+                    let call = group.startable_call()?;
+                    Some((at, call))
+                });
+                fronts.min_by_key(|(_, call)| call.sequence)?
             }
         };
-        (self.shared == 0 || !access.is_exclusive()).then_some(group)
+        if self.shared > 0 && next.access.is_exclusive() {
+            return None;
+        }
+        Some(group)
     }
 
     #[inline(never)]
@@ -486,23 +510,32 @@ impl<C> MailboxCore<C> {
         let index = self.startable()?;
         let Queued { call, access, .. } = self.groups[index].queue.pop_front()?;
         self.pending -= 1;
-        Some(Start::Call(call, self.count_running(index, access), index))
+        let access = self.count_running(index, access);
+        Some(Start::Call(call, access, index))
     }
 
     /// Starts a turn with a new call if the actor is idle. Returns the number and the access of the call.
     pub fn start_inline(&mut self, group: usize, access: Access) -> Option<(u64, Access)> {
-        let is_idle = (self.pending, self.running(), self.phase) == (0, 0, ActorPhase::Alive);
-        (is_idle && !self.holders.stopped && !self.holders.killed && self.turn.begin()).then(|| {
-            self.sequence += 1;
-            (self.sequence, self.count_running(group, access))
-        })
+        let is_idle = self.pending == 0 && self.running() == 0 && self.phase == ActorPhase::Alive;
+        if !is_idle || self.holders.stopped || self.holders.killed {
+            return None;
+        }
+        let has_turn = self.turn.begin();
+        if !has_turn {
+            return None;
+        }
+        self.sequence += 1;
+        let access = self.count_running(group, access);
+        Some((self.sequence, access))
     }
 
     #[inline(always)]
     fn count_running(&mut self, group: usize, access: Access) -> Access {
         let group = &mut self.groups[group];
         group.running += 1;
-        group.runs_serial |= access == Access::Serial;
+        if access == Access::Serial {
+            group.runs_serial = true;
+        }
         let access = if access == Access::Reader && self.shared == 0 { Access::Exclusive } else { access };
         match access {
             Access::Exclusive | Access::ExclusiveAsync => self.exclusive = true,
@@ -523,9 +556,11 @@ impl<C> MailboxCore<C> {
             return;
         }
         let queue = &mut self.groups[group].queue;
-        let is_synchronous = |call: &Queued<C>| matches!(call.access, Access::Exclusive | Access::Reader);
-        while into.len() < most && queue.front().is_some_and(is_synchronous) {
-            into.extend(queue.pop_front().map(|queued| queued.call));
+        let is_synchronous = |call: &mut Queued<C>| matches!(call.access, Access::Exclusive | Access::Reader);
+        while into.len() < most
+            && let Some(queued) = queue.pop_front_if(is_synchronous)
+        {
+            into.push_back(queued.call);
         }
     }
 
@@ -535,19 +570,21 @@ impl<C> MailboxCore<C> {
             let begun = begun as u32;
             self.pending -= begun.saturating_sub(self.begun);
             // Each of them starts after the previous one has ended.
-            self.life.has_served |= begun > self.begun;
+            if begun > self.begun {
+                self.life.has_served = true;
+            }
             self.begun = self.begun.max(begun);
         }
     }
 
     /// Returns calls from [`MailboxCore::start_more`] that have not run. If the actor is dead, they remain with the caller, which
-    /// must answer them. `of` returns the place of a call.
-    pub fn give_back(&mut self, group: usize, calls: &mut VecDeque<C>, of: impl Fn(&C) -> Place) {
+    /// must answer them.
+    pub fn give_back(&mut self, group: usize, calls: &mut VecDeque<C>, place_of: impl Fn(&C) -> Place) {
         if self.phase == ActorPhase::Dead {
             return;
         }
         while let Some(call) = calls.pop_back() {
-            let place = of(&call);
+            let place = place_of(&call);
             self.groups[group].insert(Queued::at(call, place));
         }
     }
@@ -557,8 +594,12 @@ impl<C> MailboxCore<C> {
     pub fn done(&mut self, access: Access, group: usize) {
         let group = &mut self.groups[group];
         group.running -= 1;
-        group.runs_serial &= access != Access::Serial;
-        self.life.has_served |= self.phase == ActorPhase::Alive;
+        if access == Access::Serial {
+            group.runs_serial = false;
+        }
+        if self.phase == ActorPhase::Alive {
+            self.life.has_served = true;
+        }
         match access {
             Access::Exclusive | Access::ExclusiveAsync => self.exclusive = false,
             Access::Reader | Access::Serial | Access::Shared => self.shared -= 1,
@@ -593,10 +634,10 @@ impl<C> MailboxCore<C> {
         self.exclusive = false;
         self.creating = false;
         self.life = Life { has_state: alive, ..Life::default() };
-        let counts =
-            self.awaits_constructor() && self.phase.apply(if alive { LifeEvent::Built } else { LifeEvent::Stop });
+        let event = if alive { LifeEvent::Built } else { LifeEvent::Stop };
+        let is_current_life = if self.awaits_constructor() { self.phase.apply(event) } else { false };
         self.create_again = false;
-        counts
+        is_current_life
     }
 
     /// The drop from [`Start::Discard`] has ended.
@@ -636,7 +677,8 @@ impl<C> MailboxCore<C> {
 
     /// Ends the current or starting life for the supervisor. Returns `false` if a crash has ended it, which is reported separately.
     pub fn stop(&mut self) -> bool {
-        self.phase.apply(LifeEvent::Stop) || self.phase != ActorPhase::Crashed
+        let is_stopped = self.phase.apply(LifeEvent::Stop);
+        is_stopped || self.phase != ActorPhase::Crashed
     }
 
     /// Ends the actor. Returns all waiting calls in their order.
@@ -675,20 +717,15 @@ impl<C> MailboxCore<C> {
             // It has started.
             return BlockedBy::Nothing;
         };
-        let is_behind = |group: &ConcurrencyGroup<C>| {
-            group.queue.front().is_some_and(|call| call.access.is_exclusive() && call.sequence < sequence)
-        };
-        // All calls up to this one wait for the front, which can take any time.
-        let waits_behind =
-            |is_such: fn(Access) -> bool| own.runs_serial && own.queue.range(..=at).any(|call| is_such(call.access));
-        let is_behind_exclusive = is_behind(own)
-            || waits_behind(Access::is_exclusive)
-            || self.groups.iter().any(|group| group.running < group.limit && is_behind(group));
+        let mut groups_with_room = self.groups.iter().filter(|group| group.running < group.limit);
+        let is_behind_exclusive = own.starts_with_exclusive_before(sequence)
+            || own.delays_behind_serial(at, Access::is_exclusive)
+            || groups_with_room.any(|group| group.starts_with_exclusive_before(sequence));
         if self.shared > 0 && (access.is_exclusive() || is_behind_exclusive) {
             BlockedBy::EachCall
         } else if own.running >= own.limit {
             BlockedBy::AnyOfGroup
-        } else if waits_behind(|access| access == Access::Serial) {
+        } else if own.delays_behind_serial(at, |access| access == Access::Serial) {
             BlockedBy::Serial
         } else {
             BlockedBy::Turn

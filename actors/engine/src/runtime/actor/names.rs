@@ -17,7 +17,7 @@ use crate::runtime::{
     blocking,
     engine::Engine,
     shutdown,
-    task::{TaskHead, TaskKind, TaskState},
+    task::{TaskKind, TaskState},
     task_registry,
 };
 
@@ -40,10 +40,11 @@ thread_local! {
 
 /// Runs the drop of an actor's state, which must not panic. `has_successor` tells whether another actor may wait for its end.
 pub(super) fn dropping(actor: ActorId, has_successor: bool, drop_state: impl FnOnce()) {
-    let outer = (DROPPING.replace(Some(actor)), HAS_SUCCESSOR.replace(has_successor));
+    let outer_actor = DROPPING.replace(Some(actor));
+    let outer_has_successor = HAS_SUCCESSOR.replace(has_successor);
     drop_state();
-    DROPPING.set(outer.0);
-    HAS_SUCCESSOR.set(outer.1);
+    DROPPING.set(outer_actor);
+    HAS_SUCCESSOR.set(outer_has_successor);
 }
 
 /// The limit of a wait for an object on this thread. Entities that end together may wait for each other's next activations, in any
@@ -54,7 +55,11 @@ pub(in crate::runtime) fn wait_max() -> Option<Duration> {
 
 /// The activation of an entity of which this thread runs the hook `stopping`.
 pub(in crate::runtime) fn ending_activation() -> Option<ActorId> {
-    DROPPING.get().filter(|_| HAS_SUCCESSOR.get())
+    if HAS_SUCCESSOR.get() {
+        DROPPING.get()
+    } else {
+        None
+    }
 }
 
 /// Whether this thread drops the state of an actor. A wait for the end of that actor would be in vain.
@@ -79,10 +84,11 @@ impl Engine {
 
     /// Waits for a limited time, since `Drop` is user code.
     pub fn wait_for_drop(self: &Arc<Self>, is_dropped: impl Fn() -> bool) {
-        if !shutdown::wait_until(blocking::deadline_after(DROP_BRIEF), &is_dropped) {
-            let wait = || shutdown::wait_until(blocking::deadline_after(DROP_MAX), || self.is_down() || is_dropped());
-            blocking::blocked(self, wait);
+        if shutdown::wait_until(blocking::deadline_after(DROP_BRIEF), &is_dropped) {
+            return;
         }
+        let can_go_on = || self.is_down() || is_dropped();
+        blocking::blocked(self, || shutdown::wait_until(blocking::deadline_after(DROP_MAX), can_go_on));
     }
 
     /// Whether an actor has ended or will, whatever its handles do. After a crash, this waits for the decision of the supervisor.
@@ -110,20 +116,13 @@ impl Engine {
     /// Waits until `actor` has ended and its name is free. Returns `false` if it goes on, because it has a handle or a long call.
     #[must_use]
     pub fn wait_for_end(self: &Arc<Self>, actor: &dyn AnyActor) -> bool {
-        let goes_on = |waited: Duration| {
-            let is_busy = || waited >= ANSWERED_MAX || (waited >= CALLS_MAX && self.has_unfinished_calls(actor.id()));
-            match actor.is_ending() {
-                true => waited >= STOPPED_MAX && !actor.is_taken_down() && is_busy(),
-                false => actor.is_held() || is_busy(),
-            }
-        };
-        if !self.has_ended(actor) && goes_on(Duration::ZERO) {
+        if !self.has_ended(actor) && self.goes_on(actor, Duration::ZERO) {
             return false;
         }
         let began = Instant::now();
         blocking::blocked(self, || {
             while !self.actors.wait_until(actor.id(), false, CALLS_MAX) {
-                if self.is_down() || goes_on(began.elapsed()) {
+                if self.is_down() || self.goes_on(actor, began.elapsed()) {
                     return false;
                 }
             }
@@ -131,12 +130,26 @@ impl Engine {
         })
     }
 
+    /// Whether to give up the wait for the end of `actor` after the time `waited`.
+    fn goes_on(&self, actor: &dyn AnyActor, waited: Duration) -> bool {
+        if actor.is_ending() {
+            waited >= STOPPED_MAX && !actor.is_taken_down() && self.is_still_busy(actor, waited)
+        } else {
+            actor.is_held() || self.is_still_busy(actor, waited)
+        }
+    }
+
+    /// Whether the user code of `actor` has outlasted its limit after the time `waited`.
+    fn is_still_busy(&self, actor: &dyn AnyActor, waited: Duration) -> bool {
+        waited >= ANSWERED_MAX || (waited >= CALLS_MAX && self.has_unfinished_calls(actor.id()))
+    }
+
     /// Whether the constructor of an actor or a call of it has no result yet.
     fn has_unfinished_calls(&self, actor: ActorId) -> bool {
-        let is_unfinished = |head: &TaskHead| {
-            matches!(head.kind(), TaskKind::Method(of) | TaskKind::Creation(of) if of == actor)
-                && head.state() != TaskState::Done
-        };
-        task_registry::snapshot(self.tag).iter().any(|task| is_unfinished(task.head()))
+        task_registry::snapshot(self.tag).iter().any(|task| {
+            let head = task.head();
+            let is_of_actor = matches!(head.kind(), TaskKind::Method(of) | TaskKind::Creation(of) if of == actor);
+            is_of_actor && head.state() != TaskState::Done
+        })
     }
 }

@@ -17,10 +17,17 @@ impl OpenWatch {
     /// `None` outside of the actors of a cluster, and in the hook `started`, which runs again after a move.
     #[must_use]
     pub fn of_current_actor() -> Option<Self> {
-        let task = context::current_task().filter(|task| life_of(task.head()) == task.head().attempts())?;
+        let task = context::current_task()?;
+        let is_replay_or_hook = life_of(task.head()) != task.head().attempts();
+        if is_replay_or_hook {
+            return None;
+        }
         let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = task.head().kind() else { return None };
         let engine = context::with_thread(|thread| thread.engine().clone()).ok()?;
-        engine.managing_worker(actor)?;
+        let is_in_cluster = engine.managing_worker(actor).is_some();
+        if !is_in_cluster {
+            return None;
+        }
         *engine.actors.open_watches.lock().entry(actor).or_default() += 1;
         Some(Self(Arc::downgrade(&engine), actor))
     }
@@ -28,9 +35,10 @@ impl OpenWatch {
 
 impl Drop for OpenWatch {
     fn drop(&mut self) {
-        let Some(engine) = self.0.upgrade() else { return };
+        let Self(engine, actor) = self;
+        let Some(engine) = engine.upgrade() else { return };
         let mut counts = engine.actors.open_watches.lock();
-        if let Entry::Occupied(mut count) = counts.entry(self.1) {
+        if let Entry::Occupied(mut count) = counts.entry(*actor) {
             *count.get_mut() -= 1;
             if *count.get() == 0 {
                 count.remove();

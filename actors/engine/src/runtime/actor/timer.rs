@@ -129,23 +129,34 @@ impl TimerHandle {
     /// The timer replaces an earlier one of the same name.
     #[doc(hidden)]
     pub fn mark_named(&self) {
-        self.0.upgrade().inspect(|timer| timer.is_named.store(true, Ordering::Relaxed));
+        if let Some(timer) = self.0.upgrade() {
+            timer.is_named.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Skips the ticks during a round of a move.
     pub fn pause(&self, round: u32) {
-        self.0.upgrade().inspect(|timer| timer.calls.lock().pause = Some((round, Instant::now() + PAUSE_MAX)));
+        if let Some(timer) = self.0.upgrade() {
+            timer.calls.lock().pause = Some((round, Instant::now() + PAUSE_MAX));
+        }
     }
 
     /// Ends the pause, unless a later round has renewed it.
     pub fn resume(&self, round: u32) {
-        self.0.upgrade().inspect(|timer| _ = timer.calls.lock().pause.take_if(|(of, _)| *of == round));
+        let Some(timer) = self.0.upgrade() else { return };
+        let mut calls = timer.calls.lock();
+        if let Some((paused_round, _)) = calls.pause
+            && paused_round == round
+        {
+            calls.pause = None;
+        }
     }
 
     fn release(&self) {
         let Some(timer) = self.0.upgrade() else { return };
-        let is_due = timer.calls.lock().hold.take() == Some(true);
-        if let Some(engine) = timer.engine.upgrade().filter(|_| is_due) {
+        let hold = timer.calls.lock().hold.take();
+        let is_due = hold == Some(true);
+        if is_due && let Some(engine) = timer.engine.upgrade() {
             timer.queue_tick(&engine);
         }
     }
@@ -163,6 +174,19 @@ impl TimerHandle {
     }
 }
 
+/// The recurrence of a timer that this thread sets now.
+fn recurrence(repeat: bool) -> Recurrence {
+    if repeat {
+        return Recurrence::Repeating;
+    }
+    let is_chained = callback::is_running() || context::current_task().is_some_and(|task| task.head().is_essential());
+    if is_chained {
+        Recurrence::Chained
+    } else {
+        Recurrence::Never
+    }
+}
+
 /// Calls `tick` after `period`, and then at its multiples if `repeat` is set, until it returns `false` or an owner ends the timer.
 pub fn start(engine: &Arc<Engine>, target: TimerTarget, (period, repeat): (Duration, bool), tick: Tick) -> TimerHandle {
     let (_, id) = context::next_child(engine);
@@ -170,15 +194,7 @@ pub fn start(engine: &Arc<Engine>, target: TimerTarget, (period, repeat): (Durat
     let timer = Arc::new(Timer {
         flags: Arc::default(),
         repeat,
-        recurrence: match repeat {
-            true => Recurrence::Repeating,
-            false
-                if callback::is_running() || context::current_task().is_some_and(|task| task.head().is_essential()) =>
-            {
-                Recurrence::Chained
-            }
-            false => Recurrence::Never,
-        },
+        recurrence: recurrence(repeat),
         drain_ticks: AtomicU32::new(0),
         is_named: AtomicBool::new(false),
         tick,
@@ -195,12 +211,14 @@ pub fn start(engine: &Arc<Engine>, target: TimerTarget, (period, repeat): (Durat
         keeps_time: OnceLock::new(),
     });
     let handle = TimerHandle(Arc::downgrade(&timer));
-    if CallTimers::of_current_call(|timers| timers.held.push(handle.clone())).is_some() {
+    let is_held = CallTimers::of_current_call(|timers| timers.held.push(handle.clone())).is_some();
+    if is_held {
         timer.calls.lock().hold = Some(false);
     }
     engine.actors.timers.insert(&timer);
     let keep_time = keep_time(handle.0.clone(), timer.flags.clone(), Arc::downgrade(engine), period, repeat);
-    let _ = timer.keeps_time.set(crate::runtime::own_tasks::spawn(&engine.io, keep_time).abort_handle());
+    let keeps_time = crate::runtime::own_tasks::spawn(&engine.io, keep_time).abort_handle();
+    let _ = timer.keeps_time.set(keeps_time);
     // Checked after the insertion, since a shutdown ends only the timers that it finds.
     if engine.is_down() {
         timer.end();
@@ -219,8 +237,10 @@ async fn keep_time(timer: Weak<Timer>, flags: Arc<Flags>, engine: Weak<Engine>, 
         if flags.ended.load(Ordering::Acquire) {
             return;
         }
-        if !flags.busy.swap(true, Ordering::AcqRel) {
-            let (Some(timer), Some(engine)) = (timer.upgrade(), engine.upgrade()) else { return };
+        let was_busy = flags.busy.swap(true, Ordering::AcqRel);
+        if !was_busy {
+            let Some(timer) = timer.upgrade() else { return };
+            let Some(engine) = engine.upgrade() else { return };
             engine.run_queue.push_turn(timer);
             engine.rouse();
         }
@@ -233,12 +253,17 @@ async fn keep_time(timer: Weak<Timer>, flags: Arc<Flags>, engine: Weak<Engine>, 
 impl Timer {
     fn end(&self) {
         self.flags.ended.store(true, Ordering::Release);
-        self.keeps_time.get().inspect(|keeps_time| keeps_time.abort());
-        self.engine.upgrade().inspect(|engine| engine.actors.timers.remove(self));
+        if let Some(keeps_time) = self.keeps_time.get() {
+            keeps_time.abort();
+        }
+        if let Some(engine) = self.engine.upgrade() {
+            engine.actors.timers.remove(self);
+        }
     }
 
     fn queue_tick(self: Arc<Self>, engine: &Engine) {
-        if !self.flags.busy.swap(true, Ordering::AcqRel) {
+        let was_busy = self.flags.busy.swap(true, Ordering::AcqRel);
+        if !was_busy {
             engine.run_queue.push_turn(self);
             engine.rouse();
         }
@@ -257,23 +282,34 @@ impl Timer {
         let mut open = std::mem::take(&mut calls.open);
         drop(calls);
         context::push_frame(frame);
-        // A repeating timer makes up for a refused call at its next tick.
-        let tick = || match self.repeat {
-            true => open.has_waiting(&self.target) || open.record(self.id, &self.tick),
-            false => context::with_essential_calls(&self.tick),
-        };
-        let goes_on = panics::catch(|| context::with_cpu(Cpu::None, tick));
+        let outcome = panics::catch(|| context::with_cpu(Cpu::None, || self.run_callback(&mut open)));
         let frame = context::pop_frame();
         let mut calls = self.calls.lock();
         calls.frame = frame;
         calls.open = open;
         drop(calls);
-        if !goes_on.as_ref().copied().unwrap_or(self.repeat) {
+        let goes_on = match outcome {
+            Ok(goes_on) => goes_on,
+            Err(_) => self.repeat,
+        };
+        if !goes_on {
             self.end();
         }
-        if let Err(panic) = goes_on {
+        if let Err(panic) = outcome {
             (self.target.crash)(format!("the callback of a timer panicked at {}: {}", panic.location, panic.message));
         }
+    }
+
+    /// Returns whether the timer goes on.
+    fn run_callback(&self, open: &mut OpenCalls) -> bool {
+        // Only a repeating timer makes up for a refused call, at its next tick.
+        if !self.repeat {
+            return context::with_essential_calls(&self.tick);
+        }
+        if open.has_waiting(&self.target) {
+            return true;
+        }
+        open.record(self.id, &self.tick)
     }
 }
 
@@ -285,8 +321,10 @@ impl Turn for Timer {
     fn run(self: Arc<Self>, engine: &Arc<Engine>) {
         if !self.flags.ended.load(Ordering::Acquire) {
             let port = &engine.actors.port;
-            let count = || self.drain_ticks.fetch_add(1, Ordering::Relaxed);
-            if !port.is_draining() || DrainCore::admits_tick(self.recurrence, port.has_deferred_calls(), count) {
+            let count_tick = || self.drain_ticks.fetch_add(1, Ordering::Relaxed);
+            let may_tick =
+                !port.is_draining() || DrainCore::admits_tick(self.recurrence, port.has_deferred_calls(), count_tick);
+            if may_tick {
                 let _side_work = port.begin_side_work();
                 callback::run_marked("timer", || self.tick());
             }

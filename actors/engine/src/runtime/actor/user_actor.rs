@@ -95,7 +95,11 @@ impl Handler<Stop> for UserActor {
         let cell = self.engine.actors.get(self.id);
         let has_served = cell.as_ref().is_some_and(|cell| cell.has_served());
         // If the life ended by a crash at the same time, the crash is reported instead.
-        if cell.is_none_or(|cell| cell.take_down()) {
+        let is_stopped = match cell {
+            Some(cell) => cell.take_down(),
+            None => true,
+        };
+        if is_stopped {
             if has_served {
                 self.engine.supervisor.served(self.id);
             }

@@ -65,7 +65,10 @@ impl Loan {
     fn update(&self, change: impl FnOnce(&mut LoanState)) {
         let mut state = self.state.lock();
         change(&mut state);
-        let ends = state.awaits == 0 && !state.is_suspended && !std::mem::replace(&mut state.is_over, true);
+        let ends = state.awaits == 0 && !state.is_suspended && !state.is_over;
+        if ends {
+            state.is_over = true;
+        }
         drop(state);
         if ends {
             self.take_back();
@@ -86,7 +89,8 @@ struct OwnLoan(Arc<Loan>);
 
 impl Drop for OwnLoan {
     fn drop(&mut self) {
-        if !std::mem::replace(&mut self.0.state.lock().is_over, true) {
+        let was_over = std::mem::replace(&mut self.0.state.lock().is_over, true);
+        if !was_over {
             self.0.take_back();
         }
     }
@@ -108,7 +112,8 @@ pub fn poll_with(waker: &Waker, future: Pin<&mut (impl Future<Output = ()> + ?Si
             POLLED_WITH.set(self.0);
         }
     }
-    let _return = Return(POLLED_WITH.replace(Some(waker.data())));
+    let former = POLLED_WITH.replace(Some(waker.data()));
+    let _return = Return(former);
     future.poll(&mut Context::from_waker(waker))
 }
 
@@ -130,27 +135,33 @@ pub fn cpu() -> Cpu {
         return cpu;
     }
     // The last future may have ended on another thread.
-    let is_over = |own: &RefCell<Option<OwnLoan>>| {
-        let own = own.borrow();
-        own.as_ref().filter(|own| own.0.state.lock().is_over).map(|own| own.0.cpu)
-    };
-    match LOAN.try_with(is_over).ok().flatten() {
-        Some(cpu) => {
-            drop(replace_loan(None));
-            CPU.set(cpu);
-            cpu
-        }
-        None => Cpu::Lent,
-    }
+    let Some(cpu) = cpu_of_ended_loan() else { return Cpu::Lent };
+    drop(replace_loan(None));
+    CPU.set(cpu);
+    cpu
+}
+
+/// The CPU that this thread has lent, if that loan is over.
+fn cpu_of_ended_loan() -> Option<Cpu> {
+    let cpu = LOAN.try_with(|own| match &*own.borrow() {
+        Some(OwnLoan(loan)) if loan.state.lock().is_over => Some(loan.cpu),
+        _ => None,
+    });
+    cpu.unwrap_or_default()
 }
 
 /// The CPU of `engine` that this thread holds. A task of one engine may wait for another engine, which has not given it a CPU.
 #[must_use]
 pub fn cpu_of(engine: &Arc<Engine>) -> Cpu {
-    match cpu() {
-        Cpu::None => Cpu::None,
-        _ if !state().is_some_and(|state| Arc::ptr_eq(&state.node, engine)) => Cpu::None,
-        cpu => cpu,
+    let cpu = cpu();
+    if cpu == Cpu::None {
+        return Cpu::None;
+    }
+    let is_joined = state().is_some_and(|state| Arc::ptr_eq(&state.node, engine));
+    if is_joined {
+        cpu
+    } else {
+        Cpu::None
     }
 }
 
@@ -171,12 +182,15 @@ pub(super) struct Suspended {
 pub(super) fn suspend() -> Suspended {
     let cpu = CPU.replace(Cpu::None);
     // Each task passes here, and few have lent their CPU.
-    Suspended { cpu, loan: if matches!(cpu, Cpu::Lent) { suspend_loan() } else { None } }
+    let loan = if matches!(cpu, Cpu::Lent) { suspend_loan() } else { None };
+    Suspended { cpu, loan }
 }
 
 #[cold]
 fn suspend_loan() -> Option<OwnLoan> {
-    replace_loan(None).inspect(|own| own.0.update(|state| state.is_suspended = true))
+    let own = replace_loan(None)?;
+    own.0.update(|state| state.is_suspended = true);
+    Some(own)
 }
 
 #[cold]
@@ -190,7 +204,8 @@ fn resume_loan(loan: Option<OwnLoan>) {
 impl Drop for Suspended {
     #[inline]
     fn drop(&mut self) {
-        if matches!(CPU.replace(self.cpu), Cpu::Lent) || self.loan.is_some() {
+        let former = CPU.replace(self.cpu);
+        if matches!(former, Cpu::Lent) || self.loan.is_some() {
             resume_loan(self.loan.take());
         }
     }
@@ -204,7 +219,8 @@ pub fn lend_cpu(engine: &Arc<Engine>) -> bool {
         return false;
     }
     let loan = Loan { engine: Arc::downgrade(engine), cpu, state: Mutex::default() };
-    drop(replace_loan(Some(OwnLoan(Arc::new(loan)))));
+    let own = OwnLoan(Arc::new(loan));
+    drop(replace_loan(Some(own)));
     CPU.set(Cpu::Lent);
     match cpu {
         Cpu::Granted(grant) => engine.scheduler.blocked(grant),
@@ -224,8 +240,8 @@ impl PendingAwait {
         if CPU.get() != Cpu::Lent {
             return true;
         }
-        let own = LOAN.try_with(|own| own.borrow().as_ref().map(|own| own.0.clone())).ok().flatten();
-        let Some(loan) = own else { return true };
+        let own = LOAN.try_with(|own| own.borrow().as_ref().map(|OwnLoan(loan)| loan.clone()));
+        let Ok(Some(loan)) = own else { return true };
         if self.0.as_ref().is_some_and(|known| Arc::ptr_eq(known, &loan)) {
             return true;
         }

@@ -21,17 +21,25 @@ pub fn enter(head: &TaskHead, group: Option<GroupContext>) {
 #[must_use]
 pub fn current() -> Option<GroupContext> {
     let task = current_task()?;
-    task.local_actor().map_or(task, |actor| actor.creation()).head().group()
+    let placed = match task.local_actor() {
+        Some(actor) => actor.creation(),
+        None => task,
+    };
+    placed.head().group()
 }
 
 /// The group of the current task, if a child with this strategy runs in it.
 #[must_use]
 #[inline]
 pub fn of_child(strategy: &SchedulingStrategy) -> Option<GroupContext> {
-    match strategy {
-        SchedulingStrategy::Default => HAS_CAPTURES.load(Ordering::Relaxed).then(current)?.filter(|own| own.captures),
-        other => other.group().and_then(|named| current().filter(|own| own.id == named)),
+    if matches!(strategy, SchedulingStrategy::Default) {
+        if !HAS_CAPTURES.load(Ordering::Relaxed) {
+            return None;
+        }
+        return current().filter(|own| own.captures);
     }
+    let named = strategy.group()?;
+    current().filter(|own| own.id == named)
 }
 
 /// Marks a child for the `group` from [`of_child`]. One without a strategy is captured, and so are its own children.

@@ -33,14 +33,20 @@ struct Former {
 impl Former {
     fn replace(state: Option<Rc<ThreadState>>) -> Self {
         super::hand_over();
-        Self { state: THREAD.replace(state), frames: STACK.take(), io: IO.replace(0), _cpu: cpu::suspend() }
+        let state = THREAD.replace(state);
+        let frames = STACK.take();
+        let io = IO.replace(0);
+        Self { state, frames, io, _cpu: cpu::suspend() }
     }
 }
 
 impl Drop for Former {
     fn drop(&mut self) {
         super::hand_over();
-        drop((THREAD.replace(self.state.take()), STACK.replace(std::mem::take(&mut self.frames))));
+        let state = THREAD.replace(self.state.take());
+        let frames = STACK.replace(std::mem::take(&mut self.frames));
+        drop(state);
+        drop(frames);
         IO.set(self.io);
     }
 }
@@ -74,9 +80,13 @@ impl Seat {
     pub fn work_len(&self) -> usize {
         let queue = &self.state.node.run_queue;
         let mut work = self.work.borrow_mut();
-        work.extend(std::iter::from_fn(|| queue.find_turn()).map(Work::Turn));
+        while let Some(turn) = queue.find_turn() {
+            work.push(Work::Turn(turn));
+        }
         if queue.has_tasks() {
-            work.extend(std::iter::from_fn(|| queue.find_task(0, &self.stolen)).map(Work::Task));
+            while let Some(task) = queue.find_task(0, &self.stolen) {
+                work.push(Work::Task(task));
+            }
         }
         work.len()
     }
@@ -97,12 +107,14 @@ impl Seat {
         let work = self.work.borrow_mut().remove(index);
         let run = || match work {
             Work::Turn(turn) => turn.run(engine),
-            Work::Task(task) if task.head().claim() => {
+            Work::Task(task) => {
+                if !task.head().claim() {
+                    return;
+                }
                 engine.run_queue.force_permit();
                 with_permit(|| task.execute(engine));
                 engine.put_permit();
             }
-            Work::Task(_) => {}
         };
         self.within(|| with_io(engine, run));
     }

@@ -22,7 +22,11 @@ pub(crate) fn end_of_pause(elapsed: Duration) -> Option<Duration> {
         begin += length + BETWEEN_PAUSES;
         length = 2 * length;
     }
-    (elapsed >= begin).then_some(begin + length)
+    if elapsed >= begin {
+        Some(begin + length)
+    } else {
+        None
+    }
 }
 
 /// What a drain waits for.
@@ -62,17 +66,22 @@ impl DrainCore {
     /// A phase has ended, or none yet. Returns the next one, and its share of the time that is `left`.
     pub(crate) fn after(&mut self, ended: Option<DrainPhase>, left: Duration) -> Option<(DrainPhase, Duration)> {
         use DrainPhase::*;
-        let next = [Requests, Tasks, Messages, Entities, Actors, Hosts, LastTasks]
-            .into_iter()
-            .find(|next| Some(*next) > ended)?;
+        let phases = [Requests, Tasks, Messages, Entities, Actors, Hosts, LastTasks];
+        let next = phases.into_iter().find(|phase| Some(*phase) > ended)?;
         self.reached = self.reached.max(Some(next));
         // An Actix address can get messages without end.
-        Some((next, if next == Messages { left / 2 } else { left }))
+        let share = if next == Messages { left / 2 } else { left };
+        Some((next, share))
     }
 
     /// What the workers of the job must do.
     pub(crate) fn step(&self) -> Option<DrainStep> {
-        Some(if self.reached? < DrainPhase::Entities { DrainStep::StopSources } else { DrainStep::Passivate })
+        let reached = self.reached?;
+        if reached < DrainPhase::Entities {
+            Some(DrainStep::StopSources)
+        } else {
+            Some(DrainStep::Passivate)
+        }
     }
 
     /// Whether a timer ticks. `count` adds a tick towards its limit, and returns the number of earlier ones.
@@ -107,8 +116,10 @@ impl Lull {
         if tasks == TasksLeft::Some {
             self.busy_at = now;
         }
-        let submitted = submitted.filter(|_| tasks == TasksLeft::None || now - self.busy_at > RESOURCES_WAIT_MAX);
-        std::mem::replace(&mut self.submitted, submitted) == submitted && self.has_begun()
+        let is_quiet = submitted.is_some() && (tasks == TasksLeft::None || now - self.busy_at > RESOURCES_WAIT_MAX);
+        let former = self.submitted;
+        self.submitted = if is_quiet { submitted } else { None };
+        is_quiet && former == submitted
     }
 
     /// Whether the last look has found no work.

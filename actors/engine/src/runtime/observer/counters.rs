@@ -54,11 +54,16 @@ pub(in crate::runtime) struct FunctionCounters(OnceLock<Box<([Tallies; SLOTS], S
 impl FunctionCounters {
     #[inline]
     pub(super) fn of(&self, name: &'static str) -> &Tallies {
-        let first = (name.as_ptr() as u32).wrapping_mul(0x9e37_79b9) as usize >> (u32::BITS - SLOTS.ilog2());
-        match self.0.get().map(|table| &table.0[first]) {
-            Some(slot) if slot.name.get().is_some_and(|known| std::ptr::eq(*known, name)) => slot,
-            _ => self.probe(name, first),
+        let hash = (name.as_ptr() as u32).wrapping_mul(0x9e37_79b9);
+        let first = hash as usize >> (u32::BITS - SLOTS.ilog2());
+        if let Some(table) = self.0.get() {
+            let (slots, _) = &**table;
+            let slot = &slots[first];
+            if slot.name.get().is_some_and(|known| std::ptr::eq(*known, name)) {
+                return slot;
+            }
         }
+        self.probe(name, first)
     }
 
     #[inline(never)]
@@ -66,21 +71,29 @@ impl FunctionCounters {
         let mut link = self;
         loop {
             let (slots, next) = &**link.0.get_or_init(Box::default);
-            let mut probed = (first..first + PROBES).map(|at| &slots[at % SLOTS]);
-            if let Some(found) = probed.find(|slot| std::ptr::eq(*slot.name.get_or_init(|| name), name)) {
-                return found;
+            for at in first..first + PROBES {
+                let slot = &slots[at % SLOTS];
+                let slot_name = *slot.name.get_or_init(|| name);
+                if std::ptr::eq(slot_name, name) {
+                    return slot;
+                }
             }
             link = next;
         }
     }
 
     pub(in crate::runtime) fn sum_into(&self, sums: &mut FunctionCounts) {
-        let tables = std::iter::successors(self.0.get(), |table| table.1 .0.get());
-        for slot in tables.flat_map(|table| &table.0) {
-            let Some(name) = slot.name.get() else { continue };
-            for (sum, cell) in sums.entry(name).or_default().iter_mut().zip(&slot.cells) {
-                *sum += cell.load(Relaxed);
+        let mut link = self;
+        while let Some(table) = link.0.get() {
+            let (slots, next) = &**table;
+            for slot in slots {
+                let Some(name) = slot.name.get() else { continue };
+                let of_function = sums.entry(name).or_default();
+                for (sum, cell) in of_function.iter_mut().zip(&slot.cells) {
+                    *sum += cell.load(Relaxed);
+                }
             }
+            link = next;
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use actinic_actors_base::{sorted::SortedMap, text::shortened};
+use actinic_actors_base::{error::KnownCause, sorted::SortedMap, text::shortened};
 use actinic_actors_wire::{
     protocol::{objects::ObjectFigures, CancelMode},
     state::{
@@ -46,11 +46,19 @@ impl Engine {
                 let mode = if matches!(want, Want::CancelTask(_)) { CancelMode::Settle } else { CancelMode::Force };
                 let mut tasks = task_registry::snapshot(self.tag);
                 tasks.retain(|task| task.head().id == *id && self.may_cancel(task.head()));
-                report.is_found = tasks.iter().filter(|task| cancel::cancel_as(task, mode)).count() > 0;
+                for task in &tasks {
+                    if cancel::cancel_as(task, mode) {
+                        report.is_found = true;
+                    }
+                }
             }
             Want::KillActor(id) => {
-                let own = self.actors.get(*id).filter(|_| self.managing_worker(*id).is_none());
-                report.is_found = own.map(|actor| actor.kill("it was killed")).is_some();
+                if let Some(actor) = self.actors.get(*id)
+                    && self.managing_worker(*id).is_none()
+                {
+                    actor.kill("it was killed");
+                    report.is_found = true;
+                }
             }
             Want::Flush(_) => {
                 self.abandon_unfinished();
@@ -73,8 +81,11 @@ impl Engine {
 
     /// The owner of a task cancels it. A call to an entity has another id in its host than in its caller, so the host does.
     fn may_cancel(&self, head: &TaskHead) -> bool {
-        let is_of_entity = |actor| self.actors.get(actor).is_some_and(|actor| actor.companion().is_some());
-        !head.is_kept_here() || matches!(head.kind(), TaskKind::Method(actor) if is_of_entity(actor))
+        if !head.is_kept_here() {
+            return true;
+        }
+        let TaskKind::Method(actor) = head.kind() else { return false };
+        self.actors.get(actor).is_some_and(|actor| actor.companion().is_some())
     }
 
     /// The job ends: records its unfinished tasks.
@@ -90,22 +101,39 @@ impl Engine {
 
     /// `None` if the task has ended, or another process reports it.
     fn status_of(&self, head: &TaskHead) -> Option<TaskStatus> {
-        let is_here = || match head.kind() {
-            _ if self.config.cluster.is_none() || head.is_kept_here() => true,
+        let state = head.state();
+        if state == TaskState::Done {
+            return None;
+        }
+        match head.run_mark() {
+            RunMark::Elsewhere => return None,
+            RunMark::Untimed | RunMark::Timed { .. } => return Some(TaskStatus::Running),
+            RunMark::NotStarted => {}
+        }
+        // Its actor was killed during an earlier call of the same batch. The caller has counted it as failed.
+        if let TaskKind::Method(actor) = head.kind()
+            && head.is_kept_here()
+            && self.actors.get(actor).is_none()
+        {
+            return None;
+        }
+        match state {
+            TaskState::Waiting => Some(TaskStatus::Waiting),
+            TaskState::Queued => Some(TaskStatus::Queued),
+            // It is claimed: about to start here, or sent to a worker.
+            _ if self.runs_here(head) => Some(TaskStatus::Queued),
+            _ => None,
+        }
+    }
+
+    /// Whether a claimed task runs in this process.
+    fn runs_here(&self, head: &TaskHead) -> bool {
+        if self.config.cluster.is_none() || head.is_kept_here() {
+            return true;
+        }
+        match head.kind() {
             TaskKind::Method(actor) | TaskKind::Creation(actor) => self.actors.get(actor).is_some(),
             TaskKind::Function => false,
-        };
-        match (head.state(), head.run_mark()) {
-            (TaskState::Done, _) | (_, RunMark::Elsewhere) => None,
-            (_, RunMark::Untimed | RunMark::Timed { .. }) => Some(TaskStatus::Running),
-            // Its actor was killed during an earlier call of the same batch. The caller has counted it as failed.
-            _ if matches!(head.kind(), TaskKind::Method(actor) if head.is_kept_here() && self.actors.get(actor).is_none()) => {
-                None
-            }
-            (TaskState::Waiting, _) => Some(TaskStatus::Waiting),
-            (TaskState::Queued, _) => Some(TaskStatus::Queued),
-            // It is claimed: sent to a worker, or about to start.
-            _ => is_here().then_some(TaskStatus::Queued),
         }
     }
 
@@ -126,16 +154,15 @@ impl Engine {
                 let why = explain_task(self, task, 0);
                 let name = format!("`{}` ", task.head().name());
                 let why = why.strip_prefix(&name).unwrap_or(&why);
-                row.detail = (why != "runs").then(|| shortened(why, DETAIL_BYTES_MAX));
+                row.detail = if why == "runs" { None } else { Some(shortened(why, DETAIL_BYTES_MAX)) };
             }
         }
         page
     }
 
     fn entities(&self, query: &StateQuery) -> RowPage<EntityRow> {
-        let (Ok(mut selection), Some(services)) = (Selection::new(query), self.actors.port.services.get()) else {
-            return RowPage::default();
-        };
+        let Ok(mut selection) = Selection::new(query) else { return RowPage::default() };
+        let Some(services) = self.actors.port.services.get() else { return RowPage::default() };
         services.each_entity(&mut |row| selection.offer(&row));
         selection.finish()
     }
@@ -161,8 +188,10 @@ impl Engine {
         }
         worker.actors = self.actors.len() as u64;
         worker.object_bytes = self.large_objects().iter().map(|row| row.size_bytes).sum();
-        for (mut series, sample) in metrics::snapshot().into_iter().filter(|(_, sample)| sample.of == MetricType::Gauge)
-        {
+        for (mut series, sample) in metrics::snapshot() {
+            if sample.of != MetricType::Gauge {
+                continue;
+            }
             series.labels.insert("worker".to_owned(), worker.id.to_string());
             report.metrics.push((series, sample));
         }
@@ -192,17 +221,19 @@ impl Engine {
         for head in tasks.iter().map(|task| task.head()) {
             let Some(status) = self.status_of(head) else {
                 let has_result = head.state() == TaskState::Done && !matches!(head.kind(), TaskKind::Creation(_));
-                *held_results += u64::from(has_result && !head.is_kept_here());
+                if has_result && !head.is_kept_here() {
+                    *held_results += 1;
+                }
                 continue;
             };
             let row = rows
                 .entry(head.function())
                 .or_insert_with(|| FunctionRow::empty(self.config.job.origin(), head.function()));
-            *match status {
-                TaskStatus::Waiting => &mut row.waiting,
-                TaskStatus::Queued => &mut row.queued,
-                _ => &mut row.running,
-            } += 1;
+            match status {
+                TaskStatus::Waiting => row.waiting += 1,
+                TaskStatus::Queued => row.queued += 1,
+                _ => row.running += 1,
+            }
         }
         rows.into_values().collect()
     }
@@ -210,7 +241,7 @@ impl Engine {
     fn add_node(&self, report: &mut Report, want: &Want) {
         match GcsRows::read(&self.gcs, *want == Want::Actors) {
             Ok(rows) => report.gcs = rows,
-            Err(error) => report.warnings.push(format!("the control store does not answer: {error}")),
+            Err(error) => report.warnings.push(format!("{}: {error}", KnownCause::SilentControlStore.mark())),
         }
         report.metrics.extend(self.observer.flushed.lock().history.counters(self.id));
         let stats = self.store_if_open().map(|store| store.stats()).unwrap_or_default();
@@ -225,7 +256,8 @@ impl Engine {
         let mut free = self.scheduler.free().unwrap_or_default();
         // Ordinary tasks take a permit of the run queue, without the scheduler.
         let cpus = free.of(CPU).units();
-        free = free.with(CPU, cpus.min(self.run_queue.free_permits().max(0) as f64 + cpus.fract()));
+        let free_permits = self.run_queue.free_permits().max(0) as f64;
+        free = free.with(CPU, cpus.min(free_permits + cpus.fract()));
         report.nodes.push(NodeUsage {
             node: self.id,
             free,

@@ -58,7 +58,7 @@ impl ActorCell {
         thread.counters.add(Count::TasksSubmitted, 1);
         thread.counters.add(Count::ActorCalls, 1);
         call.head().queue_unlisted(self.engine.tag, inner.core.next_sequence());
-        if let Some(started) = is_inline.then(|| self.start_inline(&mut inner, method)).flatten() {
+        if is_inline && let Some(started) = self.start_inline(&mut inner, method) {
             self.engine.observer.on_inline(call.head());
             self.run_inline(inner, &call, started);
             return Ok(());
@@ -78,7 +78,8 @@ impl ActorCell {
             let mut inner = self.inner.lock();
             if let Some(started) = self.start_inline(&mut inner, call.method()) {
                 call.head().mark_queued();
-                return self.run_inline(inner, &call, started);
+                self.run_inline(inner, &call, started);
+                return;
             }
         }
         self.offer(call, true, Some(thread));
@@ -86,7 +87,10 @@ impl ActorCell {
 
     fn start_inline(&self, inner: &mut Inner, method: &MethodInfo) -> Option<(u64, Access)> {
         let may_run = self.arbiter().is_none() && context::depth() < INLINE_DEPTH_MAX;
-        may_run.then(|| inner.core.start_inline(self.group_of(method), self.rules.access_of(method)))?
+        if !may_run {
+            return None;
+        }
+        inner.core.start_inline(self.group_of(method), self.rules.access_of(method))
     }
 
     fn run_inline(
@@ -137,9 +141,16 @@ impl ActorCell {
 
     /// The calls of the batch that still exist. Drop them without the lock, since the last reference to a call runs user code.
     pub(super) fn batch(&self, inner: &Inner) -> Vec<Arc<dyn Call>> {
-        let mut calls = Vec::from_iter(inner.first.as_ref().and_then(Weak::upgrade));
-        if let Some(batch) = self.running.batch.get().map(|batch| batch.lock()) {
-            calls.extend(batch.running.iter().filter_map(Weak::upgrade).chain(batch.waiting.iter().cloned()));
+        let mut calls = Vec::new();
+        if let Some(first) = inner.first.as_ref().and_then(Weak::upgrade) {
+            calls.push(first);
+        }
+        if let Some(batch) = self.running.batch.get() {
+            let batch = batch.lock();
+            if let Some(running) = batch.running.as_ref().and_then(Weak::upgrade) {
+                calls.push(running);
+            }
+            calls.extend(batch.waiting.iter().cloned());
         }
         calls
     }

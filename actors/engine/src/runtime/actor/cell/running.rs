@@ -55,7 +55,12 @@ pub(super) struct RunningCalls {
 impl RunningCalls {
     fn only(&self) -> Option<TaskId> {
         let [high, low] = self.only.each_ref().map(|half| u128::from(half.load(Ordering::Acquire)));
-        Some(TaskId(high << 64 | low)).filter(|id| id.0 != 0)
+        let id = TaskId(high << 64 | low);
+        if id.0 == 0 {
+            None
+        } else {
+            Some(id)
+        }
     }
 
     fn shared_where(&self, is_wanted: impl Fn(&SharedCall) -> bool) -> Vec<TaskId> {
@@ -64,7 +69,11 @@ impl RunningCalls {
     }
 
     pub(super) fn ids(&self) -> Vec<TaskId> {
-        self.shared_where(|_| true).into_iter().chain(self.only()).collect()
+        let mut ids = self.shared_where(|_| true);
+        if let Some(only) = self.only() {
+            ids.push(only);
+        }
+        ids
     }
 
     pub(super) fn of_group(&self, group: usize) -> Vec<TaskId> {
@@ -78,8 +87,11 @@ impl RunningCalls {
 
     /// The calls that must end before another one starts.
     pub(super) fn alone(&self) -> Vec<TaskId> {
-        let alone = self.shared_where(|call| !matches!(call.access, Access::Serial | Access::Shared));
-        alone.into_iter().chain(self.only()).collect()
+        let mut alone = self.shared_where(|call| !matches!(call.access, Access::Serial | Access::Shared));
+        if let Some(only) = self.only() {
+            alone.push(only);
+        }
+        alone
     }
 
     /// A call that runs alone has started.
@@ -112,19 +124,22 @@ impl RunningCalls {
     }
 
     pub(super) fn remove(&self, call: TaskId) {
-        self.concurrent.get().and_then(|calls| calls.shared.lock().remove(&call));
+        if let Some(calls) = self.concurrent.get() {
+            calls.shared.lock().remove(&call);
+        }
     }
 
     pub(super) fn add_future(&self, future: &Arc<Inflight>) {
-        let ended = |all: &mut Vec<Weak<Inflight>>| all.retain(|one| one.strong_count() > 0);
-        push_pruned(&mut self.concurrent.get_or_init(Box::default).futures.lock(), Arc::downgrade(future), ended);
+        let mut futures = self.concurrent.get_or_init(Box::default).futures.lock();
+        push_pruned(&mut futures, Arc::downgrade(future), forget_dropped);
     }
 
     /// The `async` call that has run for the longest time.
     pub(super) fn oldest_future(&self) -> Option<Arc<dyn Task>> {
+        let calls = self.concurrent.get()?;
         // A copy, since the drop of a call can run user code.
-        let all = self.concurrent.get()?.futures.lock().clone();
-        all.iter().find_map(|future| future.upgrade()?.running_task())
+        let all = calls.futures.lock().clone();
+        all.iter().filter_map(Weak::upgrade).find_map(|future| future.running_task())
     }
 
     /// Ends all `async` calls. Their errors say that they may have run in part.
@@ -135,6 +150,10 @@ impl RunningCalls {
             future.abandon(reason);
         }
     }
+}
+
+fn forget_dropped(futures: &mut Vec<Weak<Inflight>>) {
+    futures.retain(|future| future.strong_count() > 0);
 }
 
 #[derive(Default)]
@@ -178,7 +197,10 @@ impl TurnSignals {
 
     /// Whether a call was cancelled since the last query.
     pub(super) fn take_cancelled(&self) -> bool {
-        self.has_cancelled.load(Ordering::Relaxed) && self.has_cancelled.swap(false, Ordering::AcqRel)
+        if !self.has_cancelled.load(Ordering::Relaxed) {
+            return false;
+        }
+        self.has_cancelled.swap(false, Ordering::AcqRel)
     }
 
     /// Sets whether a handle is left.

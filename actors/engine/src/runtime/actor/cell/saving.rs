@@ -48,9 +48,14 @@ impl ActorCell {
     pub(super) fn log_start(&self, call: &Arc<dyn Call>) {
         if let Some(checkpoints) = &self.checkpoints {
             let may_replay = self.extras.as_ref().is_none_or(|extras| extras.hooks.allow_replay());
-            let encode =
-                || (may_replay && self.rules.runs_alone(call.method())).then(|| call_log::encode(&**call)).flatten();
-            checkpoints.on_start(call.head().id, encode);
+            checkpoints.on_start(call.head().id, || {
+                let is_replayable = may_replay && self.rules.runs_alone(call.method());
+                if is_replayable {
+                    call_log::encode(&**call)
+                } else {
+                    None
+                }
+            });
         }
     }
 
@@ -61,8 +66,9 @@ impl ActorCell {
     /// calls on `&mut self` fail, so that the state can be read.
     pub fn prepare_save(&self, head: &TaskHead, is_change: bool, state: Option<&dyn Any>) -> Result<(), TaskError> {
         let Some(checkpoints) = &self.checkpoints else { return Ok(()) };
-        let slot = state.is_none().then(|| self.state.slot().try_read()).flatten();
-        let Some(state) = state.or_else(|| slot.as_ref()?.state()) else { return Ok(()) };
+        let slot = if state.is_none() { self.state.slot().try_read() } else { None };
+        let state_in_slot = slot.as_ref().and_then(|slot| slot.state());
+        let Some(state) = state.or(state_in_slot) else { return Ok(()) };
         let may_fail = is_change || !checkpoints.is_overdue.load(Ordering::Relaxed);
         let Prepared { done, update } = self.prepare(checkpoints, head, Some(state));
         let (update, outcome) = match update {
@@ -90,7 +96,10 @@ impl ActorCell {
             (Due::Entry, _) => PreparedUpdate::Entry,
             (Due::Nothing, _) | (Due::Checkpoint, None) => PreparedUpdate::Nothing,
             (Due::Checkpoint, Some(state)) => {
-                let encoded = self.encode(checkpoints, state).inspect_err(|why| self.report_unsaved(why));
+                let encoded = self.encode(checkpoints, state);
+                if let Err(why) = &encoded {
+                    self.report_unsaved(why);
+                }
                 checkpoints.is_overdue.store(encoded.is_err(), Ordering::Relaxed);
                 match encoded {
                     Ok((state, bytes)) => PreparedUpdate::Checkpoint(state, bytes),
@@ -142,7 +151,8 @@ impl ActorCell {
             PreparedUpdate::Failed(_) | PreparedUpdate::Nothing => (None, None),
         };
         if let Some(cluster) = self.engine.managing_worker(self.id()) {
-            cluster.hosted_call_ended(self.id(), head.id, (entry.is_some() || checkpoint.is_some()).then_some(done));
+            let has_update = entry.is_some() || checkpoint.is_some();
+            cluster.hosted_call_ended(self.id(), head.id, has_update.then_some(done));
             if let Some(entry) = entry {
                 cluster.hosted_checkpoint(self.id(), done, entry);
             }
@@ -155,12 +165,15 @@ impl ActorCell {
     /// Keeps a state for restarts, and records its `bytes` outside of the process.
     fn set_checkpoint(&self, checkpoints: &Checkpoints, done: u64, state: SavedOrLost, bytes: Bytes) {
         let mut unsent = Some(bytes);
-        let record = || match (unsent.take(), self.engine.managing_worker(self.id())) {
-            (Some(bytes), Some(cluster)) => cluster.hosted_checkpoint(self.id(), done, StateUpdate::Checkpoint(bytes)),
-            (Some(bytes), None) => self.engine.gcs.checkpoint(self.id(), done, &bytes),
-            (None, _) => {}
+        let record = || {
+            let Some(bytes) = unsent.take() else { return };
+            match self.engine.managing_worker(self.id()) {
+                Some(cluster) => cluster.hosted_checkpoint(self.id(), done, StateUpdate::Checkpoint(bytes)),
+                None => self.engine.gcs.checkpoint(self.id(), done, &bytes),
+            }
         };
-        actinic_actors_base::panics::contain_drop(checkpoints.set(done, state, record));
+        let not_kept = checkpoints.set(done, state, record);
+        actinic_actors_base::panics::contain_drop(not_kept);
         if let Some(unsent) = &unsent {
             self.discard_export(unsent);
         }

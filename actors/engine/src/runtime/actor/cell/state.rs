@@ -55,11 +55,13 @@ pub trait StateSlot: Send + Sync {
 
 impl<A: Send + Sync + 'static> StateSlot for Option<A> {
     fn state(&self) -> Option<&dyn Any> {
-        Some(self.as_ref()?)
+        let state = self.as_ref()?;
+        Some(state)
     }
 
     fn state_mut(&mut self) -> Option<&mut dyn Any> {
-        Some(self.as_mut()?)
+        let state = self.as_mut()?;
+        Some(state)
     }
 
     fn put(&mut self, state: Box<dyn Any>) {
@@ -67,7 +69,8 @@ impl<A: Send + Sync + 'static> StateSlot for Option<A> {
     }
 
     fn remove(&mut self) -> Option<Box<dyn Any>> {
-        Some(Box::new(self.take()?))
+        let state = self.take()?;
+        Some(Box::new(state))
     }
 }
 
@@ -89,7 +92,8 @@ impl<A: Send + Sync + 'static> StateCodec for CheckpointFns<A> {
     }
 
     fn load(&self, saved: &Parts) -> Result<Box<dyn Any>, String> {
-        Ok(Box::new((self.load)(saved)?))
+        let state = (self.load)(saved)?;
+        Ok(Box::new(state))
     }
 
     fn replay(&self, state: Arc<dyn AnyState>, method: FunctionId, args: Vec<WireArg>) -> Result<(), String> {

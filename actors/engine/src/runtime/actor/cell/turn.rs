@@ -84,7 +84,11 @@ impl ActorCell {
                 }
             };
             steps += 1;
-            if until.map_or(steps >= TURN_BUDGET, has_started) {
+            let must_stop = match until {
+                Some(call) => has_started(call),
+                None => steps >= TURN_BUDGET,
+            };
+            if must_stop {
                 break;
             }
         }
@@ -124,16 +128,24 @@ impl ActorCell {
         }
         post::list(&call);
         self.running.add(call.head().id, access, group);
-        match leaves_turn {
-            true => self.end_turn(inner),
-            false => drop(inner),
+        if leaves_turn {
+            self.end_turn(inner);
+        } else {
+            drop(inner);
         }
-        match call.method().is_async {
-            true => self.start_async(call, access, group),
-            false => self.run_shared(call, access, group),
+        if call.method().is_async {
+            self.start_async(call, access, group);
+        } else {
+            self.run_shared(call, access, group);
         }
         let mut inner = self.inner.lock();
-        (!leaves_turn || inner.core.begin_help()).then_some(inner)
+        if leaves_turn {
+            let has_turn_again = inner.core.begin_help();
+            if !has_turn_again {
+                return None;
+            }
+        }
+        Some(inner)
     }
 
     #[inline(always)]
@@ -203,8 +215,10 @@ impl ActorCell {
         }
         let reason = inner.died_of().map(str::to_owned);
         drop(inner);
-        for call in rest.into_iter().filter(|call| call.head().claim()) {
-            self.fail_dead(&*call, reason.as_deref().unwrap_or_default());
+        for call in rest {
+            if call.head().claim() {
+                self.fail_dead(&*call, reason.as_deref().unwrap_or_default());
+            }
         }
         self.end_batch(self.inner.lock(), crash, group)
     }
@@ -296,7 +310,8 @@ impl ActorCell {
         self.engine.observer.on_start(head);
         let (cpu, gpus) = if self.head.was_granted() { (self.cpu(), self.gpus()) } else { (Cpu::None, None) };
         context::begin_run(head, is_in_batch, task, gpus);
-        let result = if cpu == Cpu::None && context::has_no_cpu() { f() } else { self.engine.scheduler.run_on(cpu, f) };
+        let keeps_no_cpu = cpu == Cpu::None && context::has_no_cpu();
+        let result = if keeps_no_cpu { f() } else { self.engine.scheduler.run_on(cpu, f) };
         context::end_task();
         result
     }
@@ -306,7 +321,8 @@ impl ActorCell {
         context::with_gpus(self.gpus(), || {
             let cpu = self.cpu();
             if cpu == Cpu::None {
-                return drop_state();
+                drop_state();
+                return;
             }
             self.engine.actors.drops_with_cpus.fetch_add(1, Ordering::SeqCst);
             self.engine.scheduler.run_on(cpu, drop_state);
@@ -317,9 +333,13 @@ impl ActorCell {
     /// The CPUs that the actor has for its life. A method lends them while it waits.
     #[inline(never)]
     pub(super) fn cpu(&self) -> Cpu {
-        let with_cpus =
-            self.head.grant().filter(|grant| grant.id == Grant::ELSEWHERE || !self.options.demand.of(CPU).is_zero());
-        with_cpus.map_or(Cpu::None, |grant| Cpu::Granted(grant.id))
+        let Some(grant) = self.head.grant() else { return Cpu::None };
+        let has_cpus = grant.id == Grant::ELSEWHERE || !self.options.demand.of(CPU).is_zero();
+        if has_cpus {
+            Cpu::Granted(grant.id)
+        } else {
+            Cpu::None
+        }
     }
 
     #[inline(never)]
@@ -329,7 +349,8 @@ impl ActorCell {
 
     pub(super) fn start_async(self: &Arc<Self>, call: Arc<dyn Call>, access: Access, group: usize) {
         if !call.head().claim() {
-            return self.end_call(&mut self.inner.lock(), &call, access, group);
+            self.end_call(&mut self.inner.lock(), &call, access, group);
+            return;
         }
         self.log_start(&call);
         self.engine.observer.on_start(call.head());
@@ -365,20 +386,22 @@ impl ActorCell {
         if let End::Panicked(panic) = &end {
             self.on_crash(call, panic, access, group);
         }
-        let (again, wake) = {
-            let mut inner = self.inner.lock();
-            if !matches!(end, End::Panicked(_)) {
-                self.end_call(&mut inner, call, access, group);
-            }
-            let again = matches!(end, End::Abandoned(_)) && self.try_again(&mut inner, call, group);
-            (again, inner.core.wants_turn())
+        let mut inner = self.inner.lock();
+        if !matches!(end, End::Panicked(_)) {
+            self.end_call(&mut inner, call, access, group);
+        }
+        let is_retried = match end {
+            End::Abandoned(_) => self.try_again(&mut inner, call, group),
+            _ => false,
         };
+        let wake = inner.core.wants_turn();
+        drop(inner);
         if wake {
             self.queue_turn(None);
         }
         match end {
             End::Completed | End::Panicked(_) => {}
-            End::Abandoned(_) if again => {}
+            End::Abandoned(_) if is_retried => {}
             End::Cancelled => {
                 warn_if_change_was_cut(&**call);
                 call.fail(call.head().cancelled_error());
@@ -409,7 +432,8 @@ impl Turn for ActorCell {
 
 /// Warns if a cancel has interrupted a method on `&mut self`. A durable entity needs no warning, since it undoes the partial change.
 fn warn_if_change_was_cut(call: &dyn Call) {
-    if call.outlasts_caller(true) && !call.outlasts_caller(false) && !call.head().is_withdrawn() {
+    let is_change = call.outlasts_caller(true) && !call.outlasts_caller(false);
+    if is_change && !call.head().is_withdrawn() {
         let class = call.method().name.split('.').next().unwrap_or_default();
         actinic_actors_base::report::warn_once(&format!(
             "a cancel has ended a method on `&mut self` of `{class}` at an `await`, so its state may be half changed; \

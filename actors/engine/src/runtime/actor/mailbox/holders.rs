@@ -21,7 +21,9 @@ impl Holders {
     /// Adds a holder, unless the actor is ending. Without a present holder, `revived` must be set.
     pub(super) fn add(&mut self, revived: bool) -> bool {
         let can_be_held = !self.ending && (revived || self.count > 0);
-        self.count += u32::from(can_be_held);
+        if can_be_held {
+            self.count += 1;
+        }
         can_be_held
     }
 
@@ -42,7 +44,10 @@ impl<C> MailboxCore<C> {
     /// Adds a holder. Returns `false` if the actor has ended. If there is no holder at present, it also returns `false`, unless
     /// `revived` is set.
     pub fn hold(&mut self, revived: bool) -> bool {
-        self.phase != ActorPhase::Dead && self.holders.add(revived)
+        if self.phase == ActorPhase::Dead {
+            return false;
+        }
+        self.holders.add(revived)
     }
 
     /// The actor was killed: it gets no new holder, and no further call starts.
@@ -109,8 +114,11 @@ impl<C> MailboxCore<C> {
 
     /// Ends an actor without holders that has answered all calls. Returns `true` once.
     pub fn end_if_drained(&mut self) -> bool {
-        let idle =
+        let is_idle =
             self.pending == 0 && self.running() == 0 && matches!(self.phase, ActorPhase::Alive | ActorPhase::Crashed);
-        idle && self.holders.end_if_none()
+        if !is_idle {
+            return false;
+        }
+        self.holders.end_if_none()
     }
 }

@@ -50,10 +50,40 @@ pub(super) struct ConcurrencyGroup<C> {
 impl<C> ConcurrencyGroup<C> {
     pub(super) fn insert(&mut self, call: Queued<C>) {
         if self.queue.back().is_none_or(|last| last.sequence < call.sequence) {
-            return self.queue.push_back(call);
+            self.queue.push_back(call);
+            return;
         }
         let place = self.queue.partition_point(|queued| queued.sequence < call.sequence);
         self.queue.insert(place, call);
+    }
+
+    /// The first call, if this group lets it start. Otherwise the calls behind it wait, too.
+    #[inline(always)]
+    pub(super) fn startable_call(&self) -> Option<&Queued<C>> {
+        let call = self.queue.front()?;
+        if self.running >= self.limit {
+            return None;
+        }
+        if self.runs_serial && call.access == Access::Serial {
+            return None;
+        }
+        Some(call)
+    }
+
+    /// The position of the oldest call that a newer one may displace.
+    pub(super) fn first_inessential(&self) -> Option<usize> {
+        self.queue.iter().position(|queued| !queued.is_essential)
+    }
+
+    /// Whether the first call is exclusive, and older than the call with this number.
+    pub(super) fn starts_with_exclusive_before(&self, sequence: u64) -> bool {
+        self.queue.front().is_some_and(|call| call.access.is_exclusive() && call.sequence < sequence)
+    }
+
+    /// Whether a serial call runs, and `is_wanted` selects one of the calls up to position `at`. These all wait for the first call,
+    /// which can take any time.
+    pub(super) fn delays_behind_serial(&self, at: usize, is_wanted: fn(Access) -> bool) -> bool {
+        self.runs_serial && self.queue.range(..=at).any(|call| is_wanted(call.access))
     }
 }
 

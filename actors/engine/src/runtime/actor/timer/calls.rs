@@ -39,20 +39,29 @@ impl OpenCalls {
         // A panic may have left some.
         MADE.take();
         let goes_on = tick();
-        self.0.extend(MADE.take().0);
+        let Self(made) = MADE.take();
+        self.0.extend(made);
         goes_on
     }
 
     /// Whether a call of an earlier tick still waits. The mailbox of a remote actor is not visible, so there each unanswered call counts as
     /// waiting, unless the next call could run beside it.
     pub(super) fn has_waiting(&mut self, target: &TimerTarget) -> bool {
-        let is_open = |call: &dyn Task| match call.head().state() {
-            TaskState::Done => false,
-            TaskState::Waiting | TaskState::Queued if !call.head().is_inflight() => true,
-            _ => target.remote_concurrency.is_some(),
-        };
-        self.0.retain(|(actor, call)| call.upgrade().is_some_and(|call| is_open(&*call)) && (target.has_id)(*actor));
-        self.0.len() >= target.remote_concurrency.unwrap_or(1).max(1)
-            || self.0.iter().filter_map(|(_, call)| call.upgrade()).any(|call| !call.is_async())
+        self.0.retain(|(actor, call)| is_open(call, target) && (target.has_id)(*actor));
+        let concurrency = target.remote_concurrency.unwrap_or(1).max(1);
+        if self.0.len() >= concurrency {
+            return true;
+        }
+        self.0.iter().filter_map(|(_, call)| call.upgrade()).any(|call| !call.is_async())
+    }
+}
+
+/// Whether a call waits or, if its actor is in another process, has no answer.
+fn is_open(call: &Weak<dyn Task>, target: &TimerTarget) -> bool {
+    let Some(call) = call.upgrade() else { return false };
+    match call.head().state() {
+        TaskState::Done => false,
+        TaskState::Waiting | TaskState::Queued if !call.head().is_inflight() => true,
+        _ => target.remote_concurrency.is_some(),
     }
 }

@@ -53,8 +53,16 @@ pub(super) struct NamedTimer {
 
 impl NamedTimer {
     fn waiting_call(&self) -> Option<Arc<dyn Task>> {
-        let call = self.latest.lock().call.as_ref()?.upgrade()?;
-        (call.head().state() != TaskState::Done).then_some(call)
+        let call = self.latest.lock().call.as_ref().and_then(Weak::upgrade)?;
+        if call.head().state() == TaskState::Done {
+            return None;
+        }
+        Some(call)
+    }
+
+    /// Whether its latest call still exists.
+    fn has_call(&self) -> bool {
+        self.latest.lock().call.as_ref().is_some_and(|call| call.strong_count() > 0)
     }
 
     fn is_pending(&self) -> bool {
@@ -95,27 +103,34 @@ impl TimerTable {
 
     /// Changes a name now, or at the end of a call that can be undone. Returns whether it had a timer.
     fn request(&self, change: NameChange) -> bool {
-        let mut change = Some(change);
-        let postpone = |timers: &mut CallTimers| {
-            let change = change.take()?;
-            let had_timer = match timers.names.iter().rfind(|earlier| earlier.name == change.name) {
-                Some(earlier) => earlier.timer.is_some(),
-                None => self.names.lock().timers.get(&change.name).is_some_and(NamedTimer::is_pending),
-            };
-            timers.names.push(change);
-            Some(had_timer)
+        let mut not_postponed = Some(change);
+        let mut had_timer = false;
+        CallTimers::of_current_call(|timers| {
+            if let Some(change) = not_postponed.take() {
+                had_timer = self.postpone(change, timers);
+            }
+        });
+        match not_postponed {
+            Some(change) => self.change_name(change),
+            None => had_timer,
+        }
+    }
+
+    /// Adds a change to those of a call. Returns whether the name had a timer.
+    fn postpone(&self, change: NameChange, timers: &mut CallTimers) -> bool {
+        let had_timer = match timers.names.iter().rfind(|earlier| earlier.name == change.name) {
+            Some(earlier) => earlier.timer.is_some(),
+            None => self.names.lock().timers.get(&change.name).is_some_and(NamedTimer::is_pending),
         };
-        let postponed = CallTimers::of_current_call(postpone).flatten();
-        change.map_or(postponed == Some(true), |change| self.change_name(change))
+        timers.names.push(change);
+        had_timer
     }
 
     pub(super) fn change_name(&self, NameChange { name, timer }: NameChange) -> bool {
         const PRUNE_MIN: usize = 64;
         let mut table = self.names.lock();
         if table.timers.len() >= table.prune_at {
-            let has_call =
-                |named: &NamedTimer| named.latest.lock().call.as_ref().is_some_and(|call| call.strong_count() > 0);
-            table.timers.retain(|_, named| !named.timer.has_ended() || has_call(named));
+            table.timers.retain(|_, named| !named.timer.has_ended() || named.has_call());
             table.prune_at = PRUNE_MIN.max(2 * table.timers.len());
         }
         let former = match timer {
@@ -123,6 +138,9 @@ impl TimerTable {
             None => table.timers.remove(&name),
         };
         drop(table);
-        former.is_some_and(NamedTimer::cancel)
+        match former {
+            Some(former) => former.cancel(),
+            None => false,
+        }
     }
 }

@@ -23,11 +23,18 @@ pub struct CallTimers {
 impl CallTimers {
     /// Applies `change` to the `CallTimers` of the call that runs on this thread. `None` unless that call can be undone.
     pub(super) fn of_current_call<R>(change: impl FnOnce(&mut Self) -> R) -> Option<R> {
-        let call = context::current_task().filter(|task| matches!(task.head().kind(), TaskKind::Method(_)))?;
+        let call = context::current_task()?;
+        if !matches!(call.head().kind(), TaskKind::Method(_)) {
+            return None;
+        }
         let companion = call.local_actor()?.companion()?;
         let mut change = Some(change);
         let mut result = None;
-        companion.with_timers_of(call.head().id, &mut |timers| result = change.take().map(|change| change(timers)));
+        companion.with_timers_of(call.head().id, &mut |timers| {
+            if let Some(change) = change.take() {
+                result = Some(change(timers));
+            }
+        });
         result
     }
 

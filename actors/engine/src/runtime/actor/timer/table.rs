@@ -32,7 +32,9 @@ pub enum TimerOwner {
 type TimerKey = (TimerOwner, usize);
 
 fn keys_of(timer: &Timer) -> impl Iterator<Item = TimerKey> + '_ {
-    timer.set_by.into_iter().chain([timer.target.owner]).map(|owner| (owner, std::ptr::from_ref(timer).addr()))
+    let address = std::ptr::from_ref(timer).addr();
+    let owners = [timer.set_by, Some(timer.target.owner)];
+    owners.into_iter().flatten().map(move |owner| (owner, address))
 }
 
 fn owned_by(owner: TimerOwner) -> RangeInclusive<TimerKey> {
@@ -77,8 +79,11 @@ impl TimerTable {
 
     /// Whether `owner` has a single timer that has not ticked, and that `start` has not set.
     pub(crate) fn has_single_timer(&self, owner: TimerOwner, start: TimerOwner) -> bool {
-        let waits = |timer: &Arc<Timer>| !timer.repeat && !timer.flags.busy.load(Ordering::Acquire);
-        self.with_each(owner, |timer| waits(timer) && timer.set_by != Some(start)).contains(&true)
+        let matches = self.with_each(owner, |timer| {
+            let waits = !timer.repeat && !timer.flags.busy.load(Ordering::Acquire);
+            waits && timer.set_by != Some(start)
+        });
+        matches.contains(&true)
     }
 
     pub fn of(&self, owner: TimerOwner) -> Vec<TimerHandle> {
@@ -87,8 +92,11 @@ impl TimerTable {
 
     /// The first actor of another process that has a timer and at least this id, with the process that owns it.
     pub fn remote_from(&self, actor: ActorId) -> Option<(ActorId, ProcessId)> {
-        match self.timers.lock().range((TimerOwner::Remote(actor, None), 0)..).next()?.0 .0 {
-            TimerOwner::Remote(actor, owner) => Some((actor, owner?)),
+        let first_key = (TimerOwner::Remote(actor, None), 0);
+        let timers = self.timers.lock();
+        let ((owner, _), _) = timers.range(first_key..).next()?;
+        match *owner {
+            TimerOwner::Remote(actor, Some(process)) => Some((actor, process)),
             _ => None,
         }
     }
@@ -104,12 +112,10 @@ impl TimerTable {
 
     /// Removes `start`, a constructor or a life, as an owner of its timers, so that they outlast it. With `only_named`, only named timers.
     pub(crate) fn disown(&self, start: TimerOwner, only_named: bool) {
-        for timer in self
-            .with_each(start, Arc::clone)
-            .iter()
-            .filter(|timer| !only_named || timer.is_named.load(Ordering::Relaxed))
-        {
-            self.timers.lock().remove(&(start, Arc::as_ptr(timer).addr()));
+        for timer in &self.with_each(start, Arc::clone) {
+            if !only_named || timer.is_named.load(Ordering::Relaxed) {
+                self.timers.lock().remove(&(start, Arc::as_ptr(timer).addr()));
+            }
         }
     }
 
