@@ -40,7 +40,7 @@ use actinic_gcs::{ActorId, TaskId};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_128;
 
-pub(super) use self::attempt::{Attempt, Skipped};
+pub(super) use self::attempt::{Attempt, Repetition, Start};
 use super::{
     refusal::{Link, NotStored, WriteChain, Written},
     tenure::{Tenure, Transaction},

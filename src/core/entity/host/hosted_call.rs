@@ -6,6 +6,7 @@ use std::{
 };
 
 use actinic_actors::{
+    entities::core::ledger::Receipt,
     error::{sentence, KnownCause, TaskError},
     panics,
     protocol::RunTask,
@@ -22,7 +23,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{
-    activation::{Activation, Attempt, Skipped},
+    activation::{Activation, Attempt, Repetition, Start},
     refusal::NotStored,
 };
 use crate::{
@@ -269,51 +270,96 @@ impl<'a> Run<'a> {
         Some(self.method.codec().decode(&input))
     }
 
-    fn try_begin(&self) -> Result<Begun, Skipped> {
+    fn try_begin(&self) -> Result<Start<Begun>, TaskError> {
         let Self { method, hosted, .. } = self;
-        let head = self.call.head();
         let receipt = hosted.delivery().and_then(|delivery| delivery.receipt.clone());
-        if let (Some(id), Source::Message(input, _)) = (hosted.id.filter(|id| id.is_of_failure()), &hosted.source) {
-            let input = input.lock().take().ok_or_else(|| head.cancelled_error());
-            let (_, failure): (String, Bytes) = input.and_then(|input| input.decode()).map_err(Skipped::Failed)?;
-            let attempt = Attempt::begin(self.engine, &hosted.activation, (head.id, method), receipt)?;
-            match attempt.store_failure(id, &failure)? {}
+        if let Some(id) = hosted.id
+            && id.is_of_failure()
+            && let Source::Message(input, _) = &hosted.source
+        {
+            let input = input.lock().take();
+            let repetition = self.store_failure(id, input, receipt)?;
+            return Ok(Start::Repeats(repetition));
         }
-        let prepared = self.guarded(|| {
-            let params = self.params().ok_or_else(|| head.cancelled_error())??;
-            let header = method.of_entity().is_event.then(|| hosted.activation.event_header(method.own_name()));
-            let event = header.map(|header| method.codec().store(&params, header)).transpose()?;
+        let (params, event, id) = self.guarded(|| {
+            let Some(params) = self.params() else { return Err(self.call.head().cancelled_error()) };
+            let params = params?;
+            let mut event = None;
+            if method.of_entity().is_event {
+                let header = hosted.activation.event_header(method.own_name());
+                let row = method.codec().store(&params, header)?;
+                event = Some(row);
+            }
             let id = hosted.id.map(|id| id.with_arguments(|| method.codec().record(&params)));
             Ok((params, event, id))
-        });
-        let (params, event, id) = prepared.map_err(Skipped::Failed)?;
-        let is_suspect = hosted.delivery().is_some_and(|delivery| delivery.urgency.is_suspect);
-        let name = method.info.name;
-        let attempt = Attempt::begin(self.engine, &hosted.activation, (head.id, method), receipt);
-        let has_set = || panics::catch(|| crate::entity::record::identity::has_set(method, &params)).unwrap_or(false);
-        match attempt.and_then(|attempt| attempt.examine(is_suspect, name)?.identify(id, name, &has_set)) {
-            Ok(attempt) => Ok((attempt, params, event)),
-            Err(skipped) => {
+        })?;
+        match self.start_attempt(receipt, id, &params) {
+            Ok(Start::Runs(attempt)) => Ok(Start::Runs((attempt, params, event))),
+            Ok(Start::Repeats(repetition)) => {
                 panics::contain_drop(params);
-                Err(skipped)
+                Ok(Start::Repeats(repetition))
+            }
+            Err(error) => {
+                panics::contain_drop(params);
+                Err(error)
             }
         }
+    }
+
+    /// Stores the failure in `input` as the answer of the call `id`, unless that call has an answer. May block.
+    fn store_failure(
+        &self,
+        id: CallId,
+        input: Option<Input>,
+        receipt: Option<Receipt>,
+    ) -> Result<Repetition, TaskError> {
+        let head = self.call.head();
+        let input = input.ok_or_else(|| head.cancelled_error())?;
+        let (_, failure): (String, Bytes) = input.decode()?;
+        let start = Attempt::begin(self.engine, &self.hosted.activation, (head.id, self.method), receipt)?;
+        match start {
+            Start::Runs(attempt) => attempt.store_failure(id, &failure),
+            Start::Repeats(repetition) => Ok(repetition),
+        }
+    }
+
+    /// Begins the attempt, unless the receipt or the id shows that the call has taken effect before. May block.
+    fn start_attempt(
+        &self,
+        receipt: Option<Receipt>,
+        id: Option<CallId>,
+        params: &AnyValue,
+    ) -> Result<Start<Attempt>, TaskError> {
+        let Self { method, hosted, .. } = self;
+        let is_suspect = hosted.delivery().is_some_and(|delivery| delivery.urgency.is_suspect);
+        let start = Attempt::begin(self.engine, &hosted.activation, (self.call.head().id, method), receipt)?;
+        let Start::Runs(mut attempt) = start else { return Ok(start) };
+        if is_suspect {
+            attempt.examine(method.info.name)?;
+        }
+        let has_set = || panics::catch(|| crate::entity::record::identity::has_set(method, params)).unwrap_or(false);
+        attempt.identify(id, method.info.name, &has_set)
     }
 
     /// Begins the attempt, or ends the call.
     fn begin(&self) -> Option<Begun> {
         match self.try_begin() {
-            Ok(begun) => return Some(begun),
-            Err(Skipped::Failed(error)) => self.fail(error),
-            Err(Skipped::Repeated(answer, written)) => {
-                const LOST: &str = "the call has taken effect, but its answer was lost: it was too large to be stored, or had a reference";
-                let lost = |_| Err(self.unavailable(LOST));
-                let answer =
-                    if self.hosted.is_of_outbox() { Ok(Vec::new()) } else { from_stored(&answer).unwrap_or_else(lost) };
-                self.hosted.activation.host.when_stored(self.engine, written, self.answer_with(Ended::Encoded(answer)));
-            }
+            Ok(Start::Runs(begun)) => return Some(begun),
+            Ok(Start::Repeats(repetition)) => self.answer_again(repetition),
+            Err(error) => self.fail(error),
         }
         None
+    }
+
+    fn answer_again(&self, Repetition { answer, written }: Repetition) {
+        const LOST: &str =
+            "the call has taken effect, but its answer was lost: it was too large to be stored, or had a reference";
+        let answer = if self.hosted.is_of_outbox() {
+            Ok(Vec::new())
+        } else {
+            from_stored(&answer).unwrap_or_else(|_| Err(self.unavailable(LOST)))
+        };
+        self.hosted.activation.host.when_stored(self.engine, written, self.answer_with(Ended::Encoded(answer)));
     }
 
     async fn within_time_limit(&self, method: AnyFuture) -> Result<Given<AnyValue>, TaskError> {

@@ -1,6 +1,6 @@
 //! `Attempt`: one call of an activation, as a transaction.
 
-use std::{any::Any, cell::LazyCell, convert::Infallible, sync::Arc};
+use std::{any::Any, cell::LazyCell, sync::Arc};
 
 use actinic_actors::{
     entities::core::ledger::{Failure, Receipt, Seen},
@@ -35,11 +35,18 @@ use crate::{
     storage::Row,
 };
 
-/// Why a call does not run.
-pub(in crate::entity::host) enum Skipped {
-    /// It has taken effect before, with this stored answer. The ticket may not be decided yet.
-    Repeated(Bytes, Option<Written>),
-    Failed(TaskError),
+/// What becomes of a call that has not failed before its method runs.
+pub(in crate::entity::host) enum Start<T> {
+    Runs(T),
+    Repeats(Repetition),
+}
+
+/// A call that has taken effect before, so its method does not run.
+pub(in crate::entity::host) struct Repetition {
+    /// The stored answer.
+    pub answer: Bytes,
+    /// The write after which the answer may leave. It may not be decided yet.
+    pub written: Option<Written>,
 }
 
 /// One run of a call. If it is dropped before [`Attempt::commit`] has succeeded, it has had no durable effect.
@@ -68,39 +75,40 @@ impl Attempt {
         activation: &Arc<Activation>,
         (call, entry): (TaskId, &'static MethodEntry),
         receipt: Option<Receipt>,
-    ) -> Result<Self, Skipped> {
+    ) -> Result<Start<Self>, TaskError> {
         let method = entry.info.name;
         let host = &activation.host;
         let is_durable = activation.class.is_durable();
-        let failed = |reason: &dyn std::fmt::Display| Skipped::Failed(activation.address.not_run(method, reason));
+        let failed = |reason: &dyn std::fmt::Display| activation.address.not_run(method, reason);
         if !host.wait_for_lease() {
             return Err(failed(&"its host has no lease"));
         }
         host.wait_for_room();
         // The state of other entities is lost with their host, so a receipt of a caller would protect nothing.
         let receipt = receipt.filter(|receipt| is_durable || receipt.is_of_outbox());
-        let tenure = match &receipt {
-            _ if is_durable => activation.saved.lock().tenure.clone(),
-            Some(_) => Some(host.tenure(activation.address.partition()).map_err(|error| failed(&error))?),
-            None => None,
+        let tenure = if is_durable {
+            activation.saved.lock().tenure.clone()
+        } else if receipt.is_some() {
+            let tenure = host.tenure(activation.address.partition()).map_err(|error| failed(&error))?;
+            Some(tenure)
+        } else {
+            None
         };
         if tenure.as_ref().is_some_and(|tenure| tenure.is_lost()) {
             activation.reload("its rows could not be written");
             return Err(failed(&"its rows could not be written, so it starts again"));
         }
-        if let Some((tenure, receipt)) = tenure.as_ref().zip(receipt.as_ref()) {
+        if let Some(tenure) = &tenure
+            && let Some(receipt) = &receipt
+        {
             match tenure.begin(receipt) {
                 Seen::Never => {}
                 Seen::Early => return Err(failed(&EARLY)),
-                Seen::Running => {
-                    return Err(Skipped::Failed(
-                        activation.address.unavailable(method, "an earlier attempt still runs"),
-                    ))
-                }
+                Seen::Running => return Err(activation.address.unavailable(method, "an earlier attempt still runs")),
                 Seen::Done(answer) => {
                     let chain = activation.saved.lock().chain.clone();
                     let written = Written { chain, ..Written::of_ledger(tenure.clone(), tenure.last_ticket()) };
-                    return Err(Skipped::Repeated(answer, Some(written)));
+                    return Ok(Start::Repeats(Repetition { answer, written: Some(written) }));
                 }
             }
         }
@@ -111,7 +119,7 @@ impl Attempt {
             saved.is_spoiled = true;
         }
         let is_late_call = engine.actors.port.is_grace_over() && !receipt.as_ref().is_some_and(Receipt::is_of_outbox);
-        Ok(Self {
+        Ok(Start::Runs(Self {
             activation: activation.clone(),
             call,
             method: entry,
@@ -123,7 +131,7 @@ impl Attempt {
             has_returned: false,
             is_committed: false,
             trial: None,
-        })
+        }))
     }
 
     /// Whether the call has outlasted the grace period of a shutdown. It must then write nothing, as after a crash.
@@ -132,18 +140,21 @@ impl Attempt {
     }
 
     /// Begins the trial of a suspect. May block.
-    pub(in crate::entity::host) fn examine(mut self, is_suspect: bool, method: &str) -> Result<Self, Skipped> {
-        let Some((tenure, receipt)) = self.tenure.as_ref().zip(self.receipt.as_ref()).filter(|_| is_suspect) else {
-            return Ok(self);
-        };
-        let trial = Trial::begin(&self.activation.host, tenure, receipt, (&self.activation.address, method));
-        // The state is untouched, so it needs no load.
-        let trial = trial.inspect_err(|error| {
-            self.is_committed = true;
-            self.has_returned = is_verdict(error);
-        });
-        self.trial = Some(trial.map_err(Skipped::Failed)?);
-        Ok(self)
+    pub(in crate::entity::host) fn examine(&mut self, method: &str) -> Result<(), TaskError> {
+        let Some(tenure) = &self.tenure else { return Ok(()) };
+        let Some(receipt) = &self.receipt else { return Ok(()) };
+        match Trial::begin(&self.activation.host, tenure, receipt, (&self.activation.address, method)) {
+            Ok(trial) => {
+                self.trial = Some(trial);
+                Ok(())
+            }
+            Err(error) => {
+                // The state is untouched, so it needs no load.
+                self.is_committed = true;
+                self.has_returned = is_verdict(&error);
+                Err(error)
+            }
+        }
     }
 
     /// Gives the call its id. An idempotent call that has taken effect before ends here. May block.
@@ -152,55 +163,60 @@ impl Attempt {
         id: Option<CallId>,
         method: &str,
         has_set: &dyn Fn() -> bool,
-    ) -> Result<Self, Skipped> {
-        let Some((mut id, tenure)) = id.zip(self.tenure.as_ref()) else { return Ok(self) };
+    ) -> Result<Start<Self>, TaskError> {
+        let Some(mut id) = id else { return Ok(Start::Runs(self)) };
+        let Some(tenure) = &self.tenure else { return Ok(Start::Runs(self)) };
         id.is_idempotent = self.activation.class.is_durable() && id.keeps_answer_of(self.method);
-        let host = &self.activation.host;
-        if id.is_idempotent {
-            let read = self.stored_answer(tenure, id)?;
-            // A read can run again.
-            if let Some(row) =
-                read.filter(|rows| self.changes_state || (id.has_answer(rows) && id.answer_in(rows, has_set).is_some()))
-            {
-                let reused = || {
-                    TaskError::failed(method, &host.name(), "this idempotency key was used with other arguments".into())
-                };
-                let answer = id.answer_in(&row, has_set).ok_or_else(reused);
-                // Later messages wait for the receipt of this one.
-                let written =
-                    self.commit(None, None, || answer.clone().unwrap_or_default()).map_err(Skipped::Failed)?;
-                return Err(Skipped::Repeated(answer.map_err(Skipped::Failed)?, written));
+        let stored = if id.is_idempotent { self.stored_answer(tenure, id)? } else { None };
+        if let Some(rows) = stored {
+            // A read can run again, so it is a repetition only if its answer is stored.
+            let is_repetition = self.changes_state || (id.has_answer(&rows) && id.answer_in(&rows, has_set).is_some());
+            if is_repetition {
+                let answer = id.answer_in(&rows, has_set);
+                let repetition = self.repeat(answer, method)?;
+                return Ok(Start::Repeats(repetition));
             }
         }
         self.activation.with_effects(self.call, |effects| effects.id = Some(id));
-        Ok(self)
+        Ok(Start::Runs(self))
+    }
+
+    /// Ends a call with a known idempotency key. `answer` is `None` if the first call had other arguments.
+    fn repeat(self, answer: Option<Bytes>, method: &str) -> Result<Repetition, TaskError> {
+        const REUSED: &str = "this idempotency key was used with other arguments";
+        let answer = answer.ok_or_else(|| TaskError::failed(method, &self.activation.host.name(), REUSED.into()));
+        // Later messages wait for the receipt of this one, so it is stored after an error, too.
+        let written = self.commit(None, None, || answer.clone().unwrap_or_default())?;
+        let answer = answer?;
+        Ok(Repetition { answer, written })
     }
 
     /// May block.
-    fn stored_answer(&self, tenure: &Tenure, id: CallId) -> Result<Option<Vec<Row>>, Skipped> {
+    fn stored_answer(&self, tenure: &Tenure, id: CallId) -> Result<Option<Vec<Row>>, TaskError> {
         let Activation { host, address, saved, .. } = &*self.activation;
         let unwritten = saved.lock().unwritten.iter().find(|(of, _)| *of == id.hash).copied();
         host.journal.wait_for(unwritten.map_or(0, |(_, ticket)| ticket));
         let read = host.patiently(|| tenure.read_answer(id));
-        read.map_err(|error| Skipped::Failed(address.not_run(self.method.info.name, error)))
+        read.map_err(|error| address.not_run(self.method.info.name, error))
     }
 
     /// Carries out [`STORE_FAILURE`](crate::entity::record::wire::STORE_FAILURE), in which the method does not run. May block.
-    pub(in crate::entity::host) fn store_failure(self, id: CallId, failure: &[u8]) -> Result<Infallible, Skipped> {
+    pub(in crate::entity::host) fn store_failure(self, id: CallId, failure: &[u8]) -> Result<Repetition, TaskError> {
         let activation = self.activation.clone();
-        let not_durable = || Skipped::Failed(activation.address.not_run(self.method.info.name, "it is not durable"));
-        let tenure = self.tenure.clone().ok_or_else(not_durable)?;
+        let Some(tenure) = self.tenure.clone() else {
+            return Err(activation.address.not_run(self.method.info.name, "it is not durable"));
+        };
         let stored = self.stored_answer(&tenure, id)?;
         let has_failed = Opaque::of(&stored.as_deref().is_none_or(CallId::is_failure));
-        let answer = stored_record(&has_failed.map(|has_failed| vec![has_failed])).map_err(Skipped::Failed)?;
+        let answer = stored_record(&has_failed.map(|has_failed| vec![has_failed]))?;
         if stored.is_none() {
             let changes = id.write_answer(failure, &[activation.address.owner()], now_ms());
             activation.with_effects(self.call, |effects| effects.changes = changes);
         }
-        let written = self.commit(None, None, || answer.clone()).map_err(Skipped::Failed)?;
+        let written = self.commit(None, None, || answer.clone())?;
         let ticket = written.as_ref().map_or(0, |written| written.ticket);
         activation.saved.lock().unwritten.push((id.hash, ticket));
-        Err(Skipped::Repeated(answer, written))
+        Ok(Repetition { answer, written })
     }
 
     /// Runs user code.
