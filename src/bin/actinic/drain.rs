@@ -10,7 +10,7 @@ use actinic::{
     cluster::{drain_node, Caller, DrainError, Found},
     state::{NodeRow, State, StateQuery},
 };
-use actinic_actors::core_worker::ask;
+use actinic_actors::{core_worker::ask, error::KnownCause};
 use actinic_gcs::NodeId;
 
 use crate::{any_node, status::plain, Fallible, Outcome, Which};
@@ -89,7 +89,7 @@ fn follow(
         let row = state.list::<NodeRow>(&StateQuery::new().filter(format!("id={node}")))?.rows.pop();
         match row.map(|row| (row.state, row.detail)) {
             Some((state, detail)) if state == "DEAD" => {
-                let has_left = detail.is_some_and(|detail| detail.contains("has left"));
+                let has_left = detail.is_some_and(|detail| KnownCause::LeftCluster.is_in(&detail));
                 return Ok(if has_left { Ok(()) } else { Err(DrainError::Interrupted) });
             }
             Some((_, Some(detail))) => {

@@ -16,6 +16,7 @@ use std::{
 
 use actinic_actors::sorted::OrderBy;
 use actinic_actors::{
+    error::KnownCause,
     sorted::SortedMap,
     state::{now_us, Want},
 };
@@ -214,7 +215,7 @@ fn failures(all: &StateSnapshot, submissions: &[Value]) -> Vec<Value> {
 /// What is no fault of the cluster, but explains why work waits or figures are too low.
 fn notices(all: &StateSnapshot) -> Vec<String> {
     let waits = living_nodes(all).filter_map(|node| node.detail.as_deref()).flat_map(|detail| detail.split("; "));
-    let impossible = waits.filter(|wait| wait.ends_with("fits on no node")).take(2);
+    let impossible = waits.filter(|wait| KnownCause::FitsNowhere.is_in(wait)).take(2);
     let since = now_us().saturating_sub(FAILURES_FOR_US);
     let ends = all.events.iter().filter(|event| event.label == "NODE_ENDED" && event.occurred_at_us >= since);
     let lost: Vec<_> = ends.filter(|event| event.severity == "ERROR").collect();

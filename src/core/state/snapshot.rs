@@ -1,6 +1,7 @@
 //! Joins the rows of the control store with what nodes and processes have reported.
 
 use actinic_actors::{
+    error::KnownCause,
     sorted::OrderBy,
     sorted::{SortedMap, SortedSet},
     state::{
@@ -153,7 +154,7 @@ impl StateSnapshot {
 impl State {
     /// All submissions. `None` if they cannot be read. If `all` has already waited for the control store in vain, this does not.
     pub(crate) fn submissions_beside(&self, all: &StateSnapshot) -> Option<Vec<SubmissionRow>> {
-        let is_down = all.warnings.iter().any(|warning| warning.starts_with("the control store does not answer"));
+        let is_down = all.warnings.iter().any(|warning| KnownCause::SilentControlStore.is_in(warning));
         (!is_down).then(|| self.list(&StateQuery::new().limit(LIMIT_MAX)).ok()).flatten().map(|page| page.rows)
     }
 
@@ -167,7 +168,7 @@ impl State {
 
 fn death_of_node(cause: NodeDeath) -> &'static str {
     match cause {
-        NodeDeath::Left => "it has left the cluster",
+        NodeDeath::Left => KnownCause::LeftCluster.mark(),
         NodeDeath::LeaseExpired => "it has not renewed its lease",
         _ => "its process has ended",
     }

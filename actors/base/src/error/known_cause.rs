@@ -79,14 +79,23 @@ impl KnownCause {
     /// Whether an error has this cause.
     #[must_use]
     pub fn explains(self, kind: &TaskErrorKind) -> bool {
-        match (self, kind) {
-            (Self::TimeLimit | Self::RepeatedCrashes, TaskErrorKind::LimitExceeded { what, .. }) => self.is_in(what),
-            (Self::Drain, TaskErrorKind::NoRuntime { hint }) => self.is_in(hint),
-            (Self::RefusedRow, TaskErrorKind::Failed { message, .. }) => self.is_in(message),
-            (Self::PlannedEnd, TaskErrorKind::WorkerLost { reason, .. }) => self.is_in(reason),
-            (Self::TimeLimit | Self::RepeatedCrashes | Self::Drain | Self::RefusedRow, _) => false,
-            (_, TaskErrorKind::ActorDied { reason, .. }) => self.is_in(reason),
-            _ => false,
+        use TaskErrorKind as K;
+        match self {
+            Self::TimeLimit | Self::RepeatedCrashes => {
+                matches!(kind, K::LimitExceeded { what, .. } if self.is_in(what))
+            }
+            Self::Drain => matches!(kind, K::NoRuntime { hint } if self.is_in(hint)),
+            Self::RefusedRow => matches!(kind, K::Failed { message, .. } if self.is_in(message)),
+            Self::PlannedEnd => {
+                matches!(kind, K::WorkerLost { reason, .. } | K::ActorDied { reason, .. } if self.is_in(reason))
+            }
+            Self::EarlyMessage
+            | Self::UnloadableState
+            | Self::FailedConstructor
+            | Self::PanicInStart
+            | Self::LostFile => {
+                matches!(kind, K::ActorDied { reason, .. } if self.is_in(reason))
+            }
         }
     }
 
