@@ -66,7 +66,7 @@ fn wait_for_outcome(storage: &dyn Storage, key: &[u8]) -> Result<bool, Error> {
     }
     let why = format!(
         "no host has answered within {} s, so the request may or may not take effect; a stopped service needs \
-         `Store::open_stopped`, and one of release 44262130 or earlier takes no requests",
+         `Store::open_stopped`, and an older release of Actinic may take no requests",
         WAIT_MAX.as_secs()
     );
     Err(StorageError::new("of the service", why).into())
