@@ -53,6 +53,7 @@
 //! `default-features = false` and list the features that you use.
 //!
 //! Without a cluster, use `actinic-service` or `actinic-core`, which have the same API and compile in less time.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[doc(inline)]
 pub use actinic_core::*;

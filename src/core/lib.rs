@@ -93,6 +93,7 @@
 //!
 //! Keep `panic = "unwind"`, the default of Cargo: the runtime catches the panics of tasks and actors, and reports them to their callers.
 #![deny(missing_docs)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 #![cfg_attr(
     not(all(feature = "cluster", feature = "entities")),

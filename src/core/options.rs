@@ -432,7 +432,7 @@ macro_rules! __actor_options {
 
 /// The options of a task, which `f.options()` sets for a remote function `f`.
 ///
-/// Each function has a type of its own with these methods; this one exists only in the documentation.
+/// Each function has a type of its own with these methods; this type only shows them.
 ///
 /// ```
 /// use actinic::{prelude::*, TaskErrorKind};
@@ -459,17 +459,15 @@ macro_rules! __actor_options {
 /// assert!(matches!(rt.get(limited).unwrap_err().kind(), TaskErrorKind::LimitExceeded { .. }));
 /// # Ok::<(), actinic::Error>(())
 /// ```
-#[cfg(doc)]
 pub struct FunctionOptions {
     options: TaskOptions,
 }
 
-#[cfg(doc)]
 __task_options!(FunctionOptions);
 
 /// The options of an actor, which `Class::options()` sets before its start.
 ///
-/// Each class has a type of its own with these methods; this one exists only in the documentation. End with `remote(..)`, which takes the
+/// Each class has a type of its own with these methods; this type only shows them. End with `remote(..)`, which takes the
 /// arguments of the constructor. If the actor cannot be created, the calls of its handle return the error. `try_remote(..)` returns it at
 /// once.
 ///
@@ -497,10 +495,8 @@ __task_options!(FunctionOptions);
 /// assert_eq!(rt.get(&mail.send("hello"))?, 1);
 /// # Ok::<(), actinic::Error>(())
 /// ```
-#[cfg(doc)]
 pub struct ClassOptions {
     creation: crate::actor::Creation<()>,
 }
 
-#[cfg(doc)]
 __actor_options!([] ClassOptions, (), []);

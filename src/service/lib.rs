@@ -89,6 +89,7 @@
 //! | `chaos` | the module `chaos`: fault injection for your tests |
 //! | `arrow` | Arrow record batches as objects |
 //! | `half` | tensors of `half::f16` and `half::bf16` |
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[doc(inline)]
 pub use actinic_core::*;

@@ -54,6 +54,7 @@
 //!
 //! `serde_json::Value` sorts its keys, so pass the features of a model as a struct or a [`Value`]. To return a frame as JSON, call its `to_dict("records")`.
 #![deny(missing_docs)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod actor;
 mod channel;

@@ -33,6 +33,7 @@
 //! | `tune_best_score` | `search` | the score of the best ended trial, or NaN |
 //! | `tune_ended_trials_total` | `state` | the ended trials of all searches |
 #![deny(missing_docs)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod config;
 mod folder;
