@@ -80,8 +80,19 @@
 //! only one entity in each request, and let that entity [`tell`](crate::Entity::tell) the others.
 //!
 //! After status 502 or 504, or a lost response, the call may have taken effect. Let the client repeat such a request with an
-//! `Idempotency-Key`. If the handler makes one call, as above, replace [`Of`] by [`Idempotent`]. Otherwise use
-//! [`Requests::first_responses`].
+//! `Idempotency-Key`.
+//!
+//! # Repeated requests
+//!
+//! The header `Idempotency-Key` has no effect until you choose one of these. If in doubt, choose the last one.
+//!
+//! | choice | the key covers | a repetition |
+//! |---|---|---|
+//! | the extractor [`Idempotent`] in place of [`Of`] | the calls through that one handle | runs the handler again; the calls give their first answers |
+//! | [`Requests::idempotent`] | all that a handler sends to durable entities | the same; with another body or query, it gets status 422 |
+//! | [`Requests::first_responses`] | the whole request | gets the stored response, and the handler does not run |
+//!
+//! Outside of a request, give a call its key with [`Entity::idempotent`](crate::Entity::idempotent).
 
 mod claims;
 mod errors;

@@ -72,6 +72,36 @@ impl Simulation {
     ///
     /// Each replica has its own named actors and its own `kv_get`.
     ///
+    /// # An `App`
+    ///
+    /// With the feature `web`, return the service of your `App`. Its middleware and its handlers then run under the faults, without a socket.
+    ///
+    /// ```
+    /// # #[cfg(feature = "web")] {
+    /// use actinic::{simulation::{Plan, Simulation}, web::Requests, Runtime};
+    /// use actix_web::{error::ErrorServiceUnavailable, test::{self, TestRequest}, web::get, App};
+    ///
+    /// async fn a_client_gets_the_page(sim: Simulation) {
+    ///     let service = sim.start(|| {
+    ///         let rt = Runtime::current().unwrap();
+    ///         let app = App::new().wrap(Requests::new(&rt)).route("/", get().to(|| async { "hello" }));
+    ///         test::init_service(app)
+    ///     });
+    ///     let body = service.until_ok(|app| async move {
+    ///         let response = test::try_call_service(&*app, TestRequest::get().to_request()).await?;
+    ///         if !response.status().is_success() {
+    ///             // A replica that drains refuses requests, so the client tries again.
+    ///             return Err(ErrorServiceUnavailable(response.status()));
+    ///         }
+    ///         Ok(test::read_body(response).await)
+    ///     });
+    ///     assert_eq!(body.await, "hello");
+    /// }
+    ///
+    /// Plan::default().seeds(3).strict(true).run(a_client_gets_the_page);
+    /// # }
+    /// ```
+    ///
     /// # Faults
     ///
     /// The requests of the [`Program`], the plain actors and the spawned futures pause with their replica. After a crash they run no further
