@@ -73,7 +73,8 @@ pub trait Store {
     /// # Errors
     /// [`StoreError`] if the store cannot be read.
     fn keys(&self, column: Column, prefix: &[u8], from: &[u8], limit: usize) -> Result<Vec<Bytes>, StoreError> {
-        Ok(self.scan(column, prefix, from, limit)?.into_iter().map(|(key, _)| key).collect())
+        let rows = self.scan(column, prefix, from, limit)?;
+        Ok(rows.into_iter().map(|(key, _)| key).collect())
     }
 
     /// Applies all changes of `batch` in order, or none.
@@ -191,7 +192,8 @@ impl StoreError {
     #[must_use]
     pub fn is_full(&self) -> bool {
         let source = match self {
-            Self::Io { source, .. } | Self::Unusable { reason: Unusable::Folder(source), .. } => source,
+            Self::Io { source, .. } => source,
+            Self::Unusable { reason: Unusable::Folder(source), .. } => source,
             _ => return false,
         };
         matches!(source.kind(), std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded)

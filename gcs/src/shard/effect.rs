@@ -16,7 +16,7 @@ use crate::{
 /// all, every effect can be carried out at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Order {
-    /// None.
+    /// The effect waits for no write.
     Now,
     /// Every write up to this number of [`super::ShardCore::applied`].
     AfterDurable(u64),

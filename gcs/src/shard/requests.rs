@@ -34,6 +34,19 @@ pub(crate) struct RememberedRow(Vec<(u64, Remembered)>);
 
 record::records! { RememberedRow = "request outcomes" }
 
+impl RememberedRow {
+    /// The number of the first request, which is the key of the row. The row must not be empty.
+    fn number(&self) -> u64 {
+        let (number, _) = self.0[0];
+        number
+    }
+
+    fn outcome_of(&self, request: RequestId) -> Option<&Remembered> {
+        let (_, remembered) = self.0.iter().find(|(number, _)| *number == request.0)?;
+        Some(remembered)
+    }
+}
+
 /// Whether a request must be applied.
 pub(super) enum Admission {
     /// The request is new.
@@ -86,7 +99,8 @@ pub(crate) fn row_key(client: ClientId, number: u64) -> Bytes {
 
 pub(crate) fn parse_key(key: &[u8]) -> Option<(ClientId, u64)> {
     let (client, number) = key.split_first_chunk::<16>()?;
-    Some((ClientId(u128::from_be_bytes(*client)), u64::from_be_bytes(number.try_into().ok()?)))
+    let number = number.try_into().ok()?;
+    Some((ClientId(u128::from_be_bytes(*client)), u64::from_be_bytes(number)))
 }
 
 impl Requests {
@@ -111,10 +125,12 @@ impl Requests {
                     this.index(client, number, row, applied);
                 }
             }
-            match rows.last() {
-                Some((key, _)) if rows.len() == PAGE => from = Bytes::from([key, &[0][..]].concat()),
-                _ => break,
+            if rows.len() < PAGE {
+                break;
             }
+            let (last_key, _) = &rows[PAGE - 1];
+            // No key lies between the last one and this.
+            from = Bytes::from([last_key, &[0][..]].concat());
         }
         // A row is kept as long as one of its numbers is remembered.
         for session in this.sessions.values_mut() {
@@ -134,7 +150,8 @@ impl Requests {
     ) -> Result<Admission, ShardFailed> {
         let Some(session) = self.sessions.get(&client) else { return Ok(Admission::New) };
         if let Some(row) = session.numbers.get(&request.0) {
-            return Ok(Admission::Known(self.remembered(store, client, request, *row)?));
+            let remembered = self.remembered(store, client, request, *row)?;
+            return Ok(Admission::Known(remembered));
         }
         let full = session.numbers.len() >= self.per_client_max;
         let older = session.numbers.first_key_value().is_some_and(|(first, _)| request.0 < *first);
@@ -148,24 +165,31 @@ impl Requests {
         request: RequestId,
         row: u64,
     ) -> Result<Remembered, ShardFailed> {
-        let of =
-            |row: &RememberedRow| row.0.iter().find(|(number, _)| *number == request.0).map(|(_, one)| one.clone());
         // A retry may be in the same batch as its original.
-        let unwritten = self.unwritten.iter().filter(|(owner, _)| *owner == client).map(|(_, row)| row);
-        if let Some(remembered) = unwritten.chain(self.pending.get(&client)).find_map(of) {
-            return Ok(remembered);
+        for (owner, row) in &self.unwritten {
+            if *owner == client
+                && let Some(remembered) = row.outcome_of(request)
+            {
+                return Ok(remembered.clone());
+            }
+        }
+        if let Some(row) = self.pending.get(&client)
+            && let Some(remembered) = row.outcome_of(request)
+        {
+            return Ok(remembered.clone());
         }
         let key = row_key(client, row);
         let bytes = store.get(Column::Requests, &key)?.ok_or_else(|| ShardFailed::corrupt(Column::Requests, &key))?;
-        of(&record::decode(&bytes)?).ok_or_else(|| ShardFailed::corrupt(Column::Requests, &key))
+        let stored: RememberedRow = record::decode(&bytes)?;
+        stored.outcome_of(request).cloned().ok_or_else(|| ShardFailed::corrupt(Column::Requests, &key))
     }
 
     /// Stores the outcome of a request.
     pub(super) fn remember(&mut self, client: ClientId, request: RequestId, remembered: Remembered) {
-        let pending = &mut self.pending.entry(client).or_default().0;
+        let pending = self.pending.entry(client).or_default();
         let applied = remembered.applied;
-        pending.push((request.0, remembered));
-        let row = pending[0].0;
+        pending.0.push((request.0, remembered));
+        let row = pending.number();
         self.index(client, request.0, row, applied);
     }
 
@@ -173,7 +197,9 @@ impl Requests {
     /// the rows are equal on every replica.
     pub(super) fn write(&mut self, batch: &mut Batch) -> Result<(), ShardFailed> {
         for (client, row) in std::mem::take(&mut self.pending) {
-            batch.put(Column::Requests, row_key(client, row.0[0].0), record::encode(&row)?);
+            let key = row_key(client, row.number());
+            let value = record::encode(&row)?;
+            batch.put(Column::Requests, key, value);
             if let Some(session) = self.sessions.get_mut(&client) {
                 while session.numbers.len() > self.per_client_max {
                     if let Some(empty) = session.forget_oldest() {

@@ -77,12 +77,14 @@ impl Filter {
     /// Whether the filter contains a row.
     #[must_use]
     pub fn matches(&self, table: Table, key: &[u8]) -> bool {
-        self.table == table
-            && match &self.scope {
-                Scope::All => true,
-                Scope::Prefix(prefix) => key.starts_with(prefix),
-                Scope::Key(wanted) => wanted == key,
-            }
+        if self.table != table {
+            return false;
+        }
+        match &self.scope {
+            Scope::All => true,
+            Scope::Prefix(prefix) => key.starts_with(prefix),
+            Scope::Key(wanted) => wanted == key,
+        }
     }
 }
 
@@ -112,23 +114,23 @@ impl Subscriptions {
     /// Adds a subscription. It replaces one with the same number.
     pub(super) fn insert(&mut self, subscriber: Subscriber, filter: Filter) {
         self.remove(subscriber);
-        let prefix = match &filter.scope {
+        match &filter.scope {
             Scope::Key(key) => {
                 self.by_key.entry((filter.table, key.clone())).or_default().insert(subscriber);
-                None
             }
-            Scope::All => Some(Bytes::new()),
-            Scope::Prefix(prefix) => Some(prefix.clone()),
-        };
-        if let Some(prefix) = prefix {
-            let len = prefix.len();
-            let subscribers = self.by_prefix.entry((filter.table, prefix)).or_default();
-            if subscribers.is_empty() {
-                *self.prefix_lens.entry((filter.table, len)).or_default() += 1;
-            }
-            subscribers.insert(subscriber);
+            Scope::All => self.insert_prefix(filter.table, Bytes::new(), subscriber),
+            Scope::Prefix(prefix) => self.insert_prefix(filter.table, prefix.clone(), subscriber),
         }
         self.all.insert(subscriber, filter);
+    }
+
+    fn insert_prefix(&mut self, table: Table, prefix: Bytes, subscriber: Subscriber) {
+        let len = prefix.len();
+        let subscribers = self.by_prefix.entry((table, prefix)).or_default();
+        if subscribers.is_empty() {
+            *self.prefix_lens.entry((table, len)).or_default() += 1;
+        }
+        subscribers.insert(subscriber);
     }
 
     /// Removes a subscription, if it exists.
@@ -145,7 +147,8 @@ impl Subscriptions {
 
     fn remove_prefix(&mut self, table: Table, prefix: Bytes, subscriber: Subscriber) {
         let len = prefix.len();
-        if remove_from(&mut self.by_prefix, &(table, prefix), subscriber) {
+        let was_last_subscriber = remove_from(&mut self.by_prefix, &(table, prefix), subscriber);
+        if was_last_subscriber {
             let count = self.prefix_lens.entry((table, len)).or_default();
             *count = count.saturating_sub(1);
             if *count == 0 {
@@ -165,7 +168,8 @@ impl Subscriptions {
     /// The subscribers to a change, each subscription once, in order.
     pub(super) fn of(&self, table: Table, key: &Bytes) -> SortedSet<Subscriber> {
         let mut found = self.by_key.get(&(table, key.clone())).cloned().unwrap_or_default();
-        for (_, len) in self.prefix_lens.range((table, 0)..=(table, key.len())).map(|(at, _)| *at) {
+        let prefix_lens = self.prefix_lens.range((table, 0)..=(table, key.len()));
+        for (&(_table, len), _count) in prefix_lens {
             if let Some(subscribers) = self.by_prefix.get(&(table, key.slice(..len))) {
                 found.extend(subscribers);
             }

@@ -48,12 +48,14 @@ impl<'a, K, V> Entry<'a, K, V> {
 impl<'a, K, V> OccupiedEntry<'a, K, V> {
     #[must_use]
     pub fn key(&self) -> &K {
-        &self.map.at(self.at).0
+        let (key, _) = self.map.at(self.at);
+        key
     }
 
     #[must_use]
     pub fn get(&self) -> &V {
-        &self.map.at(self.at).1
+        let (_, value) = self.map.at(self.at);
+        value
     }
 
     pub fn get_mut(&mut self) -> &mut V {
@@ -66,7 +68,8 @@ impl<'a, K, V> OccupiedEntry<'a, K, V> {
     }
 
     pub fn remove(self) -> V {
-        self.remove_entry().1
+        let (_, value) = self.remove_entry();
+        value
     }
 
     pub fn remove_entry(self) -> (K, V) {

@@ -22,8 +22,8 @@ where
     #[inline(never)] // Otherwise each loop over a map would become two loops.
     fn next(&mut self) -> Option<E::Item> {
         loop {
-            if let entry @ Some(_) = self.front.next() {
-                return entry;
+            if let Some(entry) = self.front.next() {
+                return Some(entry);
             }
             let Some(block) = self.blocks.next() else { return self.back.next() };
             self.front = block.into_iter();
@@ -32,8 +32,8 @@ where
 
     fn next_back(&mut self) -> Option<E::Item> {
         loop {
-            if let entry @ Some(_) = self.back.next_back() {
-                return entry;
+            if let Some(entry) = self.back.next_back() {
+                return Some(entry);
             }
             let Some(block) = self.blocks.next_back() else { return self.front.next_back() };
             self.back = block.into_iter();

@@ -25,7 +25,9 @@ const BLOCK_LEN_MIN: usize = 8;
 #[inline]
 fn is_oversized(len: usize, entry_bytes: usize, blocks: usize) -> bool {
     let bytes = len * entry_bytes;
-    len > BLOCK_LEN_MIN && bytes > BLOCK_BYTES && len * bytes > 2 * blocks * size_of::<Vec<u8>>()
+    let list_bytes = blocks * size_of::<Vec<u8>>();
+    let is_large = len > BLOCK_LEN_MIN && bytes > BLOCK_BYTES;
+    is_large && len * bytes > 2 * list_bytes
 }
 
 /// The position of an entry, or the end of a block.
@@ -101,16 +103,21 @@ impl<K, V> SortedMap<K, V> {
     }
 
     pub fn first_entry(&mut self) -> Option<OccupiedEntry<'_, K, V>> {
-        (self.len > 0).then_some(OccupiedEntry { map: self, at: Position::default() })
+        if self.len == 0 {
+            return None;
+        }
+        Some(OccupiedEntry { map: self, at: Position::default() })
     }
 
     pub fn pop_first(&mut self) -> Option<(K, V)> {
-        Some(self.first_entry()?.remove_entry())
+        let first = self.first_entry()?;
+        Some(first.remove_entry())
     }
 
     pub fn pop_last(&mut self) -> Option<(K, V)> {
         let end = self.end();
-        Some(self.remove_at(Position { index: end.index.checked_sub(1)?, ..end }))
+        let index = end.index.checked_sub(1)?;
+        Some(self.remove_at(Position { index, ..end }))
     }
 
     pub fn retain(&mut self, mut keeps: impl FnMut(&K, &mut V) -> bool) {
@@ -141,7 +148,8 @@ impl<K, V> SortedMap<K, V> {
     }
 
     pub(super) fn value_at(&mut self, at: Position) -> &mut V {
-        &mut self.blocks.as_mut_slice()[at.block].as_mut_slice()[at.index].1
+        let (_, value) = &mut self.blocks.as_mut_slice()[at.block].as_mut_slice()[at.index];
+        value
     }
 
     #[inline(never)]
@@ -181,13 +189,15 @@ impl<K, V> SortedMap<K, V> {
             entries.shrink_to_fit();
         }
         let blocks = self.blocks.as_slice();
-        if blocks.len() == 1 || is_oversized(8 * blocks[block].len(), size_of::<(K, V)>(), blocks.len()) {
+        let entry_bytes = size_of::<(K, V)>();
+        let fills_an_eighth = is_oversized(8 * blocks[block].len(), entry_bytes, blocks.len());
+        if blocks.len() == 1 || fills_an_eighth {
             return;
         }
         let lower = block.saturating_sub(1);
-        // Otherwise one block could absorb all others.
-        let is_too_large =
-            is_oversized(blocks[lower].len() + blocks[lower + 1].len(), size_of::<(K, V)>(), blocks.len());
+        let joined_len = blocks[lower].len() + blocks[lower + 1].len();
+        // Without this limit, one block could absorb all others.
+        let is_too_large = is_oversized(joined_len, entry_bytes, blocks.len());
         if blocks[block].is_empty() {
             self.blocks.remove(block);
         } else if !is_too_large {
@@ -210,7 +220,8 @@ impl<K, V> SortedMap<K, V> {
         let mut end = blocks.len();
         while end - block > 1 {
             let middle = (block + end) / 2;
-            match key.cmp(blocks[middle].as_slice()[0].0.borrow()) {
+            let (first_key, _) = &blocks[middle].as_slice()[0];
+            match key.cmp(first_key.borrow()) {
                 Ordering::Less => end = middle,
                 _ => block = middle,
             }
@@ -220,7 +231,8 @@ impl<K, V> SortedMap<K, V> {
         let mut end = entries.len();
         while index < end {
             let middle = (index + end) / 2;
-            match key.cmp(entries[middle].0.borrow()) {
+            let (middle_key, _) = &entries[middle];
+            match key.cmp(middle_key.borrow()) {
                 Ordering::Less => end = middle,
                 Ordering::Equal => return Ok(Position { block, index: middle }),
                 Ordering::Greater => index = middle + 1,
@@ -241,14 +253,16 @@ impl<K, V> SortedMap<K, V> {
         K: Borrow<Q>,
     {
         let Ok(at) = self.find(key) else { return None };
-        Some(&self.at(at).1)
+        let (_, value) = self.at(at);
+        Some(value)
     }
 
     pub fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
     where
         K: Borrow<Q>,
     {
-        let (key, value) = self.at(self.find(key).ok()?);
+        let Ok(at) = self.find(key) else { return None };
+        let (key, value) = self.at(at);
         Some((key, value))
     }
 
@@ -265,14 +279,16 @@ impl<K, V> SortedMap<K, V> {
         K: Borrow<Q>,
     {
         let Ok(at) = self.find(key) else { return None };
-        Some(self.remove_at(at).1)
+        let (_, value) = self.remove_at(at);
+        Some(value)
     }
 
     pub fn remove_entry<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<(K, V)>
     where
         K: Borrow<Q>,
     {
-        Some(self.remove_at(self.find(key).ok()?))
+        let Ok(at) = self.find(key) else { return None };
+        Some(self.remove_at(at))
     }
 
     /// Removes the entries from `key` on, and returns them.
@@ -281,9 +297,11 @@ impl<K, V> SortedMap<K, V> {
     where
         K: Ord,
     {
-        // Mostly few entries remain: those that are due.
+        // Callers mostly keep only a few entries, those that are due, so the loop moves these.
         let mut rest = std::mem::take(self);
-        while let Some(first) = rest.first_entry().filter(|first| first.key() < key) {
+        while let Some(first) = rest.first_entry()
+            && first.key() < key
+        {
             let (key, value) = first.remove_entry();
             self.insert_at(self.end(), key, value);
         }
@@ -346,13 +364,19 @@ impl<K, V> SortedMap<K, V> {
 }
 
 #[inline]
-fn before((Ok(at) | Err(at)): Result<Position, Position>) -> Position {
-    at
+fn before(found: Result<Position, Position>) -> Position {
+    match found {
+        Ok(entry) => entry,
+        Err(gap) => gap,
+    }
 }
 
 #[inline]
 fn after(found: Result<Position, Position>) -> Position {
-    before(found.map(|at| Position { index: at.index + 1, ..at }))
+    match found {
+        Ok(entry) => Position { index: entry.index + 1, ..entry },
+        Err(gap) => gap,
+    }
 }
 
 impl<K: Ord, V> SortedMap<K, V> {

@@ -48,11 +48,13 @@ impl<T> SortedSet<T> {
     }
 
     pub fn pop_first(&mut self) -> Option<T> {
-        Some(self.0.pop_first()?.0)
+        let (item, ()) = self.0.pop_first()?;
+        Some(item)
     }
 
     pub fn pop_last(&mut self) -> Option<T> {
-        Some(self.0.pop_last()?.0)
+        let (item, ()) = self.0.pop_last()?;
+        Some(item)
     }
 
     pub fn retain(&mut self, mut keeps: impl FnMut(&T) -> bool) {
@@ -87,11 +89,13 @@ impl<T: Ord> SortedSet<T> {
     }
 
     pub fn get(&self, item: &T) -> Option<&T> {
-        Some(self.0.get_key_value(item)?.0)
+        let (stored, ()) = self.0.get_key_value(item)?;
+        Some(stored)
     }
 
     pub fn take(&mut self, item: &T) -> Option<T> {
-        Some(self.0.remove_entry(item)?.0)
+        let (stored, ()) = self.0.remove_entry(item)?;
+        Some(stored)
     }
 
     #[must_use]

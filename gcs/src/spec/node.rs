@@ -115,12 +115,24 @@ impl LabelMatch {
             Self::In(values)
         }
     }
+
+    /// Whether a label with this value meets the condition. `None` stands for an absent label.
+    fn accepts(&self, value: Option<&String>) -> bool {
+        match self {
+            Self::In(values) => value.is_some_and(|value| values.contains(value)),
+            Self::NotIn(values) => value.is_none_or(|value| !values.contains(value)),
+            Self::Exists => value.is_some(),
+            Self::Absent => value.is_none(),
+        }
+    }
 }
 
 impl fmt::Display for LabelSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, (key, wanted)) in self.0.iter().enumerate() {
-            f.write_str(if index > 0 { ", " } else { "" })?;
+            if index > 0 {
+                f.write_str(", ")?;
+            }
             match wanted {
                 LabelMatch::In(values) => write!(f, "{key} in({})", values.join(", "))?,
                 LabelMatch::NotIn(values) => write!(f, "{key} !in({})", values.join(", "))?,
@@ -154,14 +166,7 @@ impl LabelSelector {
     /// Whether `labels` satisfy all conditions.
     #[must_use]
     pub fn fits(&self, labels: &BTreeMap<String, String>) -> bool {
-        self.0.iter().all(|(key, wanted)| match (wanted, labels.get(key)) {
-            (LabelMatch::In(values), Some(value)) => values.contains(value),
-            (LabelMatch::NotIn(values), Some(value)) => !values.contains(value),
-            (LabelMatch::Exists, label) => label.is_some(),
-            (LabelMatch::Absent, label) => label.is_none(),
-            (LabelMatch::In(_), None) => false,
-            (LabelMatch::NotIn(_), None) => true,
-        })
+        self.0.iter().all(|(key, wanted)| wanted.accepts(labels.get(key)))
     }
 }
 

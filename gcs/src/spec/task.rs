@@ -125,7 +125,7 @@ pub enum SchedulingStrategy {
         /// Conditions that are preferred.
         soft: LabelSelector,
     },
-    /// If no node has the resources and the labels of the option `label_selector`, the first of these that a node meets.
+    /// If no node has the resources and the labels of the option `label_selector`, the first of these selectors that a node meets applies.
     LabelFallback(Vec<LabelSelector>),
 }
 

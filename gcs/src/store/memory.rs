@@ -108,8 +108,10 @@ impl Store for MemoryStore {
 
     fn install(&mut self, batch: Batch) -> Result<(), StoreError> {
         let staged = std::mem::replace(&mut self.staged, no_rows());
-        for (column, rows) in Column::ALL.iter().zip(staged).filter(|(column, _)| column.is_shared()) {
-            self.columns[*column as usize] = rows;
+        for (column, rows) in Column::ALL.iter().zip(staged) {
+            if column.is_shared() {
+                self.columns[*column as usize] = rows;
+            }
         }
         self.apply(batch)
     }

@@ -111,23 +111,30 @@ impl RocksStore {
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         let Ok(entries) = fs::read_dir(&self.path) else { return 0 };
+        let mut bytes = 0;
         // A file that vanishes meanwhile was obsolete.
-        entries
-            .filter_map(|entry| entry.ok()?.metadata().ok())
-            .filter(fs::Metadata::is_file)
-            .map(|file| file.len())
-            .sum()
+        for entry in entries.flatten() {
+            if let Ok(metadata) = entry.metadata()
+                && metadata.is_file()
+            {
+                bytes += metadata.len();
+            }
+        }
+        bytes
     }
 
     /// The size of the store's buffers and caches in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
-        let of_families = |property| -> u64 {
-            self.handles().filter_map(|family| self.db.property_int_value_cf(family, property).ok().flatten()).sum()
-        };
-        of_families(properties::SIZE_ALL_MEM_TABLES)
-            + of_families(properties::ESTIMATE_TABLE_READERS_MEM)
-            + self.cache.get_usage() as u64
+        let mut bytes = 0;
+        for property in [properties::SIZE_ALL_MEM_TABLES, properties::ESTIMATE_TABLE_READERS_MEM] {
+            for family in self.handles() {
+                if let Ok(Some(family_bytes)) = self.db.property_int_value_cf(family, property) {
+                    bytes += family_bytes;
+                }
+            }
+        }
+        bytes + self.cache.get_usage() as u64
     }
 
     /// Removes deleted and replaced rows from the disk, and returns when that is done, which takes long for a large store. RocksDB
@@ -151,7 +158,8 @@ impl RocksStore {
     /// Every column family in use.
     fn handles(&self) -> impl Iterator<Item = &ColumnFamily> {
         let default = self.db.cf_handle(rocksdb::DEFAULT_COLUMN_FAMILY_NAME);
-        default.into_iter().chain(Column::ALL.iter().filter_map(|column| self.family(*column)))
+        let of_columns = Column::ALL.iter().map(|column| self.family(*column));
+        std::iter::once(default).chain(of_columns).flatten()
     }
 
     /// The current family of `column`. If there is none, the column is empty.
@@ -183,19 +191,24 @@ impl RocksStore {
     }
 
     fn check_usable(&self) -> Result<(), StoreError> {
-        self.failed.map_or(Ok(()), |kind| Err(refusal(kind)))
+        match self.failed {
+            Some(kind) => Err(refusal(kind)),
+            None => Ok(()),
+        }
     }
 
     /// Returns the result of a write. After a failure no further write is accepted.
     fn note<T>(&mut self, column: Column, outcome: Result<T, rocksdb::Error>) -> Result<T, StoreError> {
-        outcome.map_err(|error| {
-            let error = failure(column, error);
-            self.failed = Some(match &error {
-                StoreError::Io { source, .. } => source.kind(),
-                _ => io::ErrorKind::Other,
-            });
-            error
-        })
+        let error = match outcome {
+            Ok(value) => return Ok(value),
+            Err(error) => failure(column, error),
+        };
+        let kind = match &error {
+            StoreError::Io { source, .. } => source.kind(),
+            _ => io::ErrorKind::Other,
+        };
+        self.failed = Some(kind);
+        Err(error)
     }
 
     /// Creates the missing families of `columns`. Each takes some ms, once.
@@ -282,7 +295,9 @@ impl RocksStore {
         let column = first.column();
         let generation = self.families.generation();
         self.make_families(batch.ops().iter().map(Op::column), generation)?;
-        self.dirty |= is_logged;
+        if is_logged {
+            self.dirty = true;
+        }
         self.write(column, is_logged, |store| store.changes(batch, generation))
     }
 
@@ -375,7 +390,8 @@ impl Store for RocksStore {
     }
 
     fn view(&self) -> Result<Box<dyn View>, StoreError> {
-        Ok(Box::new(view::RocksView::of(&self.db, &self.path, self.families.generation())?))
+        let view = view::RocksView::of(&self.db, &self.path, self.families.generation())?;
+        Ok(Box::new(view))
     }
 
     fn clear_stage(&mut self) -> Result<(), StoreError> {

@@ -52,6 +52,16 @@ pub fn run<F: Fixture>(fixture: &mut F) {
     crashes::run(fixture);
 }
 
+/// A random one of `choices`.
+fn draw<T: Copy>(random: &mut SplitMix64, choices: &[T]) -> T {
+    choices[(random.next_u64() % choices.len() as u64) as usize]
+}
+
+fn draw_key(random: &mut SplitMix64) -> Vec<u8> {
+    let len = random.next_u64() % 4;
+    (0..len).map(|_| draw(random, &[0, 1, 0xfe, 0xff])).collect()
+}
+
 fn get(store: &impl Store, column: Column, key: &[u8]) -> Option<Bytes> {
     store.get(column, key).expect("the store reads")
 }
@@ -166,14 +176,10 @@ fn a_store_behaves_as_ordered_maps_do<F: Fixture>(fixture: &mut F) {
     let mut model: BTreeMap<(Column, Vec<u8>), Vec<u8>> = BTreeMap::new();
     let mut state = SplitMix64::seed_from_u64(7);
     let columns = [Column::Tasks, Column::Objects];
-    let draw_key = |state: &mut SplitMix64| -> Vec<u8> {
-        let len = state.next_u64() % 4;
-        (0..len).map(|_| [0, 1, 0xfe, 0xff][(state.next_u64() % 4) as usize]).collect()
-    };
     for round in 0..200_u64 {
         let mut batch = Batch::new();
         for _ in 0..state.next_u64() % 8 {
-            let column = columns[(state.next_u64() % 2) as usize];
+            let column = draw(&mut state, &columns);
             let key = draw_key(&mut state);
             if state.next_u64().is_multiple_of(3) {
                 batch.delete(column, key.clone());
@@ -187,17 +193,18 @@ fn a_store_behaves_as_ordered_maps_do<F: Fixture>(fixture: &mut F) {
         if round % 50 == 49 {
             store = fixture.reopen(store);
         }
-        let column = columns[(state.next_u64() % 2) as usize];
+        let column = draw(&mut state, &columns);
         let prefix = draw_key(&mut state);
         let from = draw_key(&mut state);
         let limit = (state.next_u64() % 10) as usize;
         let expected: Vec<Row> = model
             .iter()
-            .filter(|((c, key), _)| *c == column && key.starts_with(&prefix) && *key >= from)
+            .filter(|((row_column, key), _)| *row_column == column && key.starts_with(&prefix) && *key >= from)
             .take(limit)
             .map(|((_, key), value)| (Bytes::from(key.clone()), Bytes::from(value.clone())))
             .collect();
         assert_eq!(scan(&store, column, &prefix, &from, limit), expected, "round {round}");
-        assert_eq!(get(&store, column, &from).map(|v| v.to_vec()), model.get(&(column, from)).cloned());
+        let value = get(&store, column, &from);
+        assert_eq!(value.map(|value| value.to_vec()), model.get(&(column, from)).cloned());
     }
 }

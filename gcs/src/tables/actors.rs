@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     record,
-    spec::{ActorDeath, ActorInfo, ActorLocation, ActorSpec, ActorState, Lifetime, NodeInfo},
+    spec::{ActorDeath, ActorInfo, ActorLocation, ActorSpec, ActorState, Lifetime, NodeInfo, NodeState},
     store::Column,
     ActorId, Millis, NodeId,
 };
@@ -155,10 +155,9 @@ fn register(now: Millis, spec: &ActorSpec, if_exists: IfExists, txn: &mut Txn<'_
         }
         return Ok(Reply::Registered { actor: spec.id, created: false });
     }
-    if let Some((key, name)) = name_key(spec).zip(spec.name.as_ref()) {
-        let holder = txn.record(Column::ActorNames, &key)?.map(|Holder(holder)| holder);
-        let lost = holder.map(|holder| bury_if_lost(now, holder, txn)).transpose()?.unwrap_or(false);
-        if let Some(holder) = holder.filter(|_| !lost) {
+    if let Some(name) = &spec.name {
+        let key = keys::scoped(&spec.namespace, name.as_bytes());
+        if let Some(holder) = holder_unless_lost(now, &key, txn)? {
             return match if_exists {
                 IfExists::Get => Ok(Reply::Registered { actor: holder, created: false }),
                 IfExists::Fail => Err(ApplyError::Rejected(TableError::NameTaken {
@@ -182,17 +181,35 @@ fn register(now: Millis, spec: &ActorSpec, if_exists: IfExists, txn: &mut Txn<'_
     Ok(Reply::Registered { actor: spec.id, created: true })
 }
 
+/// The actor that has the name with this key. A lost one is recorded as dead instead, which frees the name.
+fn holder_unless_lost(now: Millis, key: &Bytes, txn: &mut Txn<'_>) -> Result<Option<ActorId>, ApplyError> {
+    let Some(Holder(holder)) = txn.record(Column::ActorNames, key)? else { return Ok(None) };
+    let was_lost = bury_if_lost(now, holder, txn)?;
+    if was_lost {
+        Ok(None)
+    } else {
+        Ok(Some(holder))
+    }
+}
+
 /// Whether no process will report the actor's death: its managing node is dead, or may never have received it.
 fn is_lost(info: &ActorInfo, txn: &Txn<'_>) -> Result<bool, ApplyError> {
     let Some(owner) = info.spec.owner else { return Ok(false) };
-    if let (ActorState::DependenciesUnready, Lifetime::Job(job)) = (info.state, info.spec.lifetime) {
+    if info.state == ActorState::DependenciesUnready
+        && let Lifetime::Job(job) = info.spec.lifetime
+    {
         // The creator of a named actor registers it before it sends it to the managing node, and can end in between.
-        if super::jobs::has_ended(job, txn)? {
+        let has_job_ended = super::jobs::has_ended(job, txn)?;
+        if has_job_ended {
             return Ok(true);
         }
     }
+    if !is_dead_node(owner.node, txn)? {
+        return Ok(false);
+    }
     // Another node takes over an actor with a record.
-    Ok(is_dead_node(owner.node, txn)? && detached::root(info.spec.id, txn)?.is_none())
+    let root = detached::root(info.spec.id, txn)?;
+    Ok(root.is_none())
 }
 
 pub(super) fn is_dead_node(node: NodeId, txn: &Txn<'_>) -> Result<bool, ApplyError> {
@@ -206,9 +223,13 @@ fn as_it_is(mut info: ActorInfo, txn: &Txn<'_>) -> Result<ActorInfo, ApplyError>
         info.state = ActorState::Dead;
         info.location = None;
         info.death = Some(ActorDeath::OwnerDied);
-        let manager = info.spec.owner.map(|owner| txn.record::<NodeInfo>(Column::Nodes, &keys::wide(owner.node.0)));
-        if let Some(crate::spec::NodeState::Dead { at, .. }) = manager.transpose()?.flatten().map(|node| node.state) {
-            info.since = at;
+        if let Some(owner) = info.spec.owner {
+            let manager = txn.record::<NodeInfo>(Column::Nodes, &keys::wide(owner.node.0))?;
+            if let Some(manager) = manager
+                && let NodeState::Dead { at, .. } = manager.state
+            {
+                info.since = at;
+            }
         }
     }
     Ok(info)
@@ -269,26 +290,31 @@ impl ActorRead {
     pub(super) fn answer(&self, txn: &Txn<'_>) -> Applied {
         match self {
             Self::Get(actor) => {
-                let info = find(*actor, txn)?.map(|info| as_it_is(info, txn)).transpose()?;
-                Ok(Reply::Actor(info.map(Box::new)))
+                let Some(info) = find(*actor, txn)? else { return Ok(Reply::Actor(None)) };
+                let info = as_it_is(info, txn)?;
+                Ok(Reply::Actor(Some(Box::new(info))))
             }
             Self::ByName { namespace, name } => {
                 let key = keys::scoped(namespace, name.as_bytes());
-                let info = match txn.record(Column::ActorNames, &key)? {
-                    Some(Holder(holder)) => find(holder, txn)?,
-                    None => None,
-                };
-                let info = info.map(|info| as_it_is(info, txn)).transpose()?;
-                let living = info.filter(|info| info.state != ActorState::Dead);
-                Ok(Reply::Actor(living.map(Box::new)))
+                let Some(Holder(holder)) = txn.record(Column::ActorNames, &key)? else { return Ok(Reply::Actor(None)) };
+                let Some(info) = find(holder, txn)? else { return Ok(Reply::Actor(None)) };
+                let info = as_it_is(info, txn)?;
+                if info.state == ActorState::Dead {
+                    return Ok(Reply::Actor(None));
+                }
+                Ok(Reply::Actor(Some(Box::new(info))))
             }
             Self::Detached(page) => detached::list(page, txn),
-            Self::Root(actor) => Ok(Reply::Value(detached::root(*actor, txn)?)),
+            Self::Root(actor) => detached::root(*actor, txn).map(Reply::Value),
             Self::Parts(actor, page) => detached::parts(*actor, page, txn),
             Self::List(page) => {
                 let (rows, next) = txn.page(Column::Actors, b"", page)?;
-                let shown = |(_, value): &(_, Bytes)| as_it_is(record::decode(value)?, txn);
-                let items = rows.iter().map(shown).collect::<Result<_, ApplyError>>()?;
+                let mut items = Vec::with_capacity(rows.len());
+                for (_, value) in &rows {
+                    let stored = record::decode(value)?;
+                    let info = as_it_is(stored, txn)?;
+                    items.push(info);
+                }
                 Ok(Reply::Actors(Page { items, next }))
             }
         }

@@ -62,22 +62,32 @@ fn managed_by(actor: ActorId, nodes: &[NodeId], txn: &Txn<'_>) -> Result<ActorIn
 pub(super) fn save(actor: ActorId, manager: NodeId, change: &RecordChange, txn: &mut Txn<'_>) -> Applied {
     Bound::BatchLen.check(change.parts.len(), limits::BATCH_LEN_MAX)?;
     managed_by(actor, &[manager], txn)?;
-    let parts = change.parts.iter().map(|(number, part)| (key(PARTS, &keys::call(actor, *number)), part.as_ref()));
-    for (key, value) in parts.chain(change.root.iter().map(|root| (root_key(actor), Some(root)))) {
-        match value {
-            Some(value) => {
-                Bound::ValueBytes.check(value.len(), limits::VALUE_BYTES_MAX)?;
-                txn.put(Column::DetachedActors, key, value.clone());
-            }
+    for (number, part) in &change.parts {
+        let key = key(PARTS, &keys::call(actor, *number));
+        match part {
+            Some(part) => put(key, part, txn)?,
             None => txn.delete(Column::DetachedActors, key),
         }
+    }
+    if let Some(root) = &change.root {
+        put(root_key(actor), root, txn)?;
     }
     Ok(Reply::Done)
 }
 
+fn put(key: Bytes, value: &Bytes, txn: &mut Txn<'_>) -> Result<(), ApplyError> {
+    Bound::ValueBytes.check(value.len(), limits::VALUE_BYTES_MAX)?;
+    txn.put(Column::DetachedActors, key, value.clone());
+    Ok(())
+}
+
 pub(super) fn take_over(actor: ActorId, from: NodeId, to: NodeId, txn: &mut Txn<'_>) -> Applied {
     let mut info = managed_by(actor, &[from, to], txn)?;
-    if !actors::is_dead_node(from, txn)? || root(actor, txn)?.is_none() {
+    if !actors::is_dead_node(from, txn)? {
+        return Err(TableError::NotManaged(actor).into());
+    }
+    let has_record = root(actor, txn)?.is_some();
+    if !has_record {
         return Err(TableError::NotManaged(actor).into());
     }
     if let Some(owner) = &mut info.spec.owner {
@@ -91,7 +101,8 @@ pub(super) fn take_over(actor: ActorId, from: NodeId, to: NodeId, txn: &mut Txn<
 pub(super) fn delete(actor: ActorId, txn: &mut Txn<'_>) -> Result<(), ApplyError> {
     txn.delete(Column::DetachedActors, root_key(actor));
     let prefix = key(PARTS, &keys::wide(actor.0));
-    for (key, _) in txn.scan(Column::DetachedActors, &prefix, &prefix, usize::MAX)? {
+    let parts = txn.scan(Column::DetachedActors, &prefix, &prefix, usize::MAX)?;
+    for (key, _) in parts {
         txn.delete(Column::DetachedActors, key);
     }
     Ok(())
@@ -101,14 +112,22 @@ pub(super) fn list(page: &PageRequest, txn: &Txn<'_>) -> Applied {
     let (rows, next) = txn.page(Column::DetachedActors, &[ROOTS], page)?;
     let mut items = Vec::with_capacity(rows.len());
     for (key, root) in rows {
-        items.extend(txn.record(Column::Actors, &key.slice(1..))?.map(|info| DetachedActor { info, root }));
+        let actor_key = key.slice(1..);
+        if let Some(info) = txn.record(Column::Actors, &actor_key)? {
+            items.push(DetachedActor { info, root });
+        }
     }
     Ok(Reply::DetachedActors(Page { items, next }))
 }
 
 pub(super) fn parts(actor: ActorId, page: &PageRequest, txn: &Txn<'_>) -> Applied {
     let (rows, next) = txn.page(Column::DetachedActors, &key(PARTS, &keys::wide(actor.0)), page)?;
-    let items = rows.into_iter().filter_map(|(key, part)| Some((keys::trailing_number(&key)?, part))).collect();
+    let mut items = Vec::with_capacity(rows.len());
+    for (key, part) in rows {
+        if let Some(number) = keys::trailing_number(&key) {
+            items.push((number, part));
+        }
+    }
     Ok(Reply::Parts(Page { items, next }))
 }
 

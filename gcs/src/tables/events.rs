@@ -41,7 +41,10 @@ const BOUNDS: &[u8] = b"events";
 impl EventWrite {
     pub(super) fn key_hash(&self) -> u64 {
         let Self::Push(events) = self;
-        events.first().map_or(DIRECTORY, |event| keys::hash_wide(event.node.0))
+        match events.first() {
+            Some(event) => keys::hash_wide(event.node.0),
+            None => DIRECTORY,
+        }
     }
 
     pub(super) fn apply(&self, txn: &mut Txn<'_>) -> Applied {
@@ -58,8 +61,8 @@ impl EventWrite {
             bounds.next += 1;
         }
         // Drops as many events as were added. If there are still too many, each write drops a bounded number more.
-        let gone = (bounds.next - bounds.first).saturating_sub(limits::EVENTS_MAX).min(limits::TRIM_LEN_MAX);
-        for _ in 0..gone {
+        let excess = (bounds.next - bounds.first).saturating_sub(limits::EVENTS_MAX);
+        for _ in 0..excess.min(limits::TRIM_LEN_MAX) {
             txn.delete(Column::Events, keys::number(bounds.first));
             bounds.first += 1;
         }
@@ -74,7 +77,9 @@ impl EventRead {
         let (rows, next) = txn.page(Column::Events, b"", page)?;
         let mut items = Vec::with_capacity(rows.len());
         for (key, value) in &rows {
-            items.push((keys::trailing_number(key).unwrap_or_default(), record::decode(value)?));
+            let number = keys::trailing_number(key).unwrap_or_default();
+            let event = record::decode(value)?;
+            items.push((number, event));
         }
         Ok(Reply::Events(Page { items, next }))
     }

@@ -54,7 +54,10 @@ impl FunctionRead {
 
     pub(super) fn answer(&self, txn: &Txn<'_>) -> Applied {
         match self {
-            Self::Get(function) => Ok(Reply::Function(txn.record(Column::Functions, &keys::wide(function.0))?)),
+            Self::Get(function) => {
+                let info = txn.record(Column::Functions, &keys::wide(function.0))?;
+                Ok(Reply::Function(info))
+            }
             Self::List(page) => {
                 let (rows, next) = txn.page(Column::Functions, b"", page)?;
                 let items = rows.iter().map(|(_, value)| record::decode(value)).collect::<Result<_, _>>()?;

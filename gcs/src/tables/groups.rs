@@ -61,7 +61,11 @@ impl GroupWrite {
                     *place = None;
                     lost = true;
                 }
-                Ok(lost.then_some(PlacementGroupState::Rescheduling))
+                if lost {
+                    Ok(Some(PlacementGroupState::Rescheduling))
+                } else {
+                    Ok(None)
+                }
             }),
             Self::Remove(group) => change(now, *group, txn, |info| {
                 info.nodes.fill(None);
@@ -123,7 +127,10 @@ fn change(
 impl GroupRead {
     pub(super) fn answer(&self, txn: &Txn<'_>) -> Applied {
         match self {
-            Self::Get(group) => Ok(Reply::PlacementGroup(txn.record(Column::PlacementGroups, &keys::wide(group.0))?)),
+            Self::Get(group) => {
+                let info = txn.record(Column::PlacementGroups, &keys::wide(group.0))?;
+                Ok(Reply::PlacementGroup(info))
+            }
             Self::List(page) => {
                 let (rows, next) = txn.page(Column::PlacementGroups, b"", page)?;
                 let items = rows.iter().map(|(_, value)| record::decode(value)).collect::<Result<_, _>>()?;

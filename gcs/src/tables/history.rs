@@ -185,7 +185,8 @@ fn checkpoint(head: &CallLogHead, actor: ActorId, new: Checkpoint, txn: &mut Txn
     if let CheckpointState::Inline(state) = &new.state {
         Bound::CheckpointBytes.check(state.len(), limits::CHECKPOINT_BYTES_MAX)?;
     }
-    in_range(actor, new.through, saved(actor, txn)?, head.next)?;
+    let saved_through = saved(actor, txn)?;
+    in_range(actor, new.through, saved_through, head.next)?;
     txn.put_record(Column::Checkpoints, key(actor), &new)
 }
 
@@ -208,15 +209,18 @@ impl HistoryRead {
 
     pub(super) fn answer(&self, txn: &Txn<'_>) -> Applied {
         match self {
-            Self::Head(actor) => Ok(Reply::CallLogHead(head(*actor, txn)?)),
-            Self::Checkpoint(actor) => Ok(Reply::Checkpoint(txn.record(Column::Checkpoints, &key(*actor))?)),
+            Self::Head(actor) => head(*actor, txn).map(Reply::CallLogHead),
+            Self::Checkpoint(actor) => txn.record(Column::Checkpoints, &key(*actor)).map(Reply::Checkpoint),
             Self::Calls { actor, from, limit } => {
                 let limit = (*limit as usize).clamp(1, limits::PAGE_LEN_MAX);
                 let rows = txn.scan(Column::CallLog, &key(*actor), &keys::call(*actor, *from), limit)?;
-                let next = (rows.len() == limit).then(|| rows.last().map(|(key, _)| key.clone())).flatten();
+                let is_full = rows.len() == limit;
+                let next = if is_full { rows.last().map(|(key, _)| key.clone()) } else { None };
                 let mut items = Vec::with_capacity(rows.len());
                 for (key, value) in &rows {
-                    items.push((keys::trailing_number(key).unwrap_or_default(), record::decode(value)?));
+                    let position = keys::trailing_number(key).unwrap_or_default();
+                    let call = record::decode(value)?;
+                    items.push((position, call));
                 }
                 Ok(Reply::CallLog(Page { items, next }))
             }

@@ -47,7 +47,7 @@ impl JobWrite {
                 let key = bytes::Bytes::from_static(LAST_JOB);
                 let LastJob(last) = txn.record(Column::Meta, &key)?.unwrap_or_default();
                 let mut id = JobId(last.wrapping_add(1));
-                while txn.get(Column::Jobs, &keys::job(id))?.is_some() {
+                while has_row(id, txn)? {
                     id.0 = id.0.wrapping_add(1);
                 }
                 txn.put_record(Column::Meta, key, &LastJob(id.0))?;
@@ -56,7 +56,8 @@ impl JobWrite {
             Self::Add(spec) => {
                 Bound::NameBytes.check(spec.namespace.len(), limits::NAME_BYTES_MAX)?;
                 let key = keys::job(spec.id);
-                if txn.get(Column::Jobs, &key)?.is_some() {
+                let existing = txn.get(Column::Jobs, &key)?;
+                if existing.is_some() {
                     return Err(TableError::JobExists(spec.id).into());
                 }
                 let info = JobInfo { spec: (**spec).clone(), started_at: now, state: JobState::Running };
@@ -68,10 +69,8 @@ impl JobWrite {
                 let key = keys::job(*job);
                 let mut info: JobInfo = txn.record(Column::Jobs, &key)?.ok_or(TableError::JobUnknown(*job))?;
                 // The exit code of a driver is known only after its connection has closed.
-                let is_correction = matches!(
-                    (&info.state, outcome),
-                    (JobState::Finished { outcome: JobOutcome::Succeeded, .. }, JobOutcome::Failed { .. })
-                );
+                let had_succeeded = matches!(info.state, JobState::Finished { outcome: JobOutcome::Succeeded, .. });
+                let is_correction = had_succeeded && matches!(outcome, JobOutcome::Failed { .. });
                 if info.state != JobState::Running && !is_correction {
                     return Err(TableError::JobFinished(*job).into());
                 }
@@ -83,20 +82,31 @@ impl JobWrite {
     }
 }
 
+fn has_row(job: JobId, txn: &Txn<'_>) -> Result<bool, ApplyError> {
+    let row = txn.get(Column::Jobs, &keys::job(job))?;
+    Ok(row.is_some())
+}
+
 /// Deletes the jobs that had ended when the last [`limits::JOBS_KEPT`] began. The work has a bound, and later jobs do the rest.
 fn expire(newest: JobId, txn: &mut Txn<'_>) -> Result<(), ApplyError> {
     const CHUNK_LEN: usize = 8;
     let Some(first_kept) = newest.0.checked_sub(limits::JOBS_KEPT - 1) else { return Ok(()) };
-    let Some((end, row)) = txn.scan(Column::Jobs, b"", &keys::job(JobId(first_kept)), 1)?.pop() else { return Ok(()) };
+    let mut oldest_kept = txn.scan(Column::Jobs, b"", &keys::job(JobId(first_kept)), 1)?;
+    let Some((end, row)) = oldest_kept.pop() else { return Ok(()) };
     let JobInfo { started_at, .. } = record::decode(&row)?;
     let mut from = Vec::new();
     for _ in 0..limits::PAGE_LEN_MAX / CHUNK_LEN {
-        for (key, row) in txn.scan(Column::Jobs, b"", &from, CHUNK_LEN)? {
+        let rows = txn.scan(Column::Jobs, b"", &from, CHUNK_LEN)?;
+        for (key, row) in rows {
             if key >= end {
                 return Ok(());
             }
             from = [&key[..], &[0]].concat();
-            if matches!(current(record::decode(&row)?, txn)?.state, JobState::Finished { at, .. } if at <= started_at) {
+            let stored = record::decode(&row)?;
+            let info = current(stored, txn)?;
+            if let JobState::Finished { at, .. } = info.state
+                && at <= started_at
+            {
                 txn.delete(Column::Jobs, key);
             }
         }
@@ -115,7 +125,8 @@ pub(super) fn has_ended(job: JobId, txn: &Txn<'_>) -> Result<bool, ApplyError> {
 
 /// Writes the ends of the jobs of dead nodes, so that they outlast the rows of those nodes.
 pub(super) fn record_lost(txn: &mut Txn<'_>) -> Result<(), ApplyError> {
-    for (key, row) in txn.scan(Column::Jobs, b"", b"", usize::MAX)? {
+    let rows = txn.scan(Column::Jobs, b"", b"", usize::MAX)?;
+    for (key, row) in rows {
         let stored: JobInfo = record::decode(&row)?;
         let info = current(stored.clone(), txn)?;
         if info.state != stored.state {
@@ -129,7 +140,9 @@ pub(super) fn record_lost(txn: &mut Txn<'_>) -> Result<(), ApplyError> {
 fn current(mut info: JobInfo, txn: &Txn<'_>) -> Result<JobInfo, ApplyError> {
     if info.state == JobState::Running {
         let node = txn.record::<NodeInfo>(Column::Nodes, &keys::wide(info.spec.driver_node.0))?;
-        if let Some(NodeState::Dead { at, .. }) = node.map(|node| node.state) {
+        if let Some(node) = node
+            && let NodeState::Dead { at, .. } = node.state
+        {
             info.state = JobState::Finished { at, outcome: JobOutcome::DriverLost };
         }
     }
@@ -140,13 +153,18 @@ impl JobRead {
     pub(super) fn answer(&self, txn: &Txn<'_>) -> Applied {
         match self {
             Self::Get(job) => {
-                let info = txn.record(Column::Jobs, &keys::job(*job))?;
-                Ok(Reply::Job(info.map(|info| current(info, txn)).transpose()?.map(Box::new)))
+                let Some(stored) = txn.record(Column::Jobs, &keys::job(*job))? else { return Ok(Reply::Job(None)) };
+                let info = current(stored, txn)?;
+                Ok(Reply::Job(Some(Box::new(info))))
             }
             Self::List(page) => {
                 let (rows, next) = txn.page(Column::Jobs, b"", page)?;
-                let items =
-                    rows.iter().map(|(_, value)| current(record::decode(value)?, txn)).collect::<Result<_, _>>()?;
+                let mut items = Vec::with_capacity(rows.len());
+                for (_, value) in &rows {
+                    let stored = record::decode(value)?;
+                    let info = current(stored, txn)?;
+                    items.push(info);
+                }
                 Ok(Reply::Jobs(Page { items, next }))
             }
         }

@@ -81,7 +81,10 @@ impl KeyValueWrite {
 
     pub(super) fn key_hash(&self) -> u64 {
         let (namespace, key) = self.address();
-        keys::hash_value(namespace, if matches!(self, Self::Batch { .. }) { &[] } else { key })
+        match self {
+            Self::Batch { .. } => keys::hash_value(namespace, &[]),
+            _ => keys::hash_value(namespace, key),
+        }
     }
 
     pub(super) fn apply(&self, txn: &mut Txn<'_>) -> Applied {
@@ -91,7 +94,12 @@ impl KeyValueWrite {
             Self::Put { value, overwrite, .. } => {
                 Bound::ValueBytes.check(value.len(), limits::VALUE_BYTES_MAX)?;
                 // An overwrite does not read the old value.
-                let stored = *overwrite || txn.get(Column::KeyValue, &row)?.is_none();
+                let stored = if *overwrite {
+                    true
+                } else {
+                    let current = txn.get(Column::KeyValue, &row)?;
+                    current.is_none()
+                };
                 if stored {
                     txn.put_bytes(Table::KeyValue, row, value.clone());
                 }
@@ -117,7 +125,8 @@ impl KeyValueWrite {
                 Ok(Reply::Stored(stored))
             }
             Self::Batch { expected, deletes, puts, .. } => {
-                if txn.get(Column::KeyValue, &row)? != *expected {
+                let guard_value = txn.get(Column::KeyValue, &row)?;
+                if guard_value != *expected {
                     return Ok(Reply::Stored(false));
                 }
                 for (from, to) in deletes {
@@ -125,7 +134,8 @@ impl KeyValueWrite {
                 }
                 for (key, value) in puts {
                     Bound::ValueBytes.check(value.len(), limits::VALUE_BYTES_MAX)?;
-                    txn.put(Column::KeyValue, row_key(namespace, key)?, value.clone());
+                    let row = row_key(namespace, key)?;
+                    txn.put(Column::KeyValue, row, value.clone());
                 }
                 Ok(Reply::Stored(true))
             }
@@ -135,14 +145,16 @@ impl KeyValueWrite {
 
 /// The longest common prefix of the row keys from `from` to `to`. It keeps a scan from reading far beyond the range.
 fn common_prefix(from: &Bytes, to: &Bytes) -> Bytes {
-    from.slice(..from.iter().zip(to.iter()).take_while(|(one, other)| one == other).count())
+    let len = from.iter().zip(to.iter()).take_while(|(one, other)| one == other).count();
+    from.slice(..len)
 }
 
 fn delete_range(txn: &mut Txn<'_>, namespace: &str, from: &[u8], to: &[u8]) -> Result<(), ApplyError> {
     const CHUNK_LEN: usize = 32;
     let mut from = row_key(namespace, from)?;
     let to = keys::scoped(namespace, to);
-    if to.strip_prefix(&from[..]) == Some(&[0]) {
+    let is_one_key = to.strip_prefix(&from[..]) == Some(&[0]);
+    if is_one_key {
         txn.delete(Column::KeyValue, from);
         return Ok(());
     }
@@ -165,13 +177,14 @@ fn delete_range(txn: &mut Txn<'_>, namespace: &str, from: &[u8], to: &[u8]) -> R
 
 /// One page of [`KeyValueRead::Scan`].
 fn scan(txn: &Txn<'_>, namespace: &str, from: &[u8], to: &[u8]) -> Applied {
-    let before = keys::scoped(namespace, b"").len();
+    let scope_len = keys::scoped(namespace, b"").len();
     let from = row_key(namespace, from)?;
     let to = keys::scoped(namespace, to);
     let (rows, next) = txn.page_from(Column::KeyValue, &common_prefix(&from, &to), from, limits::PAGE_LEN_MAX)?;
     let within = rows.into_iter().take_while(|(key, _)| *key < to);
-    let items = within.map(|(key, value)| (key.slice(before..), value)).collect();
-    Ok(Reply::Rows(Page { items, next: next.filter(|key| *key < to).map(|key| key.slice(before..)) }))
+    let items = within.map(|(key, value)| (key.slice(scope_len..), value)).collect();
+    let next = next.filter(|key| *key < to).map(|key| key.slice(scope_len..));
+    Ok(Reply::Rows(Page { items, next }))
 }
 
 impl KeyValueRead {
@@ -185,12 +198,16 @@ impl KeyValueRead {
 
     pub(super) fn answer(&self, txn: &Txn<'_>) -> Applied {
         match self {
-            Self::Get { namespace, key } => Ok(Reply::Value(txn.get(Column::KeyValue, &row_key(namespace, key)?)?)),
+            Self::Get { namespace, key } => {
+                let row = row_key(namespace, key)?;
+                let value = txn.get(Column::KeyValue, &row)?;
+                Ok(Reply::Value(value))
+            }
             Self::List { namespace, prefix, page } => {
                 Bound::NameBytes.check(namespace.len(), limits::NAME_BYTES_MAX)?;
-                let before = keys::scoped(namespace, b"").len();
+                let scope_len = keys::scoped(namespace, b"").len();
                 let (rows, next) = txn.page_of_keys(Column::KeyValue, &keys::scoped(namespace, prefix), page)?;
-                let items = rows.into_iter().map(|key| key.slice(before..)).collect();
+                let items = rows.into_iter().map(|key| key.slice(scope_len..)).collect();
                 Ok(Reply::Keys(Page { items, next }))
             }
             Self::Scan { namespace, from, to } => scan(txn, namespace, from, to),

@@ -8,15 +8,18 @@ use super::super::{Column, StoreError, Unusable};
 
 /// The error of the operating system.
 fn system_error(message: String) -> io::Error {
-    let kind = [
+    let known = [
         ("No space left on device", io::ErrorKind::StorageFull),
         ("Disk quota exceeded", io::ErrorKind::QuotaExceeded),
         ("Permission denied", io::ErrorKind::PermissionDenied),
         ("Read-only file system", io::ErrorKind::ReadOnlyFilesystem),
-    ]
-    .into_iter()
-    .find_map(|(words, kind)| message.contains(words).then_some(kind));
-    io::Error::new(kind.unwrap_or(io::ErrorKind::Other), message)
+    ];
+    for (words, kind) in known {
+        if message.contains(words) {
+            return io::Error::new(kind, message);
+        }
+    }
+    io::Error::other(message)
 }
 
 /// The error for a failed read or write of `column`.
@@ -47,9 +50,9 @@ pub(super) fn unusable(error: rocksdb::Error) -> Unusable {
     if message.contains("While lock file") || message.contains("lock hold by current process") {
         return Unusable::InUse;
     }
-    let lost = kind == ErrorKind::IOError && message.contains("No such file or directory");
+    let is_file_lost = message.contains("No such file or directory");
     match kind {
-        ErrorKind::IOError if !lost => Unusable::Folder(system_error(message)),
+        ErrorKind::IOError if !is_file_lost => Unusable::Folder(system_error(message)),
         ErrorKind::Unknown => Unusable::Folder(system_error(message)),
         _ => Unusable::Damaged(message),
     }

@@ -83,7 +83,8 @@ pub(super) fn drop_if_used(db: &mut Db, name: &str) -> Result<(), rocksdb::Error
         properties::NUM_ENTRIES_IMM_MEM_TABLES,
         properties::TOTAL_SST_FILES_SIZE,
     ] {
-        if db.property_int_value_cf(family, property)? != Some(0) {
+        let amount = db.property_int_value_cf(family, property)?;
+        if amount != Some(0) {
             return db.drop_cf(name);
         }
     }

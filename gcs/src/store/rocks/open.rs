@@ -25,7 +25,8 @@ pub(super) fn open(path: &Path, identity: StoreIdentity, options: RocksOptions) 
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(Unusable::Folder)?;
     let cache = Cache::new_lru_cache(options.cache_bytes_max);
     let mut database = options.database().map_err(unusable)?;
-    let families: Vec<String> = if path.join(CURRENT_FILE).try_exists().map_err(Unusable::Folder)? {
+    let has_store = path.join(CURRENT_FILE).try_exists().map_err(Unusable::Folder)?;
+    let families: Vec<String> = if has_store {
         match identity_of(path) {
             Ok(found) => identity.check(found)?,
             Err(newer @ Unusable::Newer { .. }) => return Err(newer),
@@ -58,8 +59,13 @@ pub(super) fn identity_of(path: &Path) -> Result<StoreIdentity, Unusable> {
     fs::metadata(path.join(CURRENT_FILE)).map_err(Unusable::Folder)?;
     let options = RocksOptions::default().database().map_err(unusable)?;
     let db = Db::open_cf_for_read_only(&options, path, [DEFAULT_COLUMN_FAMILY_NAME], false).map_err(unusable)?;
-    let read = |key| db.get(key).map_err(unusable)?.ok_or_else(|| Unusable::Damaged("it has no identity".to_owned()));
-    StoreIdentity::stored(&read(FORMAT_KEY)?, &read(IDENTITY_KEY)?)
+    let read = |key| {
+        let value = db.get(key).map_err(unusable)?;
+        value.ok_or_else(|| Unusable::Damaged("it has no identity".to_owned()))
+    };
+    let format = read(FORMAT_KEY)?;
+    let identity = read(IDENTITY_KEY)?;
+    StoreIdentity::stored(&format, &identity)
 }
 
 /// Refuses a folder with tables or logs, but without `CURRENT`: RocksDB would create a new store there.
@@ -76,24 +82,26 @@ fn refuse_remains(path: &Path) -> Result<(), Unusable> {
 
 /// Checks the identity, or writes it to a new store. Raises an earlier format. Returns the current generation.
 fn read_head(db: &Db, identity: StoreIdentity) -> Result<Generation, Unusable> {
-    let read = |key| db.get(key).map_err(unusable);
-    match (read(FORMAT_KEY)?, read(IDENTITY_KEY)?, read(GENERATION_KEY)?) {
-        (Some(format), Some(found), generation) => {
-            identity.check(StoreIdentity::stored(&format, &found)?)?;
-            let generation = generation.as_deref().and_then(Generation::decoded);
-            let generation =
-                generation.ok_or_else(|| Unusable::Damaged("its generation is neither of two".to_owned()))?;
-            if format != format_encoded() {
-                write_head(db, identity, generation)?;
-            }
-            Ok(generation)
-        }
-        (None, None, None) if is_empty(db)? => {
-            write_head(db, identity, Generation::Even)?;
-            Ok(Generation::Even)
-        }
-        _ => Err(Unusable::Damaged("it has no identity".to_owned())),
+    let format = db.get(FORMAT_KEY).map_err(unusable)?;
+    let found = db.get(IDENTITY_KEY).map_err(unusable)?;
+    let generation = db.get(GENERATION_KEY).map_err(unusable)?;
+    let has_no_head = format.is_none() && found.is_none() && generation.is_none();
+    if has_no_head && is_empty(db)? {
+        write_head(db, identity, Generation::Even)?;
+        return Ok(Generation::Even);
     }
+    let (Some(format), Some(found)) = (format, found) else {
+        return Err(Unusable::Damaged("it has no identity".to_owned()));
+    };
+    let found = StoreIdentity::stored(&format, &found)?;
+    identity.check(found)?;
+    let Some(generation) = generation.as_deref().and_then(Generation::decoded) else {
+        return Err(Unusable::Damaged("its generation is neither of two".to_owned()));
+    };
+    if format != format_encoded() {
+        write_head(db, identity, generation)?;
+    }
+    Ok(generation)
 }
 
 /// Whether there are no rows: the store is new, or its creation was interrupted.
@@ -101,8 +109,10 @@ fn is_empty(db: &Db) -> Result<bool, Unusable> {
     for column in Column::ALL {
         for generation in [Generation::Even, Generation::Odd] {
             let Some(family) = db.cf_handle(&generation.family(*column)) else { continue };
-            if db.iterator_cf(family, IteratorMode::Start).next().transpose().map_err(unusable)?.is_some() {
-                return Ok(false);
+            match db.iterator_cf(family, IteratorMode::Start).next() {
+                Some(Ok(_row)) => return Ok(false),
+                Some(Err(error)) => return Err(unusable(error)),
+                None => {}
             }
         }
     }
@@ -121,5 +131,8 @@ fn write_head(db: &Db, identity: StoreIdentity, generation: Generation) -> Resul
 
 /// Drops the other generation: a stage that will not be installed, or the state that an installation has replaced.
 fn clear_other_generation(db: &mut Db, generation: Generation) -> Result<(), Unusable> {
-    shared_columns().try_for_each(|column| drop_if_used(db, &generation.family(column)).map_err(unusable))
+    for column in shared_columns() {
+        drop_if_used(db, &generation.family(column)).map_err(unusable)?;
+    }
+    Ok(())
 }

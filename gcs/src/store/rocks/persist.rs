@@ -14,7 +14,7 @@
 
 use std::{thread, time::Duration};
 
-use rocksdb::{properties, ColumnFamily, ErrorKind, FlushOptions};
+use rocksdb::{properties, ErrorKind, FlushOptions};
 
 use super::{
     super::{Column, StoreError},
@@ -28,7 +28,7 @@ impl RocksStore {
     /// Starts to write all rows without a log to tables.
     pub(super) fn start_persisting(&mut self) -> Result<(), StoreError> {
         self.check_usable()?;
-        // RocksDB does this only for logs that it has closed.
+        // RocksDB itself syncs only the logs that it has closed.
         let logged = self.db.flush_wal(true);
         self.note(Column::Log, logged)?;
         loop {
@@ -46,15 +46,16 @@ impl RocksStore {
     pub(super) fn wait_until_persisted(&mut self) -> Result<(), StoreError> {
         self.check_usable()?;
         loop {
-            match self.flushing() {
-                (false, _) => return Ok(()),
-                // Returns the error, unless RocksDB has recovered.
-                (true, true) => {
-                    let flushed = self.flush(true);
-                    return self.note(Column::Meta, flushed);
-                }
-                (true, false) => thread::sleep(PERSIST_WAIT),
+            let (has_tables_left, has_failed) = self.flushing();
+            if !has_tables_left {
+                return Ok(());
             }
+            if has_failed {
+                // Returns the error, unless RocksDB has recovered.
+                let flushed = self.flush(true);
+                return self.note(Column::Meta, flushed);
+            }
+            thread::sleep(PERSIST_WAIT);
         }
     }
 
@@ -69,9 +70,12 @@ impl RocksStore {
 
     /// Whether tables remain to be written, and whether writing one failed.
     fn flushing(&self) -> (bool, bool) {
-        let number = |family: &ColumnFamily, property| self.db.property_int_value_cf(family, property).ok().flatten();
-        let is_left = |family| number(family, properties::NUM_IMMUTABLE_MEM_TABLE).unwrap_or_default() > 0;
-        let errors = self.db.property_int_value(properties::BACKGROUND_ERRORS).ok().flatten().unwrap_or_default();
-        (self.handles().any(is_left), errors > 0)
+        let errors = self.db.property_int_value(properties::BACKGROUND_ERRORS);
+        let has_failed = matches!(errors, Ok(Some(1..)));
+        let has_tables_left = self.handles().any(|family| {
+            let unwritten = self.db.property_int_value_cf(family, properties::NUM_IMMUTABLE_MEM_TABLE);
+            matches!(unwritten, Ok(Some(1..)))
+        });
+        (has_tables_left, has_failed)
     }
 }

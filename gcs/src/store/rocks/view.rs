@@ -69,10 +69,10 @@ impl RocksView {
         let folder = Folder(views.join(format!("{}-{number}", process::id())));
         let families = shared_columns().map(|column| generation.family(column));
         let families = families.filter(|name| db.cf_handle(name).is_some()).collect();
-        let db = Checkpoint::new(db)
-            .and_then(|checkpoint| checkpoint.create_checkpoint(&folder.0))
-            .and_then(|()| open(&folder.0, families))
-            .map_err(|error| failure(Column::Meta, error))?;
+        let unviewable = |error| failure(Column::Meta, error);
+        let checkpoint = Checkpoint::new(db).map_err(unviewable)?;
+        checkpoint.create_checkpoint(&folder.0).map_err(unviewable)?;
+        let db = open(&folder.0, families).map_err(unviewable)?;
         Ok(Self { db, generation, _folder: folder })
     }
 }
@@ -96,7 +96,12 @@ impl View for RocksView {
     fn rows(&self, after: Option<&Cursor>, bytes_max: usize) -> Result<Vec<(Column, Bytes, Bytes)>, StoreError> {
         let mut rows = Vec::new();
         let mut bytes = 0;
-        for column in shared_columns().filter(|column| after.is_none_or(|(last, _)| column >= last)) {
+        for column in shared_columns() {
+            if let Some((last, _)) = after
+                && column < *last
+            {
+                continue;
+            }
             let Some(family) = self.db.cf_handle(&self.generation.family(column)) else { continue };
             let mut options = ReadOptions::default();
             options.fill_cache(false);

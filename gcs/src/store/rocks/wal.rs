@@ -49,7 +49,12 @@ pub(super) fn check(folder: &Path) -> Result<(), Unusable> {
 /// The position of a missing record that is followed by others.
 pub(crate) fn damage(log: &[u8]) -> Option<usize> {
     let end = readable_end(log);
-    (end + 1..log.len()).any(|at| holds_record(log, at)).then_some(end)
+    let has_later_record = (end + 1..log.len()).any(|at| holds_record(log, at));
+    if has_later_record {
+        Some(end)
+    } else {
+        None
+    }
 }
 
 /// The end of the log as RocksDB reads it, if all checksums are correct. RocksDB reports incorrect ones itself.
@@ -58,18 +63,22 @@ fn readable_end(log: &[u8]) -> usize {
     while let Some(header) = header(log, at) {
         if header.is_filler() {
             at = block_end(log, at);
-        } else if header.end > block_end(log, at) || (header.kind == 0 && header.end == at + HEADER) {
-            return at;
-        } else {
-            at = header.end;
+            continue;
         }
+        let exceeds_block = header.end > block_end(log, at);
+        let is_zeroed = header.kind == 0 && header.end == at + HEADER;
+        if exceeds_block || is_zeroed {
+            return at;
+        }
+        at = header.end;
     }
     at
 }
 
 /// The end of the block that contains `at`, or the end of the log.
 fn block_end(log: &[u8], at: usize) -> usize {
-    ((at / BLOCK + 1) * BLOCK).min(log.len())
+    let next_block = at / BLOCK + 1;
+    (next_block * BLOCK).min(log.len())
 }
 
 /// The header of a possible record.
@@ -78,6 +87,7 @@ struct Header {
     kind: u8,
     /// The end of the record.
     end: usize,
+    /// The bytes from the start of the header to the end of its block.
     room: usize,
 }
 
@@ -93,7 +103,11 @@ fn header(log: &[u8], at: usize) -> Option<Header> {
     let room = block_end(log, at) - at;
     if room < HEADER {
         // Padding. In the last block it is a torn header, or the end.
-        return (at + room < log.len()).then_some(Header { checksum: 0, kind: 0, end: at + room, room });
+        let end = at + room;
+        if end >= log.len() {
+            return None;
+        }
+        return Some(Header { checksum: 0, kind: 0, end, room });
     }
     let [c0, c1, c2, c3, l0, l1, kind] = *log[at..].first_chunk::<HEADER>()?;
     let length = usize::from(u16::from_le_bytes([l0, l1]));
@@ -102,12 +116,13 @@ fn header(log: &[u8], at: usize) -> Option<Header> {
 
 /// Whether a valid record of a batch starts at `at`.
 fn holds_record(log: &[u8], at: usize) -> bool {
-    header(log, at).is_some_and(|header| {
-        DATA_TYPES.contains(&header.kind)
-            && header.end > at + HEADER
-            && header.end <= block_end(log, at)
-            && masked(crc32c(&log[at + HEADER - 1..header.end])) == header.checksum
-    })
+    let Some(header) = header(log, at) else { return false };
+    let has_data = DATA_TYPES.contains(&header.kind) && header.end > at + HEADER;
+    if !has_data || header.end > block_end(log, at) {
+        return false;
+    }
+    let kind_and_data = &log[at + HEADER - 1..header.end];
+    masked(crc32c(kind_and_data)) == header.checksum
 }
 
 /// RocksDB's `crc32c::Mask`.

@@ -107,14 +107,16 @@ impl History {
     /// # Panics
     /// If the content is not a prefix of the batches.
     pub fn held(&self, store: &impl Store) -> usize {
-        let count = get(store, self.columns[0], COUNT);
-        let held = count.map_or(0, |count| usize::from_be_bytes(count[..].try_into().expect("a count is a number")));
-        let columns = self.columns.iter().copied();
-        let rows: Rows = columns
-            .flat_map(|column| {
-                scan(store, column, b"", b"", 100).into_iter().map(move |(key, value)| ((column, key), value))
-            })
-            .collect();
+        let held = match get(store, self.columns[0], COUNT) {
+            Some(count) => usize::from_be_bytes(count[..].try_into().expect("a count is a number")),
+            None => 0,
+        };
+        let mut rows = Rows::new();
+        for &column in self.columns {
+            for (key, value) in scan(store, column, b"", b"", 100) {
+                rows.insert((column, key), value);
+            }
+        }
         assert!(held <= self.len(), "the store holds {held} batches, and there were {}", self.len());
         assert_eq!(rows, self.states[held], "the store holds {held} batches, but not all of them or more");
         held
@@ -195,15 +197,16 @@ impl BothKinds {
     /// # Panics
     /// If the content violates an invariant.
     pub fn check(&mut self, store: &impl Store) -> (usize, usize) {
-        let left = (self.logged.check(store), self.rebuildable.check(store));
-        let before = self.before[left.1];
-        assert!(left.0 >= before, "{} rebuildable batches are left, and {} of {before} before them", left.1, left.0);
-        self.before.truncate(left.1 + 1);
+        let logged = self.logged.check(store);
+        let rebuildable = self.rebuildable.check(store);
+        let before = self.before[rebuildable];
+        assert!(logged >= before, "{rebuildable} rebuildable batches are left, and {logged} of {before} before them");
+        self.before.truncate(rebuildable + 1);
         for before in &mut self.before {
-            *before = left.0.min(*before);
+            *before = logged.min(*before);
         }
-        self.persisting = self.persisting.min(left.1);
-        left
+        self.persisting = self.persisting.min(rebuildable);
+        (logged, rebuildable)
     }
 }
 
@@ -279,7 +282,8 @@ fn rebuildable_batches_and_installations_follow_each_other<F: Fixture>(fixture: 
         is_new
     };
     store = fixture.crash(store);
-    if !check(&store, true) {
+    let has_survived = check(&store, true);
+    if !has_survived {
         let mut again = position(3);
         again.put(Column::Tasks, &b"new"[..], &b""[..]);
         store.apply_rebuildable(again).expect("the store writes");

@@ -40,7 +40,8 @@ fn a_stage_is_invisible<F: Fixture>(fixture: &mut F) {
     assert_eq!(all(&store, Column::Nodes), [&b"old"[..], b"older"]);
     assert_eq!(get(&store, Column::Jobs, b"new"), None);
     let view = store.view().expect("there is a view");
-    assert_eq!(read(&*view, 1_000).0.len(), 2);
+    let (rows, _) = read(&*view, 1_000);
+    assert_eq!(rows.len(), 2);
 }
 
 fn an_installation_replaces_shared_columns_and_keeps_own_ones<F: Fixture>(fixture: &mut F) {
@@ -118,7 +119,8 @@ fn a_view_outlasts_an_installation<F: Fixture>(fixture: &mut F) {
     let view = store.view().expect("there is a view");
     stage(&mut store, Column::Events, &[b"new"]);
     store.install(Batch::new()).expect("the store installs");
-    assert_eq!(read(&*view, 1_000).0, [(Column::Events, Bytes::from_static(b"old"), Bytes::from_static(b"old"))]);
+    let (rows, _) = read(&*view, 1_000);
+    assert_eq!(rows, [(Column::Events, Bytes::from_static(b"old"), Bytes::from_static(b"old"))]);
 }
 
 fn an_installation_is_durable<F: Fixture>(fixture: &mut F) {
@@ -127,8 +129,6 @@ fn an_installation_is_durable<F: Fixture>(fixture: &mut F) {
     stage(&mut store, Column::Events, &[b"new"]);
     store.install(put(Column::Raft, b"own")).expect("the store installs");
     let store = fixture.crash(store);
-    assert_eq!(
-        (all(&store, Column::Events), all(&store, Column::Raft)),
-        (vec![b"new".to_vec()], vec![b"own".to_vec()])
-    );
+    assert_eq!(all(&store, Column::Events), [b"new"]);
+    assert_eq!(all(&store, Column::Raft), [b"own"]);
 }

@@ -41,7 +41,8 @@ fn a_view_does_not_change_with_its_store<F: Fixture>(fixture: &mut F) {
     store.apply(batch).expect("the store writes");
     let later = store.view().expect("there is a view");
     let seen = |view: &dyn View| -> Vec<(Vec<u8>, Vec<u8>)> {
-        read(view, 1_000).0.into_iter().map(|(_, key, value)| (key.to_vec(), value.to_vec())).collect()
+        let (rows, _) = read(view, 1_000);
+        rows.into_iter().map(|(_, key, value)| (key.to_vec(), value.to_vec())).collect()
     };
     let same = |key: &[u8]| (key.to_vec(), key.to_vec());
     assert_eq!(seen(&*view), [same(b"changed"), same(b"deleted"), same(b"kept")]);
@@ -79,17 +80,26 @@ fn a_view_gives_chunks_of_the_bytes_asked_for<F: Fixture>(fixture: &mut F) {
     assert_eq!(view.rows(None, 0).expect("the view reads").len(), 1);
     assert_eq!(view.rows(None, 95).expect("the view reads").len(), 10);
     let (rows, chunks) = read(&*view, 95);
-    assert_eq!((rows.len(), chunks), (100, 11));
-    assert!(rows.iter().enumerate().all(|(at, (_, key, value))| key[..] == [at as u8] && value[..] == [at as u8; 9]));
+    assert_eq!(rows.len(), 100);
+    assert_eq!(chunks, 11);
+    for (at, (_, key, value)) in rows.iter().enumerate() {
+        assert_eq!(key[..], [at as u8]);
+        assert_eq!(value[..], [at as u8; 9]);
+    }
     let after_a_key_that_is_not_there = (Column::Jobs, Bytes::from_static(&[49, 0]));
-    assert_eq!(view.rows(Some(&after_a_key_that_is_not_there), 1).expect("the view reads")[0].0, Column::KeyValue);
+    let rows = view.rows(Some(&after_a_key_that_is_not_there), 1).expect("the view reads");
+    let (column, ..) = rows[0];
+    assert_eq!(column, Column::KeyValue);
 }
 
 fn a_view_can_be_read_on_another_thread_while_the_store_is_written<F: Fixture>(fixture: &mut F) {
     let mut store = fixture.open();
     put_all(&mut store, Column::Actors, &[b"a", b"b", b"c"]);
     let view = store.view().expect("there is a view");
-    let reader = std::thread::spawn(move || read(&*view, 1).0.len());
+    let reader = std::thread::spawn(move || {
+        let (rows, _) = read(&*view, 1);
+        rows.len()
+    });
     put_all(&mut store, Column::Actors, &[b"d", b"e"]);
     assert_eq!(reader.join().expect("the reader ends"), 3);
     assert_eq!(get(&store, Column::Actors, b"e"), Some(Bytes::from_static(b"e")));
