@@ -146,7 +146,7 @@ impl Args {
 
     fn selected_mode(&self) -> Result<Mode, clap::Error> {
         let flags = &self.mode_flags;
-        Ok(if let Some(row) = &flags.one {
+        let mode = if let Some(row) = &flags.one {
             Mode::One(row.clone())
         } else if let Some(network) = &flags.failover_keeper {
             Mode::Keeper(network.clone())
@@ -155,28 +155,33 @@ impl Args {
         } else if let [row, folder] = &flags.profile[..] {
             Mode::Profile(row.clone(), folder.into())
         } else if let [address, tasks] = &flags.driver[..] {
-            Mode::Driver(address.clone(), number::<NonZeroUsize>(tasks)?.get())
+            let tasks: NonZeroUsize = number(tasks)?;
+            Mode::Driver(address.clone(), tasks.get())
         } else if let [id, addresses, folder] = &flags.gcs_replica[..] {
-            Mode::Replica(number(id)?, addresses.clone(), folder.into())
+            let id = number(id)?;
+            Mode::Replica(id, addresses.clone(), folder.into())
         } else if let [kind, tasks, replicas, bytes, folder] = &flags.flushing_series[..] {
-            Mode::Series(Series {
-                kind: Kind::named(kind).ok_or_else(|| invalid("series", kind))?,
-                tasks: number::<NonZeroU64>(tasks)?.get(),
-                replicas: number::<NonZeroUsize>(replicas)?.get(),
-                memory_bytes_max: number::<NonZeroU64>(bytes)?.get(),
-                folder: folder.into(),
-            })
+            let kind = Kind::named(kind).ok_or_else(|| invalid("series", kind))?;
+            let tasks = number::<NonZeroU64>(tasks)?.get();
+            let replicas = number::<NonZeroUsize>(replicas)?.get();
+            let memory_bytes_max = number::<NonZeroU64>(bytes)?.get();
+            Mode::Series(Series { kind, tasks, replicas, memory_bytes_max, folder: folder.into() })
+        } else if flags.list {
+            Mode::List
+        } else if flags.failover {
+            Mode::Failover
+        } else if flags.recovery {
+            Mode::Recovery
+        } else if flags.task_events {
+            Mode::TaskEvents
+        } else if flags.flushing {
+            Mode::Flushing { tasks: self.tasks, replicas: self.replicas.get() }
+        } else if flags.alive {
+            Mode::Alive
         } else {
-            match flags {
-                ModeFlags { list: true, .. } => Mode::List,
-                ModeFlags { failover: true, .. } => Mode::Failover,
-                ModeFlags { recovery: true, .. } => Mode::Recovery,
-                ModeFlags { task_events: true, .. } => Mode::TaskEvents,
-                ModeFlags { flushing: true, .. } => Mode::Flushing { tasks: self.tasks, replicas: self.replicas.get() },
-                ModeFlags { alive: true, .. } => Mode::Alive,
-                _ => Mode::Run,
-            }
-        })
+            Mode::Run
+        };
+        Ok(mode)
     }
 
     /// Whether the row with this name is selected.

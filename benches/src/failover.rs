@@ -60,10 +60,12 @@ impl Trouble {
         }
     }
 
-    /// The number of failures in the long form, and the duration of each.
+    /// The number of failures, and the duration of each.
     fn rhythm(self, quick: bool) -> (usize, Duration) {
+        if quick {
+            return (1, Duration::from_millis(700));
+        }
         match self {
-            _ if quick => (1, Duration::from_millis(700)),
             Self::Killed => (10, Duration::from_millis(1_200)),
             Self::Paused | Self::Cut => (5, Duration::from_millis(1_500)),
         }
@@ -79,8 +81,9 @@ pub(crate) fn run(quick: bool) -> Outcome<()> {
     for trouble in [Trouble::Killed, Trouble::Paused] {
         let keeper = Keeper::start(None)?;
         let mut processes = Processes::start(keeper.folder(), None)?;
-        panels.push((trouble, measure(trouble, quick, &mut processes, Some(&keeper))?));
-        report(trouble, &panels[panels.len() - 1].1);
+        let measured = measure(trouble, quick, &mut processes, Some(&keeper))?;
+        report(trouble, &measured);
+        panels.push((trouble, measured));
     }
     match cut_apart(quick)? {
         Ok(measured) => {
@@ -101,7 +104,8 @@ fn cut_apart(quick: bool) -> Outcome<Result<Measured, String>> {
         Ok(keeper) => keeper,
         Err(error) => return Ok(Err(error.to_string())),
     };
-    let mut command = network.command(network::CLIENT, &std::env::current_exe()?);
+    let program = std::env::current_exe()?;
+    let mut command = network.command(network::CLIENT, &program);
     command.args(["--failover-cut", network.name()]).arg(keeper.folder());
     if quick {
         command.arg("--quick");
@@ -114,7 +118,8 @@ fn cut_apart(quick: bool) -> Outcome<Result<Measured, String>> {
     if !output.status.success() {
         return Err(format!("the client in a network of its own failed: {}", output.status).into());
     }
-    Ok(Ok(serde_json::from_slice(&output.stdout)?))
+    let measured = serde_json::from_slice(&output.stdout)?;
+    Ok(Ok(measured))
 }
 
 /// Measures the network cut from inside of the network with this name, and prints the result: implements `--failover-cut`.
@@ -129,7 +134,8 @@ pub(crate) fn cut(name: &str, folder: &Path, quick: bool) -> Outcome<()> {
     });
     let mut processes = Processes::start(folder, Some(Network::of(name)))?;
     let measured = measure(Trouble::Cut, quick, &mut processes, None)?;
-    println!("{}", serde_json::to_string(&measured)?);
+    let json = serde_json::to_string(&measured)?;
+    println!("{json}");
     Ok(())
 }
 
@@ -139,13 +145,16 @@ fn measure(trouble: Trouble, quick: bool, processes: &mut Processes, keeper: Opt
     let client = RemoteGcs::connect(processes.membership(), vec![processes.addresses().values().cloned().collect()])?;
     let start = Instant::now();
     let over = AtomicBool::new(false);
-    let (waits, episodes) = thread::scope(|scope| {
+    let (joined, episodes) = thread::scope(|scope| {
         let writer = scope.spawn(|| write_until(&client, &over, start));
         let episodes = go_through(trouble, quick, processes, keeper, start);
         over.store(true, Ordering::Relaxed);
-        (writer.join().map_err(|_| "the writing thread panicked"), episodes)
+        (writer.join(), episodes)
     });
-    let measured = Measured { waits: waits??, episodes: episodes? };
+    let written = joined.map_err(|_| "the writing thread panicked")?;
+    let waits = written?;
+    let episodes = episodes?;
+    let measured = Measured { waits, episodes };
     nothing_is_lost(&client, measured.waits.len())?;
     Ok(measured)
 }
@@ -164,18 +173,24 @@ fn go_through(
     for _ in 0..times {
         let leader = processes.leader()?;
         let began = start.elapsed().as_secs_f64();
-        match (trouble, keeper) {
-            (Trouble::Killed, _) => processes.kill(leader)?,
-            (Trouble::Paused, Some(keeper)) => keeper.pause(processes.pid(leader)?)?,
-            (Trouble::Paused, None) => return Err("a paused leader needs a keeper that continues it".into()),
-            (Trouble::Cut, _) => processes.set_link(leader, false)?,
+        match trouble {
+            Trouble::Killed => processes.kill(leader)?,
+            Trouble::Paused => {
+                let keeper = keeper.ok_or("a paused leader needs a keeper that continues it")?;
+                let pid = processes.pid(leader)?;
+                keeper.pause(pid)?;
+            }
+            Trouble::Cut => processes.set_link(leader, false)?,
         }
         thread::sleep(phase);
         let ended = start.elapsed().as_secs_f64();
-        match (trouble, keeper) {
-            (Trouble::Killed, _) => processes.revive(leader)?,
-            (_, Some(keeper)) => keeper.go_on(processes.pid(leader)?)?,
-            (_, None) => processes.set_link(leader, true)?,
+        if trouble == Trouble::Killed {
+            processes.revive(leader)?;
+        } else if let Some(keeper) = keeper {
+            let pid = processes.pid(leader)?;
+            keeper.go_on(pid)?;
+        } else {
+            processes.set_link(leader, true)?;
         }
         episodes.push(Episode { began, ended });
         thread::sleep(phase);
@@ -193,7 +208,8 @@ fn write_until(client: &RemoteGcs, over: &AtomicBool, start: Instant) -> Outcome
             Reply::Stored(true) => {}
             other => return Err(format!("a write was answered {other:?}").into()),
         }
-        waits.push((began.as_secs_f64(), (start.elapsed() - began).as_secs_f64()));
+        let wait = start.elapsed() - began;
+        waits.push((began.as_secs_f64(), wait.as_secs_f64()));
     }
     Ok(waits)
 }
@@ -209,9 +225,11 @@ fn put(number: usize) -> KeyValueWrite {
 
 /// Checks that every acknowledged write can be read.
 fn nothing_is_lost(client: &RemoteGcs, writes: usize) -> Outcome<()> {
-    let get = |number| KeyValueRead::Get { namespace: "failover".into(), key: key(number) };
-    let answers: Vec<_> =
-        (0..writes).map(|number| client.submit(actinic_gcs::tables::Read::from(get(number)).into())).collect();
+    let mut answers = Vec::with_capacity(writes);
+    for number in 0..writes {
+        let get = KeyValueRead::Get { namespace: "failover".into(), key: key(number) };
+        answers.push(client.submit(actinic_gcs::tables::Read::from(get).into()));
+    }
     for (number, answer) in answers.into_iter().enumerate() {
         match answer.wait()? {
             Reply::Value(Some(value)) if value.iter().all(|byte| *byte == number as u8) => {}
@@ -226,9 +244,19 @@ const OURS: &str = "actinic-failover-";
 
 /// The names of ended processes, so that they can be removed.
 fn left_over(names: impl Iterator<Item = String>) -> Vec<String> {
-    let owner = |name: &str| name.strip_prefix(OURS)?.split('-').next()?.parse::<u32>().ok();
-    let gone = |pid: u32| Path::new("/proc/self").exists() && !PathBuf::from(format!("/proc/{pid}")).exists();
-    names.filter(|name| owner(name).is_some_and(gone)).collect()
+    names.filter(|name| owner_of(name).is_some_and(has_ended)).collect()
+}
+
+/// The process id in a name that begins with [`OURS`].
+fn owner_of(name: &str) -> Option<u32> {
+    let rest = name.strip_prefix(OURS)?;
+    let pid = rest.split('-').next()?;
+    pid.parse().ok()
+}
+
+/// Without `/proc`, no process counts as ended.
+fn has_ended(pid: u32) -> bool {
+    Path::new("/proc/self").exists() && !PathBuf::from(format!("/proc/{pid}")).exists()
 }
 
 /// Runs a command until it ends.
@@ -241,9 +269,9 @@ fn run_to_end(command: &mut Command) -> Outcome<()> {
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();
     let arguments: Vec<_> = command.get_args().map(|word| word.to_string_lossy().into_owned()).collect();
-    Err(format!("`{name} {}`: {said}", arguments.join(" ")).into())
+    Err(format!("`{name} {}`: {message}", arguments.join(" ")).into())
 }
 
 #[cfg(test)]

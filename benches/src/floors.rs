@@ -78,7 +78,8 @@ fn row(reference: &Reference) -> Row {
 
 /// The number of operations for each second, if `work` does `count` of them.
 pub(crate) fn rate(count: usize, work: impl FnOnce() -> Outcome<()>) -> Outcome<f64> {
-    Ok(1.0 / each(count, work)?)
+    let seconds = each(count, work)?;
+    Ok(1.0 / seconds)
 }
 
 /// The seconds for each operation, if `work` does `count` of them.
@@ -97,7 +98,8 @@ where
     Box<dyn Error + Send + Sync>: From<E>,
 {
     for _ in 0..count {
-        black_box(operation()?);
+        let result = operation()?;
+        black_box(result);
     }
     Ok(())
 }

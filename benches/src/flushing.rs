@@ -92,8 +92,11 @@ impl Sample {
     fn from_line(line: &str) -> Option<Self> {
         let mut words = line.split(' ');
         let seconds = words.next()?.parse().ok()?;
-        let mut number = || words.next()?.parse().ok();
-        Some(Self { seconds, tasks: number()?, kept: number()?, memory_bytes: number()?, disk_bytes: number()? })
+        let tasks = words.next()?.parse().ok()?;
+        let kept = words.next()?.parse().ok()?;
+        let memory_bytes = words.next()?.parse().ok()?;
+        let disk_bytes = words.next()?.parse().ok()?;
+        Some(Self { seconds, tasks, kept, memory_bytes, disk_bytes })
     }
 }
 
@@ -113,15 +116,16 @@ pub(crate) fn run(quick: bool, tasks: u64, replicas: usize) -> Outcome<()> {
 
 /// Checks the limits of memory and disk.
 fn judge(flushed: &[Sample], kept: &[Sample], tasks: u64, replicas: u64) -> Outcome<()> {
-    let (Some(last), Some(empty), Some(grown)) = (flushed.last(), kept.first(), kept.last()) else {
-        return Err("a series is empty".into());
-    };
-    let most = |of: fn(&Sample) -> u64| flushed.iter().map(of).max().unwrap_or_default();
+    let last = flushed.last().ok_or("a series is empty")?;
+    let empty = kept.first().ok_or("a series is empty")?;
+    let grown = kept.last().ok_or("a series is empty")?;
+    let most_memory = flushed.iter().map(|sample| sample.memory_bytes).max().unwrap_or_default();
+    let most_disk = flushed.iter().map(|sample| sample.disk_bytes).max().unwrap_or_default();
     let recorded = flushed.iter().find(|sample| sample.tasks >= tasks).ok_or("not all tasks were recorded")?;
     println!("{tasks} tasks, {:.0} k/s over all", tasks as f64 / recorded.seconds / 1e3);
     let bounds = [
-        ("memory at most", most(|sample| sample.memory_bytes), MEMORY_BYTES_MAX + MEMORY_BYTES_MAX_EACH * replicas),
-        ("disk at most", most(|sample| sample.disk_bytes), DISK_BYTES_MAX_EACH * replicas),
+        ("memory at most", most_memory, MEMORY_BYTES_MAX + MEMORY_BYTES_MAX_EACH * replicas),
+        ("disk at most", most_disk, DISK_BYTES_MAX_EACH * replicas),
         ("disk at the end, all lineage deleted", last.disk_bytes, DISK_BYTES_LEFT_MAX_EACH * replicas),
     ];
     let mut broken = Vec::new();
@@ -131,7 +135,9 @@ fn judge(flushed: &[Sample], kept: &[Sample], tasks: u64, replicas: u64) -> Outc
             broken.push(what);
         }
     }
-    let each = grown.memory_bytes.saturating_sub(empty.memory_bytes) as f64 / (grown.kept - empty.kept).max(1) as f64;
+    let added_bytes = grown.memory_bytes.saturating_sub(empty.memory_bytes);
+    let added_tasks = (grown.kept - empty.kept).max(1);
+    let each = added_bytes as f64 / added_tasks as f64;
     println!(
         "nothing deleted, in memory: {} MiB after {} tasks, {each:.0} bytes a task; {tasks} tasks would take {:.1} GiB",
         grown.memory_bytes >> 20,
@@ -157,33 +163,38 @@ impl Drop for Running {
 
 fn measure(kind: Kind, tasks: u64, replicas: usize, memory_max: u64, quick: bool) -> Outcome<Vec<Sample>> {
     let folder = tempfile::tempdir()?;
-    let command = Command::new(std::env::current_exe()?)
+    let program = std::env::current_exe()?;
+    let child = Command::new(program)
         .args(["--flushing-series", kind.name(), &tasks.to_string(), &replicas.to_string(), &memory_max.to_string()])
         .arg(folder.path())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()?;
-    let mut running = Running(command);
-    let lines = running.0.stdout.take().ok_or("a series has no output")?;
+    let mut running = Running(child);
+    let stdout = running.0.stdout.take().ok_or("a series has no output")?;
     println!("== {}: {replicas} replica(s)", kind.name());
     println!("   seconds       tasks   tasks/s    lineage   memory MiB   disk MiB");
     let mut samples: Vec<Sample> = Vec::new();
     let mut printed = Sample::default();
-    for line in BufReader::new(lines).lines() {
-        let Some(sample) = Sample::from_line(&line?) else { return Err("invalid output of a series".into()) };
+    for line in BufReader::new(stdout).lines() {
+        let line = line?;
+        let sample = Sample::from_line(&line).ok_or("invalid output of a series")?;
         if quick || sample.seconds - printed.seconds >= 5.0 {
             print_row(sample, printed);
             printed = sample;
         }
         samples.push(sample);
     }
-    if let Some(last) = samples.last().filter(|last| **last != printed) {
-        print_row(*last, printed);
+    if let Some(&last) = samples.last()
+        && last != printed
+    {
+        print_row(last, printed);
     }
-    match running.0.wait()? {
-        status if status.success() => Ok(samples),
-        status => Err(format!("the series '{}' failed: {status}", kind.name()).into()),
+    let status = running.0.wait()?;
+    if !status.success() {
+        return Err(format!("the series '{}' failed: {status}", kind.name()).into());
     }
+    Ok(samples)
 }
 
 fn print_row(now: Sample, before: Sample) {

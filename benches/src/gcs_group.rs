@@ -52,11 +52,12 @@ impl Group {
     /// If a server does not start, or there is no leader for ten seconds.
     pub(crate) fn start(replicas: usize, store: impl Fn(u64) -> ShardStore) -> Outcome<Self> {
         let membership = Membership::new(CLUSTER, None)?;
-        let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-        let listeners = (0..replicas).map(|_| bind()).collect::<Result<Vec<_>, _>>()?;
+        let listeners =
+            (0..replicas).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect::<Result<Vec<_>, _>>()?;
         let mut addresses = Addresses::new();
         for (id, listener) in (1..).zip(&listeners) {
-            addresses.insert(ReplicaId(id), listener.local_addr()?.to_string());
+            let address = listener.local_addr()?;
+            addresses.insert(ReplicaId(id), address.to_string());
         }
         let mut servers = Vec::new();
         for (id, listener) in (1..).zip(listeners) {
@@ -66,8 +67,9 @@ impl Group {
             let listen = listener.local_addr()?;
             let membership = membership.clone();
             let limits = NetLimits::default();
-            servers
-                .push(GcsServer::start_on(listener, ServerConfig { listen, membership, shards: vec![shard], limits })?);
+            let server =
+                GcsServer::start_on(listener, ServerConfig { listen, membership, shards: vec![shard], limits })?;
+            servers.push(server);
         }
         let addresses: Vec<String> = addresses.into_values().collect();
         let client = RemoteGcs::connect(&membership, vec![addresses.clone()])?;
@@ -103,11 +105,16 @@ impl Group {
             if under_way.len() >= in_flight
                 && let Some(oldest) = under_way.pop_front()
             {
-                check(oldest.wait()?)?;
+                let reply = oldest.wait()?;
+                check(reply)?;
             }
             under_way.push_back(self.client.submit(ask(number)));
         }
-        under_way.into_iter().try_for_each(|pending| check(pending.wait()?))
+        for pending in under_way {
+            let reply = pending.wait()?;
+            check(reply)?;
+        }
+        Ok(())
     }
 
     /// The status of the leader.
@@ -116,7 +123,8 @@ impl Group {
     /// If no replica leads.
     pub(crate) fn leader(&self) -> Outcome<ReplicaSummary> {
         for address in &self.addresses {
-            if let AdminReply::Status(replicas) = ask_admin(address, &self.membership, &AdminRequest::Status)?
+            let reply = ask_admin(address, &self.membership, &AdminRequest::Status)?;
+            if let AdminReply::Status(replicas) = reply
                 && let Some(leader) = replicas.into_iter().find(|replica| replica.leader == Some(replica.id))
             {
                 return Ok(leader);

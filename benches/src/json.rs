@@ -50,6 +50,10 @@ pub(crate) fn results(results: &[Measured<'_>]) -> serde_json::Result<String> {
 fn entry<'a>(result: &'a Measured<'_>) -> Entry<'a> {
     let figures = result.figures.as_ref().ok();
     let best = figures.and_then(|figures| figures.beside.first());
+    let references = match figures {
+        Some(figures) => figures.beside.iter().map(other).collect(),
+        None => Vec::new(),
+    };
     Entry {
         name: result.row.name,
         value: figures.map(|figures| figures.summary.median),
@@ -61,7 +65,7 @@ fn entry<'a>(result: &'a Measured<'_>) -> Entry<'a> {
         met: figures.and_then(|figures| figures.met),
         spread: figures.map(spread),
         runs: figures.map_or(0, |figures| figures.summary.runs),
-        references: figures.map(|figures| figures.beside.iter().map(other).collect()).unwrap_or_default(),
+        references,
         error: result.figures.as_ref().err().map(ToString::to_string),
     }
 }

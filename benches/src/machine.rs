@@ -35,7 +35,9 @@ pub(crate) fn cores() -> usize {
 
 /// The load average of the last minute.
 pub(crate) fn load() -> Option<f64> {
-    fs::read_to_string("/proc/loadavg").ok()?.split(' ').next()?.parse().ok()
+    let averages = fs::read_to_string("/proc/loadavg").ok()?;
+    let last_minute = averages.split(' ').next()?;
+    last_minute.parse().ok()
 }
 
 /// The resident memory of this process in bytes.
@@ -66,9 +68,14 @@ fn compilers() -> Vec<String> {
 /// The name of a process, if the folder belongs to one and it is not a zombie.
 fn running(folder: &std::path::Path) -> Option<String> {
     let stat = fs::read_to_string(folder.join("stat")).ok()?;
-    let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
-    let zombie = rest.trim_start().starts_with('Z');
-    (!zombie).then(|| name.to_owned())
+    let (_pid, after_pid) = stat.split_once('(')?;
+    let (name, rest) = after_pid.rsplit_once(')')?;
+    let is_zombie = rest.trim_start().starts_with('Z');
+    if is_zombie {
+        None
+    } else {
+        Some(name.to_owned())
+    }
 }
 
 #[cfg(test)]

@@ -48,9 +48,11 @@ fn main() -> ExitCode {
 }
 
 fn start(args: &Args) -> Outcome<()> {
-    let named = |name: &str| every_row().find(|row| row.name == name).ok_or_else(|| NoRow(name.to_owned()));
     let rows = match &args.row {
-        Some(name) => vec![named(name)?],
+        Some(name) => {
+            let row = row_named(name)?;
+            vec![row]
+        }
         None => selected(args),
     };
     match &args.mode {
@@ -72,12 +74,22 @@ fn start(args: &Args) -> Outcome<()> {
         Mode::Keeper(network) => failover::keep(network.as_deref())?,
         Mode::Cut(network, folder) => failover::cut(network, folder, args.quick)?,
         Mode::Replica(id, addresses, folder) => failover::replica(*id, addresses, folder)?,
-        Mode::One(name) => println!("{}", run::caught(named(name)?.measure, &mut Ctx::new(args.quick))?),
-        Mode::Profile(name, folder) => profile::run(&named(name)?, folder)?,
+        Mode::One(name) => {
+            let row = row_named(name)?;
+            let figure = run::caught(row.measure, &mut Ctx::new(args.quick))?;
+            println!("{figure}");
+        }
+        Mode::Profile(name, folder) => {
+            let row = row_named(name)?;
+            profile::run(&row, folder)?;
+        }
     }
     Ok(())
 }
 
+fn row_named(name: &str) -> Result<Row, NoRow> {
+    every_row().find(|row| row.name == name).ok_or_else(|| NoRow(name.to_owned()))
+}
 /// The selected rows, in the order of the list.
 fn selected(args: &Args) -> Vec<Row> {
     let all = if args.micro {

@@ -23,8 +23,8 @@ pub(crate) struct Plot<'a> {
 impl Plot<'_> {
     pub(crate) fn svg(&self) -> String {
         let points = || self.lines.iter().flat_map(|(_, points)| points);
-        let x_max = points().map(|point| point.0).fold(1.0, f64::max);
-        let y_max = points().map(|point| point.1).fold(1.0, f64::max);
+        let x_max = points().map(|(x, _)| *x).fold(1.0, f64::max);
+        let y_max = points().map(|(_, y)| *y).fold(1.0, f64::max);
         let x_of = |x: f64| LEFT + x / x_max * (WIDTH - LEFT - RIGHT);
         let y_of = |y: f64| HEIGHT - BOTTOM - y / y_max * (HEIGHT - TOP - BOTTOM);
         let mut text = format!(
@@ -38,9 +38,10 @@ impl Plot<'_> {
             let x = x_of(x_max * part);
             let y = y_of(y_max * part);
             let _ = write!(text, "<line x1='{LEFT}' x2='{}' y1='{y}' y2='{y}' stroke='#ddd'/>", WIDTH - RIGHT);
-            let _ = write!(text, "<text x='8' y='{}'>{}</text>", y + 4.0, (self.y_tick)(y_max * part));
-            let tick = (self.x_tick)(x_max * part);
-            let _ = write!(text, "<text x='{x}' y='{}' text-anchor='end'>{tick}</text>", HEIGHT - 28.0);
+            let y_tick = (self.y_tick)(y_max * part);
+            let _ = write!(text, "<text x='8' y='{}'>{y_tick}</text>", y + 4.0);
+            let x_tick = (self.x_tick)(x_max * part);
+            let _ = write!(text, "<text x='{x}' y='{}' text-anchor='end'>{x_tick}</text>", HEIGHT - 28.0);
         }
         let _ = write!(text, "<text x='{}' y='{}'>{}</text>", WIDTH / 2.0, HEIGHT - 8.0, self.x_label);
         for (at, ((name, points), colour)) in self.lines.iter().zip(COLOURS).enumerate() {

@@ -20,7 +20,8 @@ static PIPES: Mutex<Option<(File, BufReader<File>)>> = Mutex::new(None);
 
 /// Switches the sampling on or off, if a row is being profiled.
 pub(crate) fn sample(is_on: bool) -> Outcome<()> {
-    if let Some((commands, replies)) = &mut *PIPES.lock().unwrap_or_else(PoisonError::into_inner) {
+    let mut pipes = PIPES.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some((commands, replies)) = &mut *pipes {
         commands.write_all(if is_on { b"enable\n" } else { b"disable\n" })?;
         replies.skip_until(b'\n')?;
     }
@@ -33,11 +34,12 @@ pub(crate) fn run(row: &Row, folder: &Path) -> Outcome<()> {
     let mut figures = Vec::new();
     run::caught(row.measure, &mut ctx)?;
     let commands = File::options().write(true).open(folder.join("commands"))?;
-    let replies = BufReader::new(File::open(folder.join("replies"))?);
-    *PIPES.lock().unwrap_or_else(PoisonError::into_inner) = Some((commands, replies));
+    let replies = File::open(folder.join("replies"))?;
+    *PIPES.lock().unwrap_or_else(PoisonError::into_inner) = Some((commands, BufReader::new(replies)));
     let began = Instant::now();
     while figures.is_empty() || began.elapsed() < DURATION {
-        figures.push(run::caught(row.measure, &mut ctx)?);
+        let figure = run::caught(row.measure, &mut ctx)?;
+        figures.push(figure);
     }
     figures.sort_by(f64::total_cmp);
     println!("{}: {:.3e} {} in {} runs", row.name, figures[figures.len() / 2], row.unit.sign(), figures.len());

@@ -38,10 +38,13 @@ fn cluster_of(nodes: usize, cpus: f64) -> Outcome<(Cluster, Runtime)> {
     }
     let rt = Runtime::builder().address(cluster.address()).init()?;
     // Each node fetches the executable and starts a worker before the measurement.
-    let on =
-        |node| warm_up.options().scheduling_strategy(SchedulingStrategy::NodeAffinity { node, soft: false }).remote();
-    let others = actinic::library::node_records(&rt)?.into_iter().filter(|node| !node.spec.head);
-    rt.get(&others.map(|node| on(node.spec.id)).collect::<Vec<_>>())?;
+    let mut warm_ups = Vec::new();
+    let records = actinic::library::node_records(&rt)?;
+    for node in records.into_iter().filter(|node| !node.spec.head) {
+        let on_node = SchedulingStrategy::NodeAffinity { node: node.spec.id, soft: false };
+        warm_ups.push(warm_up.options().scheduling_strategy(on_node).remote());
+    }
+    rt.get(&warm_ups)?;
     Ok((cluster, rt))
 }
 
@@ -63,6 +66,17 @@ struct Execution {
     ended: Duration,
 }
 
+impl Execution {
+    /// Reads a line that [`record`] has written.
+    fn parse(line: &str) -> Option<Self> {
+        let mut words = line.split(' ');
+        let id = words.next()?.parse().ok()?;
+        let node = words.next()?.parse().ok()?;
+        let ended_us = words.next()?.parse().ok()?;
+        Some(Self { id, node, ended: Duration::from_micros(ended_us) })
+    }
+}
+
 /// Records the end of an execution in this worker.
 fn record(file: &Path, id: u64) -> std::io::Result<()> {
     let line = format!("{id} {} {}\n", std::os::unix::process::parent_id(), since_epoch().as_micros());
@@ -74,7 +88,8 @@ struct ExecutionLog(tempfile::NamedTempFile);
 
 impl ExecutionLog {
     fn new() -> Outcome<Self> {
-        Ok(Self(tempfile::NamedTempFile::new()?))
+        let file = tempfile::NamedTempFile::new()?;
+        Ok(Self(file))
     }
 
     fn path(&self) -> PathBuf {
@@ -82,13 +97,7 @@ impl ExecutionLog {
     }
 
     fn read(&self) -> Outcome<Vec<Execution>> {
-        let parse = |line: &str| {
-            let mut numbers = line.split(' ').map(|number| number.parse::<u64>().ok());
-            let id = numbers.next()??;
-            let node = numbers.next()??;
-            let ended_us = numbers.next()??;
-            Some(Execution { id, node: node.try_into().ok()?, ended: Duration::from_micros(ended_us) })
-        };
-        Ok(fs::read_to_string(self.0.path())?.lines().filter_map(parse).collect())
+        let text = fs::read_to_string(self.0.path())?;
+        Ok(text.lines().filter_map(Execution::parse).collect())
     }
 }

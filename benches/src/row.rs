@@ -87,16 +87,10 @@ impl Goal {
 
     /// Whether the goal is met. `None` without a goal, or if no reference was measured.
     pub(crate) fn met(&self, unit: Unit, value: f64, ratio: Option<f64>) -> Option<bool> {
-        let figure = self.figure.map(|figure| unit.goodness(value, figure) >= 1.0);
-        let beside = match (self.ratio, ratio) {
-            (Some(least), Some(ratio)) => Some(ratio >= least),
-            (Some(_), None) => return None,
-            (None, _) => None,
-        };
-        match (figure, beside) {
-            (None, None) => None,
-            (figure, beside) => Some(figure.unwrap_or(true) && beside.unwrap_or(true)),
-        }
+        let meets_figure = self.figure.map(|figure| unit.goodness(value, figure) >= 1.0);
+        let Some(ratio_min) = self.ratio else { return meets_figure };
+        let ratio = ratio?;
+        Some(ratio >= ratio_min && meets_figure.unwrap_or(true))
     }
 }
 

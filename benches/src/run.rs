@@ -64,17 +64,22 @@ fn measure(row: &Row, args: &Args) -> Outcome<Figures> {
         warm_up(row, &mut ctx)?;
     }
     for _ in 0..args.runs {
-        own.push(one(row.name, row.unit, row.measure, &mut ctx)?);
+        let figure = one(row.name, row.unit, row.measure, &mut ctx)?;
+        own.push(figure);
         for (runs, reference) in others.iter_mut().zip(&row.references) {
             assert_eq!(reference.unit, row.unit, "invariant: `{}` has the unit of `{}`", reference.name, row.name);
-            runs.push(one(reference.name, reference.unit, reference.measure, &mut ctx)?);
+            let figure = one(reference.name, reference.unit, reference.measure, &mut ctx)?;
+            runs.push(figure);
         }
     }
     let summary = Summary::of(&own).ok_or(NotANumber)?;
     let beside = ranked(row.unit, &row.references, &others)?;
     let ratio_to = |other: &Beside| row.unit.goodness(summary.median, other.summary.median);
     let ratio = beside.first().map(ratio_to);
-    let judged = row.goal.of.map_or(ratio, |of| beside.iter().find(|other| other.name == of).map(ratio_to));
+    let judged = match row.goal.of {
+        Some(name) => beside.iter().find(|other| other.name == name).map(ratio_to),
+        None => ratio,
+    };
     let met = if args.quick { None } else { row.goal.met(row.unit, summary.median, judged) };
     Ok(Figures { summary, beside, ratio, met })
 }
@@ -99,13 +104,18 @@ fn one(name: &str, unit: Unit, measure: Measure, ctx: &mut Ctx) -> Outcome<f64> 
 
 /// Runs this program for one figure.
 fn in_new_process(name: &str, quick: bool) -> Outcome<f64> {
-    let mut command = Command::new(std::env::current_exe()?);
-    command.args(["--one", name]).args(quick.then_some("--quick")).stderr(Stdio::inherit());
+    let program = std::env::current_exe()?;
+    let mut command = Command::new(program);
+    command.args(["--one", name]).stderr(Stdio::inherit());
+    if quick {
+        command.arg("--quick");
+    }
     let output = command.output()?;
     if !output.status.success() {
         return Err(Box::new(ProcessFailed(output.status)));
     }
-    Ok(String::from_utf8(output.stdout)?.trim().parse()?)
+    let printed = String::from_utf8(output.stdout)?;
+    Ok(printed.trim().parse()?)
 }
 
 /// One run in this process. A panic becomes an error, so that the other rows continue.
@@ -118,9 +128,14 @@ pub(crate) fn caught(measure: Measure, ctx: &mut Ctx) -> Outcome<f64> {
 fn ranked(unit: Unit, references: &[&Reference], runs: &[Vec<f64>]) -> Outcome<Vec<Beside>> {
     let mut beside = Vec::with_capacity(references.len());
     for (reference, runs) in references.iter().zip(runs) {
-        beside.push(Beside { name: reference.name, summary: Summary::of(runs).ok_or(NotANumber)? });
+        let summary = Summary::of(runs).ok_or(NotANumber)?;
+        beside.push(Beside { name: reference.name, summary });
     }
-    beside.sort_by(|a, b| unit.goodness(a.summary.median, b.summary.median).total_cmp(&1.0).reverse());
+    beside.sort_by(|one, other| {
+        let advantage = unit.goodness(one.summary.median, other.summary.median);
+        // Above 1, `one` is the stronger reference and comes first.
+        1.0_f64.total_cmp(&advantage)
+    });
     Ok(beside)
 }
 

@@ -94,8 +94,8 @@ pub(crate) fn figure(value: f64, unit: Unit) -> String {
     };
     let (scaled, prefix) = scaled(value);
     let digits = match scaled.abs() {
-        large if large >= 100.0 => 0,
-        middle if middle >= 10.0 => 1,
+        100.0.. => 0,
+        10.0.. => 1,
         _ => 2,
     };
     format!("{scaled:.digits$} {prefix}{sign}").trim_end().to_owned()

@@ -101,13 +101,16 @@ fn connect(caller: TcpStream, to: SocketAddr, there: &Arc<Lane>, back: &Arc<Lane
 
 fn carry(mut from: TcpStream, mut to: TcpStream, lane: &Lane) {
     let mut piece = vec![0; PIECE_BYTES];
-    while let Ok(read @ 1..) = from.read(&mut piece) {
+    while let Ok(read) = from.read(&mut piece)
+        && read > 0
+    {
         lane.pass(read);
         if to.write_all(&piece[..read]).is_err() {
             break;
         }
     }
-    let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
+    let _ = from.shutdown(Shutdown::Both);
+    let _ = to.shutdown(Shutdown::Both);
 }
 
 /// A free address on loopback.

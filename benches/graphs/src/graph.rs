@@ -23,7 +23,10 @@ impl Pattern {
     fn tasks_in(self, row: usize, width: usize) -> usize {
         let levels = width.ilog2() as usize;
         match self {
-            Self::Tree => width >> (row % (2 * levels)).abs_diff(levels),
+            Self::Tree => {
+                let rows_from_widest = (row % (2 * levels)).abs_diff(levels);
+                width >> rows_from_widest
+            }
             _ => width,
         }
     }
@@ -33,9 +36,19 @@ impl Pattern {
         match self {
             Self::Independent => false,
             Self::Stencil => from.abs_diff(column) <= 1,
-            Self::Fft => from == column || from == column ^ (1 << ((row - 1) % width.ilog2() as usize)),
-            Self::Tree if self.tasks_in(row, width) > self.tasks_in(row - 1, width) => from == column / 2,
-            Self::Tree => from / 2 == column,
+            Self::Fft => {
+                let level = (row - 1) % width.ilog2() as usize;
+                let partner = column ^ (1 << level);
+                from == column || from == partner
+            }
+            Self::Tree => {
+                let fans_out = self.tasks_in(row, width) > self.tasks_in(row - 1, width);
+                if fans_out {
+                    from == column / 2
+                } else {
+                    from / 2 == column
+                }
+            }
             Self::Sweep => from == column || from + 1 == column,
             Self::AllToAll => true,
             Self::Random => random.u8(..3) == 0,
@@ -78,11 +91,13 @@ impl Graph {
         for row in 0..rows {
             let count = shape.pattern.tasks_in(row, shape.width);
             for column in 0..count {
-                let is_read =
-                    |from: &usize| shape.pattern.has_edge((row, shape.width), from - before.start, column, &mut random);
-                let inputs: Vec<usize> = before.clone().filter(is_read).collect();
-                for input in &inputs {
-                    tasks[*input].readers.push(before.end + column);
+                let number = before.end + column;
+                let mut inputs = Vec::new();
+                for (from, input) in before.clone().enumerate() {
+                    if shape.pattern.has_edge((row, shape.width), from, column, &mut random) {
+                        inputs.push(input);
+                        tasks[input].readers.push(number);
+                    }
                 }
                 let rounds = if shape.is_uneven { random.u64(..=2 * rounds) } else { rounds };
                 tasks.push(Vertex { place: column as f64 / count as f64, rounds, inputs, readers: Vec::new() });
@@ -96,11 +111,14 @@ impl Graph {
     pub(crate) fn fold<T>(&self, mut make: impl FnMut(usize, &Vertex, &mut dyn Iterator<Item = &T>) -> T) -> Vec<T> {
         let mut outputs: Vec<Option<T>> = Vec::with_capacity(self.tasks.len());
         for (number, task) in self.tasks.iter().enumerate() {
-            let output = make(number, task, &mut task.inputs.iter().filter_map(|input| outputs[*input].as_ref()));
+            let mut inputs = task.inputs.iter().filter_map(|input| outputs[*input].as_ref());
+            let output = make(number, task, &mut inputs);
             outputs.push(Some(output));
-            let spent = task.inputs.iter().filter(|input| self.tasks[**input].readers.last() == Some(&number));
-            for input in spent {
-                outputs[*input] = None;
+            for &input in &task.inputs {
+                let is_last_reader = self.tasks[input].readers.last() == Some(&number);
+                if is_last_reader {
+                    outputs[input] = None;
+                }
             }
         }
         outputs.into_iter().flatten().collect()
@@ -120,7 +138,8 @@ impl Graph {
 const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
 
 fn words(bytes: &[u8]) -> impl Iterator<Item = u64> + '_ {
-    bytes.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word))
+    let (words, _rest) = bytes.as_chunks();
+    words.iter().map(|word| u64::from_le_bytes(*word))
 }
 
 /// Reads all bytes of the inputs, computes, and writes all bytes of the output. `peers/kernel.c` does the same.
@@ -130,9 +149,12 @@ pub(crate) fn work(
     bytes: usize,
     inputs: impl Iterator<Item = impl AsRef<[u8]>>,
 ) -> Vec<u8> {
-    let absorb = |state: u64, input: &[u8]| words(input).fold(state.wrapping_mul(FACTOR), u64::wrapping_add);
-    let state = inputs.fold(number as u64 + 1, |state, input| absorb(state, input.as_ref()));
-    vec![churn(state, rounds).to_le_bytes(); bytes / 8].into_flattened()
+    let mut state = number as u64 + 1;
+    for input in inputs {
+        state = words(input.as_ref()).fold(state.wrapping_mul(FACTOR), u64::wrapping_add);
+    }
+    let word = churn(state, rounds).to_le_bytes();
+    vec![word; bytes / 8].into_flattened()
 }
 
 /// Each round needs the result of the one before, so no compiler makes it faster.
@@ -142,7 +164,11 @@ pub(crate) fn churn(state: u64, rounds: u64) -> u64 {
 }
 
 pub(crate) fn result_of(outputs: impl IntoIterator<Item = impl AsRef<[u8]>>) -> u64 {
-    outputs.into_iter().fold(0, |all, output| all ^ words(output.as_ref()).next().unwrap_or(0))
+    let mut result = 0;
+    for output in outputs {
+        result ^= words(output.as_ref()).next().unwrap_or(0);
+    }
+    result
 }
 
 #[cfg(test)]

@@ -75,13 +75,14 @@ struct Sample {
 
 fn sorted(runs: &[Timed]) -> Vec<Timed> {
     let mut runs = runs.to_vec();
-    runs.sort_by(|one, other| one.0.total_cmp(&other.0));
+    runs.sort_by(|(seconds, _), (other_seconds, _)| seconds.total_cmp(other_seconds));
     runs
 }
 
 /// The fastest run, since a disturbed one would flatter all systems.
 fn serial(graph: &Graph) -> Outcome<Timed> {
-    Ok(sorted(&(0..SERIAL_RUNS).map(|_| on_one_thread(graph)).collect::<Outcome<Vec<_>>>()?)[0])
+    let runs = (0..SERIAL_RUNS).map(|_| on_one_thread(graph)).collect::<Outcome<Vec<_>>>()?;
+    Ok(sorted(&runs)[0])
 }
 
 /// One for each length that suffices to read the inputs and to write the output.
@@ -90,14 +91,19 @@ fn samples(shape: &Shape, lengths_us: &[f64], cpus: usize) -> Outcome<Vec<Sample
     let began = Instant::now();
     black_box(graph::churn(black_box(1), black_box(PROBE_ROUNDS)));
     let round_us = began.elapsed().as_secs_f64() * 1e6 / PROBE_ROUNDS as f64;
-    let empty = Graph::new(shape, 2 * ROWS.0, 0);
-    let data_us = serial(&empty)?.0 * 1e6 / empty.tasks.len() as f64;
-    let sample = |&intended_us: &f64| {
+    let (rows_min, rows_max) = ROWS;
+    let empty = Graph::new(shape, 2 * rows_min, 0);
+    let (empty_seconds, _) = serial(&empty)?;
+    let data_us = empty_seconds * 1e6 / empty.tasks.len() as f64;
+    let mut samples = Vec::new();
+    for &intended_us in lengths_us.iter().filter(|us| **us > data_us) {
         let rows = (WORK_US * cpus as f64 / intended_us / shape.width as f64) as usize;
-        let graph = Graph::new(shape, rows.clamp(ROWS.0, ROWS.1), ((intended_us - data_us) / round_us) as u64);
-        Ok(Sample { shape: shape.name, intended_us, serial: serial(&graph)?, graph })
-    };
-    lengths_us.iter().filter(|us| **us > data_us).map(sample).collect()
+        let rounds = ((intended_us - data_us) / round_us) as u64;
+        let graph = Graph::new(shape, rows.clamp(rows_min, rows_max), rounds);
+        let serial = serial(&graph)?;
+        samples.push(Sample { shape: shape.name, intended_us, graph, serial });
+    }
+    Ok(samples)
 }
 
 fn measure(
@@ -109,23 +115,28 @@ fn measure(
 ) -> Outcome<Vec<Curve>> {
     let samples: Vec<&Sample> = all.iter().filter(|sample| sample.intended_us >= runner.length_us_min()).collect();
     let count = arguments.runs.get();
-    let warm_up = samples.iter().take(1).flat_map(|sample| iter::repeat_n(&sample.graph, WARM_UP_RUNS));
-    let measured = samples.iter().flat_map(|sample| iter::repeat_n(&sample.graph, count));
-    let graphs: Vec<&Graph> = warm_up.chain(measured).collect();
-    let runs = runner.run(&graphs, cpus, &arguments.peers.clone().unwrap_or_default())?;
+    let mut graphs: Vec<&Graph> = Vec::new();
+    if let Some(first) = samples.first() {
+        graphs.extend(iter::repeat_n(&first.graph, WARM_UP_RUNS));
+    }
+    for sample in &samples {
+        graphs.extend(iter::repeat_n(&sample.graph, count));
+    }
+    let peers = arguments.peers.clone().unwrap_or_default();
+    let all_runs = runner.run(&graphs, cpus, &peers)?;
+    let measured_runs = all_runs.get(WARM_UP_RUNS..).unwrap_or_default();
     let mut curves: Vec<Curve> =
         shapes.iter().map(|shape| Curve { runner, shape: shape.name, points: Vec::new() }).collect();
-    for (sample, runs) in samples.iter().zip(runs.get(WARM_UP_RUNS..).unwrap_or_default().chunks(count)) {
-        let (seconds, expected) = sample.serial;
+    for (sample, runs) in samples.iter().zip(measured_runs.chunks(count)) {
+        let (serial_seconds, expected) = sample.serial;
         if let Some((_, wrong)) = runs.iter().find(|(_, result)| *result != expected) {
             return Err(format!("{}, {}: the result is {wrong}, not {expected}", runner.name(), sample.shape).into());
         }
-        let point = (
-            seconds * 1e6 / sample.graph.tasks.len() as f64,
-            100.0 * seconds / (cpus as f64 * sorted(runs)[count / 2].0),
-        );
+        let (median_seconds, _) = sorted(runs)[count / 2];
+        let length_us = serial_seconds * 1e6 / sample.graph.tasks.len() as f64;
+        let efficiency_percent = 100.0 * serial_seconds / (cpus as f64 * median_seconds);
         for curve in curves.iter_mut().filter(|curve| curve.shape == sample.shape) {
-            curve.points.push(point);
+            curve.points.push((length_us, efficiency_percent));
         }
     }
     for curve in &curves {
@@ -138,8 +149,9 @@ fn measure(
 
 fn main() -> Outcome<()> {
     let arguments = Arguments::parse();
-    // Even, for two nodes.
-    let cpus = (std::thread::available_parallelism()?.get() & !1).max(2);
+    let cores = std::thread::available_parallelism()?.get();
+    // An even number, so that two nodes can share them.
+    let cpus = (cores - cores % 2).max(2);
     let shapes: Vec<Shape> = shapes(cpus).into_iter().filter(|shape| shape.name.contains(&arguments.only)).collect();
     let first = shapes.first().ok_or("no graph has this name")?;
     let mut runners = Runner::value_variants().to_vec();
@@ -147,15 +159,18 @@ fn main() -> Outcome<()> {
     runners.retain(|runner| arguments.peers.is_some() || !runner.needs_peers());
     let mut all = Vec::new();
     for shape in &shapes {
-        all.extend(samples(shape, &arguments.lengths, cpus)?);
+        let of_shape = samples(shape, &arguments.lengths, cpus)?;
+        all.extend(of_shape);
     }
     let mut curves = Vec::new();
     for runner in &runners {
-        curves.extend(measure(*runner, &shapes, &all, cpus, &arguments)?);
+        let of_runner = measure(*runner, &shapes, &all, cpus, &arguments)?;
+        curves.extend(of_runner);
     }
     report::print_tables(&shapes, &runners, &curves);
     if let Some(file) = &arguments.plot {
-        std::fs::write(file, report::plot(first, cpus, &curves)?)?;
+        let svg = report::plot(first, cpus, &curves)?;
+        std::fs::write(file, svg)?;
     }
     Ok(())
 }

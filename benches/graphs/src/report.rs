@@ -26,37 +26,40 @@ fn metg(points: &[(f64, f64)]) -> Option<String> {
         return points.first().map(|(us, _)| format!("< {}", length(*us)));
     };
     let (short, low) = points[below];
-    Some(match points.get(below + 1) {
-        Some((long, high)) => length(short * (long / short).powf((50.0 - low) / (high - low))),
-        None => format!("> {}", length(short)),
-    })
+    let Some((long, high)) = points.get(below + 1) else {
+        return Some(format!("> {}", length(short)));
+    };
+    let part_of_step = (50.0 - low) / (high - low);
+    Some(length(short * (long / short).powf(part_of_step)))
+}
+
+/// The efficiency of the first point whose length is near 100 µs.
+fn efficiency_at_100_us(points: &[(f64, f64)]) -> Option<String> {
+    let (_, percent) = points.iter().find(|(us, _)| (75.0..133.0).contains(us))?;
+    Some(format!("{percent:.0} %"))
 }
 
 pub(crate) fn print_tables(shapes: &[Shape], runners: &[Runner], curves: &[Curve]) {
-    let table = |title: &str, cell: &dyn Fn(&Curve) -> Option<String>| {
-        let names: Vec<&str> = runners.iter().map(|runner| runner.name()).collect();
+    type Cell = fn(&[(f64, f64)]) -> Option<String>;
+    let tables: [(&str, Cell); 2] = [("METG(50 %)", metg), ("efficiency at 100 µs", efficiency_at_100_us)];
+    let names: Vec<&str> = runners.iter().map(|runner| runner.name()).collect();
+    for (title, cell) in tables {
         println!("\n| {title} | {} |\n|---|{}", names.join(" | "), "--:|".repeat(names.len()));
         for shape in shapes {
             let row = curves.iter().filter(|curve| curve.shape == shape.name);
-            let cells: Vec<String> = row.map(|curve| cell(curve).unwrap_or_default()).collect();
+            let cells: Vec<String> = row.map(|curve| cell(&curve.points).unwrap_or_default()).collect();
             println!("| {} | {} |", shape.name, cells.join(" | "));
         }
-    };
-    table("METG(50 %)", &|curve| metg(&curve.points));
-    table("efficiency at 100 µs", &|curve| {
-        curve.points.iter().find(|(us, _)| (75.0..133.0).contains(us)).map(|(_, percent)| format!("{percent:.0} %"))
-    });
+    }
 }
 
 pub(crate) fn plot(shape: &Shape, cpus: usize, curves: &[Curve]) -> Outcome<String> {
-    let line = |curve: &Curve| {
+    let mut lines = Vec::new();
+    for curve in curves.iter().filter(|curve| curve.shape == shape.name) {
         let is_own = matches!(curve.runner, Runner::Embedded | Runner::Workers | Runner::TwoNodes);
-        Line {
-            name: format!("{}{}", if is_own { "Actinic, " } else { "" }, curve.runner.name()),
-            points: curve.points.clone(),
-        }
-    };
-    let lines = curves.iter().filter(|curve| curve.shape == shape.name).map(line).collect();
+        let prefix = if is_own { "Actinic, " } else { "" };
+        lines.push(Line { name: format!("{prefix}{}", curve.runner.name()), points: curve.points.clone() });
+    }
     let title = format!("Task Bench: {}, {} tasks wide, on {cpus} cores", shape.name, shape.width);
     Plot { title: &title, x: "length of a task (µs)", y: "efficiency (%)", lines, log: false }.svg_over_log_x()
 }

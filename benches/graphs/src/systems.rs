@@ -63,24 +63,26 @@ impl Runner {
 
     /// Starts the system, runs the graphs one after another, and ends it.
     pub(crate) fn run(self, graphs: &[&Graph], cpus: usize, peers: &Path) -> Outcome<Vec<Timed>> {
-        let in_runtime = |rt: Runtime| {
-            let mut runs = Vec::new();
-            for repeated in graphs.chunk_by(|one, other| std::ptr::eq(*one, *other)) {
-                std::thread::sleep(if self == Self::Embedded { Duration::ZERO } else { LEASES_END });
-                runs.extend(repeated.iter().map(|graph| timed(|| as_tasks(&rt, graph))));
-            }
-            runs.into_iter().collect()
-        };
         match self {
-            Self::Embedded => in_runtime(Runtime::builder().num_cpus(cpus as u32).init()?),
+            Self::Embedded => {
+                let rt = Runtime::builder().num_cpus(cpus as u32).init()?;
+                in_runtime(&rt, graphs, Duration::ZERO)
+            }
             Self::Workers | Self::TwoNodes => {
                 let nodes = if self == Self::Workers { 1 } else { 2 };
-                let cluster = Cluster::builder().start(&vec![&[("CPU", (cpus / nodes) as f64)][..]; nodes])?;
-                in_runtime(Runtime::builder().address(cluster.address()).init()?)
+                let resources: &[_] = &[("CPU", (cpus / nodes) as f64)];
+                let cluster = Cluster::builder().start(&vec![resources; nodes])?;
+                let rt = Runtime::builder().address(cluster.address()).init()?;
+                in_runtime(&rt, graphs, LEASES_END)
             }
             Self::Rayon => {
                 let pool = rayon::ThreadPoolBuilder::new().num_threads(cpus).build()?;
-                graphs.iter().map(|graph| timed(|| Ok(pool.install(|| with_rayon(graph))))).collect()
+                let mut runs = Vec::new();
+                for graph in graphs {
+                    let run = timed(|| Ok(pool.install(|| with_rayon(graph))))?;
+                    runs.push(run);
+                }
+                Ok(runs)
             }
             Self::Mpi => {
                 let mut command = Command::new("mpirun");
@@ -100,12 +102,26 @@ impl Runner {
 
 fn timed(run: impl FnOnce() -> Outcome<u64>) -> Outcome<Timed> {
     let began = Instant::now();
-    run().map(|result| (began.elapsed().as_secs_f64(), result))
+    let result = run()?;
+    Ok((began.elapsed().as_secs_f64(), result))
+}
+
+/// Sleeps for `pause` before each new graph, but not between the repetitions of one.
+fn in_runtime(rt: &Runtime, graphs: &[&Graph], pause: Duration) -> Outcome<Vec<Timed>> {
+    let mut runs = Vec::new();
+    for repeated in graphs.chunk_by(|one, other| std::ptr::eq(*one, *other)) {
+        std::thread::sleep(pause);
+        for graph in repeated {
+            runs.push(timed(|| as_tasks(rt, graph)));
+        }
+    }
+    runs.into_iter().collect()
 }
 
 pub(crate) fn on_one_thread(graph: &Graph) -> Outcome<Timed> {
     timed(|| {
-        Ok(result_of(graph.fold::<Vec<u8>>(|number, task, inputs| work(number, task.rounds, graph.bytes, inputs))))
+        let unread = graph.fold::<Vec<u8>>(|number, task, inputs| work(number, task.rounds, graph.bytes, inputs));
+        Ok(result_of(unread))
     })
 }
 
@@ -118,7 +134,8 @@ fn as_tasks(rt: &Runtime, graph: &Graph) -> Outcome<u64> {
     let unread = graph.fold::<ObjectRef<Bytes>>(|number, task, inputs| {
         vertex.remote(number, task.rounds, graph.bytes, inputs.cloned().collect::<Vec<_>>())
     });
-    Ok(result_of(rt.get(unread)?))
+    let outputs = rt.get(unread)?;
+    Ok(result_of(outputs))
 }
 
 /// Rayon has no dependencies between tasks, so each task counts its missing inputs and its remaining readers.
@@ -141,13 +158,17 @@ fn with_rayon(graph: &Graph) -> u64 {
             let task = &graph.tasks[number];
             let inputs = task.inputs.iter().map(|input| Input(all[*input].output.read().expect(NO_PANIC)));
             *all[number].output.write().expect(NO_PANIC) = work(number, task.rounds, graph.bytes, inputs);
-            let spent = task.inputs.iter().filter(|input| all[**input].readers.fetch_sub(1, AcqRel) == 1);
-            for input in spent {
-                *all[*input].output.write().expect(NO_PANIC) = Vec::new();
+            for &input in &task.inputs {
+                let was_last_reader = all[input].readers.fetch_sub(1, AcqRel) == 1;
+                if was_last_reader {
+                    *all[input].output.write().expect(NO_PANIC) = Vec::new();
+                }
             }
-            let ready = task.readers.iter().filter(|reader| all[**reader].missing.fetch_sub(1, AcqRel) == 1);
-            for reader in ready {
-                spawn(scope, graph, all, *reader);
+            for &reader in &task.readers {
+                let was_last_input = all[reader].missing.fetch_sub(1, AcqRel) == 1;
+                if was_last_input {
+                    spawn(scope, graph, all, reader);
+                }
             }
         });
     }
@@ -178,15 +199,19 @@ fn in_program(command: &mut Command, graphs: &[&Graph]) -> Outcome<Vec<Timed>> {
         command.arg(file);
     }
     let output = command.stderr(Stdio::inherit()).output()?;
-    let parse = |line: &str| {
-        let (seconds, result) = line.split_once(' ')?;
-        seconds.parse().ok().zip(result.parse().ok())
-    };
-    let runs: Vec<Timed> = String::from_utf8(output.stdout)?.lines().filter_map(parse).collect();
+    let printed = String::from_utf8(output.stdout)?;
+    let runs: Vec<Timed> = printed.lines().filter_map(parse_run).collect();
     if runs.len() != graphs.len() {
         return Err(
             format!("{} has run {} of {} graphs", command.get_program().display(), runs.len(), graphs.len()).into()
         );
     }
     Ok(runs)
+}
+
+fn parse_run(line: &str) -> Option<Timed> {
+    let (seconds, result) = line.split_once(' ')?;
+    let seconds = seconds.parse().ok()?;
+    let result = result.parse().ok()?;
+    Some((seconds, result))
 }

@@ -16,6 +16,8 @@ use crate::Outcome;
 const PAUSE: Duration = Duration::from_micros(10);
 /// The longest wait for an answer.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// The start of a successful response.
+const OK: &[u8] = b"HTTP/1.1 200";
 /// The end of a response: with a length, and in chunks.
 const ENDINGS: [&[u8]; 2] = [b"\r\n\r\n42", b"\r\n42\r\n0\r\n\r\n"];
 
@@ -41,11 +43,14 @@ impl Connection {
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
             Err(error) => return Err(error.into()),
         }
-        if self.response.len() >= 12 && !self.response.starts_with(b"HTTP/1.1 200") {
+        let has_status = self.response.len() >= OK.len();
+        if has_status && !self.response.starts_with(OK) {
             return Err(format!("a request has failed: {}", String::from_utf8_lossy(&self.response)).into());
         }
         let is_complete = ENDINGS.iter().any(|ending| self.response.ends_with(ending));
-        self.response.retain(|_| !is_complete);
+        if is_complete {
+            self.response.clear();
+        }
         Ok(is_complete)
     }
 }
@@ -66,7 +71,9 @@ pub(crate) fn p99_ms(url: &str, rate: f64, connections: u32, duration: Duration)
             let Some(mut connection) = idle.pop() else { break };
             connection.stream.write_all(request.as_bytes())?;
             busy.push_back((connection, next));
-            next += Duration::from_secs_f64(-(1.0 - fastrand::f64()).ln() / rate);
+            // The gaps of a Poisson process are exponentially distributed.
+            let gap_s = -(1.0 - fastrand::f64()).ln() / rate;
+            next += Duration::from_secs_f64(gap_s);
         }
         std::thread::sleep(PAUSE);
         for _ in 0..busy.len() {
@@ -82,5 +89,6 @@ pub(crate) fn p99_ms(url: &str, rate: f64, connections: u32, duration: Duration)
         }
     }
     latencies.sort_unstable();
-    Ok(latencies.get(latencies.len() * 99 / 100).ok_or("no request was sent")?.as_secs_f64() * 1e3)
+    let p99 = latencies.get(latencies.len() * 99 / 100).ok_or("no request was sent")?;
+    Ok(p99.as_secs_f64() * 1e3)
 }

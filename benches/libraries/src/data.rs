@@ -9,38 +9,42 @@ use crate::{figures::record, script, Options, Outcome};
 
 const PIPELINES: [&str; 3] = ["CSV: filter, group", "Parquet: filter, add a column, write", "Parquet: join, group"];
 
+/// The sum of the column `count` of all groups.
+fn total(groups: Dataset) -> Outcome<u64> {
+    let first_batch = groups.tensors(["count"], 10_000)?.next().ok_or("no groups")?;
+    let counts = first_batch?;
+    Ok(counts.as_slice().iter().map(|count| *count as u64).sum())
+}
+
 /// Returns a number that depends on all rows.
 fn pipeline(number: usize, folder: &Path) -> Outcome<u64> {
-    let total = |groups: Dataset| -> Outcome<u64> {
-        let counts = groups.tensors(["count"], 10_000)?.next().ok_or("no groups")??;
-        Ok(counts.as_slice().iter().map(|count| *count as u64).sum())
-    };
     let flights = Dataset::read_parquet(folder.join("flights.parquet"));
     let by = [Aggregate::count(), Aggregate::mean("arr_delay")];
     match number {
-        0 => total(
-            Dataset::read_csv(folder.join("flights.csv"))
-                .filter(col("distance").gt(500))
-                .group_by(["carrier", "origin"], by),
-        ),
+        0 => {
+            let long = Dataset::read_csv(folder.join("flights.csv")).filter(col("distance").gt(500));
+            total(long.group_by(["carrier", "origin"], by))
+        }
         1 => {
             let late = flights.filter(col("dep_delay").gt(0)).with_column("gain", col("dep_delay") - col("arr_delay"));
-            Ok(late.write_parquet(tempfile::tempdir()?)?.rows)
+            let target = tempfile::tempdir()?;
+            let written = late.write_parquet(target)?;
+            Ok(written.rows)
         }
-        _ => total(
-            flights
-                .join(Dataset::read_parquet(folder.join("planes.parquet")), ["tailnum"], JoinKind::Inner)
-                .group_by(["manufacturer"], by),
-        ),
+        _ => {
+            let planes = Dataset::read_parquet(folder.join("planes.parquet"));
+            let joined = flights.join(planes, ["tailnum"], JoinKind::Inner);
+            total(joined.group_by(["manufacturer"], by))
+        }
     }
 }
 
 fn write_synthetic(folder: &Path, rows: u64) -> Outcome {
     let flight = |n: u64| format!("C{},O{},N{},{},{},{}\n", n % 16, n % 3, n % 4_000, n % 1_500, n % 40, n % 55);
-    let flights =
-        "carrier,origin,tailnum,distance,dep_delay,arr_delay\n".to_owned() + &(0..rows).map(flight).collect::<String>();
-    let planes =
-        "tailnum,manufacturer\n".to_owned() + &(0..3_000).map(|n| format!("N{n},M{}\n", n % 35)).collect::<String>();
+    let mut flights = "carrier,origin,tailnum,distance,dep_delay,arr_delay\n".to_owned();
+    flights.extend((0..rows).map(flight));
+    let mut planes = "tailnum,manufacturer\n".to_owned();
+    planes.extend((0..3_000).map(|n| format!("N{n},M{}\n", n % 35)));
     for (name, text) in [("flights", flights), ("planes", planes)] {
         let csv = folder.join(format!("{name}.csv"));
         std::fs::write(&csv, text)?;
@@ -54,34 +58,46 @@ pub(crate) fn run(options: &Options) -> Outcome {
     let synthetic = tempfile::tempdir()?;
     let folder = match &options.peers {
         Some(peers) => peers.join("flights"),
-        None => write_synthetic(synthetic.path(), if options.is_quick { 10_000 } else { 5_000_000 })
-            .map(|()| synthetic.path().to_owned())?,
+        None => {
+            let rows = if options.is_quick { 10_000 } else { 5_000_000 };
+            write_synthetic(synthetic.path(), rows)?;
+            synthetic.path().to_owned()
+        }
     };
     let mut ours = Vec::new();
     for (number, name) in PIPELINES.iter().enumerate() {
-        let timed = |_| {
+        let mut runs = Vec::new();
+        for _ in 0..3 {
             let began = Instant::now();
-            pipeline(number, &folder).map(|result| (began.elapsed(), result))
-        };
-        let mut runs = (0..3).map(timed).collect::<Outcome<Vec<_>>>()?;
+            let result = pipeline(number, &folder)?;
+            runs.push((began.elapsed(), result));
+        }
         runs.sort();
-        println!("{name:<38} {:<11} {:>6.2} s", "Actinic", runs[1].0.as_secs_f64());
-        record(name, runs[1].0.as_secs_f64(), "s")?;
-        ours.push(runs[1]);
+        let (median, result) = runs[1];
+        println!("{name:<38} {:<11} {:>6.2} s", "Actinic", median.as_secs_f64());
+        record(name, median.as_secs_f64(), "s")?;
+        ours.push((median, result));
     }
     drop(rt);
-    for tool in ["Polars", "DataFusion"].into_iter().chain((!options.is_without_ray).then_some("Ray Data")) {
-        let Some(peers) = &options.peers else { break };
+    let Some(peers) = &options.peers else { return Ok(()) };
+    let mut tools = vec!["Polars", "DataFusion"];
+    if !options.is_without_ray {
+        tools.push("Ray Data");
+    }
+    for tool in tools {
         let output = script(peers, "tables.py").arg(tool).arg(&folder).output()?;
         let text = String::from_utf8(output.stdout)?;
-        let results: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("RESULT ")?.split_once(' ')).collect();
+        let lines = text.lines().filter_map(|line| line.strip_prefix("RESULT "));
+        let results: Vec<_> = lines.filter_map(|line| line.split_once(' ')).collect();
         if results.len() != ours.len() {
             return Err(format!("{tool} has failed: {}", String::from_utf8_lossy(&output.stderr)).into());
         }
-        for ((name, (time, expected)), (seconds, result)) in PIPELINES.iter().zip(&ours).zip(results) {
-            (result == expected.to_string())
-                .then_some(())
-                .ok_or(format!("{name}: {tool} gives {result}, and Actinic {expected}"))?;
+        for (number, (seconds, result)) in results.into_iter().enumerate() {
+            let name = PIPELINES[number];
+            let (time, expected) = ours[number];
+            if result != expected.to_string() {
+                return Err(format!("{name}: {tool} gives {result}, and Actinic {expected}").into());
+            }
             let seconds: f64 = seconds.parse()?;
             record(&format!("{name} / {tool}"), seconds, "s")?;
             println!(

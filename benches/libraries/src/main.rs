@@ -36,10 +36,10 @@ fn peer(name: &str) -> PathBuf {
 /// What a command prints, if it succeeds.
 fn output_of(command: &mut Command) -> Outcome<String> {
     let output = command.output()?;
-    match output.status.success() {
-        true => Ok(String::from_utf8(output.stdout)?),
-        false => Err(format!("{command:?} has failed: {}", String::from_utf8_lossy(&output.stderr)).into()),
+    if !output.status.success() {
+        return Err(format!("{command:?} has failed: {}", String::from_utf8_lossy(&output.stderr)).into());
     }
+    Ok(String::from_utf8(output.stdout)?)
 }
 
 /// The command for a script in `peers/`.
@@ -60,10 +60,18 @@ fn main() -> Outcome {
             "--without-ray" => options.is_without_ray = true,
             "--rounds" => {
                 let rounds = arguments.next().and_then(|rounds| rounds.parse().ok());
-                options.rounds = Some(rounds.ok_or("--rounds needs a positive number")?);
+                let rounds = rounds.ok_or("--rounds needs a positive number")?;
+                options.rounds = Some(rounds);
             }
-            "--scale" => options.scale = Some(arguments.next().ok_or("--scale needs a number")?.parse()?),
-            "--convert" => return pool::convert(Path::new(&arguments.next().ok_or("--convert needs a file")?)),
+            "--scale" => {
+                let word = arguments.next().ok_or("--scale needs a number")?;
+                let scale = word.parse()?;
+                options.scale = Some(scale);
+            }
+            "--convert" => {
+                let file = arguments.next().ok_or("--convert needs a file")?;
+                return pool::convert(Path::new(&file));
+            }
             "serve" | "data" | "tpch" | "pool" => only = Some(argument),
             _ => {
                 let known = "--quick, --peers FOLDER, --without-ray, --rounds N, --scale S, serve, data, tpch or pool";
@@ -74,8 +82,11 @@ fn main() -> Outcome {
     type Section = fn(&Options) -> Outcome;
     let sections: [(&str, Section); 4] =
         [("serve", serve::run), ("data", data::run), ("tpch", tpch::run), ("pool", pool::run)];
-    for (_, run) in sections.into_iter().filter(|(name, _)| only.as_deref().is_none_or(|only| only == *name)) {
-        run(&options)?;
+    for (name, run) in sections {
+        let is_selected = only.as_deref().is_none_or(|only| only == name);
+        if is_selected {
+            run(&options)?;
+        }
     }
     Ok(())
 }

@@ -25,6 +25,9 @@ fn now() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
 
+fn column_of(time: f64) -> array::ArrayRef {
+    std::sync::Arc::new(array::Float64Array::from(vec![time]))
+}
 #[remote]
 struct Model;
 
@@ -38,17 +41,17 @@ impl Model {
     fn infer(&mut self, _batch: RecordBatch) -> Result<RecordBatch, ArrowError> {
         let began = now();
         std::thread::sleep(BATCH_TIME);
-        let time = |at: f64| std::sync::Arc::new(array::Float64Array::from(vec![at])) as array::ArrayRef;
-        Ok(array::RecordBatch::try_from_iter([("began", time(began)), ("ended", time(now()))])?.into())
+        let times = array::RecordBatch::try_from_iter([("began", column_of(began)), ("ended", column_of(now()))])?;
+        Ok(times.into())
     }
 }
 
 fn write_prompts(path: &Path, rows: u64) -> Outcome {
     let mut file = BufWriter::new(fs::File::create(path)?);
     writeln!(file, "id,prompt")?;
-    (0..rows).try_for_each(|id| {
-        writeln!(file, "{id},Describe the item {} in one sentence", id.wrapping_mul(2_654_435_761))
-    })?;
+    for id in 0..rows {
+        writeln!(file, "{id},Describe the item {} in one sentence", id.wrapping_mul(2_654_435_761))?;
+    }
     Ok(file.flush()?)
 }
 
@@ -58,17 +61,21 @@ fn busy_share(prompts: &Path) -> Outcome<f64> {
     let calls =
         Dataset::read_csv(prompts).map_batches_on(models, |model, batch| model.infer(batch)).batch_rows(BATCH_ROWS);
     let calls = calls.rows::<(f64, f64)>()?.collect::<Result<Vec<_>, _>>()?;
-    let (first, last) = calls.iter().fold((f64::MAX, 0.0), |(first, last), call| (call.0.min(first), call.1.max(last)));
-    Ok(calls.iter().map(|(began, ended)| ended - began).sum::<f64>() / (last - first) / ACTORS as f64)
+    let first_began = calls.iter().map(|(began, _)| *began).fold(f64::MAX, f64::min);
+    let last_ended = calls.iter().map(|(_, ended)| *ended).fold(0.0, f64::max);
+    let busy_seconds: f64 = calls.iter().map(|(began, ended)| ended - began).sum();
+    Ok(busy_seconds / (last_ended - first_began) / ACTORS as f64)
 }
 
 /// Converts the file in this process, and prints its peak of resident bytes.
 pub(crate) fn convert(prompts: &Path) -> Outcome {
     let _rt = Runtime::init()?;
-    Dataset::read_csv(prompts).filter(col("id").gt(0)).progress(false).write_parquet(tempfile::tempdir()?)?;
+    let target = tempfile::tempdir()?;
+    Dataset::read_csv(prompts).filter(col("id").gt(0)).progress(false).write_parquet(target)?;
     let status = fs::read_to_string("/proc/self/status")?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next());
-    println!("{}", kib.ok_or("the peak of the memory is unknown")?.parse::<u64>()? << 10);
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next());
+    let kib: u64 = peak.ok_or("the peak of the memory is unknown")?.parse()?;
+    println!("{}", kib * 1_024);
     Ok(())
 }
 
@@ -77,27 +84,36 @@ pub(crate) fn run(options: &Options) -> Outcome {
     let prompts = folder.path().join("prompts.csv");
     write_prompts(&prompts, if options.is_quick { 2_000 } else { 100_000 })?;
     let rt = Runtime::init()?;
-    let mut shares = vec![("embedded".to_owned(), busy_share(&prompts)?)];
+    let share = busy_share(&prompts)?;
+    let mut shares = vec![("embedded".to_owned(), share)];
     drop(rt);
     let cluster = actinic::cluster::Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]])?;
     let rt = Runtime::builder().address(cluster.address()).init()?;
-    shares.push(("on two nodes".to_owned(), busy_share(&prompts)?));
-    drop((rt, cluster));
-    if let Some(peers) = options.peers.as_ref().filter(|_| !options.is_without_ray) {
+    let share = busy_share(&prompts)?;
+    shares.push(("on two nodes".to_owned(), share));
+    drop(rt);
+    drop(cluster);
+    if let Some(peers) = &options.peers
+        && !options.is_without_ray
+    {
         let settings = [ACTORS.to_string(), BATCH_ROWS.to_string(), BATCH_TIME.as_secs_f64().to_string()];
         let output = output_of(script(peers, "ray_pool.py").arg(&prompts).args(settings))?;
         let share = output.lines().find_map(|line| line.strip_prefix("RESULT ")).ok_or("Ray Data gives no result")?;
-        shares.push(("in Ray Data".to_owned(), share.parse()?));
+        let share = share.parse()?;
+        shares.push(("in Ray Data".to_owned(), share));
     }
     for (place, share) in shares {
         println!("a pool of {ACTORS} actors {place} is {:.1} % busy", 100.0 * share);
         record(&format!("pool / {place}"), share, "")?;
     }
+    let rows = if options.is_quick { 2_000 } else { 5_000_000 };
     for times in [1, 10] {
-        write_prompts(&prompts, times * if options.is_quick { 2_000 } else { 5_000_000 })?;
-        let peak: f64 =
-            output_of(Command::new(std::env::current_exe()?).arg("--convert").arg(&prompts))?.trim().parse()?;
-        println!("{} MB of CSV to Parquet: a peak of {:.0} MB", fs::metadata(&prompts)?.len() / 1_000_000, peak / 1e6);
+        write_prompts(&prompts, times * rows)?;
+        let program = std::env::current_exe()?;
+        let printed = output_of(Command::new(program).arg("--convert").arg(&prompts))?;
+        let peak: f64 = printed.trim().parse()?;
+        let csv_bytes = fs::metadata(&prompts)?.len();
+        println!("{} MB of CSV to Parquet: a peak of {:.0} MB", csv_bytes / 1_000_000, peak / 1e6);
         record(&format!("peak / {times}"), peak, "B")?;
     }
     Ok(())

@@ -60,10 +60,12 @@ fn wrk(url: &str, connections: u32, delay_ms: u32, seconds: u32) -> Outcome<(f64
         ),
     )?;
     let arguments = format!("-t1 -c{connections} -d{seconds} --timeout 30 {url} -s");
-    let output = String::from_utf8(Command::new("wrk").args(arguments.split(' ')).arg(lua.path()).output()?.stdout)?;
-    let figures: Vec<f64> =
-        output.rsplit("RESULT").next().unwrap_or_default().split_whitespace().flat_map(str::parse).collect();
+    let output = Command::new("wrk").args(arguments.split(' ')).arg(lua.path()).output()?;
+    let output = String::from_utf8(output.stdout)?;
+    let result = output.rsplit("RESULT").next().unwrap_or_default();
+    let figures: Vec<f64> = result.split_whitespace().filter_map(|word| word.parse().ok()).collect();
     match figures[..] {
+        // The last figure counts the failed requests.
         [rate, p99_ms, 0.0] => Ok((rate, p99_ms)),
         _ => Err(format!("requests to {url} have failed: {output}").into()),
     }
@@ -76,12 +78,14 @@ fn median(mut figures: Vec<f64>) -> f64 {
 
 /// The rate of a route at full load. Then the 99th percentile at half of that: with random arrivals, and with the bursts of `wrk`.
 fn rate_and_latencies(url: &str, seconds: u32) -> Outcome<[f64; 3]> {
-    let full = wrk(url, CONNECTIONS, 0, seconds)?.0;
+    let (full, _) = wrk(url, CONNECTIONS, 0, seconds)?;
     let random_ms = arrivals::p99_ms(url, full / 2.0, CONNECTIONS, Duration::from_secs(seconds.into()))?;
     // `wrk` cannot keep a rate, so a first run finds the connections that give about this one.
     let delay_ms = (2e3 * f64::from(CONNECTIONS) / full).ceil() as u32;
-    let connections = f64::from(CONNECTIONS) * full / 2.0 / wrk(url, CONNECTIONS, delay_ms, seconds)?.0;
-    Ok([full, random_ms, wrk(url, connections.clamp(1.0, 500.0) as u32, delay_ms, seconds)?.1])
+    let (delayed, _) = wrk(url, CONNECTIONS, delay_ms, seconds)?;
+    let connections = f64::from(CONNECTIONS) * full / 2.0 / delayed;
+    let (_, bursts_ms) = wrk(url, connections.clamp(1.0, 500.0) as u32, delay_ms, seconds)?;
+    Ok([full, random_ms, bursts_ms])
 }
 
 fn record_route(row: &str, rate: f64, p99_ms: f64) -> Outcome {
@@ -94,18 +98,24 @@ fn over_http(rows: &[(String, String)], (rounds, seconds): (usize, u32), options
     if options.is_quick {
         for (row, url) in rows {
             let p99_ms = arrivals::p99_ms(url, 200.0, 4, Duration::from_millis(200))?;
-            let rate = wrk(url, CONNECTIONS, 0, 1)?.0;
+            let (rate, _) = wrk(url, CONNECTIONS, 0, 1)?;
             println!("{row:<44} {rate:>9.0}/s");
             record_route(row, rate, p99_ms)?;
         }
         return Ok(());
     }
-    let round = |_| rows.iter().map(|(_, url)| rate_and_latencies(url, seconds)).collect::<Outcome<Vec<_>>>();
-    let rounds = (0..rounds).map(round).collect::<Outcome<Vec<_>>>()?;
-    for (at, (row, _)) in rows.iter().enumerate() {
-        let [full, random_ms, bursts_ms] =
-            [0, 1, 2].map(|part| median(rounds.iter().map(|round| round[at][part]).collect()));
-        let worst_ms = rounds.iter().map(|round| round[at][1]).fold(0.0, f64::max);
+    let mut runs_by_row = vec![Vec::new(); rows.len()];
+    for _ in 0..rounds {
+        for ((_, url), runs) in rows.iter().zip(&mut runs_by_row) {
+            let run = rate_and_latencies(url, seconds)?;
+            runs.push(run);
+        }
+    }
+    for ((row, _), runs) in rows.iter().zip(runs_by_row) {
+        let full = median(runs.iter().map(|&[full, _, _]| full).collect());
+        let random_ms = median(runs.iter().map(|&[_, random_ms, _]| random_ms).collect());
+        let bursts_ms = median(runs.iter().map(|&[_, _, bursts_ms]| bursts_ms).collect());
+        let worst_ms = runs.iter().map(|&[_, random_ms, _]| random_ms).fold(0.0, f64::max);
         let latency = format!("p99 {random_ms:.2} ms ({worst_ms:.2} in the worst round), {bursts_ms:.2} ms in bursts");
         println!("{row:<44} {full:>9.0}/s   at half: {latency}");
         record_route(row, full, random_ms)?;
@@ -117,7 +127,8 @@ fn over_http(rows: &[(String, String)], (rounds, seconds): (usize, u32), options
 macro_rules! serve {
     ($app:expr) => {{
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let url = format!("http://{}/double", listener.local_addr()?);
+        let address = listener.local_addr()?;
+        let url = format!("http://{address}/double");
         let server = HttpServer::new(move || $app).workers(1).tcp_nodelay(true).disable_signals();
         let server = server.listen(listener)?.run();
         let handle = server.handle();
@@ -131,7 +142,9 @@ fn through_handle(row: &str, deployment: &Deployment<u64, u64>, options: &Option
     let count = if options.is_quick { 1_000 } else { 200_000 };
     let answers = stream::iter(0..count).map(|number| deployment.call(number)).buffer_unordered(CONNECTIONS as usize);
     let sum = block_on(answers.try_fold(0, |sum, answer| async move { Ok(sum + answer) }))?;
-    (sum == count * (count - 1)).then_some(()).ok_or("the answers are wrong")?;
+    if sum != count * (count - 1) {
+        return Err("the answers are wrong".into());
+    }
     let rate = count as f64 / began.elapsed().as_secs_f64();
     println!("{row:<44} {rate:>9.0}/s");
     record(row, rate, "1/s")
@@ -153,48 +166,70 @@ fn measure(place: &str, rt: &Runtime, options: &Options) -> Outcome {
         serve!(App::new().wrap(requests.clone()).configure(|config| api.configure(config)))
     };
     let double = |Json(number): Json<u64>| async move { Json(2 * number) };
-    let servers =
-        [serve!(App::new().route("/double", post().to(double)))?, with_api(&single_calls)?, with_api(&batches)?];
-    let rows = ["Actix-web alone".to_owned(), format!("{place}, HTTP"), format!("{place}, HTTP, in batches")];
-    let rows: Vec<_> = rows.into_iter().zip(servers.iter().map(|(url, _)| url.clone())).collect();
-    over_http(&rows[usize::from(place != "embedded")..], (options.rounds.map_or(ROUNDS, usize::from), 1), options)?;
+    let (alone_url, alone_server) = serve!(App::new().route("/double", post().to(double)))?;
+    let (single_url, single_server) = with_api(&single_calls)?;
+    let (batched_url, batched_server) = with_api(&batches)?;
+    let mut rows = Vec::new();
+    if place == "embedded" {
+        rows.push(("Actix-web alone".to_owned(), alone_url));
+    }
+    rows.push((format!("{place}, HTTP"), single_url));
+    rows.push((format!("{place}, HTTP, in batches"), batched_url.clone()));
+    let rounds = options.rounds.map_or(ROUNDS, usize::from);
+    over_http(&rows, (rounds, 1), options)?;
     std::thread::scope(|scope| {
-        let load = scope.spawn(|| wrk(&servers[2].0, CONNECTIONS, 0, 1).map_err(|error| error.to_string()));
+        let load = scope.spawn(|| wrk(&batched_url, CONNECTIONS, 0, 1).map_err(|error| error.to_string()));
         let mut updates = 0;
         while !load.is_finished() {
             batches.scale(Autoscaling::fixed(1 + updates % 3))?;
             batches.update(batched())?;
             updates += 1;
         }
-        let (rate, _) = load.join().map_err(|_| "the load has panicked")??;
+        let measured = load.join().map_err(|_| "the load has panicked")?;
+        let (rate, _) = measured?;
         println!("{:<44} {rate:>9.0}/s   none has failed", format!("  during {updates} updates and scalings"));
         record(&format!("{place}, HTTP, during updates"), rate, "1/s")
     })?;
-    for (_, server) in &servers {
+    for server in [alone_server, single_server, batched_server] {
         block_on(server.stop(false));
     }
     Ok(())
 }
 
 pub(crate) fn run(options: &Options) -> Outcome {
-    measure("embedded", &Runtime::init()?, options)?;
+    let rt = Runtime::init()?;
+    measure("embedded", &rt, options)?;
+    drop(rt);
     let cluster = Cluster::local(1)?;
-    measure("cluster", &Runtime::builder().address(cluster.address()).init()?, options)?;
+    let rt = Runtime::builder().address(cluster.address()).init()?;
+    measure("cluster", &rt, options)?;
+    drop(rt);
     drop(cluster);
-    let Some(peers) = options.peers.as_ref().filter(|_| !options.is_without_ray) else { return Ok(()) };
+    let Some(peers) = &options.peers else { return Ok(()) };
+    if options.is_without_ray {
+        return Ok(());
+    }
     let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
     let mut ray = script(peers, "ray_serve.py")
         .arg(address.port().to_string())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()?;
-    let mut lines = BufReader::new(ray.stdout.take().ok_or("no output")?).lines().map_while(Result::ok);
-    for line in lines.by_ref().take_while(|line| line != "READY").filter(|line| line.starts_with("Ray Serve")) {
-        println!("{line}");
+    let stdout = ray.stdout.take().ok_or("no output")?;
+    let mut lines = BufReader::new(stdout).lines().map_while(Result::ok);
+    // The loop borrows the reader, so the pipe stays open while Ray runs.
+    for line in lines.by_ref() {
+        if line == "READY" {
+            break;
+        }
+        if line.starts_with("Ray Serve") {
+            println!("{line}");
+        }
     }
-    let rows = [("Ray Serve, HTTP", "single"), ("Ray Serve, HTTP, in batches", "batched")];
-    over_http(&rows.map(|(row, path)| (row.to_owned(), format!("http://{address}/{path}"))), (3, 3), options)?;
-    // It ends when its input closes.
+    let routes = [("Ray Serve, HTTP", "single"), ("Ray Serve, HTTP, in batches", "batched")];
+    let rows = routes.map(|(row, path)| (row.to_owned(), format!("http://{address}/{path}")));
+    over_http(&rows, (3, 3), options)?;
+    // The script ends when its input closes.
     ray.wait()?;
     Ok(())
 }

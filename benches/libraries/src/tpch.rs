@@ -41,15 +41,20 @@ const QUERIES: [(&str, &str); 22] = [
 
 fn text(number: usize) -> Outcome<String> {
     let (parameters, end) = QUERIES[number - 1];
-    let mut text = tpchgen::q_and_a::queries::query(number as i32).ok_or("a query is missing")?.to_owned();
-    for (at, value) in parameters.split('|').enumerate().collect::<Vec<_>>().into_iter().rev() {
+    let template = tpchgen::q_and_a::queries::query(number as i32).ok_or("a query is missing")?;
+    let mut text = template.to_owned();
+    let values: Vec<&str> = parameters.split('|').collect();
+    // The last parameter comes first, since `:1` is a prefix of `:10`.
+    for (at, value) in values.into_iter().enumerate().rev() {
         text = text.replace(&format!(":{}", at + 1), value);
     }
-    // The view of query 15 becomes a part of it.
     let text = text.replace("day (3)", "day").replace("revenue:s", "revenue");
-    let text = match text.split(';').collect::<Vec<_>>()[..] {
+    let statements: Vec<&str> = text.split(';').collect();
+    let text = match statements[..] {
+        // The view of query 15 becomes a `with` clause of the query.
         [view, query, _drop, _] => {
-            format!("{}) {query}", view.replace("create view", "with").replacen(" as", " as (", 1))
+            let with_clause = view.replace("create view", "with").replacen(" as", " as (", 1);
+            format!("{with_clause}) {query}")
         }
         _ => text.replace(';', ""),
     };
@@ -58,7 +63,8 @@ fn text(number: usize) -> Outcome<String> {
 
 fn query(number: usize, folder: &Path) -> Outcome<Dataset> {
     let table = |name| (name, Dataset::read_parquet(folder.join(format!("{name}.parquet"))));
-    Ok(sql(&text(number)?, TABLES.map(table)).progress(false))
+    let text = text(number)?;
+    Ok(sql(&text, TABLES.map(table)).progress(false))
 }
 
 /// With the interpreter of `scripts/python.sh`.
@@ -74,12 +80,15 @@ fn check(place: &str, folder: &Path, mut before: impl FnMut(usize) -> Outcome) -
         before(number)?;
         query(number, folder)?.write_parquet(folder.join(format!("answers/{number}")))?;
     }
-    print!("TPC-H {place}, {:.1} s: {}", began.elapsed().as_secs_f64(), python("check", folder, 0.0)?);
+    let seconds = began.elapsed().as_secs_f64();
+    let verdict = python("check", folder, 0.0)?;
+    print!("TPC-H {place}, {seconds:.1} s: {verdict}");
     Ok(fs::remove_dir_all(folder.join("answers"))?)
 }
 
 fn check_on_cluster(folder: &Path) -> Outcome {
-    let mut cluster = Cluster::builder().gcs_replicas(3).start(&[&[("CPU", 1.0)][..]; 3])?;
+    let resources: &[_] = &[("CPU", 1.0)];
+    let mut cluster = Cluster::builder().gcs_replicas(3).start(&[resources; 3])?;
     let rt = Runtime::builder().address(cluster.address()).init()?;
     let victim = &mut cluster.nodes()[2];
     std::thread::scope(|scope| {
@@ -93,42 +102,57 @@ fn check_on_cluster(folder: &Path) -> Outcome {
             }
             victim.kill()
         });
-        let before = move |number| match number {
-            KILLED_IN => Ok(start.send(rt.stats().tasks_finished)?),
-            _ => Ok(()),
+        let before = move |number| {
+            if number == KILLED_IN {
+                start.send(rt.stats().tasks_finished)?;
+            }
+            Ok(())
         };
         check("on three nodes, of which one is killed", folder, before)?;
-        Ok(killer.join().map_err(|_| "the thread that kills has panicked")??)
+        let killed = killer.join().map_err(|_| "the thread that kills has panicked")?;
+        Ok(killed?)
     })
 }
 
 /// The seconds of each query that a tool can run.
 fn times_of(tool: &str, peers: &Path, folder: &Path) -> Outcome<BTreeMap<usize, f64>> {
     let output = output_of(script(peers, "tpch.py").arg(tool).arg(folder))?;
-    let results = output.lines().filter_map(|line| line.strip_prefix("RESULT ")?.split_once(' '));
-    results.map(|(number, seconds)| Ok((number.parse()?, seconds.parse()?))).collect()
+    let mut times = BTreeMap::new();
+    for line in output.lines() {
+        if let Some(result) = line.strip_prefix("RESULT ")
+            && let Some((number, seconds)) = result.split_once(' ')
+        {
+            let number = number.parse()?;
+            let seconds = seconds.parse()?;
+            times.insert(number, seconds);
+        }
+    }
+    Ok(times)
 }
 
 fn own_times(folder: &Path) -> Outcome<BTreeMap<usize, f64>> {
-    let median = |number| {
-        let timed = |_| {
+    let mut times = BTreeMap::new();
+    for number in 1..=QUERIES.len() {
+        let mut runs = Vec::new();
+        for _ in 0..3 {
             let began = Instant::now();
             query(number, folder)?.collect()?;
-            Ok(began.elapsed())
-        };
-        let mut runs = (0..3).map(timed).collect::<Outcome<Vec<_>>>()?;
+            runs.push(began.elapsed());
+        }
         runs.sort();
-        Ok((number, runs[1].as_secs_f64()))
-    };
-    (1..=QUERIES.len()).map(median).collect()
+        times.insert(number, runs[1].as_secs_f64());
+    }
+    Ok(times)
 }
 
 pub(crate) fn run(options: &Options) -> Outcome {
     let folder = tempfile::tempdir()?;
     let folder = folder.path();
-    python("generate", folder, options.scale.unwrap_or(if options.is_quick { 0.01 } else { 1.0 }))?;
+    let default_scale = if options.is_quick { 0.01 } else { 1.0 };
+    python("generate", folder, options.scale.unwrap_or(default_scale))?;
     for number in 1..=QUERIES.len() {
-        fs::write(folder.join(format!("{number}.sql")), text(number)?)?;
+        let text = text(number)?;
+        fs::write(folder.join(format!("{number}.sql")), text)?;
     }
     check_on_cluster(folder)?;
     let rt = Runtime::init()?;
@@ -137,7 +161,11 @@ pub(crate) fn run(options: &Options) -> Outcome {
     let own = own_times(folder)?;
     drop(rt);
     record("TPC-H", own.values().sum(), "s")?;
-    for tool in ["DataFusion"].into_iter().chain((!options.is_without_ray).then_some("Ray Data")) {
+    let mut tools = vec!["DataFusion"];
+    if !options.is_without_ray {
+        tools.push("Ray Data");
+    }
+    for tool in tools {
         let theirs = times_of(tool, peers, folder)?;
         for (number, seconds) in &theirs {
             println!("query {number:<3} Actinic {:>6.2} s   {tool:<11} {seconds:>6.2} s", own[number]);

@@ -68,34 +68,36 @@ fn actinic(ranks: usize, is_tcp: bool, sizes: &[usize], repetitions: impl Fn(usi
     let group = Group::new(ranks);
     let mut all = Vec::new();
     for (rank, node) in cluster.nodes().iter().enumerate() {
-        let node = SchedulingStrategy::NodeAffinity { node: node.card.node.parse()?, soft: false };
-        all.push(Rank::options().scheduling_strategy(node).remote(group.clone(), rank));
+        let node = node.card.node.parse()?;
+        let on_node = SchedulingStrategy::NodeAffinity { node, soft: false };
+        all.push(Rank::options().scheduling_strategy(on_node).remote(group.clone(), rank));
     }
-    let time = |bytes: &usize| {
-        Ok(rt.get(&all.iter().map(|rank| rank.time(*bytes, repetitions(*bytes))).collect::<Vec<_>>())?[0])
-    };
-    sizes.iter().map(time).collect()
+    let mut times = Vec::new();
+    for &bytes in sizes {
+        let calls: Vec<_> = all.iter().map(|rank| rank.time(bytes, repetitions(bytes))).collect();
+        let times_of_ranks = rt.get(&calls)?;
+        times.push(times_of_ranks[0]);
+    }
+    Ok(times)
 }
 
 fn open_mpi(options: &Options, ranks: usize, is_tcp: bool, sizes: &[usize]) -> Outcome<Vec<f64>> {
     let Some(program) = options.peer("allreduce") else { return Ok(Vec::new()) };
     let mut command = Command::new("mpirun");
-    command.args([
-        "--allow-run-as-root",
-        "--oversubscribe",
-        "-n",
-        &ranks.to_string(),
-        "--mca",
-        "pml",
-        "ob1",
-        "--mca",
-        "btl",
-    ]);
-    command.args(if is_tcp { &["self,tcp", "--mca", "btl_tcp_if_include", "lo"][..] } else { &["self,vader"] });
-    command
-        .arg(program)
-        .args(sizes.iter().flat_map(|bytes| [*bytes, repetitions(*bytes)].map(|number| number.to_string())));
-    output(&mut command)?.lines().map(|line| Ok(line.parse()?)).collect()
+    command.args(["--allow-run-as-root", "--oversubscribe", "-n", &ranks.to_string()]);
+    command.args(["--mca", "pml", "ob1"]);
+    if is_tcp {
+        command.args(["--mca", "btl", "self,tcp", "--mca", "btl_tcp_if_include", "lo"]);
+    } else {
+        command.args(["--mca", "btl", "self,vader"]);
+    }
+    command.arg(program);
+    for &bytes in sizes {
+        command.arg(bytes.to_string()).arg(repetitions(bytes).to_string());
+    }
+    let printed = output(&mut command)?;
+    let times = printed.lines().map(str::parse).collect::<Result<_, _>>()?;
+    Ok(times)
 }
 
 /// A time with its unit.
@@ -117,30 +119,27 @@ pub(crate) fn figure(options: &Options) -> Outcome {
         let ours = actinic(ranks, is_tcp, &sizes, |bytes| options.size(3, repetitions(bytes)))?;
         let theirs = open_mpi(options, ranks, is_tcp, &sizes)?;
         for (at, ms) in ours.iter().enumerate() {
-            let mut row = vec![format!("{ranks} ranks, {way}"), SIZES[at].1.to_owned(), time_text(*ms)];
+            let (_, size) = SIZES[at];
+            let mut row = vec![format!("{ranks} ranks, {way}"), size.to_owned(), time_text(*ms)];
             match theirs.get(at) {
                 Some(peer_ms) => row.extend([time_text(*peer_ms), short(peer_ms / ms)]),
                 None => row.extend([NOT_MEASURED.to_owned(), String::new()]),
             }
             rows.push(row);
         }
-        for (name, times) in
-            [("Actinic", ours), ("OpenMPI", theirs)].into_iter().filter(|(_, times)| ranks == 2 && !times.is_empty())
-        {
-            lines.push(Line {
-                name: format!("{name}, {way}"),
-                points: sizes.iter().map(|bytes| *bytes as f64).zip(times).collect(),
-            });
+        for (name, times) in [("Actinic", ours), ("OpenMPI", theirs)] {
+            if ranks == 2 && !times.is_empty() {
+                let points = sizes.iter().map(|bytes| *bytes as f64).zip(times).collect();
+                lines.push(Line { name: format!("{name}, {way}"), points });
+            }
         }
     }
-    let version = options
-        .peer("allreduce")
-        .map(|_| output(Command::new("mpirun").arg("--version")))
-        .transpose()?
-        .unwrap_or_default();
+    let has_open_mpi = options.peer("allreduce").is_some();
+    let version = if has_open_mpi { output(Command::new("mpirun").arg("--version"))? } else { String::new() };
+    let plot = Block::plot(&Plot { title: "Allreduce of two ranks", x: "bytes", y: "ms", lines, log: true })?;
     Ok(vec![
         Block::table(&["", "size", "Actinic", "OpenMPI", "ratio; above 1 is better"], rows),
-        Block::plot(&Plot { title: "Allreduce of two ranks", x: "bytes", y: "ms", lines, log: true })?,
+        plot,
         Block::text(format!(
             "The ranks of both poll each other's memory or socket. TCP is unencrypted loopback for both. {}",
             version.lines().next().unwrap_or_default()

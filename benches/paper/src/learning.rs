@@ -44,10 +44,12 @@ pub(crate) fn environments(options: &Options) -> Outcome {
             }
             steps += actions.len();
         }
-        let peer = peers
-            .as_ref()
-            .map_or(NOT_MEASURED.to_owned(), |peers| peers.get(at).map(|rate| short(*rate)).unwrap_or_default());
-        rows.push(vec![name.to_owned(), short(steps as f64 / began.elapsed().as_secs_f64()), peer]);
+        let rate = steps as f64 / began.elapsed().as_secs_f64();
+        let peer = match &peers {
+            Some(rates) => rates.get(at).copied().map(short).unwrap_or_default(),
+            None => NOT_MEASURED.to_owned(),
+        };
+        rows.push(vec![name.to_owned(), short(rate), peer]);
     }
     Ok(vec![
         Block::table(&["", "Actinic", "Gymnasium"], rows),
@@ -58,18 +60,23 @@ pub(crate) fn environments(options: &Options) -> Outcome {
     ])
 }
 
+/// The steps for each second: the median of three runs.
+fn simulation_rate(instances: usize, rounds: usize, schedule: Schedule) -> Outcome<f64> {
+    let mut rates = Vec::new();
+    for _ in 0..3 {
+        let rate = steps_per_second("Pendulum-v1", instances, rounds, schedule)?;
+        rates.push(rate);
+    }
+    Ok(median(rates))
+}
 pub(crate) fn simulation(options: &Options) -> Outcome {
     let mut rows = Vec::new();
     for (instances, rounds) in [(1, 2_000), (1_024, 200)] {
         for cpus in cpu_counts() {
             let _rt = Runtime::builder().num_cpus(cpus).init()?;
-            let rate = |schedule| -> Outcome<f64> {
-                let runs =
-                    (0..3).map(|_| steps_per_second("Pendulum-v1", instances, options.size(2, rounds), schedule));
-                Ok(median(runs.collect::<Result<_, _>>()?))
-            };
-            let barriers = rate(Schedule::BulkSynchronous)?;
-            let tasks = rate(Schedule::Asynchronous)?;
+            let rounds = options.size(2, rounds);
+            let barriers = simulation_rate(instances, rounds, Schedule::BulkSynchronous)?;
+            let tasks = simulation_rate(instances, rounds, Schedule::Asynchronous)?;
             rows.push(vec![
                 instances.to_string(),
                 cpus.to_string(),
@@ -99,7 +106,8 @@ fn curves<A: Algorithm>(
     training: &Training,
     create: impl Fn(u64) -> actinic_rl::Result<A>,
 ) -> Outcome<Vec<Curve>> {
-    let curve = |seed| {
+    let mut curves = Vec::new();
+    for seed in 1..=options.size(1, 5) {
         let began = Instant::now();
         let mut algorithm = create(seed)?;
         let setup = began.elapsed();
@@ -107,19 +115,25 @@ fn curves<A: Algorithm>(
         for point in &mut curve.points {
             point.seconds += setup.as_secs_f64();
         }
-        Ok(curve)
-    };
-    (1..=options.size(1, 5)).map(curve).collect()
+        curves.push(curve);
+    }
+    Ok(curves)
 }
 
 fn solved_row(name: String, target: f32, curves: &[Curve]) -> Vec<String> {
     let last: Vec<&Point> = curves.iter().filter_map(|curve| curve.points.last()).collect();
-    let all = |value: fn(&Point) -> f64| last.iter().map(|point| value(point)).collect::<Vec<_>>();
-    let solved = format!("{} of {}", last.iter().filter(|point| point.mean_return >= target).count(), last.len());
-    let seconds = all(|point| point.seconds);
-    let numbers =
-        [median(seconds.clone()), seconds.into_iter().fold(0.0, f64::max), median(all(|point| point.steps as f64))];
-    [name, target.to_string(), solved].into_iter().chain(numbers.map(short)).collect()
+    let solved = last.iter().filter(|point| point.mean_return >= target).count();
+    let seconds: Vec<f64> = last.iter().map(|point| point.seconds).collect();
+    let longest = seconds.iter().copied().fold(0.0, f64::max);
+    let steps: Vec<f64> = last.iter().map(|point| point.steps as f64).collect();
+    vec![
+        name,
+        target.to_string(),
+        format!("{solved} of {}", last.len()),
+        short(median(seconds)),
+        short(longest),
+        short(median(steps)),
+    ]
 }
 
 fn line(name: String, curve: &Curve) -> Line {
@@ -136,21 +150,20 @@ pub(crate) fn ppo(options: &Options) -> Outcome {
         })?;
         rows.push(solved_row(format!("PPO on {name}"), TARGETS[env], &curves));
         let lines = curves.iter().zip(1..).map(|(curve, seed)| line(format!("seed {seed}"), curve)).collect();
-        plots.push(Block::plot(&Plot {
-            title: &format!("PPO on {name}"),
-            x: "seconds",
-            y: "mean return",
-            lines,
-            log: false,
-        })?);
+        let title = format!("PPO on {name}");
+        let plot = Block::plot(&Plot { title: &title, x: "seconds", y: "mean return", lines, log: false })?;
+        plots.push(plot);
     }
-    let exploring = median((1..=5).map(|seed| seconds_with_exploration(options, seed)).collect::<Outcome<_>>()?);
+    let seconds = (1..=5).map(|seed| seconds_with_exploration(options, seed)).collect::<Outcome<_>>()?;
+    let exploring = median(seconds);
     let text = format!(
         "Smaller problems than the paper's, embedded, without an MPI implementation beside them. The mean return is that of the \
          deterministic policy, in 100 new episodes if it reaches the target. The last 100 training episodes of CartPole, with exploration, reach the target \
          after a median of {exploring:.2} seconds. Goal for CartPole: under 2 seconds."
     );
-    Ok([Block::table(&SOLVED_HEADER, rows), Block::text(text)].into_iter().chain(plots).collect())
+    let mut blocks = vec![Block::table(&SOLVED_HEADER, rows), Block::text(text)];
+    blocks.extend(plots);
+    Ok(blocks)
 }
 
 /// The seconds until the last 100 episodes with exploration have the target of CartPole as their mean.
@@ -159,8 +172,11 @@ fn seconds_with_exploration(options: &Options, seed: u64) -> Outcome<f64> {
     let mut returns = Vec::new();
     let mut ppo = Ppo::new(PpoSettings { seed, ..PpoSettings::for_env(ENVS[0]) })?;
     while began.elapsed() < Duration::from_secs(options.size(0, 60)) {
-        returns.extend(ppo.iterate()?.returns);
-        if returns.last_chunk::<100>().is_some_and(|last| last.iter().sum::<f32>() >= 100.0 * TARGETS[0]) {
+        let iteration = ppo.iterate()?;
+        returns.extend(iteration.returns);
+        if let Some(last) = returns.last_chunk::<100>()
+            && last.iter().sum::<f32>() >= 100.0 * TARGETS[0]
+        {
             break;
         }
     }
@@ -224,22 +240,32 @@ fn on_humanoid<A: Algorithm>(
     let mut first_rate = None;
     for cpus in cpu_counts().take(options.size(1, usize::MAX)) {
         let _rt = Runtime::builder().num_cpus(cpus).init()?;
-        let curve = training.run(&mut create(cpus)?, |_| ())?.curve;
+        let mut algorithm = create(cpus)?;
+        let curve = training.run(&mut algorithm, |_| ())?.curve;
+        drop(algorithm);
         let last = curve.points.last().ok_or("the curve is empty")?;
         let rate = last.steps as f64 / last.seconds;
         let best = curve.points.iter().map(|point| point.mean_return).fold(f32::MIN, f32::max);
-        let numbers = [last.steps as f64, last.seconds, rate, rate / *first_rate.get_or_insert(rate), best.into()];
-        rows.push([cpus.to_string()].into_iter().chain(numbers.map(short)).collect());
+        let baseline = *first_rate.get_or_insert(rate);
+        rows.push(vec![
+            cpus.to_string(),
+            short(last.steps as f64),
+            short(last.seconds),
+            short(rate),
+            short(rate / baseline),
+            short(best.into()),
+        ]);
         lines.push(line(format!("{cpus} CPUs"), &curve));
     }
     let title = format!("{} on Humanoid-v5", A::NAME);
+    let plot = Block::plot(&Plot { title: &title, x: "seconds", y: "mean return", lines, log: false })?;
     Ok(vec![
         Block::table(&["CPUs", "steps", "seconds", "steps a second", "speed-up", "best return"], rows),
         Block::text(
             "MuJoCo's Humanoid through Gymnasium, embedded, with one Python process for each CPU, and one seed. The paper trains \
              until a return of 6,000; this is only the start of such a training.",
         ),
-        Block::plot(&Plot { title: &title, x: "seconds", y: "mean return", lines, log: false })?,
+        plot,
     ])
 }
 
@@ -261,8 +287,8 @@ pub(crate) fn algorithms(options: &Options) -> Outcome {
             "PPO" => curves(options, &training, |seed| Ppo::new(PpoSettings { seed, ..PpoSettings::for_env(name) })),
             "ES" => curves(options, &training, |seed| Es::new(EsSettings { seed, ..EsSettings::for_env(name) })),
             _ => curves(options, &training, |seed| Dqn::new(DqnSettings { seed, ..DqnSettings::for_env(name) })),
-        };
-        rows.push(solved_row(format!("{algorithm} on {name}"), TARGETS[env], &curves?));
+        }?;
+        rows.push(solved_row(format!("{algorithm} on {name}"), TARGETS[env], &curves));
     }
     Ok(vec![Block::table(&SOLVED_HEADER, rows)])
 }
@@ -284,6 +310,15 @@ fn on_cluster(training: &Training, seed: u64, loses_node: bool) -> Outcome<Curve
     Ok(outcome.curve)
 }
 
+/// The median return of the curves at their evaluation `index`. A curve that has reached the target keeps its last value.
+fn median_return(curves: &[Curve], index: usize) -> f64 {
+    let mut returns = Vec::new();
+    for curve in curves {
+        let last = curve.points.len() - 1;
+        returns.push(curve.points[index.min(last)].mean_return.into());
+    }
+    median(returns)
+}
 pub(crate) fn node_loss(options: &Options) -> Outcome {
     let training = Training { steps_max: options.size(30_000, 2_000_000), ..training(options, 1) };
     let mut rows = Vec::new();
@@ -293,19 +328,14 @@ pub(crate) fn node_loss(options: &Options) -> Outcome {
             .map(|seed| on_cluster(&training, seed, loses_node))
             .collect::<Outcome<Vec<_>>>()?;
         rows.push(solved_row(name.to_owned(), TARGETS[1], &curves));
-        // A curve that has reached the target keeps its last value.
-        let at = |index: usize| {
-            median(
-                curves.iter().map(|curve| curve.points[index.min(curve.points.len() - 1)].mean_return.into()).collect(),
-            )
-        };
         let longest = curves.iter().max_by_key(|curve| curve.points.len()).ok_or("there is no curve")?;
-        let points = longest.points.iter().enumerate().map(|(index, point)| (point.steps as f64, at(index))).collect();
+        let mut points = Vec::new();
+        for (index, point) in longest.points.iter().enumerate() {
+            points.push((point.steps as f64, median_return(&curves, index)));
+        }
         lines.push(Line { name: name.to_owned(), points });
     }
     let title = "PPO on Pendulum-v1 with three nodes, median of the seeds";
-    Ok(vec![
-        Block::table(&SOLVED_HEADER, rows),
-        Block::plot(&Plot { title, x: "steps", y: "mean return", lines, log: false })?,
-    ])
+    let plot = Block::plot(&Plot { title, x: "steps", y: "mean return", lines, log: false })?;
+    Ok(vec![Block::table(&SOLVED_HEADER, rows), plot])
 }

@@ -152,16 +152,21 @@ fn main() -> Outcome<ExitCode> {
     let mut failures = 0;
     let page = options.out.join("index.html");
     let machine = page::machine(options.quick);
-    for section in
-        SECTIONS.iter().filter(|section| options.only.is_empty() || options.only.iter().any(|id| id == section.id))
-    {
+    for section in &SECTIONS {
+        let is_selected = options.only.is_empty() || options.only.iter().any(|id| id == section.id);
+        if !is_selected {
+            continue;
+        }
         println!("\n== {}", section.title);
         let mut parts = Vec::new();
         for (source, make) in section.parts {
-            let blocks = make(&options).unwrap_or_else(|error| {
-                failures += 1;
-                vec![Block::Failure(error.to_string())]
-            });
+            let blocks = match make(&options) {
+                Ok(blocks) => blocks,
+                Err(error) => {
+                    failures += 1;
+                    vec![Block::Failure(error.to_string())]
+                }
+            };
             for block in &blocks {
                 block.print();
             }

@@ -41,7 +41,10 @@ impl Block {
     }
 
     pub(crate) fn table(header: &[&str], rows: Vec<Vec<String>>) -> Self {
-        Self::Table([header.iter().map(|&name| name.to_owned()).collect()].into_iter().chain(rows).collect())
+        let header = header.iter().map(|&name| name.to_owned()).collect();
+        let mut table = vec![header];
+        table.extend(rows);
+        Self::Table(table)
     }
 
     pub(crate) fn plot(plot: &Plot<'_>) -> Outcome<Self> {
@@ -60,17 +63,11 @@ impl Block {
     }
 
     fn html(&self) -> String {
-        let row = |tag: &str, cells: &[String]| {
-            format!(
-                "<tr>{}</tr>",
-                cells.iter().map(|cell| format!("<{tag}>{}</{tag}>", escape(cell))).collect::<Vec<_>>().concat()
-            )
-        };
         match self {
             Self::Text(text) => format!("<p>{}</p>", escape(text)),
             Self::Table(rows) => {
-                let body: String = rows[1..].iter().map(|cells| row("td", cells)).collect();
-                format!("<div class=wide><table>{}{body}</table></div>", row("th", &rows[0]))
+                let body: String = rows[1..].iter().map(|cells| html_row("td", cells)).collect();
+                format!("<div class=wide><table>{}{body}</table></div>", html_row("th", &rows[0]))
             }
             Self::Output(text) => format!("<pre class=wide>{}</pre>", escape(text.trim_matches('\n'))),
             Self::Svg(svg) => format!("<div class=wide>{svg}</div>"),
@@ -79,20 +76,38 @@ impl Block {
     }
 }
 
+fn html_row(tag: &str, cells: &[String]) -> String {
+    let mut row = "<tr>".to_owned();
+    for cell in cells {
+        let _ = write!(row, "<{tag}>{}</{tag}>", escape(cell));
+    }
+    row + "</tr>"
+}
 fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
+/// The text of a file, which is empty if the file cannot be read.
+fn read(path: &str) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}
+
+/// The value in the line `name: value` of a file.
+fn field(path: &str, name: &str) -> String {
+    for line in read(path).lines() {
+        if let Some(rest) = line.strip_prefix(name)
+            && let Some((_, value)) = rest.split_once(':')
+        {
+            return value.trim().to_owned();
+        }
+    }
+    "unknown".to_owned()
+}
 /// Describes this machine, and its load before the measurements.
 pub(crate) fn machine(is_quick: bool) -> String {
-    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let field = |path: &str, name: &str| {
-        let text = read(path);
-        let value = text.lines().find_map(|line| line.strip_prefix(name)?.split_once(':'));
-        value.map_or("unknown", |(_, value)| value.trim()).to_owned()
-    };
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let gib = field("/proc/meminfo", "MemTotal").trim_end_matches(" kB").parse().unwrap_or(0.0) / f64::from(1 << 20);
+    let kib: f64 = field("/proc/meminfo", "MemTotal").trim_end_matches(" kB").parse().unwrap_or(0.0);
+    let gib = kib / f64::from(1 << 20);
     format!(
         "Actinic {} on one machine: {cores} cores of {}, {gib:.0} GiB, Linux {}, load {} at the start. All nodes of a cluster share \
          these cores. The paper used clusters of up to 8,192 cores on AWS, so compare shapes and ratios.{}",

@@ -27,20 +27,28 @@ pub(crate) fn output(command: &mut Command) -> Outcome<String> {
 impl Options {
     /// A program of this project, which writes its plots to the folder of the page.
     pub(crate) fn program(&self, name: &str) -> Outcome<Command> {
-        let mut command = Command::new(std::env::current_exe()?.with_file_name(name));
+        let program = std::env::current_exe()?.with_file_name(name);
+        let mut command = Command::new(program);
         command.current_dir(&self.out).env_remove("ONLY");
         Ok(command)
     }
 
     /// A file that `peers/install.sh` has installed.
     pub(crate) fn peer(&self, name: &str) -> Option<PathBuf> {
-        self.peers.as_ref().map(|folder| folder.join(name)).filter(|path| path.exists() && !self.quick)
+        let path = self.peers.as_ref()?.join(name);
+        if path.exists() && !self.quick {
+            Some(path)
+        } else {
+            None
+        }
     }
 
     /// Runs Python code that prints JSON. `None` if the peers in Python are not installed.
     pub(crate) fn python<T: DeserializeOwned>(&self, script: &str, arguments: &[String]) -> Outcome<Option<T>> {
         let Some(environment) = self.peer("python") else { return Ok(None) };
         let printed = output(Command::new(environment.join("bin/python")).args(["-c", script]).args(arguments))?;
-        Ok(Some(serde_json::from_str(printed.lines().last().unwrap_or_default())?))
+        let last_line = printed.lines().last().unwrap_or_default();
+        let result = serde_json::from_str(last_line)?;
+        Ok(Some(result))
     }
 }

@@ -18,34 +18,44 @@ struct Row {
 }
 
 impl Row {
+    /// A figure with the unit of this row.
+    fn show(&self, value: Option<f64>) -> String {
+        let Some(value) = value else { return String::new() };
+        if self.unit == "s" {
+            format!("{:.1?}", std::time::Duration::from_secs_f64(value))
+        } else {
+            format!("{} {}", short(value), self.unit.trim_start_matches('1'))
+        }
+    }
     fn cells(self) -> Outcome<Vec<String>> {
         if let Some(error) = self.error {
             return Err(format!("{}: {error}", self.name).into());
         }
-        let show = |value: Option<f64>| match (value, &*self.unit) {
-            (None, _) => String::new(),
-            (Some(seconds), "s") => format!("{:.1?}", std::time::Duration::from_secs_f64(seconds)),
-            (Some(value), unit) => format!("{} {}", short(value), unit.trim_start_matches('1')),
-        };
         let ratio = self.ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default();
         Ok(vec![
             self.name.clone(),
-            show(self.value),
+            self.show(self.value),
             self.reference.clone().unwrap_or_default(),
-            show(self.reference_value),
+            self.show(self.reference_value),
             ratio,
         ])
     }
 }
 
 fn bench(options: &Options, arguments: &[&str]) -> Outcome<String> {
-    output(options.program("actinic-bench")?.args(arguments).args(options.quick.then_some("--quick")))
+    let mut command = options.program("actinic-bench")?;
+    command.args(arguments);
+    if options.quick {
+        command.arg("--quick");
+    }
+    output(&mut command)
 }
 
 fn rows(options: &Options, patterns: &[&str]) -> Outcome {
     let mut rows: Vec<Row> = Vec::new();
     for pattern in patterns {
-        let found: Vec<Row> = serde_json::from_str(&bench(options, &["--json", "--only", pattern])?)?;
+        let printed = bench(options, &["--json", "--only", pattern])?;
+        let found: Vec<Row> = serde_json::from_str(&printed)?;
         if found.is_empty() {
             return Err(format!("actinic-bench has no row `{pattern}`").into());
         }
@@ -56,12 +66,17 @@ fn rows(options: &Options, patterns: &[&str]) -> Outcome {
 }
 
 fn with_plot(options: &Options, printed: String, plot: Option<&str>) -> Outcome {
-    let plot = plot.map(|name| std::fs::read_to_string(options.out.join(name))).transpose()?;
-    Ok([Block::Output(printed)].into_iter().chain(plot.map(Block::Svg)).collect())
+    let mut blocks = vec![Block::Output(printed)];
+    if let Some(name) = plot {
+        let svg = std::fs::read_to_string(options.out.join(name))?;
+        blocks.push(Block::Svg(svg));
+    }
+    Ok(blocks)
 }
 
 fn simulated(options: &Options, figure: &str, plot: Option<&str>) -> Outcome {
-    let printed = output(options.program("actinic-scale")?.args([figure, "--nodes", options.size("10", "1000")]))?;
+    let mut command = options.program("actinic-scale")?;
+    let printed = output(command.args([figure, "--nodes", options.size("10", "1000")]))?;
     with_plot(options, printed, plot)
 }
 
@@ -86,15 +101,18 @@ pub(crate) fn object_store(options: &Options) -> Outcome {
 }
 
 pub(crate) fn failover(options: &Options) -> Outcome {
-    with_plot(options, bench(options, &["--failover"])?, Some("failover.svg"))
+    let printed = bench(options, &["--failover"])?;
+    with_plot(options, printed, Some("failover.svg"))
 }
 
 pub(crate) fn flushing(options: &Options) -> Outcome {
-    with_plot(options, bench(options, &["--flushing"])?, Some("flushing.svg"))
+    let printed = bench(options, &["--flushing"])?;
+    with_plot(options, printed, Some("flushing.svg"))
 }
 
 pub(crate) fn recovery(options: &Options) -> Outcome {
-    with_plot(options, bench(options, &["--recovery"])?, Some("recovery.svg"))
+    let printed = bench(options, &["--recovery"])?;
+    with_plot(options, printed, Some("recovery.svg"))
 }
 
 pub(crate) fn simulated_allreduce(options: &Options) -> Outcome {

@@ -28,7 +28,8 @@ impl Server {
 
     fn act(&self, states: Tensor<f32>) -> Result<Vec<usize>, ndarray::ShapeError> {
         let states = ArrayView2::from_shape((BATCH, states.len() / BATCH), states.as_slice())?;
-        Ok(self.network.forward(&self.parameters, states).output().rows().into_iter().map(argmax).collect())
+        let pass = self.network.forward(&self.parameters, states);
+        Ok(pass.output().rows().into_iter().map(argmax).collect())
     }
 }
 
@@ -37,11 +38,31 @@ async fn respond(
     form: web::Path<String>,
     body: web::Bytes,
 ) -> actix_web::Result<String> {
-    let states = match &**form {
-        "json" => Tensor::from(serde_json::from_slice::<Vec<f32>>(&body)?),
-        _ => Tensor::from_bytes([body.len() / 4], body).map_err(error::ErrorBadRequest)?,
+    let states = if form.as_str() == "json" {
+        let numbers: Vec<f32> = serde_json::from_slice(&body)?;
+        Tensor::from(numbers)
+    } else {
+        Tensor::from_bytes([body.len() / 4], body).map_err(error::ErrorBadRequest)?
     };
-    Ok(serde_json::to_string(&server.act(states).await.map_err(error::ErrorInternalServerError)?)?)
+    let actions = server.act(states).await.map_err(error::ErrorInternalServerError)?;
+    Ok(serde_json::to_string(&actions)?)
+}
+
+/// A way to have one batch evaluated.
+type Way<'a> = &'a dyn Fn() -> Outcome<Vec<usize>>;
+
+/// The states for each second. Each answer must be the expected one.
+fn rate(way: Way<'_>, expected: &[usize], duration: Duration) -> Outcome<f64> {
+    let began = Instant::now();
+    let mut batches = 0;
+    while began.elapsed() < duration {
+        let actions = way()?;
+        if actions != expected {
+            return Err("the answers differ".into());
+        }
+        batches += 1;
+    }
+    Ok((batches * BATCH) as f64 / began.elapsed().as_secs_f64())
 }
 
 /// The states for each second of one client: directly, with bytes over HTTP, and with JSON over HTTP.
@@ -64,24 +85,18 @@ fn rates(width: usize, duration: Duration) -> Outcome<Vec<f64>> {
     let states: Tensor<f32> = (0..BATCH * width).map(|_| rng.f32()).collect();
     let client: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
     let post = |form: &str, body: &[u8]| -> Outcome<Vec<usize>> {
-        Ok(serde_json::from_slice(
-            &client.post(format!("http://{address}/{form}")).send(body)?.body_mut().read_to_vec()?,
-        )?)
+        let mut response = client.post(format!("http://{address}/{form}")).send(body)?;
+        let answer = response.body_mut().read_to_vec()?;
+        Ok(serde_json::from_slice(&answer)?)
     };
-    let ways: [&dyn Fn() -> Outcome<Vec<usize>>; 3] =
-        [&|| Ok(server.act(states.clone()).get()?), &|| post("bytes", &states.to_bytes()), &|| {
-            post("json", &serde_json::to_vec(states.as_slice())?)
-        }];
-    let expected = ways[0]()?;
-    let rates = ways.iter().map(|way| {
-        let began = Instant::now();
-        let mut batches = 0;
-        while began.elapsed() < duration {
-            batches += (way()? == expected).then_some(1).ok_or("the answers differ")?;
-        }
-        Ok((batches * BATCH) as f64 / began.elapsed().as_secs_f64())
-    });
-    let rates = rates.collect();
+    let directly: Way<'_> = &|| Ok(server.act(states.clone()).get()?);
+    let with_bytes: Way<'_> = &|| post("bytes", &states.to_bytes());
+    let with_json: Way<'_> = &|| {
+        let body = serde_json::to_vec(states.as_slice())?;
+        post("json", &body)
+    };
+    let expected = directly()?;
+    let rates = [directly, with_bytes, with_json].into_iter().map(|way| rate(way, &expected, duration)).collect();
     actix_web::rt::System::new().block_on(service.stop(false));
     rates
 }
@@ -92,7 +107,9 @@ pub(crate) fn table(options: &Options) -> Outcome {
     let mut rows = Vec::new();
     for (bytes, name) in [(4_000, "4 KB"), (100_000, "100 KB")] {
         let rates = rates(bytes / 4, Duration::from_millis(options.size(20, 3_000)))?;
-        rows.push([name.to_owned()].into_iter().chain(rates.into_iter().map(short)).collect());
+        let mut row = vec![name.to_owned()];
+        row.extend(rates.into_iter().map(short));
+        rows.push(row);
     }
     Ok(vec![
         Block::table(&["state", "actor call", "HTTP with bytes", "HTTP with JSON"], rows),

@@ -24,8 +24,8 @@ fn ddp(options: &Options, settings: &Sgd, (train, test): &(Dataset, Dataset)) ->
         std::fs::write(folder.join(format!("{part}.features")), features)?;
         std::fs::write(folder.join(format!("{part}.labels")), data.labels())?;
     }
-    let result = options
-        .python(include_str!("../peers/ddp.py"), &[serde_json::to_string(settings)?, folder.display().to_string()]);
+    let settings = serde_json::to_string(settings)?;
+    let result = options.python(include_str!("../peers/ddp.py"), &[settings, folder.display().to_string()]);
     std::fs::remove_dir_all(folder)?;
     result
 }
@@ -33,30 +33,35 @@ fn ddp(options: &Options, settings: &Sgd, (train, test): &(Dataset, Dataset)) ->
 fn table(options: &Options, name: &str, settings: &Sgd, data: &(Dataset, Dataset)) -> Outcome {
     let cluster = Cluster::local(2)?;
     let rt = Runtime::builder().address(cluster.address()).init()?;
-    let train = rt.put(data.0.clone())?;
+    let (train_data, test_data) = data;
+    let train = rt.put(train_data.clone())?;
     let mut rows = Vec::new();
     for workers in [1, 2] {
         // The samples in a step stay the same, so the accuracy should, too.
         let settings = Sgd { workers, batch: settings.batch / workers, ..settings.clone() };
         let peer = ddp(options, &settings, data)?;
         let row = |name: &str, rate: f64, accuracy: f64| {
-            let ratio = peer.as_ref().map_or(NOT_MEASURED.to_owned(), |(_, peer, _)| format!("{:.2}", rate / peer));
+            let ratio = match &peer {
+                Some((_, peer_rate, _)) => format!("{:.2}", rate / peer_rate),
+                None => NOT_MEASURED.to_owned(),
+            };
             vec![name.to_owned(), workers.to_string(), short(rate), ratio, format!("{:.1} %", 100.0 * accuracy)]
         };
-        for (name, strategy) in &STRATEGIES[..if workers == 1 { 1 } else { 3 }] {
+        let strategies = if workers == 1 { &STRATEGIES[..1] } else { &STRATEGIES[..] };
+        for (name, strategy) in strategies {
             let trained = Sgd { strategy: *strategy, ..settings.clone() }.train(&train)?;
-            rows.push(row(name, trained.samples_per_second, trained.accuracy(&data.1)));
+            rows.push(row(name, trained.samples_per_second, trained.accuracy(test_data)));
         }
-        rows.extend(
-            peer.as_ref().map(|(version, rate, accuracy)| row(&format!("PyTorch {version}, DDP"), *rate, *accuracy)),
-        );
+        if let Some((version, rate, accuracy)) = &peer {
+            rows.push(row(&format!("PyTorch {version}, DDP"), *rate, *accuracy));
+        }
     }
     let Sgd { hidden, batch, epochs, .. } = settings;
     Ok(vec![
         Block::text(format!(
             "{name}: {} samples, hidden layers {hidden:?}, {batch} samples a step, {epochs} epochs. Each worker is a process with one \
              thread.",
-            data.0.len()
+            train_data.len()
         )),
         Block::table(&["", "workers", "samples a second", "ratio to DDP", "accuracy on other samples"], rows),
     ])
@@ -66,9 +71,11 @@ pub(crate) fn figure(options: &Options) -> Outcome {
     let settings = Sgd { batch: 64, epochs: options.size(2, 60), ..Sgd::default() };
     let mut blocks = table(options, "Digits", &settings, &Dataset::digits().split(360))?;
     if let Some(folder) = options.peer("fashion-mnist") {
-        let data = (Dataset::mnist(&folder, "train")?, Dataset::mnist(&folder, "t10k")?);
+        let train = Dataset::mnist(&folder, "train")?;
+        let test = Dataset::mnist(&folder, "t10k")?;
         let settings = Sgd { hidden: vec![256, 128], batch: 256, epochs: 5, ..settings };
-        blocks.extend(table(options, "Fashion-MNIST", &settings, &data)?);
+        let fashion = table(options, "Fashion-MNIST", &settings, &(train, test))?;
+        blocks.extend(fashion);
     } else {
         blocks.push(Block::text(format!("Fashion-MNIST: {NOT_MEASURED}.")));
     }

@@ -34,8 +34,9 @@ const PROBLEMS: [Problem; 6] = [
 
 #[remote]
 fn test_function(problem: usize, config: Config) -> f64 {
-    let x: Vec<f64> = (0..PROBLEMS[problem].1.len()).map(|at| config.float(&format!("x{at}"))).collect();
-    match PROBLEMS[problem].0 {
+    let (name, bounds) = PROBLEMS[problem];
+    let x: Vec<f64> = (0..bounds.len()).map(|at| config.float(&format!("x{at}"))).collect();
+    match name {
         "Sphere" => x.iter().map(|v| v * v).sum(),
         "Rosenbrock" => x.windows(2).map(|v| 100.0 * (v[1] - v[0] * v[0]).powi(2) + (1.0 - v[0]).powi(2)).sum(),
         "Rastrigin" => x.iter().map(|v| 10.0 + v * v - 10.0 * (TAU * v).cos()).sum(),
@@ -43,64 +44,88 @@ fn test_function(problem: usize, config: Config) -> f64 {
             let valley = x[1] - 5.1 / (4.0 * PI * PI) * x[0] * x[0] + 5.0 / PI * x[0] - 6.0;
             valley * valley + 10.0 * (1.0 - 1.0 / (8.0 * PI)) * x[0].cos() + 10.0 - 0.397_887
         }
-        _ => {
-            let distance = |a: [f64; 6], p: [f64; 6]| (0..6).map(|at| a[at] * (x[at] - p[at]).powi(2)).sum::<f64>();
-            3.322_37 - HARTMANN.into_iter().map(|(weight, a, p)| weight * (-distance(a, p)).exp()).sum::<f64>()
-        }
+        _ => hartmann(&x),
     }
+}
+
+fn hartmann(x: &[f64]) -> f64 {
+    let mut depth = 0.0;
+    for (weight, scales, centre) in HARTMANN {
+        let distance: f64 = (0..6).map(|at| scales[at] * (x[at] - centre[at]).powi(2)).sum();
+        depth += weight * (-distance).exp();
+    }
+    3.322_37 - depth
 }
 
 /// The lowest value that a search finds.
 fn lowest(problem: usize, settings: impl FnOnce(Tuner) -> Tuner) -> Outcome<f64> {
-    let bounds = PROBLEMS[problem].1.iter().enumerate();
-    let space = bounds.fold(Space::new(), |space, (at, (low, high))| space.uniform(&format!("x{at}"), *low, *high));
-    let results = settings(Tuner::minimize(space).show_table(false))
-        .run(function(|config| test_function.remote(problem, config)))?;
+    let (_, bounds) = PROBLEMS[problem];
+    let mut space = Space::new();
+    for (at, (low, high)) in bounds.iter().enumerate() {
+        space = space.uniform(&format!("x{at}"), *low, *high);
+    }
+    let tuner = settings(Tuner::minimize(space).show_table(false));
+    let results = tuner.run(function(|config| test_function.remote(problem, config)))?;
     Ok(results.best().and_then(|trial| trial.score()).ok_or("all trials have failed")?)
 }
 
 /// Trials for each second, with random search and with TPE.
 fn rates(options: &Options, concurrency: usize) -> Outcome<Vec<String>> {
-    let rate = |(search, trials): (Search, usize)| {
+    let mut rates = Vec::new();
+    for (search, trials) in [(Search::Random, 200_000), (Search::Tpe, 20_000)] {
         let began = Instant::now();
         let trials = options.size(50, trials);
         lowest(0, |tuner| tuner.search(search).trials(trials).concurrency(concurrency))?;
-        Ok(short(trials as f64 / began.elapsed().as_secs_f64()))
-    };
-    [(Search::Random, 200_000), (Search::Tpe, 20_000)].into_iter().map(rate).collect()
+        rates.push(short(trials as f64 / began.elapsed().as_secs_f64()));
+    }
+    Ok(rates)
+}
+
+/// The median of the lowest values that searches with different seeds find.
+fn median_lowest(problem: usize, search: Search, seeds: u64) -> Outcome<f64> {
+    let mut values = Vec::new();
+    for seed in 0..seeds {
+        let value = lowest(problem, |tuner| tuner.search(search).trials(TRIALS).seed(seed).concurrency(1))?;
+        values.push(value);
+    }
+    Ok(median(values))
+}
+
+fn row(name: &str, cells: Vec<String>) -> Vec<String> {
+    let mut row = vec![name.to_owned()];
+    row.extend(cells);
+    row
 }
 
 pub(crate) fn table(options: &Options) -> Outcome {
     let seeds = options.size(1, 21);
-    let arguments = [serde_json::to_string(&(TRIALS, seeds, PROBLEMS))?];
+    let arguments = serde_json::to_string(&(TRIALS, seeds, PROBLEMS))?;
     let peer: Option<(String, [f64; 2], Vec<f64>)> =
-        options.python(include_str!("../peers/optuna_side.py"), &arguments)?;
-    let row = |name: &str, cells: Vec<String>| [name.to_owned()].into_iter().chain(cells).collect::<Vec<_>>();
+        options.python(include_str!("../peers/optuna_side.py"), &[arguments])?;
     let mut speed = Vec::new();
     let mut quality = Vec::new();
     {
         let _rt = Runtime::builder().init()?;
-        speed.push(row("embedded, 2 trials at a time", rates(options, 2)?));
+        let embedded = rates(options, 2)?;
+        speed.push(row("embedded, 2 trials at a time", embedded));
         for (problem, (name, bounds)) in PROBLEMS.into_iter().enumerate() {
-            let of = |search| -> Outcome<String> {
-                let all = (0..seeds)
-                    .map(|seed| lowest(problem, |tuner| tuner.search(search).trials(TRIALS).seed(seed).concurrency(1)));
-                Ok(format!("{:.4}", median(all.collect::<Outcome<_>>()?)))
+            let random = median_lowest(problem, Search::Random, seeds)?;
+            let tpe = median_lowest(problem, Search::Tpe, seeds)?;
+            let optuna = match &peer {
+                Some((_, _, medians)) => format!("{:.4}", medians[problem]),
+                None => NOT_MEASURED.to_owned(),
             };
-            let optuna =
-                peer.as_ref().map_or(NOT_MEASURED.to_owned(), |(_, _, medians)| format!("{:.4}", medians[problem]));
-            quality.push(row(
-                &format!("{name}, {} dimensions", bounds.len()),
-                vec![of(Search::Random)?, of(Search::Tpe)?, optuna],
-            ));
+            let name = format!("{name}, {} dimensions", bounds.len());
+            quality.push(vec![name, format!("{random:.4}"), format!("{tpe:.4}"), optuna]);
         }
     }
     let cluster = Cluster::local(1)?;
     let _rt = Runtime::builder().address(cluster.address()).init()?;
-    speed.push(row("in worker processes, 64 at a time", rates(options, 64)?));
-    speed.extend(
-        peer.map(|(version, rates, _)| row(&format!("Optuna {version}, one thread"), rates.map(short).to_vec())),
-    );
+    let in_workers = rates(options, 64)?;
+    speed.push(row("in worker processes, 64 at a time", in_workers));
+    if let Some((version, rates, _)) = peer {
+        speed.push(row(&format!("Optuna {version}, one thread"), rates.map(short).to_vec()));
+    }
     Ok(vec![
         Block::text("Trials a second for a trivial function of two numbers, without a folder. Goals: 50 k and 5 k."),
         Block::table(&["", "random", "TPE"], speed),

@@ -48,47 +48,51 @@ const WORK_DIVISOR: u32 = 10;
 /// Computes, so a thread without a processor makes no progress.
 #[inline(never)]
 fn work(steps: u64) {
-    black_box(
-        (0..steps)
-            .fold(black_box(1_u64), |hash, step| (hash ^ step).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23)),
-    );
+    let mix = |hash: u64, step: u64| (hash ^ step).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23);
+    black_box((0..steps).fold(black_box(1), mix));
 }
 
 fn steps_per_us() -> f64 {
     const STEPS: u64 = 1_000_000;
-    let measure = |_| {
+    let mut fastest: f64 = 0.0;
+    for _ in 0..9 {
         let began = Instant::now();
         work(black_box(STEPS));
-        STEPS as f64 / (began.elapsed().as_secs_f64() * 1e6)
-    };
-    (0..9).map(measure).fold(0.0, f64::max)
+        let elapsed_us = began.elapsed().as_secs_f64() * 1e6;
+        fastest = fastest.max(STEPS as f64 / elapsed_us);
+    }
+    fastest
 }
 
+/// Computes before it handles each note.
+fn after_work(mut behaviour: Behaviour, steps: u64) -> Behaviour {
+    Box::new(move |note, post| {
+        work(steps);
+        behaviour(note, post);
+    })
+}
 impl Program {
     fn with_work(self, steps: u64) -> Self {
-        let working = |mut behaviour: Behaviour| -> Behaviour {
-            Box::new(move |note, post| {
-                work(steps);
-                behaviour(note, post);
-            })
-        };
         if steps == 0 {
-            self
-        } else {
-            Self { actors: self.actors.into_iter().map(working).collect(), ..self }
+            return self;
         }
+        let actors = self.actors.into_iter().map(|behaviour| after_work(behaviour, steps)).collect();
+        Self { actors, ..self }
     }
 }
 
 pub(crate) fn run(effort: Effort, only: &str, work_us: &[u32], is_alone: bool) -> Outcome<()> {
-    work_us
-        .iter()
-        .try_for_each(|work_us| table(effort, only, *work_us, if is_alone { &SYSTEMS[..1] } else { &SYSTEMS }))
+    let systems = if is_alone { &SYSTEMS[..1] } else { &SYSTEMS };
+    for work_us in work_us {
+        table(effort, only, *work_us, systems)?;
+    }
+    Ok(())
 }
 
 fn table(effort: Effort, only: &str, work_us: u32, systems: &[(&str, Runner)]) -> Outcome<()> {
     let steps = (f64::from(work_us) * steps_per_us()) as u64;
-    let divisor = effort.divisor.max(if work_us == 0 { 1 } else { WORK_DIVISOR });
+    let divisor_min = if work_us == 0 { 1 } else { WORK_DIVISOR };
+    let divisor = effort.divisor.max(divisor_min);
     let names = systems.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(" | ");
     println!(
         "\n| {work_us} µs of work | {names} | ratio to the best peer |\n|---|{}",
@@ -98,20 +102,27 @@ fn table(effort: Effort, only: &str, work_us: u32, systems: &[(&str, Runner)]) -
     for (name, program, size) in PROGRAMS.into_iter().filter(|(name, ..)| name.contains(only)) {
         let medians = effort.medians(systems.len(), |system| {
             let (system, run) = systems[system];
-            let took = run(program(size / divisor).with_work(steps))
-                .map_err(|error| format!("{name} on {system}: {error}"))?;
+            let program = program(size / divisor).with_work(steps);
+            let took = run(program).map_err(|error| format!("{name} on {system}: {error}"))?;
             Ok(took.as_secs_f64() * 1e3)
         })?;
         let mut row: Vec<f64> = medians.iter().map(|median| median.value).collect();
-        let ratio = row[1..].iter().copied().reduce(f64::min).unwrap_or(row[0]) / row[0];
+        let own_ms = row[0];
+        let best_peer_ms = row[1..].iter().copied().reduce(f64::min).unwrap_or(own_ms);
+        let ratio = best_peer_ms / own_ms;
         print_row(name, &medians, ratio);
         row.push(ratio);
         rows.push(row);
     }
-    let mean = |column: usize| (rows.iter().map(|row| row[column].ln()).sum::<f64>() / rows.len() as f64).exp();
-    let means: Vec<f64> = (0..systems.len()).map(mean).collect();
-    print_row("geometric mean", &means, mean(systems.len()));
+    let means: Vec<f64> = (0..systems.len()).map(|column| geometric_mean(&rows, column)).collect();
+    let mean_ratio = geometric_mean(&rows, systems.len());
+    print_row("geometric mean", &means, mean_ratio);
     Ok(())
+}
+
+fn geometric_mean(rows: &[Vec<f64>], column: usize) -> f64 {
+    let sum_of_logarithms: f64 = rows.iter().map(|row| row[column].ln()).sum();
+    (sum_of_logarithms / rows.len() as f64).exp()
 }
 
 fn print_row(name: &str, times_ms: &[impl Display], ratio: f64) {

@@ -94,7 +94,8 @@ struct Restarting(Bare);
 
 impl Adder for Restarting {
     fn start() -> Outcome<Self> {
-        Ok(Self(Bare(actinic::supervise(|_| Sum(0))?)))
+        let address = actinic::supervise(|_| Sum(0))?;
+        Ok(Self(Bare(address)))
     }
 
     fn send(&self) {
@@ -176,7 +177,10 @@ async fn repeat<A: Adder>(operation: Operation, count: u64) -> Outcome<u64> {
         match operation {
             Operation::Send if number % BURST != 0 => adder.send(),
             Operation::Send | Operation::Ask => sum = adder.ask().await?,
-            Operation::Start => sum += A::start()?.ask().await?,
+            Operation::Start => {
+                let new_adder = A::start()?;
+                sum += new_adder.ask().await?;
+            }
         }
     }
     Ok(sum)
@@ -202,7 +206,8 @@ fn measure<A: Adder>(operation: Operation, count: u64) -> Outcome<Cost> {
         let began = Instant::now();
         let sum = repeat::<A>(operation, count).await?;
         let elapsed = began.elapsed();
-        let processor = processor_time()? - used_before;
+        let used_after = processor_time()?;
+        let processor = used_after - used_before;
         if sum != count {
             return Err(format!("the sum is {sum}, not {count}").into());
         }
@@ -222,7 +227,11 @@ pub(crate) fn run(effort: Effort, only: &str, only_system: &str) -> Outcome<()> 
     let mut rows = Vec::new();
     for (operation, name, count) in OPERATIONS.into_iter().filter(|(_, name, _)| name.contains(only)) {
         let count = u64::from(count / effort.divisor).next_multiple_of(BURST);
-        rows.push((name, effort.in_turns(systems.len(), |system| systems[system].1(operation, count))?));
+        let runs = effort.in_turns(systems.len(), |system| {
+            let (_, run) = systems[system];
+            run(operation, count)
+        })?;
+        rows.push((name, runs));
     }
     let names: Vec<_> = systems.iter().map(|(name, _)| *name).collect();
     print("time", &names, &rows, |cost| cost.elapsed);

@@ -24,7 +24,8 @@ impl Effort {
         let mut all = vec![Vec::new(); systems];
         for _ in 0..self.runs {
             for (system, runs) in all.iter_mut().enumerate() {
-                runs.push(measure(system)?);
+                let run = measure(system)?;
+                runs.push(run);
             }
         }
         Ok(all)
@@ -32,7 +33,8 @@ impl Effort {
 
     /// Measures the systems in turns, and returns the median of each.
     pub(crate) fn medians(self, systems: usize, measure: impl FnMut(usize) -> Outcome<f64>) -> Outcome<Vec<Median>> {
-        Ok(self.in_turns(systems, measure)?.into_iter().map(Median::of).collect())
+        let runs = self.in_turns(systems, measure)?;
+        Ok(runs.into_iter().map(Median::of).collect())
     }
 }
 

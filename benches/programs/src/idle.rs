@@ -17,11 +17,15 @@ impl ThreadTimes {
             // The thread may have ended.
             let Ok(statistics) = fs::read_to_string(path.join("schedstat")) else { continue };
             let (used_ns, _) = statistics.split_once(' ').ok_or("/proc has an unknown format")?;
-            times.insert(path, used_ns.parse()?);
+            let used_ns = used_ns.parse()?;
+            times.insert(path, used_ns);
         }
         Ok(Self(times))
     }
 
+    fn of_nodes(cluster: &mut Cluster) -> Outcome<Vec<Self>> {
+        cluster.nodes().iter().map(|node| Self::of(node.pid())).collect()
+    }
     fn since(&self, earlier: &Self) -> Duration {
         let used_ns = self.0.iter().map(|(thread, ns)| ns - earlier.0.get(thread).unwrap_or(&0));
         Duration::from_nanos(used_ns.sum())
@@ -32,16 +36,19 @@ pub(crate) fn run(effort: Effort) -> Outcome<()> {
     let duration = Duration::from_secs(2) / effort.divisor;
     println!("\n| idle cluster | each node's share of a core, from the head on |\n|---|--:|");
     for (name, nodes) in [("one node", 1), ("four nodes, three with replicas", 4)] {
-        let mut cluster = Cluster::builder().gcs_replicas(3).start(&vec![&[][..]; nodes])?;
-        Runtime::builder().address(cluster.address()).init()?.put(Tensor::<u8>::zeros([1 << 20]))?;
+        let default_resources: &[_] = &[];
+        let mut cluster = Cluster::builder().gcs_replicas(3).start(&vec![default_resources; nodes])?;
+        let rt = Runtime::builder().address(cluster.address()).init()?;
+        rt.put(Tensor::<u8>::zeros([1 << 20]))?;
+        drop(rt);
         sleep(duration);
-        let mut read_times =
-            || cluster.nodes().iter().map(|node| ThreadTimes::of(node.pid())).collect::<Outcome<Vec<_>>>();
-        let before = read_times()?;
+        let before = ThreadTimes::of_nodes(&mut cluster)?;
         sleep(duration);
+        let after = ThreadTimes::of_nodes(&mut cluster)?;
         let mut shares = Vec::new();
-        for (after, before) in read_times()?.iter().zip(&before) {
-            shares.push(format!("{:.1} %", 100.0 * after.since(before).div_duration_f64(duration)));
+        for (after, before) in after.iter().zip(&before) {
+            let share = after.since(before).div_duration_f64(duration);
+            shares.push(format!("{:.1} %", 100.0 * share));
         }
         println!("| {name} | {} |", shares.join(", "));
     }

@@ -52,7 +52,10 @@ pub(crate) fn repeat(operation: Operation) -> Outcome<()> {
         Operation::Task => counted_loop(&|number| successor.remote(number))?,
         Operation::Call => counted_loop(&|number| counter.after(number))?,
     };
-    Ok((counted == REPETITIONS).then_some(()).ok_or("the result is wrong")?)
+    if counted != REPETITIONS {
+        return Err("the result is wrong".into());
+    }
+    Ok(())
 }
 
 fn count(operation: &str) -> Outcome<f64> {
@@ -60,14 +63,17 @@ fn count(operation: &str) -> Outcome<f64> {
     let mut command = Command::new("valgrind");
     command.args(["--quiet", "--tool=callgrind", "--toggle-collect=*::counted_loop"]);
     command.arg(format!("--callgrind-out-file={}", file.path().display()));
-    command.arg(std::env::current_exe()?).args(["counted", operation]);
-    if !command.status().map_err(|error| format!("cannot start valgrind: {error}"))?.success() {
+    let program = std::env::current_exe()?;
+    command.arg(program).args(["counted", operation]);
+    let status = command.status().map_err(|error| format!("cannot start valgrind: {error}"))?;
+    if !status.success() {
         return Err("the program fails under valgrind; `make instructions` builds it as needed".into());
     }
     let profile = fs::read_to_string(file.path())?;
     let total =
         profile.lines().find_map(|line| line.strip_prefix("totals:")).ok_or("callgrind has written no total")?;
-    Ok(total.trim().parse::<f64>()? / REPETITIONS as f64)
+    let total: f64 = total.trim().parse()?;
+    Ok(total / REPETITIONS as f64)
 }
 
 pub(crate) fn compare() -> Outcome<()> {
@@ -77,7 +83,9 @@ pub(crate) fn compare() -> Outcome<()> {
         let counted = count(operation)?;
         let change = counted / stored - 1.0;
         println!("| one {operation} | {counted:.0} | {stored} | {:+.1} % |", 100.0 * change);
-        differs |= change.abs() > TOLERANCE && cfg!(target_arch = "x86_64");
+        if cfg!(target_arch = "x86_64") && change.abs() > TOLERANCE {
+            differs = true;
+        }
     }
     if differs {
         return Err(format!(

@@ -21,30 +21,40 @@ fn greet(job: u32) -> u32 {
 pub(crate) fn run_one(address: &str) -> Outcome<()> {
     let rt = Runtime::builder().address(address).init()?;
     let job = std::process::id();
-    (rt.get(greet.remote(job))? == job).then_some(()).ok_or_else(|| "the task has a wrong result".into())
+    let greeted = rt.get(greet.remote(job))?;
+    if greeted != job {
+        return Err("the task has a wrong result".into());
+    }
+    Ok(())
 }
 
 /// The size of the files in a folder and below it. Those that are deleted meanwhile do not count.
 fn megabytes_in(folder: &Path) -> f64 {
-    let size = |entry: fs::DirEntry| match entry.metadata() {
-        Ok(meta) if meta.is_dir() => megabytes_in(&entry.path()),
-        meta => meta.map_or(0.0, |meta| meta.len() as f64 / 1e6),
-    };
-    fs::read_dir(folder).into_iter().flatten().flatten().map(size).sum()
+    let Ok(entries) = fs::read_dir(folder) else { return 0.0 };
+    let mut megabytes = 0.0;
+    for entry in entries.flatten() {
+        let Ok(metadata) = entry.metadata() else { continue };
+        megabytes += if metadata.is_dir() { megabytes_in(&entry.path()) } else { metadata.len() as f64 / 1e6 };
+    }
+    megabytes
 }
 
 fn resident_megabytes(process: u32) -> Outcome<f64> {
     let status = fs::read_to_string(format!("/proc/{process}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).ok_or("/proc has an unknown format")?;
-    Ok(line.trim_end_matches("kB").trim().parse::<f64>()? * 1_024.0 / 1e6)
+    let kib: f64 = line.trim_end_matches("kB").trim().parse()?;
+    Ok(kib * 1_024.0 / 1e6)
 }
 
 pub(crate) fn run(count: u32) -> Outcome<()> {
     let folder = tempfile::tempdir()?;
-    let [gcs, history, program] = ["gcs", "history", "program"].map(|name| folder.path().join(name));
+    let gcs = folder.path().join("gcs");
+    let history = folder.path().join("history");
+    let program = folder.path().join("program");
     let mut cluster = Cluster::builder().gcs_folder(&gcs).history_folder(&history).start(&[&[("CPU", 1.0)]])?;
     let node = cluster.nodes()[0].pid();
-    fs::copy(std::env::current_exe()?, &program)?;
+    let own_program = std::env::current_exe()?;
+    fs::copy(own_program, &program)?;
     println!("\n| jobs | executables | control store | history | memory | open files | rows of jobs |\n|--:|--:|--:|--:|--:|--:|--:|");
     for job in 1..=count {
         // The loader ignores bytes after the end of a program.
@@ -54,12 +64,14 @@ pub(crate) fn run(count: u32) -> Outcome<()> {
             return Err(format!("job {job} has failed: {}", String::from_utf8_lossy(&output.stderr)).into());
         }
         if job.is_multiple_of(count.div_ceil(ROWS)) {
-            let [exe, store] = ["exe", "shard-0"].map(|part| megabytes_in(&gcs.join("node-0").join(part)));
+            let exe = megabytes_in(&gcs.join("node-0/exe"));
+            let store = megabytes_in(&gcs.join("node-0/shard-0"));
             let history = megabytes_in(&history);
             let memory = resident_megabytes(node)?;
             let files = fs::read_dir(format!("/proc/{node}/fd"))?.count();
-            let rows =
-                Runtime::builder().address(cluster.address()).init()?.state().list::<JobRow>(&StateQuery::new())?.total;
+            let rt = Runtime::builder().address(cluster.address()).init()?;
+            let rows = rt.state().list::<JobRow>(&StateQuery::new())?.total;
+            drop(rt);
             println!("| {job} | {exe:.0} MB | {store:.1} MB | {history:.1} MB | {memory:.0} MB | {files} | {rows} |");
         }
     }

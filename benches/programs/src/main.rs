@@ -85,9 +85,11 @@ fn main() -> Outcome<()> {
         Some(Section::Shards) => shards::run(effort),
         Some(Section::Instructions) => instructions::compare(),
         Some(Section::Counted { operation }) => instructions::repeat(operation),
-        None => actors::run(effort, "", &actors::WORK_US, false)
-            .and_then(|()| awaits::run(effort, "", ""))
-            .and_then(|()| map::run(effort))
-            .and_then(|()| idle::run(effort)),
+        None => {
+            actors::run(effort, "", &actors::WORK_US, false)?;
+            awaits::run(effort, "", "")?;
+            map::run(effort)?;
+            idle::run(effort)
+        }
     }
 }

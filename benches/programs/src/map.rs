@@ -30,16 +30,21 @@ fn rows(place: &str, effort: Effort) -> Outcome<()> {
         let count = (WORK_US / us) as usize / effort.divisor as usize;
         let with_rayon = || (0..count).into_par_iter().map(|seed| mix(seed as u64, rounds)).collect::<Vec<_>>();
         let expected = with_rayon();
-        let ms = effort.medians(2, |system| {
+        let medians = effort.medians(2, |system| {
             let began = Instant::now();
             let results = match system {
                 0 => mixed.map((0..count as u64).map(|seed| (seed, rounds))).collect::<Result<_, _>>()?,
                 _ => with_rayon(),
             };
             let ms = began.elapsed().as_secs_f64() * 1e3;
-            Ok((results == expected).then_some(ms).ok_or("the results of a map are wrong")?)
+            if results != expected {
+                return Err("the results of a map are wrong".into());
+            }
+            Ok(ms)
         })?;
-        println!("| {us} µs, {place} | {:.0} ms | {:.0} ms | {:.2} |", ms[0], ms[1], ms[1].value / ms[0].value);
+        let own_ms = medians[0];
+        let rayon_ms = medians[1];
+        println!("| {us} µs, {place} | {own_ms:.0} ms | {rayon_ms:.0} ms | {:.2} |", rayon_ms.value / own_ms.value);
     }
     Ok(())
 }

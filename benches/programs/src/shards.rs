@@ -22,7 +22,8 @@ fn settle(rt: &Runtime) -> Outcome<()> {
     let mut roles = Vec::new();
     let mut since = Instant::now();
     while since.elapsed() < REST {
-        let now: Vec<_> = replicas(rt)?.into_iter().map(|row| (row.shard, row.address, row.role)).collect();
+        let rows = replicas(rt)?;
+        let now: Vec<_> = rows.into_iter().map(|row| (row.shard, row.address, row.role)).collect();
         if now != roles {
             roles = now;
             since = Instant::now();
@@ -32,18 +33,27 @@ fn settle(rt: &Runtime) -> Outcome<()> {
     Ok(())
 }
 
+/// The log entries that a replica has committed beyond those of its shard's leader in `before`.
+fn new_entries(before: &[ShardRow], row: &ShardRow) -> u64 {
+    let leader = before.iter().find(|other| other.shard == row.shard && other.role == "LEADER");
+    if let Some(leader) = leader
+        && let Some(then) = leader.committed
+        && let Some(now) = row.committed
+    {
+        now - then
+    } else {
+        0
+    }
+}
 /// The largest share of the new log entries among the nodes, counting the replicas in these roles.
 fn busiest(before: &[ShardRow], after: &[ShardRow], roles: &[&str]) -> f64 {
-    let new_entries = |row: &ShardRow| {
-        let earlier = before.iter().find(|other| other.shard == row.shard && other.role == "LEADER");
-        row.committed.zip(earlier.and_then(|earlier| earlier.committed)).map_or(0, |(now, then)| now - then)
-    };
-    let all: u64 = after.iter().filter(|row| row.role == "LEADER").map(new_entries).sum();
+    let all: u64 = after.iter().filter(|row| row.role == "LEADER").map(|row| new_entries(before, row)).sum();
     let mut by_node: BTreeMap<&str, u64> = BTreeMap::new();
     for row in after.iter().filter(|row| roles.contains(&row.role.as_str())) {
-        *by_node.entry(&row.address).or_default() += new_entries(row);
+        *by_node.entry(&row.address).or_default() += new_entries(before, row);
     }
-    100.0 * by_node.into_values().max().unwrap_or(0) as f64 / all as f64
+    let most = by_node.into_values().max().unwrap_or(0);
+    100.0 * most as f64 / all as f64
 }
 
 pub(crate) fn run(effort: Effort) -> Outcome<()> {
@@ -51,7 +61,8 @@ pub(crate) fn run(effort: Effort) -> Outcome<()> {
     for (nodes, shards) in [(3, 1), (3, 2), (3, 4), (6, 2), (6, 4), (12, 4)] {
         let folder = tempfile::tempdir()?;
         let builder = Cluster::builder().gcs_replicas(3).gcs_shards(shards).gcs_folder(folder.path());
-        let cluster = builder.start(&vec![&[("CPU", 0.0)][..]; nodes])?;
+        let resources: &[_] = &[("CPU", 0.0)];
+        let cluster = builder.start(&vec![resources; nodes])?;
         let rt = Runtime::builder().address(cluster.address()).init()?;
         settle(&rt)?;
         let before = replicas(&rt)?;
@@ -60,7 +71,8 @@ pub(crate) fn run(effort: Effort) -> Outcome<()> {
             rt.kv_put(key.to_string(), "value", true)?;
         }
         let after = replicas(&rt)?;
-        let [ordered, stored] = [&["LEADER"][..], &["LEADER", "FOLLOWER"]].map(|roles| busiest(&before, &after, roles));
+        let ordered = busiest(&before, &after, &["LEADER"]);
+        let stored = busiest(&before, &after, &["LEADER", "FOLLOWER"]);
         println!("| {nodes} | {shards} | {ordered:.0} % | {stored:.0} % |");
     }
     Ok(())

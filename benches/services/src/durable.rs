@@ -50,7 +50,10 @@ fn load(count: u64, clients: usize, mut call: impl FnMut(u64) -> ObjectRef<()>) 
     let timed = |number| {
         let began = Instant::now();
         let answer = call(number);
-        async move { answer.await.map(|()| began.elapsed()) }
+        async move {
+            answer.await?;
+            Ok::<_, TaskError>(began.elapsed())
+        }
     };
     let began = Instant::now();
     let latencies = block_on(stream::iter(0..count).map(timed).buffer_unordered(clients).try_collect())?;
@@ -70,11 +73,14 @@ fn synced_appends(folder: &std::path::Path, batch: usize, syncs: u64) -> Outcome
 
 pub(crate) fn calls(scale: Scale) -> Outcome {
     let folder = tempfile::tempdir()?;
-    let own = [
+    let mut stores = vec![
         ("folder", format!("folder:{}", folder.path().display())),
         ("control store in memory", "control-store".to_owned()),
     ];
-    for (name, url) in own.into_iter().chain(std::env::var("POSTGRES_URL").map(|url| ("PostgreSQL", url))) {
+    if let Ok(url) = std::env::var("POSTGRES_URL") {
+        stores.push(("PostgreSQL", url));
+    }
+    for (name, url) in stores {
         let _rt = Runtime::builder().storage(url).namespace("benchmark").init()?;
         let accounts = scale.of(ACCOUNTS);
         let any = || fastrand::u64(..accounts);
@@ -85,24 +91,29 @@ pub(crate) fn calls(scale: Scale) -> Outcome {
             let row = format!("durable calls, {name}, {clients} at a time");
             compare(&row, rate, "synced appends", floor);
             record_rates(&row, rate, floor)?;
-            println!("  {}", percentiles(&row, latencies)?);
+            let latency = percentiles(&row, latencies)?;
+            println!("  {latency}");
         }
         let (rate, latencies) = load(scale.of(50_000), 256, |_| Account::of(any()).transfer(any()))?;
         let row = format!("transfers, {name}, 256 at a time");
         record(&row, rate, "1/s")?;
-        println!("{row:<52} {rate:>10.0}/s   {}", percentiles(&row, latencies)?);
+        let latency = percentiles(&row, latencies)?;
+        println!("{row:<52} {rate:>10.0}/s   {latency}");
     }
     Ok(())
 }
 
+fn lateness() -> Vec<Duration> {
+    LATENESS.lock().map(|all| all.clone()).unwrap_or_default()
+}
 pub(crate) fn reminders(scale: Scale) -> Outcome {
     let folder = tempfile::tempdir()?;
     let builder = Runtime::builder().storage(format!("folder:{}", folder.path().display()));
     let rt = builder.clone().init()?;
     let count = scale.of(1_000_000);
     let before = resident_bytes();
-    let (rate, _) =
-        load(count, 4_096, |number| Account::of(number).remind("yearly", Duration::from_secs(31_536_000)).deposit(1))?;
+    let year = Duration::from_secs(31_536_000);
+    let (rate, _) = load(count, 4_096, |number| Account::of(number).remind("yearly", year).deposit(1))?;
     let bytes = resident_bytes().saturating_sub(before) / count;
     println!("{:<52} {rate:>10.0}/s   {bytes} bytes each", format!("set {count} reminders"));
     record("set reminders", rate, "1/s")?;
@@ -117,11 +128,13 @@ pub(crate) fn reminders(scale: Scale) -> Outcome {
         let due = SystemTime::now() + Duration::from_millis(fastrand::u64(100..1_000));
         Account::of(number).remind_at("soon", due).ring(due)
     })?;
-    println!("set one more reminder: {}", percentiles("set a reminder", latencies)?);
-    let fired = || LATENESS.lock().map(|all| all.clone()).unwrap_or_default();
-    while (fired().len() as u64) < count && began.elapsed() < Duration::from_secs(100) {
+    let latency = percentiles("set a reminder", latencies)?;
+    println!("set one more reminder: {latency}");
+    while (lateness().len() as u64) < count && began.elapsed() < Duration::from_secs(100) {
         std::thread::sleep(Duration::from_millis(100));
     }
-    println!("{} of {count} have fired, late by: {}", fired().len(), percentiles("delay of a reminder", fired())?);
+    let fired = lateness().len();
+    let delay = percentiles("delay of a reminder", lateness())?;
+    println!("{fired} of {count} have fired, late by: {delay}");
     Ok(())
 }

@@ -56,9 +56,11 @@ fn rate(count: u64, window: u64, mut call: impl FnMut() -> ObjectRef<u64>) -> Ou
     let began = Instant::now();
     let rounds = count.div_ceil(window);
     for _ in 0..rounds {
-        match window {
-            1 => drop(call().get()?),
-            _ => drop(actinic::get((0..window).map(|_| call()).collect::<Vec<_>>())?),
+        if window == 1 {
+            call().get()?;
+        } else {
+            let calls: Vec<_> = (0..window).map(|_| call()).collect();
+            actinic::get(calls)?;
         }
     }
     Ok((rounds * window) as f64 / began.elapsed().as_secs_f64())
@@ -92,6 +94,18 @@ pub(crate) fn remote_crowd(scale: Scale) -> Outcome {
     crowd_in(Runtime::builder().address(cluster.address()), "cluster", scale.of(20_000), scale)
 }
 
+/// Compares the rates of two kinds of calls, each to a random one of `receivers`.
+fn compare_any(
+    scale: Scale,
+    row: &str,
+    floor_name: &str,
+    receivers: usize,
+    call: &Call<'_>,
+    floor: &Call<'_>,
+) -> Outcome {
+    let measure = |call: &Call<'_>| rate(scale.of(5_000), 1, || call(fastrand::usize(..receivers)));
+    scale.compare_blocks(row, floor_name, || scale.block([&|| measure(call), &|| measure(floor)]))
+}
 fn crowd_in(builder: RuntimeBuilder, place: &str, count: u64, scale: Scale) -> Outcome {
     let _rt = builder.storage("control-store").init()?;
     let mut devices = Vec::new();
@@ -107,41 +121,47 @@ fn crowd_in(builder: RuntimeBuilder, place: &str, count: u64, scale: Scale) -> O
     }
     let table = RwLock::new(counters.iter().cloned().enumerate().collect::<HashMap<_, _>>());
     let look_up = |at: usize| table.read().unwrap_or_else(|poisoned| poisoned.into_inner())[&at].clone();
-    let measure = |call: &Call<'_>| rate(scale.of(5_000), 1, || call(fastrand::usize(..devices.len())));
-    scale.compare_blocks(&format!("call any of {count} entities, {place}"), "an actor", || {
-        scale.block([&|| measure(&|at| devices[at].add()), &|| measure(&|at| counters[at].add())])
-    })?;
-    scale.compare_blocks("  with `of(key)` for each call", "an actor in a locked table", || {
-        scale.block([&|| measure(&|at| Device::of(at as u64).add()), &|| measure(&|at| look_up(at).add())])
-    })?;
+    let receivers = devices.len();
+    let row = format!("call any of {count} entities, {place}");
+    compare_any(scale, &row, "an actor", receivers, &|at| devices[at].add(), &|at| counters[at].add())?;
+    let row = "  with `of(key)` for each call";
+    let by_key = |at: usize| Device::of(at as u64).add();
+    compare_any(scale, row, "an actor in a locked table", receivers, &by_key, &|at| look_up(at).add())?;
     for (device, counter) in devices.iter().zip(&mut counters) {
         device.raw().stop().get()?;
         actinic::get([device.add(), device.add()])?;
         *counter = Counter::remote();
         actinic::get([counter.add(), counter.add()])?;
     }
-    scale.compare_blocks("  through handles that have outlived a passivation", "an actor", || {
-        scale.block([&|| measure(&|at| devices[at].add()), &|| measure(&|at| counters[at].add())])
-    })
+    let row = "  through handles that have outlived a passivation";
+    compare_any(scale, row, "an actor", receivers, &|at| devices[at].add(), &|at| counters[at].add())
+}
+
+/// The rate of `count` calls to a random one of the receivers, after one window of calls that is not measured.
+fn rate_of_one(count: u64, window: u64, call: &Call<'_>) -> Outcome<f64> {
+    let at = fastrand::usize(..RECEIVERS as usize);
+    rate(window, window, || call(at))?;
+    rate(count, window, || call(at))
 }
 
 pub(crate) fn calls(scale: Scale) -> Outcome {
     let cluster = Cluster::local(1)?;
     for (place, count) in [("embedded", 10_000), ("cluster", 3_000)] {
-        let builder = Runtime::builder().storage("control-store");
-        let _rt = if place == "cluster" { builder.address(cluster.address()) } else { builder }.init()?;
+        let mut builder = Runtime::builder().storage("control-store");
+        if place == "cluster" {
+            builder = builder.address(cluster.address());
+        }
+        let _rt = builder.init()?;
         let count = scale.of(count);
         // The calls take turns among several of each. The place of a single one in memory can change its rate by some percent.
         let devices: Vec<_> = (0..RECEIVERS).map(Device::of).collect();
-        let [counters, controls] = [(); 2].map(|()| devices.iter().map(|_| Counter::remote()).collect::<Vec<_>>());
+        let counters: Vec<_> = (0..RECEIVERS).map(|_| Counter::remote()).collect();
+        let controls: Vec<_> = (0..RECEIVERS).map(|_| Counter::remote()).collect();
         for window in [1, 1_000] {
             let compare = |row: &str, call: &Call<'_>, floor: &Call<'_>| {
-                let measure = |call: &Call<'_>| {
-                    let at = fastrand::usize(..devices.len());
-                    rate(window, window, || call(at))?;
-                    rate(count, window, || call(at))
-                };
-                scale.compare_blocks(row, "an actor", || scale.block([&|| measure(call), &|| measure(floor)]))
+                let of_call = || rate_of_one(count, window, call);
+                let of_floor = || rate_of_one(count, window, floor);
+                scale.compare_blocks(row, "an actor", || scale.block([&of_call, &of_floor]))
             };
             let floor = |at: usize| counters[at].add();
             compare(&format!("call an entity, {place}, {window} at a time"), &|at| devices[at].add(), &floor)?;

@@ -44,19 +44,23 @@ impl Scale {
             // A measurement changes the caches and the heap for the next one.
             let first = fastrand::usize(..2);
             for at in [first, 1 - first] {
-                rates[at].push(measures[at]()?);
+                let rate = measures[at]()?;
+                rates[at].push(rate);
             }
         }
-        let [_, ratio, _] = median(rates[0].iter().zip(&rates[1]).map(|(rate, floor)| rate / floor).collect());
-        let [[_, rate, _], [_, floor_rate, _]] = rates.map(median);
+        let [rates, floor_rates] = rates;
+        let ratios = rates.iter().zip(&floor_rates).map(|(rate, floor)| rate / floor).collect();
+        let [_, ratio, _] = median(ratios);
+        let [_, rate, _] = median(rates);
+        let [_, floor_rate, _] = median(floor_rates);
         Ok(Block { ratio, rate, floor_rate })
     }
 
     /// How often a paired row is measured.
     fn blocks(self, default: u64) -> Outcome<u64> {
-        let count = std::env::var("BLOCKS").map_or(Ok(default), |count| count.parse().map(NonZeroU64::get));
-        let count = count.map_err(|error| format!("BLOCKS must be a positive number: {error}"))?;
-        Ok(self.of(count))
+        let Ok(word) = std::env::var("BLOCKS") else { return Ok(self.of(default)) };
+        let count: NonZeroU64 = word.parse().map_err(|error| format!("BLOCKS must be a positive number: {error}"))?;
+        Ok(self.of(count.get()))
     }
 
     /// Prints the median ratio of several blocks, with its 95 % confidence interval. The pairs within a block are not independent.
@@ -66,11 +70,11 @@ impl Scale {
         if std::env::var("ROW").is_ok_and(|part| !row.contains(&part)) {
             return Ok(());
         }
-        let blocks: Vec<Block> = (0..self.blocks(BLOCKS)?).map(|_| block()).collect::<Outcome<_>>()?;
-        let of = |figure: fn(&Block) -> f64| median(blocks.iter().map(figure).collect());
-        let [low, ratio, high] = of(|block| block.ratio);
-        let rate = of(|block| block.rate)[1];
-        let floor_rate = of(|block| block.floor_rate)[1];
+        let count = self.blocks(BLOCKS)?;
+        let blocks: Vec<Block> = (0..count).map(|_| block()).collect::<Outcome<_>>()?;
+        let [low, ratio, high] = median(blocks.iter().map(|block| block.ratio).collect());
+        let [_, rate, _] = median(blocks.iter().map(|block| block.rate).collect());
+        let [_, floor_rate, _] = median(blocks.iter().map(|block| block.floor_rate).collect());
         println!("{row:<52} {rate:>10.0}/s   {ratio:.3} × {floor} ({floor_rate:.0}/s); 95 %: {low:.3} to {high:.3}");
         record_rates(row, rate, floor_rate)?;
         record(&format!("{row} / ratio"), ratio, "")
@@ -89,7 +93,9 @@ fn median(mut figures: Vec<f64>) -> [f64; 3] {
     figures.sort_by(f64::total_cmp);
     let middle = figures.len() / 2;
     let ranks = (0.98 * (figures.len() as f64).sqrt()).ceil() as usize;
-    [middle.saturating_sub(ranks), middle, (middle + ranks).min(figures.len() - 1)].map(|at| figures[at])
+    let low = middle.saturating_sub(ranks);
+    let high = (middle + ranks).min(figures.len() - 1);
+    [figures[low], figures[middle], figures[high]]
 }
 
 /// Prints a rate beside that of its floor.
@@ -132,16 +138,19 @@ fn main() -> Outcome {
         ("reminders", durable::reminders),
         ("web", web::handlers),
     ];
-    // Memory that an earlier section has freed would hide the growth of a later one.
     for (name, section) in sections {
-        match &chosen[..] {
-            [only] if only == name => section(Scale { is_quick: !flags.is_empty() })?,
-            [_] => {}
-            _ if chosen.is_empty() || chosen.iter().any(|chosen| chosen == name) => {
-                let status = std::process::Command::new(std::env::current_exe()?).args(&flags).arg(name).status()?;
-                status.success().then_some(()).ok_or(format!("the section {name} has failed"))?;
-            }
-            _ => {}
+        let is_chosen = chosen.is_empty() || chosen.iter().any(|chosen| chosen == name);
+        if !is_chosen {
+            continue;
+        }
+        if chosen.len() == 1 {
+            return section(Scale { is_quick: !flags.is_empty() });
+        }
+        // Each section gets a process, since memory that an earlier section has freed would hide the growth of a later one.
+        let program = std::env::current_exe()?;
+        let status = std::process::Command::new(program).args(&flags).arg(name).status()?;
+        if !status.success() {
+            return Err(format!("the section {name} has failed").into());
         }
     }
     Ok(())

@@ -36,18 +36,27 @@ impl Database {
     }
 
     fn pool(&self, connections: usize) -> Outcome<Pool> {
-        Ok(Pool::builder(Manager::new(self.url.parse()?, NoTls)).max_size(connections).build()?)
+        let config = self.url.parse()?;
+        Ok(Pool::builder(Manager::new(config, NoTls)).max_size(connections).build()?)
     }
 
     fn execute(&self, statements: &str) -> Outcome {
-        self.tokio.block_on(async { Ok(self.pool(1)?.get().await?.batch_execute(statements).await?) })
+        self.tokio.block_on(async {
+            let pool = self.pool(1)?;
+            let client = pool.get().await?;
+            Ok(client.batch_execute(statements).await?)
+        })
     }
 
     /// The value of a query with one `bigint`.
     fn number(&self, query: &str) -> Outcome<u64> {
-        let row =
-            self.tokio.block_on(async { Outcome::Ok(self.pool(1)?.get().await?.query_one(query, &[]).await?) })?;
-        Ok(row.try_get::<_, i64>(0)?.try_into()?)
+        let row = self.tokio.block_on(async {
+            let pool = self.pool(1)?;
+            let client = pool.get().await?;
+            Outcome::Ok(client.query_one(query, &[]).await?)
+        })?;
+        let number: i64 = row.try_get(0)?;
+        Ok(number.try_into()?)
     }
 
     /// The requests per second, with [`IN_FLIGHT`] of them at a time. Each is a task, as in a server.
@@ -58,7 +67,11 @@ impl Database {
     {
         let began = Instant::now();
         let tasks = stream::iter(0..count).map(|number| tokio::spawn(request(number))).buffer_unordered(IN_FLIGHT);
-        self.tokio.block_on(tasks.map(|ended| Outcome::Ok(ended??)).try_collect::<()>())?;
+        let outcomes = tasks.map(|joined| -> Outcome {
+            let outcome = joined?;
+            Ok(outcome?)
+        });
+        self.tokio.block_on(outcomes.try_collect::<()>())?;
         Ok(count as f64 / began.elapsed().as_secs_f64())
     }
 }
@@ -76,29 +89,42 @@ pub(crate) fn run(scale: Scale) -> Outcome {
         },
     };
     let name = format!("benchmark_{:x}", fastrand::u64(..));
-    let database = Database { url, name, tokio: tokio::runtime::Runtime::new()? };
+    let tokio = tokio::runtime::Runtime::new()?;
+    let database = Database { url, name, tokio };
     database.execute(&format!("CREATE SCHEMA {}", database.name))?;
     let outcome = calls::run(&database, scale).and_then(|()| workflows::run(&database, scale));
-    outcome.and(database.execute(&format!("DROP SCHEMA {} CASCADE", database.name)))
+    let dropped = database.execute(&format!("DROP SCHEMA {} CASCADE", database.name));
+    outcome.and(dropped)
 }
 
 /// The setting with the highest rate in one trial each.
 fn best_setting(settings: &[usize], trial: impl Fn(usize) -> Outcome<f64>) -> Outcome<usize> {
-    let rates = settings.iter().map(|&setting| Ok((trial(setting)?, setting))).collect::<Outcome<Vec<_>>>()?;
-    Ok(rates.into_iter().max_by(|one, other| one.0.total_cmp(&other.0)).ok_or("there is no setting")?.1)
+    let mut trials = Vec::new();
+    for &setting in settings {
+        let rate = trial(setting)?;
+        trials.push((setting, rate));
+    }
+    let best = trials.into_iter().max_by(|(_, rate), (_, other_rate)| rate.total_cmp(other_rate));
+    let (setting, _) = best.ok_or("there is no setting")?;
+    Ok(setting)
 }
 
 /// The median rates of measurements that take turns.
 fn in_turns<const N: usize>(scale: Scale, measures: [&dyn Fn() -> Outcome<f64>; N]) -> Outcome<[f64; N]> {
-    let mut rates = [(); N].map(|()| Vec::new());
-    for _ in 0..scale.blocks(ROUNDS)? {
+    let mut rates = [const { Vec::new() }; N];
+    let rounds = scale.blocks(ROUNDS)?;
+    for _ in 0..rounds {
         for (rates, measure) in rates.iter_mut().zip(measures) {
-            rates.push(measure()?);
+            let rate = measure()?;
+            rates.push(rate);
         }
     }
     Ok(rates.map(|rates| median(rates)[1]))
 }
 
 fn check(what: &str, found: u64, expected: u64) -> Outcome {
-    Ok((found == expected).then_some(()).ok_or(format!("{what}: {found} instead of {expected}"))?)
+    if found != expected {
+        return Err(format!("{what}: {found} instead of {expected}").into());
+    }
+    Ok(())
 }

@@ -87,10 +87,14 @@ fn start_actix_hits(hits: Data<Mutex<u64>>) -> Outcome<Data<actix::Addr<ActixHit
     let (started, address) = mpsc::channel();
     std::thread::spawn(move || {
         let system = actix::System::new();
-        system.block_on(async { drop(started.send(actix::Actor::start(ActixHits(hits)))) });
+        system.block_on(async {
+            let hits = actix::Actor::start(ActixHits(hits));
+            let _ = started.send(hits);
+        });
         system.run()
     });
-    Ok(Data::new(address.recv()?))
+    let address = address.recv()?;
+    Ok(Data::new(address))
 }
 
 async fn sent(hits: Data<actix::Addr<ActixHits>>) -> Option<Json<u64>> {
@@ -113,14 +117,17 @@ impl Turn {
         let before = (self.count)()?;
         let began = Instant::now();
         sleep(TURN - WARM_UP).await;
-        Ok(((self.count)()? - before) as f64 / began.elapsed().as_secs_f64())
+        let after = (self.count)()?;
+        Ok((after - before) as f64 / began.elapsed().as_secs_f64())
     }
 }
 
 /// Blocks the thread of a server between its turns. After the last one, the server runs freely.
 async fn take_turns(turns: Option<mpsc::Receiver<Turn>>) {
-    for turn in turns.into_iter().flatten() {
-        let _ = turn.rate.send(turn.measure().await);
+    let Some(turns) = turns else { return };
+    for turn in turns {
+        let rate = turn.measure().await;
+        let _ = turn.rate.send(rate);
     }
 }
 
@@ -143,11 +150,13 @@ struct Loaded {
 macro_rules! serve {
     ($seconds:expr, $threads:expr, $app:expr) => {
         TcpListener::bind("127.0.0.1:0").and_then(|listener| {
-            let url = format!("http://{}/hits", listener.local_addr()?);
+            let address = listener.local_addr()?;
+            let url = format!("http://{address}/hits");
             let (turns, of_server): (_, Vec<_>) = (0..$threads).map(|_| mpsc::channel()).unzip();
             let of_server = Arc::new(Mutex::new(of_server));
             let app = move || {
-                actix_web::rt::spawn(take_turns(lock(&of_server).pop()));
+                let turns = lock(&of_server).pop();
+                actix_web::rt::spawn(take_turns(turns));
                 $app
             };
             let server = HttpServer::new(app).workers($threads).disable_signals().listen(listener)?.run();
@@ -155,7 +164,8 @@ macro_rules! serve {
             std::thread::spawn(move || actix_web::rt::System::new().block_on(server));
             let mut wrk = Command::new("wrk");
             wrk.args(["-t1", "-c64", &format!("-d{}", $seconds), &url]).stdout(Stdio::piped());
-            Ok(Loaded { turns, wrk: wrk.spawn()?, server: handle })
+            let wrk = wrk.spawn()?;
+            Ok(Loaded { turns, wrk, server: handle })
         })
     };
 }
@@ -164,17 +174,27 @@ impl Loaded {
     /// The requests per second of one turn.
     fn turn(&self, count: &Count) -> Outcome<f64> {
         let (rate, measured) = mpsc::channel();
-        self.turns.iter().try_for_each(move |thread| thread.send(Turn { count: count.clone(), rate: rate.clone() }))?;
+        for thread in &self.turns {
+            thread.send(Turn { count: count.clone(), rate: rate.clone() })?;
+        }
+        drop(rate);
         // Each thread reads the total of all.
-        Ok(measured.iter().sum::<Result<f64, _>>()? / self.turns.len() as f64)
+        let sum = measured.iter().sum::<Result<f64, _>>()?;
+        Ok(sum / self.turns.len() as f64)
     }
 
     /// Waits for the end of `wrk`. An error if a request has failed.
     fn finish(self) -> Outcome {
         drop(self.turns);
-        let text = String::from_utf8(self.wrk.wait_with_output()?.stdout)?;
+        let output = self.wrk.wait_with_output()?;
+        let text = String::from_utf8(output.stdout)?;
         drop(self.server.stop(false));
-        Ok((text.contains("Requests/sec:") && !text.contains("Non-2xx")).then_some(()).ok_or(text)?)
+        let has_succeeded = text.contains("Requests/sec:") && !text.contains("Non-2xx");
+        if has_succeeded {
+            Ok(())
+        } else {
+            Err(text.into())
+        }
     }
 }
 
@@ -187,8 +207,9 @@ pub(crate) fn handlers(scale: Scale) -> Outcome {
     let hits = Hits::options().name("hits").remote();
     let requests = Requests::new(&rt).timeout(Duration::from_secs(10));
     let mutex = Data::new(Mutex::new(0_u64));
+    let all_turns = TURN * 2 * scale.of(PAIRS) as u32;
     // A turn lasts a little longer than its timer.
-    let seconds = (TURN * 2 * scale.of(PAIRS) as u32).mul_f64(1.1).as_secs() + 1;
+    let seconds = all_turns.mul_f64(1.1).as_secs() + 1;
     let with_actor = |route: fn() -> Route| {
         let hits = &hits;
         let requests = &requests;
@@ -204,14 +225,22 @@ pub(crate) fn handlers(scale: Scale) -> Outcome {
         serve!(seconds, threads, App::new().app_data(mutex.clone()).route(path, get().to(locked)))
     };
     let peer = start_actix_hits(mutex.clone())?;
-    let counters = (hits.clone(), mutex.clone());
-    let count: Count = Arc::new(move || Ok(counters.0.inline().get()? + *lock(&counters.1)));
+    let count: Count = Arc::new({
+        let hits = hits.clone();
+        let mutex = mutex.clone();
+        move || {
+            let of_actor = hits.inline().get()?;
+            Ok(of_actor + *lock(&mutex))
+        }
+    });
     let compare = |row: &str, shape: Shape, start: &dyn Fn(Shape) -> std::io::Result<Loaded>| {
         scale.compare_blocks(row, "a Mutex", || {
             let server = start(shape)?;
             let floor = with_mutex(shape)?;
             let block = scale.block([&|| server.turn(&count), &|| floor.turn(&count)])?;
-            [server, floor].into_iter().try_for_each(Loaded::finish).map(|()| block)
+            server.finish()?;
+            floor.finish()?;
+            Ok(block)
         })
     };
     let inline = with_actor(|| get().to(|hits: Actor<HitsHandle>| web::json(hits.inline())));

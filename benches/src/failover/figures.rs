@@ -31,15 +31,21 @@ pub(super) struct Measured {
 impl Measured {
     /// The longest wait soon after this time.
     pub(super) fn after(&self, moment: f64) -> f64 {
-        let met = self.waits.iter().filter(|wait| is_soon(**wait, moment));
-        met.map(|(_, wait)| *wait).fold(0.0, f64::max)
+        let soon = self.waits.iter().filter(|wait| is_soon(**wait, moment));
+        soon.map(|(_, wait)| *wait).fold(0.0, f64::max)
     }
 
     /// The longest wait that belongs to no event.
     fn otherwise(&self) -> f64 {
         let moments: Vec<f64> = self.episodes.iter().flat_map(|episode| [episode.began, episode.ended]).collect();
-        let met = self.waits.iter().filter(|wait| !moments.iter().any(|moment| is_soon(**wait, *moment)));
-        met.map(|(_, wait)| *wait).fold(0.0, f64::max)
+        let mut longest: f64 = 0.0;
+        for &(at, wait) in &self.waits {
+            let follows_event = moments.iter().any(|moment| is_soon((at, wait), *moment));
+            if !follows_event {
+                longest = longest.max(wait);
+            }
+        }
+        longest
     }
 }
 
@@ -51,14 +57,16 @@ fn is_soon((at, wait): (f64, f64), moment: f64) -> bool {
 pub(super) fn report(trouble: Trouble, measured: &Measured) {
     let mut sorted: Vec<f64> = measured.waits.iter().map(|(_, wait)| *wait).collect();
     sorted.sort_by(f64::total_cmp);
-    let at =
-        |part: usize| sorted.get((sorted.len() * part / 100).min(sorted.len().saturating_sub(1))).unwrap_or(&0.0) * 1e3;
-    println!("{}: {} writes, p50 {:.2} ms, p99 {:.2} ms", trouble.name(), sorted.len(), at(50), at(99));
-    let each = |moment: fn(&Episode) -> f64| -> Vec<f64> {
-        measured.episodes.iter().map(|episode| measured.after(moment(episode)) * 1e3).collect()
-    };
-    let lost = each(|episode| episode.began);
-    let back = each(|episode| episode.ended);
+    let percentile_ms = |percent: usize| sorted.get(sorted.len() * percent / 100).unwrap_or(&0.0) * 1e3;
+    println!(
+        "{}: {} writes, p50 {:.2} ms, p99 {:.2} ms",
+        trouble.name(),
+        sorted.len(),
+        percentile_ms(50),
+        percentile_ms(99)
+    );
+    let lost: Vec<f64> = measured.episodes.iter().map(|episode| measured.after(episode.began) * 1e3).collect();
+    let back: Vec<f64> = measured.episodes.iter().map(|episode| measured.after(episode.ended) * 1e3).collect();
     println!("  longest wait each time: {}{}", listed(&lost), judged(trouble, &lost));
     println!(
         "  longest wait each time it came back: {}; any other: {:.1} ms",

@@ -33,21 +33,25 @@ impl Keeper {
     /// # Errors
     /// If the keeper cannot create them.
     pub(super) fn start(network: Option<&Network>) -> Outcome<Self> {
-        let mut command = Command::new(std::env::current_exe()?);
-        command.arg("--failover-keeper").args(network.map(Network::name)).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let program = std::env::current_exe()?;
+        let mut command = Command::new(program);
+        command.arg("--failover-keeper").stdin(Stdio::piped()).stdout(Stdio::piped());
+        if let Some(network) = network {
+            command.arg(network.name());
+        }
         // Ctrl-C must not reach the keeper.
         #[cfg(unix)]
         command.process_group(0);
         let mut child = command.spawn()?;
-        let mut said = String::new();
+        let mut first_line = String::new();
         if let Some(stdout) = child.stdout.take() {
-            BufReader::new(stdout).read_line(&mut said)?;
+            BufReader::new(stdout).read_line(&mut first_line)?;
         }
-        match said.trim_end().strip_prefix(READY) {
+        match first_line.trim_end().strip_prefix(READY) {
             Some(folder) => Ok(Self { child, folder: folder.into() }),
             None => {
                 child.wait()?;
-                Err(said.trim_end().to_owned().into())
+                Err(first_line.trim_end().to_owned().into())
             }
         }
     }
@@ -87,15 +91,14 @@ pub(crate) fn keep(network: Option<&str>) -> Outcome<()> {
     remove_leftovers();
     let network = network.map(Network::of);
     let folder = std::env::temp_dir().join(format!("{OURS}{}", std::process::id()));
-    let made =
-        fs::create_dir(&folder).map_err(Into::into).and_then(|()| network.as_ref().map_or(Ok(()), Network::make));
+    let made = create(&folder, network.as_ref());
     let mut paused = Vec::new();
-    let said = match &made {
+    let first_line = match &made {
         Ok(()) => format!("{READY}{}", folder.display()),
         Err(error) => error.to_string().replace('\n', "; "),
     };
     // If the measurement has ended, the output fails, which must not end the keeper.
-    let _ = writeln!(io::stdout(), "{said}");
+    let _ = writeln!(io::stdout(), "{first_line}");
     if made.is_ok() {
         for line in io::stdin().lines().map_while(Result::ok) {
             run_command(&line, &mut paused);
@@ -109,8 +112,19 @@ pub(crate) fn keep(network: Option<&str>) -> Outcome<()> {
     }
     // The replicas end by themselves, and may still write.
     let since = Instant::now();
-    while fs::remove_dir_all(&folder).is_err() && folder.exists() && since.elapsed() < END_MAX {
+    loop {
+        let is_removed = fs::remove_dir_all(&folder).is_ok() || !folder.exists();
+        if is_removed || since.elapsed() >= END_MAX {
+            return Ok(());
+        }
         thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn create(folder: &Path, network: Option<&Network>) -> Outcome<()> {
+    fs::create_dir(folder)?;
+    if let Some(network) = network {
+        network.make()?;
     }
     Ok(())
 }
@@ -144,7 +158,7 @@ pub(super) fn print_error(done: Outcome<()>) {
 fn remove_leftovers() {
     Network::remove_leftovers();
     let Ok(entries) = fs::read_dir(std::env::temp_dir()) else { return };
-    let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
     for name in left_over(names) {
         let _ = fs::remove_dir_all(std::env::temp_dir().join(name));
     }

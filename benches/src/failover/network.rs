@@ -89,7 +89,8 @@ impl Network {
     /// # Errors
     /// That of `ip`.
     pub(super) fn set_link(&self, place: u64, up: bool) -> Outcome<()> {
-        ip(&["-n", &self.hub(), "link", "set", &format!("r{place}"), if up { "up" } else { "down" }])
+        let state = if up { "up" } else { "down" };
+        ip(&["-n", &self.hub(), "link", "set", &format!("r{place}"), state])
     }
 
     /// Removes all existing parts. Links are removed with their namespaces.
@@ -104,7 +105,8 @@ impl Network {
     /// Removes the networks of processes that have ended.
     pub(super) fn remove_leftovers() {
         let Ok(entries) = fs::read_dir(NAMESPACES) else { return };
-        for name in left_over(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok())) {
+        let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+        for name in left_over(names) {
             print_error(ip(&["netns", "delete", &name]));
         }
     }

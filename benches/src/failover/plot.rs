@@ -19,8 +19,9 @@ const LEAST: f64 = 1e-4;
 const DECADES: f64 = 4.0;
 
 fn y_of(seconds: f64) -> f64 {
-    let up = (seconds.max(LEAST) / LEAST).log10().min(DECADES) / DECADES;
-    BOTTOM - up * (BOTTOM - TOP)
+    let decades = (seconds.max(LEAST) / LEAST).log10();
+    let part_of_height = decades.min(DECADES) / DECADES;
+    BOTTOM - part_of_height * (BOTTOM - TOP)
 }
 
 pub(super) fn svg(panels: &[(Trouble, Measured)]) -> String {
@@ -59,7 +60,10 @@ fn panel(text: &mut String, trouble: Trouble, measured: &Measured) {
     }
     let (bound, label) = match trouble {
         Trouble::Killed => (GOAL, "the goal, 30 ms"),
-        Trouble::Paused | Trouble::Cut => (election_timeout().1, "the longest election timeout"),
+        Trouble::Paused | Trouble::Cut => {
+            let (_, longest) = election_timeout();
+            (longest, "the longest election timeout")
+        }
     };
     let y = y_of(bound.as_secs_f64());
     let _ = write!(text, "<line x1='{LEFT}' x2='{edge}' y1='{y:.1}' y2='{y:.1}' stroke='#c33' stroke-dasharray='4'/>");

@@ -44,7 +44,8 @@ fn membership(folder: &Path, beyond_loopback: bool) -> Outcome<Membership> {
         return Ok(plain);
     }
     let identity = Identity::at(&folder.join("identity.pem"))?;
-    Ok(plain.with_tls(Tls::of_identity(identity)?))
+    let tls = Tls::of_identity(identity)?;
+    Ok(plain.with_tls(tls))
 }
 
 pub(super) struct Processes {
@@ -63,14 +64,16 @@ impl Processes {
     pub(super) fn start(folder: &Path, network: Option<Network>) -> Outcome<Self> {
         let mut addresses = Addresses::new();
         for id in 1..=REPLICAS {
-            let address = match &network {
-                Some(_) => format!("{}:{PORT}", Network::address(id)),
-                None => TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.to_string(),
+            let address = if network.is_some() {
+                format!("{}:{PORT}", Network::address(id))
+            } else {
+                let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+                listener.local_addr()?.to_string()
             };
             addresses.insert(ReplicaId(id), address);
         }
-        let (folder, membership) = (folder.to_owned(), membership(folder, network.is_some())?);
-        let mut this = Self { folder, network, addresses, membership, children: Vec::new() };
+        let membership = membership(folder, network.is_some())?;
+        let mut this = Self { folder: folder.to_owned(), network, addresses, membership, children: Vec::new() };
         for id in 1..=REPLICAS {
             let child = this.spawn(id)?;
             this.children.push(child);
@@ -104,8 +107,9 @@ impl Processes {
     pub(super) fn leader(&self) -> Outcome<u64> {
         let start = Instant::now();
         loop {
-            let leaders: Vec<_> = self.addresses.values().map(|at| Some(self.status(at)?.leader?.0)).collect();
-            if let (Some(leader), true) = (leaders[0], leaders.windows(2).all(|pair| pair[0] == pair[1])) {
+            let leaders: Vec<_> = self.addresses.values().map(|address| self.leader_at(address)).collect();
+            let all_agree = leaders.windows(2).all(|pair| pair[0] == pair[1]);
+            if all_agree && let Some(ReplicaId(leader)) = leaders[0] {
                 return Ok(leader);
             }
             if start.elapsed() > AGREE_MAX {
@@ -115,6 +119,10 @@ impl Processes {
         }
     }
 
+    /// The leader according to the replica at this address.
+    fn leader_at(&self, address: &str) -> Option<ReplicaId> {
+        self.status(address)?.leader
+    }
     fn status(&self, address: &str) -> Option<ReplicaSummary> {
         match ask_admin(address, &self.membership, &AdminRequest::Status) {
             Ok(AdminReply::Status(replicas)) => replicas.into_iter().next(),
@@ -123,8 +131,9 @@ impl Processes {
     }
 
     fn child(&mut self, id: u64) -> Outcome<&mut Child> {
-        let place = usize::try_from(id)?.checked_sub(1).and_then(|at| self.children.get_mut(at));
-        Ok(place.ok_or("this replica does not run")?)
+        let id = usize::try_from(id)?;
+        let child = id.checked_sub(1).and_then(|at| self.children.get_mut(at));
+        Ok(child.ok_or("this replica does not run")?)
     }
 
     pub(super) fn pid(&mut self, id: u64) -> Outcome<u32> {
@@ -139,13 +148,16 @@ impl Processes {
     /// Starts a killed replica again.
     pub(super) fn revive(&mut self, id: u64) -> Outcome<()> {
         self.child(id)?.wait()?;
-        *self.child(id)? = self.spawn(id)?;
+        let revived = self.spawn(id)?;
+        let child = self.child(id)?;
+        *child = revived;
         Ok(())
     }
 
     /// Cuts or restores the link of a replica.
     pub(super) fn set_link(&self, id: u64, up: bool) -> Outcome<()> {
-        self.network.as_ref().ok_or("loopback cannot be cut")?.set_link(id, up)
+        let network = self.network.as_ref().ok_or("loopback cannot be cut")?;
+        network.set_link(id, up)
     }
 }
 
@@ -164,7 +176,8 @@ impl Drop for Processes {
 /// If the server does not start.
 pub(crate) fn replica(id: u64, addresses: &str, folder: &Path) -> Outcome<()> {
     let addresses: Addresses = (1..).map(ReplicaId).zip(addresses.split(',').map(str::to_owned)).collect();
-    let listen: std::net::SocketAddr = addresses.get(&ReplicaId(id)).ok_or("there is no such replica")?.parse()?;
+    let own_address = addresses.get(&ReplicaId(id)).ok_or("there is no such replica")?;
+    let listen: std::net::SocketAddr = own_address.parse()?;
     let store = ShardStore::Rocks {
         path: folder.join(id.to_string()),
         identity: StoreIdentity { cluster: CLUSTER, shard: 0, replica: id },

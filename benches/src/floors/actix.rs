@@ -39,7 +39,10 @@ impl Handler<Ping> for Echo {
 /// Runs the future as the only work of a new system on a new thread.
 fn in_system<F: Future<Output = Outcome<f64>>>(work: impl FnOnce() -> F + Send) -> Outcome<f64> {
     let run = || System::new().block_on(async { work().await });
-    std::thread::scope(|scope| scope.spawn(run).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    match std::thread::scope(|scope| scope.spawn(run).join()) {
+        Ok(figure) => figure,
+        Err(panic) => std::panic::resume_unwind(panic),
+    }
 }
 
 async fn round_trips(echo: &Addr<Echo>, count: usize) -> Outcome<f64> {

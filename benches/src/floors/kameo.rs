@@ -68,7 +68,8 @@ fn ask_batches(ctx: &mut Ctx) -> Outcome<f64> {
         for _ in 0..batches {
             let mut pending = Vec::with_capacity(ASKS_AT_ONCE);
             for _ in 0..ASKS_AT_ONCE {
-                pending.push(echo.ask(Ping).enqueue().await?);
+                let reply = echo.ask(Ping).enqueue().await?;
+                pending.push(reply);
             }
             for reply in pending {
                 reply.await?;

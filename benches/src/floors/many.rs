@@ -50,10 +50,13 @@ fn join_set(ctx: &mut Ctx) -> Outcome<f64> {
     let work = async move {
         for _ in 0..REPEATS {
             let mut pending: tokio::task::JoinSet<()> = (0..tasks).map(|_| async {}).collect();
-            while pending.join_next().await.transpose()?.is_some() {}
+            while let Some(joined) = pending.join_next().await {
+                joined?;
+            }
         }
         Ok(())
     };
+    // This starts the runtime before the measurement.
     ctx.tokio()?;
     rate(REPEATS, || ctx.within_tokio(work))
 }

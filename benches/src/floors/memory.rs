@@ -93,13 +93,9 @@ fn read(ctx: &mut Ctx) -> Outcome<f64> {
         bytes_of(&mut segment).fill(7);
         Ok(Shared(segment))
     })?;
-    let numbers: &[i64] = {
-        let (_, numbers, _) = {
-            // SAFETY: any eight bytes are a valid `i64`, and `align_to` returns only aligned ones.
-            unsafe { bytes_of(segment).align_to() }
-        };
-        &numbers[..bytes / 8]
-    };
+    // SAFETY: any eight bytes are a valid `i64`, and `align_to` returns only aligned ones.
+    let (_, aligned, _) = unsafe { bytes_of(segment).align_to::<i64>() };
+    let numbers = &aligned[..bytes / 8];
     each(1, || {
         black_box(sum(black_box(numbers)));
         Ok(())

@@ -19,12 +19,14 @@ fn started(ctx: &mut Ctx) -> Outcome<f64> {
     let mut alive: Vec<Child> = Vec::with_capacity(processes);
     let rate = rate(processes, || {
         for _ in 0..processes {
-            let mut command = Command::new(std::env::current_exe()?);
-            alive.push(command.arg("--alive").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
+            let program = std::env::current_exe()?;
+            let child = Command::new(program).arg("--alive").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+            alive.push(child);
         }
         for child in &mut alive {
             let mut line = String::new();
-            BufReader::new(child.stdout.take().ok_or("a process without output")?).read_line(&mut line)?;
+            let stdout = child.stdout.take().ok_or("a process without output")?;
+            BufReader::new(stdout).read_line(&mut line)?;
             if line.is_empty() {
                 return Err("a process has ended without output".into());
             }

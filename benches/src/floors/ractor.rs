@@ -97,7 +97,8 @@ fn call_batches(ctx: &mut Ctx) -> Outcome<f64> {
 async fn created(count: usize) -> Outcome<Vec<ActorRef<Ping>>> {
     let mut actors = Vec::with_capacity(count);
     for _ in 0..count {
-        actors.push(spawn().await?);
+        let actor = spawn().await?;
+        actors.push(actor);
     }
     for actor in &actors {
         call!(actor, Ping::Ask)?;

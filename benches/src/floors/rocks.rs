@@ -26,7 +26,8 @@ pub(crate) static ONE_AT_A_TIME: Reference =
 fn open(durability: Durability) -> Outcome<(tempfile::TempDir, RocksStore)> {
     static LAST: AtomicU64 = AtomicU64::new(0);
     let folder = tempfile::tempdir()?;
-    let identity = StoreIdentity { cluster: 1, shard: 0, replica: LAST.fetch_add(1, Ordering::Relaxed) + 1 };
+    let replica = LAST.fetch_add(1, Ordering::Relaxed) + 1;
+    let identity = StoreIdentity { cluster: 1, shard: 0, replica };
     let options = RocksOptions { durability, ..RocksOptions::default() };
     let store = RocksStore::open(folder.path(), identity, options)?;
     Ok((folder, store))
@@ -63,5 +64,10 @@ fn buffered(ctx: &mut Ctx) -> Outcome<f64> {
 fn one_by_one(ctx: &mut Ctx) -> Outcome<f64> {
     let count = ctx.size(ONE_BY_ONE);
     let (_folder, mut store) = open(Durability::Fsync)?;
-    each(count, || (0..count).try_for_each(|number| write(&mut store, number, 1)))
+    each(count, || {
+        for number in 0..count {
+            write(&mut store, number, 1)?;
+        }
+        Ok(())
+    })
 }

@@ -57,7 +57,8 @@ fn map(ctx: &mut Ctx) -> Outcome<f64> {
     rate(objects, || {
         for id in 0..objects as u64 {
             map.lock().map_err(|_| "poisoned")?.insert(id, Arc::new(id));
-            black_box(map.lock().map_err(|_| "poisoned")?.get(&id).cloned());
+            let value = map.lock().map_err(|_| "poisoned")?.get(&id).cloned();
+            black_box(value);
         }
         Ok(())
     })

@@ -2,7 +2,7 @@
 //!
 //! All run between two blocking threads, and use only loopback.
 
-use std::io::{BufReader, BufWriter, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::thread;
@@ -72,7 +72,8 @@ fn tcp(ctx: &mut Ctx) -> Outcome<f64> {
 /// Both ends of a loopback connection.
 pub(super) fn connected() -> Outcome<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let here = TcpStream::connect(listener.local_addr()?)?;
+    let address = listener.local_addr()?;
+    let here = TcpStream::connect(address)?;
     let (there, _) = listener.accept()?;
     here.set_nodelay(true)?;
     there.set_nodelay(true)?;
@@ -84,7 +85,11 @@ pub(super) fn round_trips<S: Read + Write + Send + 'static>(count: usize, mut he
     let echo = thread::spawn(move || {
         let mut message = MESSAGE;
         // The loop ends when the other end is closed.
-        while there.read_exact(&mut message).and_then(|()| there.write_all(&message)).is_ok() {}
+        while there.read_exact(&mut message).is_ok() {
+            if there.write_all(&message).is_err() {
+                break;
+            }
+        }
     });
     let mut answer = MESSAGE;
     let seconds = each(count, || {
@@ -114,9 +119,15 @@ struct Answer {
     result: Result<Vec<u8>, String>,
 }
 
-fn unix_calls(ctx: &mut Ctx) -> Outcome<f64> {
+/// Both ends of a Unix socket, each twice, as [`calls`] takes them.
+fn unix_ends() -> Outcome<(UnixStream, UnixStream, UnixStream, UnixStream)> {
     let (here, there) = UnixStream::pair()?;
-    let ends = (here.try_clone()?, here, there.try_clone()?, there);
+    let here_again = here.try_clone()?;
+    let there_again = there.try_clone()?;
+    Ok((here_again, here, there_again, there))
+}
+fn unix_calls(ctx: &mut Ctx) -> Outcome<f64> {
+    let ends = unix_ends()?;
     calls(ctx.size(CALLS), ends)
 }
 
@@ -124,20 +135,24 @@ fn four_times_unix_calls(ctx: &mut Ctx) -> Outcome<f64> {
     const SOCKETS: usize = 4;
     let calls_each = ctx.size(CALLS) / SOCKETS + 1;
     rate(SOCKETS * calls_each, || {
-        let start = |_| -> Outcome<_> {
-            let (here, there) = UnixStream::pair()?;
-            let ends = (here.try_clone()?, here, there.try_clone()?, there);
-            Ok(thread::spawn(move || calls(calls_each, ends)))
-        };
-        let callers = (0..SOCKETS).map(start).collect::<Outcome<Vec<_>>>()?;
-        callers.into_iter().try_for_each(|caller| caller.join().map_err(|_| "a caller panicked")?.map(|_| ()))
+        let mut callers = Vec::new();
+        for _ in 0..SOCKETS {
+            let ends = unix_ends()?;
+            callers.push(thread::spawn(move || calls(calls_each, ends)));
+        }
+        for caller in callers {
+            let called = caller.join().map_err(|_| "a caller panicked")?;
+            called?;
+        }
+        Ok(())
     })
 }
 
 fn tcp_calls(ctx: &mut Ctx) -> Outcome<f64> {
     let (here, there) = connected()?;
-    let ends = (here.try_clone()?, here, there.try_clone()?, there);
-    calls(ctx.size(CALLS), ends)
+    let here_again = here.try_clone()?;
+    let there_again = there.try_clone()?;
+    calls(ctx.size(CALLS), (here_again, here, there_again, there))
 }
 
 fn write_frame(to: &mut impl Write, frame: &impl Serialize, scratch: &mut Vec<u8>) -> Outcome<()> {
@@ -157,11 +172,11 @@ fn read_frame<T: serde::de::DeserializeOwned>(from: &mut impl Read, scratch: &mu
 
 /// The calls for each second between a thread that calls and one that answers.
 fn calls<S: Read + Write + Send + 'static>(count: usize, ends: (S, S, S, S)) -> Outcome<f64> {
-    let (calls, answers, called, answering) = ends;
+    let (calls, answers, called, mut answering) = ends;
     let answerer = thread::spawn(move || -> Outcome<()> {
         let mut from = BufReader::with_capacity(BATCH_BYTES, called);
         let mut to = Vec::with_capacity(2 * BATCH_BYTES);
-        let (mut answering, mut scratch) = (answering, Vec::new());
+        let mut scratch = Vec::new();
         for _ in 0..count {
             let call: Call = read_frame(&mut from, &mut scratch)?;
             write_frame(&mut to, &Answer { id: call.id, result: Ok(call.args) }, &mut scratch)?;
@@ -187,39 +202,65 @@ fn calls<S: Read + Write + Send + 'static>(count: usize, ends: (S, S, S, S)) -> 
         let mut scratch = Vec::new();
         for at in 0..count as u64 {
             let answer: Answer = read_frame(&mut from, &mut scratch)?;
-            if answer.id.0 != at || answer.result.is_err() {
+            let (answered, _) = answer.id;
+            if answered != at || answer.result.is_err() {
                 return Err("an answer to another call".into());
             }
         }
-        caller.join().map_err(|_| "the calling thread panicked")??;
+        let called = caller.join().map_err(|_| "the calling thread panicked")?;
+        called?;
         answerer.join().map_err(|_| "the answering thread panicked")?
     })
 }
 
+pub(super) fn write_chunks(to: &mut impl Write, chunk: &[u8], count: usize) -> io::Result<()> {
+    for _ in 0..count {
+        to.write_all(chunk)?;
+    }
+    Ok(())
+}
+
+/// Reads each chunk over the one before.
+pub(super) fn read_chunks(from: &mut impl Read, chunk: &mut [u8], count: usize) -> io::Result<()> {
+    for _ in 0..count {
+        from.read_exact(chunk)?;
+    }
+    Ok(())
+}
 fn tcp_stream(ctx: &mut Ctx) -> Outcome<f64> {
     let chunks = ctx.size(STREAM_BYTES / CHUNK_BYTES);
     let (mut here, mut there) = connected()?;
     let sender = thread::spawn(move || {
         let chunk = vec![7; CHUNK_BYTES];
-        (0..chunks).try_for_each(|_| there.write_all(&chunk))
+        write_chunks(&mut there, &chunk, chunks)
     });
     let mut chunk = vec![0; CHUNK_BYTES];
-    let bytes = rate(chunks * CHUNK_BYTES, || Ok((0..chunks).try_for_each(|_| here.read_exact(&mut chunk))?))?;
-    sender.join().map_err(|_| "the sending thread panicked")??;
+    let bytes = rate(chunks * CHUNK_BYTES, || Ok(read_chunks(&mut here, &mut chunk, chunks)?))?;
+    let sent = sender.join().map_err(|_| "the sending thread panicked")?;
+    sent?;
     Ok(bytes)
 }
 
 /// Sends one buffer of 256 MiB into three others, which are touched before. The other streams reuse a chunk that stays in the cache.
 fn tcp_copies(ctx: &mut Ctx) -> Outcome<f64> {
     let source = &vec![7_u8; ctx.size(256) * CHUNK_BYTES];
-    let mut copies = (0..3).map(|_| Ok((connected()?, source.clone()))).collect::<Outcome<Vec<_>>>()?;
+    let mut copies = Vec::new();
+    for _ in 0..3 {
+        let ends = connected()?;
+        copies.push((ends, source.clone()));
+    }
     rate(copies.len() * source.len(), || {
         thread::scope(|scope| {
             let mut threads = Vec::new();
             for ((here, there), copy) in &mut copies {
-                threads.extend([scope.spawn(|| there.write_all(source)), scope.spawn(|| here.read_exact(copy))]);
+                threads.push(scope.spawn(|| there.write_all(source)));
+                threads.push(scope.spawn(|| here.read_exact(copy)));
             }
-            threads.into_iter().try_for_each(|thread| Ok(thread.join().map_err(|_| "a thread panicked")??))
+            for thread in threads {
+                let transferred = thread.join().map_err(|_| "a thread panicked")?;
+                transferred?;
+            }
+            Ok(())
         })
     })
 }
@@ -232,13 +273,17 @@ fn tcp_streams<const STREAMS: usize>(ctx: &mut Ctx) -> Outcome<f64> {
         for (mut here, mut there) in pairs {
             threads.push(thread::spawn(move || {
                 let chunk = vec![7; CHUNK_BYTES];
-                (0..chunks).try_for_each(|_| there.write_all(&chunk))
+                write_chunks(&mut there, &chunk, chunks)
             }));
             threads.push(thread::spawn(move || {
                 let mut chunk = vec![0; CHUNK_BYTES];
-                (0..chunks).try_for_each(|_| here.read_exact(&mut chunk))
+                read_chunks(&mut here, &mut chunk, chunks)
             }));
         }
-        threads.into_iter().try_for_each(|thread| Ok(thread.join().map_err(|_| "a thread panicked")??))
+        for thread in threads {
+            let transferred = thread.join().map_err(|_| "a thread panicked")?;
+            transferred?;
+        }
+        Ok(())
     })
 }

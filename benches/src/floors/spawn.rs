@@ -96,7 +96,9 @@ fn tokio_task_bytes(ctx: &mut Ctx) -> Outcome<f64> {
     resident_each(tasks, || {
         let wait = |_| runtime.spawn(wait_at(gate.clone(), arrived.clone()));
         let waiting: Vec<JoinHandle<()>> = (0..tasks).map(wait).collect();
-        runtime.block_on(arrived.acquire_many(u32::try_from(tasks)?))?.forget();
+        let permits = u32::try_from(tasks)?;
+        let arrivals = runtime.block_on(arrived.acquire_many(permits))?;
+        arrivals.forget();
         Ok(waiting)
     })
 }

@@ -10,7 +10,7 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 
 use super::rate;
-use super::socket::{connected, round_trips, CHUNK_BYTES, ROUND_TRIPS, STREAM_BYTES};
+use super::socket::{connected, read_chunks, round_trips, write_chunks, CHUNK_BYTES, ROUND_TRIPS, STREAM_BYTES};
 use crate::row::{Ctx, Outcome, Reference, Unit};
 
 /// A round trip of 64 bytes.
@@ -70,7 +70,8 @@ fn encrypted() -> Outcome<(End, End)> {
         .with_root_certificates(roots)
         .with_no_client_auth();
     let (here, there) = connected()?;
-    let calling = ClientConnection::new(Arc::new(client), ServerName::try_from("localhost")?)?;
+    let server_name = ServerName::try_from("localhost")?;
+    let calling = ClientConnection::new(Arc::new(client), server_name)?;
     let called = ServerConnection::new(Arc::new(server))?;
     Ok((End::Calling(StreamOwned::new(calling, here)), End::Called(StreamOwned::new(called, there))))
 }
@@ -86,7 +87,7 @@ fn stream(ctx: &mut Ctx) -> Outcome<f64> {
     let receiver = thread::spawn(move || -> std::io::Result<()> {
         let mut chunk = vec![0; CHUNK_BYTES];
         // One chunk for the handshake, and one answer after the last chunk.
-        (0..=chunks).try_for_each(|_| there.read_exact(&mut chunk))?;
+        read_chunks(&mut there, &mut chunk, 1 + chunks)?;
         there.write_all(&[1])?;
         there.flush()
     });
@@ -95,10 +96,11 @@ fn stream(ctx: &mut Ctx) -> Outcome<f64> {
     here.write_all(&chunk)?;
     here.flush()?;
     let bytes = rate(chunks * CHUNK_BYTES, || {
-        (0..chunks).try_for_each(|_| here.write_all(&chunk))?;
+        write_chunks(&mut here, &chunk, chunks)?;
         here.flush()?;
         Ok(here.read_exact(&mut received)?)
     });
-    receiver.join().map_err(|_| "the receiving thread panicked")??;
+    let answered = receiver.join().map_err(|_| "the receiving thread panicked")?;
+    answered?;
     bytes
 }

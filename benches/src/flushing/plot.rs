@@ -3,10 +3,11 @@
 use super::Sample;
 use crate::plot::Plot;
 
+fn line(samples: &[Sample], bytes_of: fn(&Sample) -> u64) -> Vec<(f64, f64)> {
+    samples.iter().map(|sample| (sample.tasks as f64, bytes_of(sample) as f64)).collect()
+}
+
 pub(super) fn svg(flushed: &[Sample], kept: &[Sample]) -> String {
-    let line = |samples: &[Sample], of: fn(&Sample) -> u64| {
-        samples.iter().map(|sample| (sample.tasks as f64, of(sample) as f64)).collect()
-    };
     let plot = Plot {
         title: "A chain of no-op tasks recorded in the control store",
         x_label: "tasks recorded",

@@ -122,9 +122,10 @@ impl<'a> Load<'a> {
     }
 
     fn wait_for_oldest(&mut self) -> Outcome<()> {
-        match self.under_way.pop_front().map(Pending::wait).transpose()? {
-            None | Some(Reply::Done) => Ok(()),
-            Some(other) => Err(format!("the control store answered {other:?}").into()),
+        let Some(oldest) = self.under_way.pop_front() else { return Ok(()) };
+        match oldest.wait()? {
+            Reply::Done => Ok(()),
+            other => Err(format!("the control store answered {other:?}").into()),
         }
     }
 
@@ -139,10 +140,12 @@ impl<'a> Load<'a> {
     fn delete_below(&mut self, below: u64) -> Outcome<()> {
         while self.deleted < below {
             let batch = BATCH.min(below - self.deleted);
-            if batch < BATCH && below < self.series.tasks {
+            let is_last_batch = below >= self.series.tasks;
+            if batch < BATCH && !is_last_batch {
                 return Ok(());
             }
-            let ids = self.lineage.drain(..usize::try_from(batch)?).collect();
+            let count = usize::try_from(batch)?;
+            let ids = self.lineage.drain(..count).collect();
             self.submit(TaskWrite::Delete(ids))?;
             self.deleted += batch;
         }
@@ -151,20 +154,23 @@ impl<'a> Load<'a> {
 
     /// Checks that needed lineage exists, with each task after its dependency, and that deleted lineage does not.
     fn check_lineage(&self) -> Outcome<()> {
-        let ids: Vec<TaskId> = self.lineage.iter().rev().take(1_000).rev().copied().collect();
-        let Reply::Tasks(specs) = self.group.client.read(TaskRead::Get(ids.clone()))? else {
+        let older = self.lineage.len().saturating_sub(1_000);
+        let ids: Vec<TaskId> = self.lineage.range(older..).copied().collect();
+        let reply = self.group.client.read(TaskRead::Get(ids.clone()))?;
+        let Reply::Tasks(specs) = reply else {
             return Err("the lineage cannot be read".into());
         };
-        let needs = |spec: &TaskSpec, task| spec.dependencies().eq([ObjectId::of_return(task, 0)]);
         for (pair, spec) in ids.windows(2).zip(specs.iter().skip(1)) {
             let spec = spec.as_ref().ok_or("needed lineage is missing")?;
-            if spec.id != pair[1] || !needs(spec, pair[0]) {
+            let needs_previous = spec.dependencies().eq([ObjectId::of_return(pair[0], 0)]);
+            if spec.id != pair[1] || !needs_previous {
                 return Err(format!("the lineage of {} is not what was recorded", pair[1]).into());
             }
         }
         let first = Chain::new().next().id;
+        let is_first_kept = self.deleted == 0;
         match self.group.client.read(TaskRead::Get(vec![first]))? {
-            Reply::Tasks(specs) if specs[0].is_some() == (self.deleted == 0) => Ok(()),
+            Reply::Tasks(specs) if specs[0].is_some() == is_first_kept => Ok(()),
             other => Err(format!("the first task was deleted or not, and its lineage is {other:?}").into()),
         }
     }
@@ -200,12 +206,12 @@ impl<'a> Load<'a> {
 /// The size of all files in a folder. Files that vanish meanwhile are ignored.
 fn bytes_in(folder: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(folder) else { return 0 };
-    let bytes = |entry: fs::DirEntry| match entry.metadata() {
-        Ok(what) if what.is_dir() => bytes_in(&entry.path()),
-        Ok(what) => what.len(),
-        Err(_) => 0,
-    };
-    entries.flatten().map(bytes).sum()
+    let mut bytes = 0;
+    for entry in entries.flatten() {
+        let Ok(metadata) = entry.metadata() else { continue };
+        bytes += if metadata.is_dir() { bytes_in(&entry.path()) } else { metadata.len() };
+    }
+    bytes
 }
 
 /// No-op tasks, each with the result of the previous one as its argument.
@@ -230,13 +236,14 @@ impl Chain {
         let id = self.parent.child(self.next);
         self.next += 1;
         let before = self.before.replace(id);
+        let argument = before.map(|before| TaskArg::Object(ObjectId::of_return(before, 0)));
         TaskSpec {
             id,
             parent: self.parent,
             job: JobId(1),
             function: self.function,
             name: self.name.clone(),
-            args: before.into_iter().map(|before| TaskArg::Object(ObjectId::of_return(before, 0))).collect(),
+            args: argument.into_iter().collect(),
             num_returns: 1,
             demand: self.demand.clone(),
             max_retries: Limit::AtMost(3),

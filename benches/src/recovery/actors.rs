@@ -29,7 +29,8 @@ impl Simulator {
 
     fn step(&mut self) -> std::io::Result<u64> {
         self.steps += 1;
-        record(&self.log, self.steps).map(|()| self.steps)
+        record(&self.log, self.steps)?;
+        Ok(self.steps)
     }
 
     fn node(&self) -> u32 {
@@ -41,8 +42,13 @@ pub(super) fn run(quick: bool) -> Outcome<()> {
     let (actors, nodes) = if quick { (40, 4) } else { (2_000, 10) };
     println!("Figure 11b: {actors} actors on {nodes} nodes, {KILLED} nodes killed after {CALLS} calls to each actor");
     println!("  checkpoints              restarted  all answer after  calls run again  answered calls lost");
-    let rows = [("after each call", 1, false), ("every 10 calls, replayed", 10, true), ("none, replayed", 0, true)];
-    for (name, every, replays) in rows.into_iter().chain([("every 10 calls, no log", 10, false)]) {
+    let rows = [
+        ("after each call", 1, false),
+        ("every 10 calls, replayed", 10, true),
+        ("none, replayed", 0, true),
+        ("every 10 calls, no log", 10, false),
+    ];
+    for (name, every, replays) in rows {
         let (restarted, took_s, again, lost) = lose_nodes(actors, nodes, every, replays)?;
         println!("  {name:24}  {restarted:9}  {took_s:14.2} s  {again:15}  {lost:19}");
     }
@@ -54,11 +60,8 @@ pub(super) fn run(quick: bool) -> Outcome<()> {
 fn lose_nodes(count: u64, nodes: usize, every: u64, replays: bool) -> Outcome<(usize, f64, u64, u64)> {
     let (mut cluster, rt) = cluster_of(nodes, 1.0)?;
     let log = ExecutionLog::new()?;
-    let mut ids: Vec<_> = actinic::library::node_records(&rt)?
-        .into_iter()
-        .filter(|node| !node.spec.head)
-        .map(|node| node.spec.id)
-        .collect();
+    let records = actinic::library::node_records(&rt)?;
+    let mut ids: Vec<_> = records.into_iter().filter(|node| !node.spec.head).map(|node| node.spec.id).collect();
     ids.sort_unstable();
     let create = |node| {
         let options = Simulator::options().scheduling_strategy(SchedulingStrategy::NodeAffinity { node, soft: true });
@@ -70,11 +73,15 @@ fn lose_nodes(count: u64, nodes: usize, every: u64, replays: bool) -> Outcome<(u
     for _ in 1..CALLS {
         rt.get(&round())?;
     }
-    let hosts = rt.get(&actors.iter().map(|actor| actor.node()).collect::<Vec<_>>())?;
+    let nodes_of_actors: Vec<_> = actors.iter().map(|actor| actor.node()).collect();
+    let hosts = rt.get(&nodes_of_actors)?;
+    drop(nodes_of_actors);
     let killed = cluster.pids()[1..=KILLED].to_vec();
     let under_way = round();
     let began = Instant::now();
-    cluster.nodes()[1..=KILLED].iter_mut().try_for_each(|node| node.kill())?;
+    for node in &mut cluster.nodes()[1..=KILLED] {
+        node.kill()?;
+    }
     rt.get(&under_way)?;
     let mut steps = rt.get(&round())?;
     let took_s = began.elapsed().as_secs_f64();
@@ -83,9 +90,11 @@ fn lose_nodes(count: u64, nodes: usize, every: u64, replays: bool) -> Outcome<(u
     }
     let made = 2 * CALLS * count;
     let lost = made.checked_sub(steps.iter().sum()).ok_or("a call has changed a state twice")?;
-    if (every == 1 || replays) && lost > 0 {
+    let saves_each_call = every == 1 || replays;
+    if saves_each_call && lost > 0 {
         return Err(format!("{lost} answered calls are lost although each was saved").into());
     }
     let restarted = hosts.iter().filter(|host| killed.contains(host)).count();
-    Ok((restarted, took_s, log.read()?.len() as u64 - made, lost))
+    let executed = log.read()?.len() as u64;
+    Ok((restarted, took_s, executed - made, lost))
 }

@@ -38,12 +38,16 @@ fn link(
 
 /// Runs a chain with the ids from `first` on, and checks its result.
 fn chain(log: &ExecutionLog, first: u64, links: u64, duration_ms: u64, len: usize) -> Outcome<()> {
-    let start = actinic::put(Tensor::from_vec([len], vec![0_u64; len])?)?;
-    let last = (first..first + links).fold(start, |before, id| link.remote(before, log.path(), id, duration_ms));
-    match last.get()?.as_slice()[0] {
-        counted if counted == links => Ok(()),
-        counted => Err(format!("a chain of {links} tasks has counted {counted}").into()),
+    let zeros = Tensor::from_vec([len], vec![0_u64; len])?;
+    let mut last = actinic::put(zeros)?;
+    for id in first..first + links {
+        last = link.remote(last, log.path(), id, duration_ms);
     }
+    let counted = last.get()?.as_slice()[0];
+    if counted != links {
+        return Err(format!("a chain of {links} tasks has counted {counted}").into());
+    }
+    Ok(())
 }
 
 /// Figure 11a in eight phases: nodes are killed after the first, second and fourth, and added after the sixth.
@@ -56,7 +60,8 @@ pub(super) fn while_nodes_change(quick: bool) -> Outcome<()> {
     let next = AtomicU64::new(0);
     let submit = || -> Outcome<()> {
         while began.elapsed() < 8 * phase {
-            chain(&log, next.fetch_add(LINKS, Ordering::Relaxed), LINKS, 100, LARGE)?;
+            let first = next.fetch_add(LINKS, Ordering::Relaxed);
+            chain(&log, first, LINKS, 100, LARGE)?;
         }
         Ok(())
     };
@@ -66,9 +71,14 @@ pub(super) fn while_nodes_change(quick: bool) -> Outcome<()> {
         let chains: Vec<_> = (0..NODES * CPUS + 4).map(|_| scope.spawn(submit)).collect();
         for ended in 1..8 {
             thread::sleep((ended * phase).saturating_sub(began.elapsed()));
-            alive.push(change_nodes(&mut cluster, ended, alive[alive.len() - 1])?);
+            let living = change_nodes(&mut cluster, ended, alive[alive.len() - 1])?;
+            alive.push(living);
         }
-        chains.into_iter().try_for_each(|chain| chain.join().map_err(|_| "a driver thread panicked")?)
+        for chain in chains {
+            let outcome = chain.join().map_err(|_| "a driver thread panicked")?;
+            outcome?;
+        }
+        Ok(())
     })?;
     report(&log, began_at, phase, &alive)
 }
@@ -76,22 +86,39 @@ pub(super) fn while_nodes_change(quick: bool) -> Outcome<()> {
 /// Returns the number of living nodes after this phase.
 fn change_nodes(cluster: &mut Cluster, phase: u32, alive: usize) -> Outcome<usize> {
     match phase {
-        1 | 2 | 4 => Ok(cluster.nodes()[alive].kill().map(|()| alive - 1)?),
-        6 => (alive..NODES).try_for_each(|_| add_node(cluster, CPUS as f64)).map(|()| NODES),
+        1 | 2 | 4 => {
+            cluster.nodes()[alive].kill()?;
+            Ok(alive - 1)
+        }
+        6 => {
+            for _ in alive..NODES {
+                add_node(cluster, CPUS as f64)?;
+            }
+            Ok(NODES)
+        }
         _ => Ok(alive),
     }
 }
 
+/// The executions that have ended in one slice of time.
+#[derive(Clone, Copy, Default)]
+struct Executions {
+    original: f64,
+    repeated: f64,
+}
 fn report(log: &ExecutionLog, began_at: Duration, phase: Duration, alive: &[usize]) -> Outcome<()> {
     const SLICES: usize = 5;
     let slice_s = phase.as_secs_f64() / SLICES as f64;
     let mut seen = BTreeSet::new();
-    let mut counts = vec![[0.0; 2]; alive.len() * SLICES];
+    let mut counts = vec![Executions::default(); alive.len() * SLICES];
     for execution in log.read()? {
         let is_repeated = !seen.insert(execution.id);
         let slice = (execution.ended.saturating_sub(began_at).as_secs_f64() / slice_s) as usize;
-        if let Some(count) = counts.get_mut(slice) {
-            count[usize::from(is_repeated)] += 1.0;
+        let Some(count) = counts.get_mut(slice) else { continue };
+        if is_repeated {
+            count.repeated += 1.0;
+        } else {
+            count.original += 1.0;
         }
     }
     println!(
@@ -100,23 +127,31 @@ fn report(log: &ExecutionLog, began_at: Duration, phase: Duration, alive: &[usiz
     );
     println!("  from s  nodes  tasks/s  per node  run again");
     for (at, (slices, nodes)) in counts.chunks(SLICES).zip(alive).enumerate() {
-        let [first, again] = [0, 1].map(|kind| slices.iter().map(|count| count[kind]).sum::<f64>());
+        let original: f64 = slices.iter().map(|count| count.original).sum();
+        let again: f64 = slices.iter().map(|count| count.repeated).sum();
         let from = at as f64 * phase.as_secs_f64();
-        let rate = (first + again) / phase.as_secs_f64();
+        let rate = (original + again) / phase.as_secs_f64();
         println!("  {from:6.1}  {nodes:5}  {rate:7.1}  {:8.1}  {again:9}", rate / *nodes as f64);
     }
     println!("  the paper: throughput per node stays stable, and the original throughput returns with the nodes\n");
-    let line =
-        |rate: &dyn Fn(usize) -> f64| (0..counts.len()).map(|at| ((at + 1) as f64 * slice_s, rate(at))).collect();
+    let mut repeated = Vec::new();
+    let mut original = Vec::new();
+    let mut capacity = Vec::new();
+    for (slice, count) in counts.iter().enumerate() {
+        let end_s = (slice + 1) as f64 * slice_s;
+        repeated.push((end_s, count.repeated / slice_s));
+        original.push((end_s, count.original / slice_s));
+        capacity.push((end_s, (alive[slice / SLICES] * CPUS * 10) as f64));
+    }
     let plot = Plot {
         title: "Chains of 100 ms tasks while nodes are killed and added",
         x_label: "time",
         x_tick: |seconds| format!("{seconds:.0} s"),
         y_tick: |rate| format!("{rate:.0} /s"),
         lines: vec![
-            ("tasks that run again", line(&|at| counts[at][1] / slice_s)),
-            ("original tasks", line(&|at| counts[at][0] / slice_s)),
-            ("capacity of the living nodes", line(&|at| (alive[at / SLICES] * CPUS * 10) as f64)),
+            ("tasks that run again", repeated),
+            ("original tasks", original),
+            ("capacity of the living nodes", capacity),
         ],
     };
     std::fs::write(PLOT, plot.svg())?;
@@ -151,12 +186,19 @@ fn job(links: u64, len: usize, loses_node: bool) -> Outcome<(f64, u64)> {
         let running = scope.spawn(|| chain(&log, 0, links, 10, len));
         while loses_node && !running.is_finished() {
             thread::sleep(Duration::from_millis(20));
-            if let Some(latest) = log.read()?.last().filter(|latest| latest.id >= links / 2) {
-                cluster.nodes().iter_mut().filter(|node| node.pid() == latest.node).try_for_each(|node| node.kill())?;
+            let executions = log.read()?;
+            if let Some(latest) = executions.last()
+                && latest.id >= links / 2
+            {
+                for node in cluster.nodes().iter_mut().filter(|node| node.pid() == latest.node) {
+                    node.kill()?;
+                }
                 break;
             }
         }
         running.join().map_err(|_| "the driver thread panicked")?
     })?;
-    Ok((began.elapsed().as_secs_f64(), log.read()?.len() as u64 - links))
+    let seconds = began.elapsed().as_secs_f64();
+    let executed = log.read()?.len() as u64;
+    Ok((seconds, executed - links))
 }

@@ -35,7 +35,9 @@ impl Counter {
 type Load = fn(&Runtime, usize, bool) -> Outcome<()>;
 
 fn empty_tasks(rt: &Runtime, count: usize, _recovers: bool) -> Outcome<()> {
-    Ok(rt.get(&(0..count).map(|_| nothing.remote()).collect::<Vec<_>>()).map(drop)?)
+    let results: Vec<_> = (0..count).map(|_| nothing.remote()).collect();
+    rt.get(&results)?;
+    Ok(())
 }
 
 fn large_results(rt: &Runtime, count: usize, _recovers: bool) -> Outcome<()> {
@@ -48,12 +50,16 @@ fn large_results(rt: &Runtime, count: usize, _recovers: bool) -> Outcome<()> {
 
 fn calls<const CHECKPOINT_EVERY: u64>(rt: &Runtime, count: usize, recovers: bool) -> Outcome<()> {
     let restarting = Counter::options().max_restarts(-1).max_task_retries(-1);
-    let counter = match (recovers, CHECKPOINT_EVERY) {
-        (false, _) => Counter::remote(),
-        (true, 0) => restarting.remote(),
-        (true, every) => restarting.checkpoint_every(every).remote(),
+    let counter = if !recovers {
+        Counter::remote()
+    } else if CHECKPOINT_EVERY == 0 {
+        restarting.remote()
+    } else {
+        restarting.checkpoint_every(CHECKPOINT_EVERY).remote()
     };
-    Ok(rt.get(&(0..count).map(|_| counter.count()).collect::<Vec<_>>()).map(drop)?)
+    let answers: Vec<_> = (0..count).map(|_| counter.count()).collect();
+    rt.get(&answers)?;
+    Ok(())
 }
 
 pub(super) fn run(quick: bool) -> Outcome<()> {
@@ -66,11 +72,14 @@ pub(super) fn run(quick: bool) -> Outcome<()> {
     ];
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]])?;
     let builder = || Runtime::builder().address(cluster.address());
-    let runtimes = [builder().max_lineage_bytes(0).init()?, builder().init()?];
+    let without_lineage = builder().max_lineage_bytes(0).init()?;
+    let with_lineage = builder().init()?;
+    let runtimes = [without_lineage, with_lineage];
     let runs = if quick { 1 } else { 9 };
     println!("The cost when nothing fails, medians of {runs} runs in turns (goal: under 5 %)");
     for (name, load, count) in loads {
-        compare(name, load, if quick { count / 40 } else { count }, &runtimes, runs)?;
+        let count = if quick { count / 40 } else { count };
+        compare(name, load, count, &runtimes, runs)?;
     }
     Ok(())
 }
@@ -80,19 +89,21 @@ pub(super) fn run(quick: bool) -> Outcome<()> {
 /// The default budget costs less than timings vary. So a second row has a larger one, with a cost that grows in proportion.
 pub(crate) fn task_events(quick: bool) -> Outcome<()> {
     // With one cluster, each run would begin with the recall of the other job's leases.
-    let clusters = [Cluster::with_resources(&[&[("CPU", 2.0)]])?, Cluster::with_resources(&[&[("CPU", 2.0)]])?];
+    let first = Cluster::with_resources(&[&[("CPU", 2.0)]])?;
+    let second = Cluster::with_resources(&[&[("CPU", 2.0)]])?;
+    let clusters = [first, second];
     let on_clusters = clusters.each_ref().map(|cluster| Runtime::builder().address(cluster.address()));
     let (rounds, divisor) = if quick { (1, 1_000) } else { (16, 1) };
     println!("The cost of task events: the median of pairs of runs, and its 95 % interval (goal: under 3 %)");
-    for (place, builders, count) in
-        [("embedded", [Runtime::builder(), Runtime::builder()], 200_000), ("in workers", on_clusters, 50_000)]
-    {
-        for (budget, events) in
-            [("the default budget", TASK_EVENTS_DEFAULT), ("20 times that", 20 * TASK_EVENTS_DEFAULT)]
-        {
+    let places = [("embedded", [Runtime::builder(), Runtime::builder()], 200_000), ("in workers", on_clusters, 50_000)];
+    let budgets = [("the default budget", TASK_EVENTS_DEFAULT), ("20 times that", 20 * TASK_EVENTS_DEFAULT)];
+    for (place, builders, count) in places {
+        for (budget, events) in budgets {
             let mut costs = Vec::new();
             for round in 0..rounds {
-                costs.extend(costs_of_events(&builders, (round % 2, events / divisor), count / divisor)?);
+                let recording = round % 2;
+                let of_round = costs_of_events(&builders, (recording, events / divisor), count / divisor)?;
+                costs.extend(of_round);
             }
             costs.sort_by(f64::total_cmp);
             // The rank of the median is binomial: its standard deviation is half the root of the number of values.
@@ -120,11 +131,14 @@ fn costs_of_events(
 ) -> Outcome<Vec<f64>> {
     const PAIRS: usize = 10;
     let start = |at: usize| builders[at].clone().task_events(if at == recording { events } else { 0 }).init();
-    let runtimes = [start(0)?, start(1)?];
-    let seconds = |at: usize, count: usize| {
+    let first = start(0)?;
+    let second = start(1)?;
+    let runtimes = [first, second];
+    let seconds = |at: usize, count: usize| -> Outcome<f64> {
         let _entered = runtimes[at].enter();
         let began = Instant::now();
-        empty_tasks(&runtimes[at], count, false).map(|()| began.elapsed().as_secs_f64())
+        empty_tasks(&runtimes[at], count, false)?;
+        Ok(began.elapsed().as_secs_f64())
     };
     // This starts the workers, and uses up the first budget of each.
     for at in 0..2 {
@@ -133,30 +147,42 @@ fn costs_of_events(
     let mut costs = Vec::new();
     for pair in 0..PAIRS {
         let mut times = [0.0; 2];
-        for at in [pair % 2, 1 - pair % 2] {
+        let leading = pair % 2;
+        for at in [leading, 1 - leading] {
             times[at] = seconds(at, count)?;
         }
-        costs.push(100.0 * (1.0 - times[1 - recording] / times[recording]));
+        let with = times[recording];
+        let without = times[1 - recording];
+        costs.push(100.0 * (1.0 - without / with));
     }
     Ok(costs)
 }
 
 /// Prints the rates of a load on a runtime without a feature, and on one with it.
 fn compare(name: &str, load: Load, count: usize, runtimes: &[Runtime; 2], runs: usize) -> Outcome<()> {
-    let mut rates = [Vec::new(), Vec::new()];
-    // The first run starts the workers.
-    for turn in 0..2 * (runs + 1) {
-        let rt = &runtimes[turn % 2];
+    let rate_on = |rt: &Runtime, recovers: bool| -> Outcome<f64> {
         let began = Instant::now();
         let _entered = rt.enter();
-        load(rt, count, turn % 2 == 1)?;
-        rates[turn % 2].extend((turn >= 2).then(|| count as f64 / began.elapsed().as_secs_f64() / 1e3));
+        load(rt, count, recovers)?;
+        Ok(count as f64 / began.elapsed().as_secs_f64() / 1e3)
+    };
+    let [plain, recovering] = runtimes;
+    // The first run starts the workers.
+    rate_on(plain, false)?;
+    rate_on(recovering, true)?;
+    let mut rates_without = Vec::new();
+    let mut rates_with = Vec::new();
+    for _ in 0..runs {
+        let without = rate_on(plain, false)?;
+        rates_without.push(without);
+        let with = rate_on(recovering, true)?;
+        rates_with.push(with);
     }
-    for rates in &mut rates {
-        rates.sort_by(f64::total_cmp);
-    }
-    let [without, with] = rates.each_ref().map(|rates| rates[runs / 2]);
-    let spread = 100.0 * (rates[0][runs - 1] - rates[0][0]) / without;
+    rates_without.sort_by(f64::total_cmp);
+    rates_with.sort_by(f64::total_cmp);
+    let without = rates_without[runs / 2];
+    let with = rates_with[runs / 2];
+    let spread = 100.0 * (rates_without[runs - 1] - rates_without[0]) / without;
     let cost = 100.0 * (1.0 - with / without);
     println!("  {name:29} {with:6.1} k/s, without {without:6.1} k/s: {cost:+3.0} % (spread {spread:.0} %)");
     Ok(())

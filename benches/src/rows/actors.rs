@@ -54,8 +54,10 @@ fn idle_bytes(ctx: &mut Ctx) -> Outcome<f64> {
     resident_each(count, || {
         let mut actors = Vec::with_capacity(count);
         while actors.len() < count {
-            actors.extend(created(runtime, ACTORS_AT_ONCE.min(count - actors.len()))?);
-            context::with_thread(|thread| thread.node.clone())?.gcs.flush()?;
+            let batch = created(runtime, ACTORS_AT_ONCE.min(count - actors.len()))?;
+            actors.extend(batch);
+            let node = context::with_thread(|thread| thread.node.clone())?;
+            node.gcs.flush()?;
         }
         Ok(actors)
     })

@@ -104,10 +104,12 @@ fn at(ctx: &mut Ctx, on: Where) -> Outcome<&Runtime> {
     let kept = ctx.kept(|_| Ok(Kept::default()))?;
     if kept.on != Some(on) {
         kept.running = None;
-        kept.running = Some(Running::start(on)?);
+        let running = Running::start(on)?;
+        kept.running = Some(running);
         kept.on = Some(on);
     }
-    Ok(&kept.running.as_ref().ok_or("no cluster")?.runtime)
+    let running = kept.running.as_ref().ok_or("no cluster")?;
+    Ok(&running.runtime)
 }
 
 /// A driver, the node beside it, and another node apart.
@@ -210,12 +212,14 @@ struct Driver {
 
 impl Driver {
     fn start(address: &str, tasks: usize) -> Outcome<Self> {
-        let mut child = Command::new(std::env::current_exe()?)
+        let program = std::env::current_exe()?;
+        let mut child = Command::new(program)
             .args(["--driver", address, &tasks.to_string()])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
-        let output = BufReader::new(child.stdout.take().ok_or("a driver without output")?).lines();
+        let stdout = child.stdout.take().ok_or("a driver without output")?;
+        let output = BufReader::new(stdout).lines();
         let mut driver = Self { child, output };
         driver.read_line()?;
         Ok(driver)
@@ -223,12 +227,14 @@ impl Driver {
 
     /// Waits until the driver has printed a line.
     fn read_line(&mut self) -> Outcome<()> {
-        self.output.next().ok_or("a driver has ended")??;
+        let line = self.output.next().ok_or("a driver has ended")?;
+        line?;
         Ok(())
     }
 
     fn go(&mut self) -> Outcome<()> {
-        Ok(self.child.stdin.as_mut().ok_or("a driver without input")?.write_all(b"go\n")?)
+        let stdin = self.child.stdin.as_mut().ok_or("a driver without input")?;
+        Ok(stdin.write_all(b"go\n")?)
     }
 }
 
@@ -242,11 +248,15 @@ impl Drop for Driver {
 fn four_drivers(ctx: &mut Ctx) -> Outcome<f64> {
     let tasks = ctx.size(TASKS) / DRIVERS;
     let cluster = Cluster::with_resources(&[&[("CPU", WORKERS as f64)]])?;
-    let drivers: Outcome<Vec<Driver>> = (0..DRIVERS).map(|_| Driver::start(cluster.address(), tasks)).collect();
-    let mut drivers = drivers?;
+    let mut drivers = (0..DRIVERS).map(|_| Driver::start(cluster.address(), tasks)).collect::<Outcome<Vec<_>>>()?;
     rate(tasks * DRIVERS, || {
-        drivers.iter_mut().try_for_each(Driver::go)?;
-        drivers.iter_mut().try_for_each(Driver::read_line)
+        for driver in &mut drivers {
+            driver.go()?;
+        }
+        for driver in &mut drivers {
+            driver.read_line()?;
+        }
+        Ok(())
     })
 }
 

@@ -7,7 +7,7 @@ use actinic::prelude::*;
 
 use super::cluster::kept;
 use super::node::get_all;
-use crate::floors::{process, rate, repeat, socket};
+use crate::floors::{process, rate, socket};
 use crate::row::{Ctx, Goal, Outcome, Row, Unit, WORKERS};
 
 const GROUPS: usize = 1_000;
@@ -44,8 +44,11 @@ fn groups(ctx: &mut Ctx) -> Outcome<f64> {
     let runtime = kept(ctx)?;
     let bundles = |units: f64| vec![ResourceSet::new().with("CPU", units); NODES];
     rate(groups, || {
-        let made = || runtime.placement_group(bundles(0.001), PlacementStrategy::StrictSpread);
-        let all = (0..groups).map(|_| made()).collect::<Result<Vec<_>, _>>()?;
+        let mut all = Vec::new();
+        for _ in 0..groups {
+            let group = runtime.placement_group(bundles(0.001), PlacementStrategy::StrictSpread)?;
+            all.push(group);
+        }
         for group in &all {
             runtime.get(&group.ready())?;
         }
@@ -97,7 +100,10 @@ fn made_apart(ctx: &mut Ctx) -> Outcome<f64> {
     let runtime = kept(ctx)?;
     let actors_a_second = made(runtime, actors, actors..=actors, || Placed::options().num_cpus(0.01).try_remote())?;
     // Their processes end now, and not in the next run.
-    repeat(10, || get_all(runtime, &[runtime.put(())?]))?;
+    for _ in 0..10 {
+        let object = runtime.put(())?;
+        get_all(runtime, &[object])?;
+    }
     Ok(actors_a_second)
 }
 
@@ -118,8 +124,9 @@ fn made(
     for actor in &alive {
         actor.kill();
     }
-    match hosted_by.len() {
-        processes if hosts.contains(&processes) => made,
-        processes => Err(format!("{processes} processes hosted the actors, not {hosts:?} as the row says").into()),
+    let processes = hosted_by.len();
+    if !hosts.contains(&processes) {
+        return Err(format!("{processes} processes hosted the actors, not {hosts:?} as the row says").into());
     }
+    made
 }

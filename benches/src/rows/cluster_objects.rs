@@ -2,6 +2,7 @@
 
 use actinic::cluster::Cluster;
 use actinic::prelude::*;
+use std::hint::black_box;
 
 use super::cluster::{kept, kept_encrypted, FAR};
 use super::node::PATIENCE;
@@ -109,7 +110,7 @@ fn put_shared(ctx: &mut Ctx) -> Outcome<f64> {
     let tensor = Tensor::<i64>::full([numbers], 7);
     let runtime = kept(ctx)?;
     // Touches the memory, so that it is warm for the measured put.
-    drop(runtime.put(tensor.clone())?);
+    runtime.put(tensor.clone())?;
     rate(numbers * 8, || repeat(1, || runtime.put(tensor.clone())))
 }
 
@@ -130,9 +131,12 @@ fn get_shared(ctx: &mut Ctx, with: fn(&[i64]) -> i64) -> Outcome<f64> {
             return Err("the objects were not made in time".into());
         }
     }
-    let mut next = made.iter();
     each(OBJECTS, || {
-        repeat(OBJECTS, || next.next().map(|object| runtime.get(object).map(|view| with(view.as_slice()))).transpose())
+        for object in &made {
+            let view = runtime.get(object)?;
+            black_box(with(view.as_slice()));
+        }
+        Ok(())
     })
 }
 
@@ -142,9 +146,14 @@ fn to_another(ctx: &mut Ctx, on: fn(&mut Ctx) -> Outcome<&Runtime>) -> Outcome<f
     let runtime = on(ctx)?;
     let there = |x: &ObjectRef<Tensor<i64>>| first.options().num_cpus(0.0).resource(FAR, 1.0).remote(x);
     // A first transfer sets up the connections and touches the memory.
-    runtime.get(&there(&runtime.put(Tensor::full([numbers], 7))?))?;
+    let warm_up = runtime.put(Tensor::full([numbers], 7))?;
+    runtime.get(&there(&warm_up))?;
+    drop(warm_up);
     let object = runtime.put(Tensor::full([numbers], 7))?;
-    rate(numbers * 8, || runtime.get(&there(&object)).map(|_| ()).map_err(Into::into))
+    rate(numbers * 8, || {
+        runtime.get(&there(&object))?;
+        Ok(())
+    })
 }
 
 /// A cluster of two nodes on one machine.
@@ -163,8 +172,15 @@ fn beside(ctx: &mut Ctx, there: fn(&ObjectRef<Tensor<i64>>) -> ObjectRef<i64>) -
     })?;
     let objects = (0..OBJECTS).map(|_| runtime.put(Tensor::full([numbers], 7))).collect::<Result<Vec<_>, _>>()?;
     // A first task starts the worker and maps the memory.
-    runtime.get(&there(&runtime.put(Tensor::full([numbers], 7))?))?;
-    each(OBJECTS, || objects.iter().try_for_each(|object| Ok(runtime.get(&there(object)).map(|_| ())?)))
+    let warm_up = runtime.put(Tensor::full([numbers], 7))?;
+    runtime.get(&there(&warm_up))?;
+    drop(warm_up);
+    each(OBJECTS, || {
+        for object in &objects {
+            runtime.get(&there(object))?;
+        }
+        Ok(())
+    })
 }
 
 /// A cluster of four nodes.
@@ -188,7 +204,9 @@ fn to_three(ctx: &mut Ctx) -> Outcome<f64> {
     let everywhere = |x: &ObjectRef<Tensor<i64>>| -> Vec<ObjectRef<i64>> {
         EACH.iter().map(|name| first.options().num_cpus(0.0).resource(name, 1.0).remote(x)).collect()
     };
-    runtime.get(&everywhere(&runtime.put(Tensor::full([numbers], 7))?))?;
+    let warm_up = runtime.put(Tensor::full([numbers], 7))?;
+    runtime.get(&everywhere(&warm_up))?;
+    drop(warm_up);
     let object = runtime.put(Tensor::full([numbers], 7))?;
     rate(EACH.len() * numbers * 8, || {
         runtime.get(&everywhere(&object))?;

@@ -90,8 +90,12 @@ pub(super) fn get_object_of_refs(ctx: &mut Ctx) -> Outcome<f64> {
     let repeats = ctx.size(REPEATS);
     let runtime = runtime(ctx)?;
     let object = create_object_containing_ref.remote(objects as u64);
-    same(runtime.get(&object)?.len(), objects)?;
-    rate(repeats, || repeat(repeats, || same(runtime.get(&object)?.len(), objects)))
+    let get_and_check = || {
+        let refs = runtime.get(&object)?;
+        same(refs.len(), objects)
+    };
+    get_and_check()?;
+    rate(repeats, || repeat(repeats, get_and_check))
 }
 
 fn arguments<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
@@ -101,7 +105,8 @@ fn arguments<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
     rate(TIMES * repeats, || {
         for _ in 0..repeats {
             let refs = (0..arguments as u64).map(|value| runtime.put(value)).collect::<Result<Vec<_>, TaskError>>()?;
-            same(runtime.get(&count_values.remote(refs))?, arguments)?;
+            let counted = runtime.get(&count_values.remote(refs))?;
+            same(counted, arguments)?;
         }
         Ok(())
     })
@@ -114,7 +119,8 @@ fn returns(ctx: &mut Ctx) -> Outcome<f64> {
     rate(repeats, || {
         for _ in 0..repeats {
             let refs: Vec<ObjectRef<u64>> = many.options().num_returns(returns).remote(returns as u64);
-            same(get_all(runtime, &refs)?.len(), returns)?;
+            let values = get_all(runtime, &refs)?;
+            same(values.len(), returns)?;
         }
         Ok(())
     })
@@ -125,7 +131,12 @@ fn get_objects<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
     let repeats = ctx.size(REPEATS);
     let runtime = runtime(ctx)?;
     let refs = (0..objects as u64).map(|value| runtime.put(value)).collect::<Result<Vec<_>, TaskError>>()?;
-    rate(TIMES * repeats, || repeat(repeats, || same(get_all(runtime, &refs)?.len(), objects)))
+    rate(TIMES * repeats, || {
+        repeat(repeats, || {
+            let values = get_all(runtime, &refs)?;
+            same(values.len(), objects)
+        })
+    })
 }
 
 fn create_actors(ctx: &mut Ctx) -> Outcome<f64> {

@@ -23,21 +23,14 @@ const ONE_BY_ONE: usize = 1_000;
 pub(super) fn rows() -> Vec<Row> {
     let writes_goal = Goal { text: "100 k/s", figure: Some(1e5), ..Goal::NONE };
     let reads_goal = Goal { text: "1 M/s", figure: Some(1e6), ..Goal::NONE };
-    let with_redis = |own: &'static Reference, other| [vec![own], redis::if_installed(&[other])].concat();
+    let with_fsync = || with_redis(&rocks::FSYNC, &redis::ALWAYS);
+    let buffered = || with_redis(&rocks::BUFFERED, &redis::EVERY_SECOND);
     vec![
-        writes("GCS writes, 3 replicas, fsync", writes_goal, |ctx| write::<3>(ctx, Durability::Fsync), {
-            with_redis(&rocks::FSYNC, &redis::ALWAYS)
-        }),
-        writes("GCS writes, 3 replicas, buffered", Goal::NONE, |ctx| write::<3>(ctx, Durability::Buffered), {
-            with_redis(&rocks::BUFFERED, &redis::EVERY_SECOND)
-        }),
+        writes("GCS writes, 3 replicas, fsync", writes_goal, |ctx| write::<3>(ctx, Durability::Fsync), with_fsync()),
+        writes("GCS writes, 3 replicas, buffered", Goal::NONE, |ctx| write::<3>(ctx, Durability::Buffered), buffered()),
         writes("GCS writes, 3 replicas, memory", Goal::NONE, |ctx| write::<3>(ctx, Durability::Memory), Vec::new()),
-        writes("GCS writes, 1 replica, fsync", Goal::NONE, |ctx| write::<1>(ctx, Durability::Fsync), {
-            with_redis(&rocks::FSYNC, &redis::ALWAYS)
-        }),
-        writes("GCS writes, 1 replica, buffered", Goal::NONE, |ctx| write::<1>(ctx, Durability::Buffered), {
-            with_redis(&rocks::BUFFERED, &redis::EVERY_SECOND)
-        }),
+        writes("GCS writes, 1 replica, fsync", Goal::NONE, |ctx| write::<1>(ctx, Durability::Fsync), with_fsync()),
+        writes("GCS writes, 1 replica, buffered", Goal::NONE, |ctx| write::<1>(ctx, Durability::Buffered), buffered()),
         writes("GCS writes, 1 replica, memory", Goal::NONE, |ctx| write::<1>(ctx, Durability::Memory), Vec::new()),
         counted("GCS writes per fsync, 3 replicas, 256 in flight", |ctx| each_fsync::<3>(ctx, |work| work.writes)),
         counted("GCS entries per fsync, 3 replicas, 256 in flight", |ctx| each_fsync::<3>(ctx, |work| work.entries)),
@@ -51,6 +44,12 @@ pub(super) fn rows() -> Vec<Row> {
     ]
 }
 
+/// The floor, and the peer if Redis is installed.
+fn with_redis(floor: &'static Reference, peer: &'static Reference) -> Vec<&'static Reference> {
+    let mut references = vec![floor];
+    references.extend(redis::if_installed(&[peer]));
+    references
+}
 fn writes(name: &'static str, goal: Goal, measure: Measure, references: Vec<&'static Reference>) -> Row {
     Row { name, unit: Unit::PerSecond, goal, measure, references }
 }
@@ -60,7 +59,7 @@ fn counted(name: &'static str, measure: Measure) -> Row {
 }
 
 fn one_at_a_time(name: &'static str, measure: Measure) -> Row {
-    let references = [vec![&rocks::ONE_AT_A_TIME], redis::if_installed(&[&redis::ONE_AT_A_TIME])].concat();
+    let references = with_redis(&rocks::ONE_AT_A_TIME, &redis::ONE_AT_A_TIME);
     let goal =
         Goal { text: "within 2 × of RocksDB", ratio: Some(0.5), of: Some(rocks::ONE_AT_A_TIME.name), figure: None };
     Row { name, unit: Unit::Seconds, goal, measure, references }
@@ -117,11 +116,12 @@ fn each_fsync<const REPLICAS: usize>(ctx: &mut Ctx, of: fn(&ReplicaWork) -> u64)
     let before = group.leader()?;
     group.pipeline(count, IN_FLIGHT, |number| put(number).into(), checked)?;
     let after = group.leader()?;
-    if (after.id, after.term) != (before.id, before.term) {
+    if after.id != before.id || after.term != before.term {
         return Err("the leader has changed meanwhile".into());
     }
     let fsyncs = after.work.fsyncs - before.work.fsyncs;
-    Ok((of(&after.work) - of(&before.work)) as f64 / fsyncs as f64)
+    let counted = of(&after.work) - of(&before.work);
+    Ok(counted as f64 / fsyncs as f64)
 }
 
 fn read(ctx: &mut Ctx) -> Outcome<f64> {
@@ -148,7 +148,8 @@ fn one_by_one<const REPLICAS: usize>(ctx: &mut Ctx, figure: Figure) -> Outcome<f
     let mean = each(count, || {
         for number in 0..count {
             let start = Instant::now();
-            checked(group.client.write(put(number))?)?;
+            let reply = group.client.write(put(number))?;
+            checked(reply)?;
             waits.push(start.elapsed().as_secs_f64());
         }
         Ok(())

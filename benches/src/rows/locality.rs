@@ -20,7 +20,7 @@ use std::thread;
 use actinic::cluster::{LocalNode, NodeSettings, NodeTls, WorkerLimits, IDLE_WORKER_TIMEOUT};
 use actinic::prelude::*;
 
-use crate::floors::{each, repeat};
+use crate::floors::each;
 use crate::row::{Ctx, Goal, Measure, Outcome, Reference, Row, Unit, WORKERS};
 use crate::throttle::{free_address, Link};
 
@@ -120,7 +120,8 @@ fn node(name: &str, head: Option<&LocalNode>) -> Outcome<(LocalNode, Link)> {
         apart: true,
     };
     #[allow(deprecated, reason = "`NodeBuilder` cannot give a node its own shared memory")]
-    Ok((actinic::cluster::spawn_node(settings, None)?, link))
+    let node = actinic::cluster::spawn_node(settings, None)?;
+    Ok((node, link))
 }
 
 fn linked(ctx: &mut Ctx) -> Outcome<&Runtime> {
@@ -143,14 +144,17 @@ fn last(x: Tensor<u8>) -> u8 {
     x.as_slice()[x.as_slice().len() - 1]
 }
 
-/// There are few large objects, since each is used once.
+/// The number of tasks, and the bytes of each object. There are few large objects, since each is used once.
 fn sizes(quick: bool, bytes: usize) -> (usize, usize) {
-    match bytes {
-        bytes if quick => (4, bytes.min(QUICK_BYTES)),
-        MB_100 => (4, bytes),
-        MB_10 => (20, bytes),
-        bytes => (100, bytes),
+    if quick {
+        return (4, bytes.min(QUICK_BYTES));
     }
+    let tasks = match bytes {
+        MB_100 => 4,
+        MB_10 => 20,
+        _ => 100,
+    };
+    (tasks, bytes)
 }
 
 /// For each task the node of its object, and the node for blind placement: random, but the same in each run.
@@ -174,15 +178,16 @@ fn tasks<const BYTES: usize, const BY_LOCALITY: bool>(ctx: &mut Ctx) -> Outcome<
     let make = |on: &str| bytes_of.options().num_cpus(0.0).resource(on, 1.0).remote(bytes);
     let objects: Vec<ObjectRef<Tensor<u8>>> = places.iter().map(|(on, _)| make(on)).collect();
     runtime.wait(&objects, tasks, std::time::Duration::from_secs(60))?;
-    let mut next = objects.iter().zip(&places);
     each(tasks, || {
-        repeat(tasks, || {
-            let Some((object, (_, bound_to))) = next.next() else { return Ok(0) };
-            if BY_LOCALITY {
-                return runtime.get(&last.remote(object));
-            }
-            runtime.get(&last.options().num_cpus(0.0).resource(bound_to, 1.0).remote(object))
-        })
+        for (object, (_, bound_to)) in objects.iter().zip(&places) {
+            let result = if BY_LOCALITY {
+                last.remote(object)
+            } else {
+                last.options().num_cpus(0.0).resource(bound_to, 1.0).remote(object)
+            };
+            runtime.get(&result)?;
+        }
+        Ok(())
     })
 }
 
@@ -218,7 +223,8 @@ fn through_link<const BYTES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
         }
         Ok(())
     });
-    sender.join().map_err(|_| "the sending thread panicked")??;
+    let sent = sender.join().map_err(|_| "the sending thread panicked")?;
+    sent?;
     seconds
 }
 

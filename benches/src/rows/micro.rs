@@ -63,7 +63,8 @@ fn put_multi_small(ctx: &mut Ctx) -> Outcome<f64> {
     let runtime = runtime(ctx)?;
     rate(puts * PUTTERS, || {
         let refs: Vec<ObjectRef<()>> = (0..PUTTERS).map(|_| do_put_small.remote(puts)).collect();
-        get_all(runtime, &refs).map(drop)
+        get_all(runtime, &refs)?;
+        Ok(())
     })
 }
 
@@ -83,13 +84,15 @@ fn put_multi(ctx: &mut Ctx) -> Outcome<f64> {
     let runtime = runtime(ctx)?;
     rate(PUTTERS * 10 * numbers * 8, || {
         let refs: Vec<ObjectRef<()>> = (0..PUTTERS).map(|_| do_put.remote(10, numbers)).collect();
-        get_all(runtime, &refs).map(drop)
+        get_all(runtime, &refs)?;
+        Ok(())
     })
 }
 
 /// Submits a thousand tasks, then reads their results. Counted in batches.
 fn small_value_batch(ctx: &mut Ctx) -> Outcome<f64> {
-    Ok(small_task_async(ctx)? / ctx.size(BATCH) as f64)
+    let tasks_a_second = small_task_async(ctx)?;
+    Ok(tasks_a_second / ctx.size(BATCH) as f64)
 }
 
 fn small_task(ctx: &mut Ctx) -> Outcome<f64> {
@@ -117,7 +120,8 @@ fn multi_task(ctx: &mut Ctx) -> Outcome<f64> {
     let actors: Vec<_> = (0..SUBMITTERS).map(|_| Actor::options().num_cpus(0.0).remote()).collect();
     rate(tasks * SUBMITTERS, || {
         let refs: Vec<ObjectRef<()>> = actors.iter().map(|actor| actor.small_value_batch(tasks)).collect();
-        get_all(runtime, &refs).map(drop)
+        get_all(runtime, &refs)?;
+        Ok(())
     })
 }
 
@@ -129,7 +133,8 @@ fn placement_groups(ctx: &mut Ctx) -> Outcome<f64> {
             .map(|_| runtime.placement_group(vec![ResourceSet::new().with("CPU", 0.001)], PlacementStrategy::Pack))
             .collect::<actinic::Result<Vec<_>>>()?;
         for group in &made {
-            if !group.wait(PATIENCE)? {
+            let is_placed = group.wait(PATIENCE)?;
+            if !is_placed {
                 return Err("a placement group was not placed".into());
             }
         }

@@ -82,16 +82,18 @@ pub(crate) fn async_actor_work(actor: AsyncActorHandle, calls: usize) {
 /// Blocks a worker until the gate opens.
 #[remote]
 pub(crate) fn hold() {
-    let open = GATE.0.lock().expect("no thread panics with the gate");
-    drop(GATE.1.wait_while(open, |open| !*open).expect("no thread panics with the gate"));
+    let (is_open, changed) = &GATE;
+    let is_open = is_open.lock().expect("no thread panics with the gate");
+    drop(changed.wait_while(is_open, |is_open| !*is_open).expect("no thread panics with the gate"));
 }
 
 static GATE: (Mutex<bool>, Condvar) = (Mutex::new(false), Condvar::new());
 
 /// Opens or closes the gate of `hold`.
 pub(crate) fn set_gate(open: bool) {
-    *GATE.0.lock().expect("no thread panics with the gate") = open;
-    GATE.1.notify_all();
+    let (is_open, changed) = &GATE;
+    *is_open.lock().expect("no thread panics with the gate") = open;
+    changed.notify_all();
 }
 
 /// Answers at once.

@@ -42,8 +42,12 @@ pub(super) fn rows() -> Vec<Row> {
 fn batches(ctx: &mut Ctx) -> Outcome<f64> {
     let batches = ctx.size(TASKS).div_ceil(spawn::BATCH);
     let runtime = runtime(ctx)?;
-    let batch = || get_all(runtime, &(0..spawn::BATCH).map(|_| empty.remote()).collect::<Vec<_>>());
-    rate(batches * spawn::BATCH, || repeat(batches, batch))
+    rate(batches * spawn::BATCH, || {
+        repeat(batches, || {
+            let refs: Vec<ObjectRef<()>> = (0..spawn::BATCH).map(|_| empty.remote()).collect();
+            get_all(runtime, &refs)
+        })
+    })
 }
 
 fn submit_get(ctx: &mut Ctx) -> Outcome<f64> {

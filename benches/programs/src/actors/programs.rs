@@ -54,9 +54,12 @@ fn sink(mut left: u32) -> Behaviour {
 /// One token goes around.
 fn ring(size: u32, hops: u32) -> Program {
     let member = |me: u32| {
-        actor(move |got, post| match got.value == hops {
-            true => post.report((hops + me).into()),
-            false => post.send((me + 1) % size, note(REQUEST, me, got.value + 1)),
+        actor(move |got, post| {
+            if got.value == hops {
+                post.report((hops + me).into());
+            } else {
+                post.send((me + 1) % size, note(REQUEST, me, got.value + 1));
+            }
         })
     };
     Program { actors: (0..size).map(member).collect(), started: 1, reports: 1, sum: (hops + hops % size).into() }
@@ -77,7 +80,8 @@ fn fan_in(each: u32) -> Program {
 
 /// Each new actor handles one note.
 fn fork_join(count: u32) -> Program {
-    let actors = (0..count).map(|me| actor(move |_, post| post.report(me.into()))).collect();
+    let reporter = |me: u32| actor(move |_, post| post.report(me.into()));
+    let actors = (0..count).map(reporter).collect();
     Program { actors, started: count, reports: count, sum: sum_below(count) }
 }
 
@@ -89,7 +93,10 @@ fn chameneos(meetings: u32) -> Program {
         let mut met = 0;
         actor(move |got, post| {
             match got.kind {
-                END => return post.report(met),
+                END => {
+                    post.report(met);
+                    return;
+                }
                 REQUEST => {
                     colour = (6 - colour - got.value) % 3;
                     post.send(got.actor, note(ANSWER, me, colour));
@@ -97,7 +104,9 @@ fn chameneos(meetings: u32) -> Program {
                 ANSWER => colour = got.value,
                 _ => {}
             }
-            met += u64::from(got.kind != START);
+            if got.kind != START {
+                met += 1;
+            }
             post.send(MALL, note(REQUEST, me, colour));
         })
     };
@@ -123,10 +132,15 @@ fn chameneos(meetings: u32) -> Program {
 fn many_to_many(pings: u32) -> Program {
     const ACTORS: u32 = 120;
     let member = |me: u32| {
-        actor(move |got, post| match got.kind {
-            REQUEST => post.send(got.actor, note(ANSWER, me, got.value + 1)),
-            _ if got.value == pings => post.report((me + pings).into()),
-            _ => post.send(random_below(ACTORS, me * pings + got.value), note(REQUEST, me, got.value)),
+        actor(move |got, post| {
+            if got.kind == REQUEST {
+                post.send(got.actor, note(ANSWER, me, got.value + 1));
+            } else if got.value == pings {
+                post.report((me + pings).into());
+            } else {
+                let other = random_below(ACTORS, me * pings + got.value);
+                post.send(other, note(REQUEST, me, got.value));
+            }
         })
     };
     Program {
@@ -165,8 +179,14 @@ fn bounded_buffer(each: u32) -> Program {
     let mut consumers = VecDeque::<Note>::new();
     let mut items = VecDeque::new();
     let buffer = actor(move |got, post| {
-        if got.kind == REQUEST { &mut consumers } else { &mut offers }.push_back(got);
-        for offer in offers.drain(..offers.len().min(CAPACITY + consumers.len() - items.len())) {
+        if got.kind == REQUEST {
+            consumers.push_back(got);
+        } else {
+            offers.push_back(got);
+        }
+        let room = CAPACITY + consumers.len() - items.len();
+        let accepted = offers.len().min(room);
+        for offer in offers.drain(..accepted) {
             items.push_back(offer.value);
             post.send(offer.actor, note(REQUEST, BUFFER, 0));
         }
@@ -189,9 +209,10 @@ fn philosophers(meals: u32) -> Program {
                 eaten += 1;
                 post.send(SEATS, note(END, me, 0));
             }
-            match eaten == meals {
-                true => post.report(eaten.into()),
-                false => post.send(SEATS, note(REQUEST, me, 0)),
+            if eaten == meals {
+                post.report(eaten.into());
+            } else {
+                post.send(SEATS, note(REQUEST, me, 0));
             }
         })
     };
@@ -200,7 +221,11 @@ fn philosophers(meals: u32) -> Program {
     let waiter = actor(move |got, post| {
         states[got.actor as usize] = got.kind;
         for seat in around(got.actor) {
-            if states[seat as usize] == REQUEST && around(seat).iter().all(|other| states[*other as usize] != ANSWER) {
+            if states[seat as usize] != REQUEST {
+                continue;
+            }
+            let has_free_forks = around(seat).iter().all(|other| states[*other as usize] != ANSWER);
+            if has_free_forks {
                 states[seat as usize] = ANSWER;
                 post.send(seat, note(ANSWER, SEATS, 0));
             }
@@ -221,14 +246,14 @@ fn bank(transfers: u32) -> Program {
     const CREDIT: u8 = 4;
     let mut open = transfers;
     let teller = actor(move |got, post| {
-        let account = |seed| 1 + random_below(ACCOUNTS, seed);
-        match got.kind {
-            START => {
-                for amount in 0..transfers {
-                    post.send(account(2 * amount), note(REQUEST, account(2 * amount + 1), amount));
-                }
+        if got.kind == START {
+            for amount in 0..transfers {
+                let payer = 1 + random_below(ACCOUNTS, 2 * amount);
+                let payee = 1 + random_below(ACCOUNTS, 2 * amount + 1);
+                post.send(payer, note(REQUEST, payee, amount));
             }
-            _ => open -= 1,
+        } else {
+            open -= 1;
         }
         if open == 0 {
             for account in 1..=ACCOUNTS {
@@ -241,10 +266,14 @@ fn bank(transfers: u32) -> Program {
         let mut orders = VecDeque::new();
         actor(move |got, post| {
             match got.kind {
-                END => return post.report(balance),
+                END => {
+                    post.report(balance);
+                    return;
+                }
                 CREDIT => {
                     balance += u64::from(got.value);
-                    return post.send(got.actor, note(ANSWER, me, 0));
+                    post.send(got.actor, note(ANSWER, me, 0));
+                    return;
                 }
                 REQUEST => orders.push_back(got),
                 _ => {
@@ -252,7 +281,8 @@ fn bank(transfers: u32) -> Program {
                     post.send(0, got);
                 }
             }
-            if let Some(order) = orders.front().filter(|_| got.kind == ANSWER || orders.len() == 1) {
+            let is_free = got.kind == ANSWER || orders.len() == 1;
+            if is_free && let Some(order) = orders.front() {
                 balance -= u64::from(order.value);
                 post.send(order.actor, note(CREDIT, me, order.value));
             }

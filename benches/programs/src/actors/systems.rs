@@ -42,12 +42,14 @@ struct Network {
 
 impl Post for Network {
     fn send(&self, to: u32, note: Note) {
-        self.deliver.wait()(to as usize, note);
+        let deliver = self.deliver.wait();
+        deliver(to as usize, note);
     }
 
     fn report(&self, value: u64) {
         self.sum.fetch_add(value, SeqCst);
-        if self.reports_left.fetch_sub(1, SeqCst) == 1 {
+        let was_last = self.reports_left.fetch_sub(1, SeqCst) == 1;
+        if was_last {
             let _ = self.end.send(());
         }
     }
@@ -83,10 +85,11 @@ fn timed(program: Program, spawn: impl FnOnce(Vec<Player>) -> Outcome<Deliver>) 
         network.send(actor, Note::default());
     }
     ended.recv_timeout(PATIENCE)?;
-    match network.sum.load(SeqCst) {
-        sum if sum == program.sum => Ok(began.elapsed()),
-        sum => Err(format!("the result is {sum}, not {}", program.sum).into()),
+    let sum = network.sum.load(SeqCst);
+    if sum != program.sum {
+        return Err(format!("the result is {sum}, not {}", program.sum).into());
     }
+    Ok(began.elapsed())
 }
 
 fn on_actinic(program: Program) -> Outcome<Duration> {
@@ -119,10 +122,10 @@ fn on_actix(program: Program, threads: usize) -> Outcome<Duration> {
     let _system = actix::System::new();
     let arbiters: Vec<_> = (0..threads).map(|_| actix::Arbiter::new()).collect();
     let took = timed(program, |players| {
-        let start = |(player, arbiter): (Player, &actix::Arbiter)| {
-            actix::Actor::start_in_arbiter(&arbiter.handle(), |_| InActix(player))
-        };
-        let all: Vec<_> = players.into_iter().zip(arbiters.iter().cycle()).map(start).collect();
+        let mut all = Vec::with_capacity(players.len());
+        for (player, arbiter) in players.into_iter().zip(arbiters.iter().cycle()) {
+            all.push(actix::Actor::start_in_arbiter(&arbiter.handle(), |_| InActix(player)));
+        }
         Ok(Box::new(move |to, note| all[to].do_send(note)))
     });
     for arbiter in arbiters {
@@ -155,7 +158,9 @@ fn on_kameo(program: Program, threads: usize) -> Outcome<Duration> {
     timed(program, |players| {
         let start = |player| <Player as kameo::actor::Spawn>::spawn_with_mailbox(player, kameo::mailbox::unbounded());
         let all: Vec<_> = players.into_iter().map(start).collect();
-        Ok(Box::new(move |to, note| _ = all[to].tell(note).try_send()))
+        Ok(Box::new(move |to, note| {
+            let _ = all[to].tell(note).try_send();
+        }))
     })
 }
 
@@ -184,8 +189,13 @@ impl ractor::Actor for InRactor {
 fn on_ractor(program: Program, threads: usize) -> Outcome<Duration> {
     let tokio = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build()?;
     timed(program, |players| {
-        let start = |player| Ok(tokio.block_on(ractor::Actor::spawn(None, InRactor, player))?.0);
-        let all = players.into_iter().map(start).collect::<Outcome<Vec<_>>>()?;
-        Ok(Box::new(move |to, note| _ = all[to].cast(note)))
+        let mut all = Vec::new();
+        for player in players {
+            let (actor, _) = tokio.block_on(ractor::Actor::spawn(None, InRactor, player))?;
+            all.push(actor);
+        }
+        Ok(Box::new(move |to, note| {
+            let _ = all[to].cast(note);
+        }))
     })
 }

@@ -58,17 +58,30 @@ impl Handlers {
     async fn read_and_write(self: Arc<Self>, id: i64) -> Result<(), PoolError> {
         let mut client = self.pool.get().await?;
         let transaction = client.transaction().await?;
-        let row = transaction.query_one(&transaction.prepare_cached(&self.select).await?, &[&id]).await?;
-        let balance = row.try_get::<_, i64>(0)? + 1;
-        transaction.execute(&transaction.prepare_cached(&self.set).await?, &[&id, &balance]).await?;
+        let select = transaction.prepare_cached(&self.select).await?;
+        let row = transaction.query_one(&select, &[&id]).await?;
+        let balance: i64 = row.try_get(0)?;
+        let set = transaction.prepare_cached(&self.set).await?;
+        transaction.execute(&set, &[&id, &(balance + 1)]).await?;
         Ok(transaction.commit().await?)
     }
 
     /// The cheapest transaction: one round trip, with the logic in SQL.
     async fn update(self: Arc<Self>, id: i64) -> Result<(), PoolError> {
         let client = self.pool.get().await?;
-        client.query_one(&client.prepare_cached(&self.add).await?, &[&id, &1_i64]).await?;
+        let add = client.prepare_cached(&self.add).await?;
+        client.query_one(&add, &[&id, &1_i64]).await?;
         Ok(())
+    }
+
+    /// The rate of `count` deposits, each into a random one of `accounts`.
+    fn rate(self: &Arc<Self>, database: &Database, accounts: u64, count: u64, is_one_statement: bool) -> Outcome<f64> {
+        let any = || fastrand::i64(0..accounts as i64);
+        if is_one_statement {
+            database.rate(count, |_| self.clone().update(any()))
+        } else {
+            database.rate(count, |_| self.clone().read_and_write(any()))
+        }
     }
 }
 
@@ -81,18 +94,14 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
     ))?;
     let transactions = Cell::new(0);
     let transact = |count: u64, connections: usize, is_one_statement: bool| {
-        let handlers = Arc::new(Handlers::new(database.pool(connections)?, &table));
-        let rate = |count| {
-            transactions.set(transactions.get() + count);
-            let any = || fastrand::i64(0..accounts as i64);
-            match is_one_statement {
-                true => database.rate(count, |_| handlers.clone().update(any())),
-                false => database.rate(count, |_| handlers.clone().read_and_write(any())),
-            }
-        };
+        let pool = database.pool(connections)?;
+        let handlers = Arc::new(Handlers::new(pool, &table));
+        let warm_up = scale.of(1_000);
+        let measured = scale.of(count);
+        transactions.set(transactions.get() + warm_up + measured);
         // This opens the connections.
-        rate(scale.of(1_000))?;
-        rate(scale.of(count))
+        handlers.rate(database, accounts, warm_up, is_one_statement)?;
+        handlers.rate(database, accounts, measured, is_one_statement)
     };
     let pool = best_setting(&POOL_SIZES, |connections| transact(TRANSACTIONS / TRIAL_DIVISOR, connections, false))?;
     let update_pool =

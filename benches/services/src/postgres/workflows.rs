@@ -12,7 +12,10 @@ use actinic::{
     prelude::*,
     workflow::{Status, StepError, Steps},
 };
-use futures::{future::ready, stream, StreamExt, TryStreamExt};
+use futures::{
+    future::{ready, Ready},
+    stream, StreamExt, TryStreamExt,
+};
 
 use super::{best_setting, check, in_turns, Database, IN_FLIGHT, TRIAL_DIVISOR};
 use crate::{compare, record, record_rates, Outcome, Scale};
@@ -22,9 +25,12 @@ const DBOS_THREADS: [usize; 4] = [4, 8, 24, 64];
 const DBOS_PROCESSES_MAX: usize = 8;
 const DBOS_WORKFLOWS: u64 = 1_000;
 
+/// A step that adds two numbers.
+fn add(number: u64, more: u64) -> impl Fn(String) -> Ready<Result<u64, Infallible>> {
+    move |_key| ready(Ok(number + more))
+}
 #[remote(workflow)]
 async fn three_steps(mut steps: Steps, number: u64) -> Result<u64, StepError> {
-    let add = |number: u64, more: u64| move |_key| ready(Ok::<_, Infallible>(number + more));
     let number = steps.run("first", add(number, 1)).await?;
     let number = steps.run("second", add(number, 2)).await?;
     steps.run("third", add(number, 3)).await
@@ -32,37 +38,50 @@ async fn three_steps(mut steps: Steps, number: u64) -> Result<u64, StepError> {
 
 /// DBOS gets a process for each core, since the threads of a process share its interpreter.
 fn dbos(database: &Database, peers: &Path, count: u64, threads: usize) -> Outcome<f64> {
-    let processes = std::thread::available_parallelism()?.get().min(DBOS_PROCESSES_MAX).min(threads);
+    let cores = std::thread::available_parallelism()?.get();
+    let processes = cores.min(DBOS_PROCESSES_MAX).min(threads);
     let schema = &database.name;
     let mut command = Command::new(peers.join("bin/python"));
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("peers/dbos_workflows.py")).arg(schema);
     command.args([count, (threads / processes) as u64, processes as u64].map(|number| number.to_string()));
     // Some variables would connect DBOS to its cloud.
     let output = command.env_clear().env("POSTGRES_URL", &database.url).stderr(Stdio::inherit()).output()?;
-    output.status.success().then_some(()).ok_or(format!("DBOS has failed: {}", output.status))?;
+    if !output.status.success() {
+        return Err(format!("DBOS has failed: {}", output.status).into());
+    }
     let workflows = format!("SELECT count(*) FROM {schema}.workflow_status");
     let stored = database.number(&workflows)?;
     let succeeded = database.number(&format!("{workflows} WHERE status = 'SUCCESS'"))?;
     check("the successful workflows of DBOS", succeeded, stored.max(count))?;
-    check(
-        "the steps of DBOS",
-        database.number(&format!("SELECT count(*) FROM {schema}.operation_outputs"))?,
-        3 * stored,
-    )?;
-    Ok(String::from_utf8(output.stdout)?.trim().parse()?)
+    let steps = database.number(&format!("SELECT count(*) FROM {schema}.operation_outputs"))?;
+    check("the steps of DBOS", steps, 3 * stored)?;
+    let printed = String::from_utf8(output.stdout)?;
+    Ok(printed.trim().parse()?)
+}
+
+/// Runs the workflow with this number, and checks its result.
+async fn run_one(number: u64) -> io::Result<()> {
+    let run = three_steps(number.to_string());
+    run.start(number).await.map_err(io::Error::other)?;
+    let result = run.result().await.map_err(io::Error::other)?;
+    if result != number + 6 {
+        return Err(io::Error::other("a workflow has a wrong result"));
+    }
+    Ok(())
+}
+
+/// Whether the workflow with this number has ended with the right result.
+async fn is_stored(number: u64) -> Outcome<bool> {
+    let status = three_steps(number.to_string()).status().await?;
+    Ok(status == Status::Done(number + 6))
 }
 
 pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
     let runs = Cell::new(0);
     let start = |count| {
-        let first = runs.replace(runs.get() + count);
-        database.rate(count, |number| async move {
-            let number = first + number;
-            let run = three_steps(number.to_string());
-            run.start(number).await.map_err(io::Error::other)?;
-            let result = run.result().await.map_err(io::Error::other)?;
-            (result == number + 6).then_some(()).ok_or_else(|| io::Error::other("a workflow has a wrong result"))
-        })
+        let first = runs.get();
+        runs.set(first + count);
+        database.rate(count, |number| run_one(first + number))
     };
     // A runtime that remained would passivate its runs during the turn of DBOS.
     let own = || {
@@ -71,7 +90,10 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
         start(scale.of(10_000))
     };
     let (rate, peer) = match std::env::var_os("DBOS_FOLDER") {
-        None => (in_turns(scale, [&own])?[0], None),
+        None => {
+            let [rate] = in_turns(scale, [&own])?;
+            (rate, None)
+        }
         Some(peers) => {
             let peer = |count, threads| dbos(database, peers.as_ref(), scale.of(count), threads);
             let threads = best_setting(&DBOS_THREADS, |threads| peer(DBOS_WORKFLOWS / TRIAL_DIVISOR, threads))?;
@@ -82,12 +104,10 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
 
     // A new runtime has only what is stored.
     let _rt = database.runtime()?;
-    let is_stored = async |number: u64| {
-        Outcome::Ok(u64::from(three_steps(number.to_string()).status().await? == Status::Done(number + 6)))
-    };
     let stored = stream::iter(0..runs.get()).map(is_stored).buffer_unordered(IN_FLIGHT);
-    let stored: Vec<u64> = database.tokio.block_on(stored.try_collect())?;
-    check("the stored results", stored.iter().sum(), runs.get())?;
+    let stored: Vec<bool> = database.tokio.block_on(stored.try_collect())?;
+    let stored = stored.into_iter().filter(|is_stored| *is_stored).count();
+    check("the stored results", stored as u64, runs.get())?;
 
     let row = format!("workflows of three steps, {IN_FLIGHT} at a time");
     let Some((threads, peer_rate)) = peer else {
