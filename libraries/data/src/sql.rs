@@ -22,7 +22,7 @@ use datafusion::{
         tokenizer::{Token, Tokenizer},
     },
 };
-use futures::TryStreamExt;
+use futures::StreamExt;
 
 use self::{
     scan::{Provider, Scan},
@@ -79,19 +79,24 @@ fn tokens(text: &str) -> impl Iterator<Item = Token> + use<> {
 
 /// The names and keywords in a text of SQL.
 pub(crate) fn words(text: &str) -> Vec<String> {
-    tokens(text).filter_map(|token| if let Token::Word(word) = token { Some(word.value) } else { None }).collect()
+    let words = tokens(text).filter_map(|token| match token {
+        Token::Word(word) => Some(word.value),
+        _ => None,
+    });
+    words.collect()
 }
 
-/// An expression runs on the stack of a task.
+/// Refuses a long expression, since it runs on the stack of a task.
 pub(crate) fn check_size(expression: &str) -> Result<()> {
     const OPERATORS_MAX: usize = 256;
     let is_operand = |token: &Token| matches!(token, Token::Number(..) | Token::SingleQuotedString(_) | Token::Comma);
-    match tokens(expression).filter(|token| !is_operand(token)).count() > 2 * OPERATORS_MAX {
-        true => Err(Error::Invalid(format!(
+    let other_tokens = tokens(expression).filter(|token| !is_operand(token)).count();
+    if other_tokens > 2 * OPERATORS_MAX {
+        return Err(Error::Invalid(format!(
             "`Expr::sql` takes about {OPERATORS_MAX} operators; combine several, or use `IN`"
-        ))),
-        false => Ok(()),
+        )));
     }
+    Ok(())
 }
 
 #[derive(Clone)]
@@ -116,14 +121,15 @@ fn apart<T: Send>(f: impl FnOnce() -> Result<T> + Send) -> Result<T> {
 
 /// DataFusion runs a correlated subquery only if it can turn that into a join.
 fn with_way_around(error: DataFusionError, plan: &LogicalPlan) -> DataFusionError {
-    let find = |part: &LogicalPlan| {
+    let search = plan.apply_with_subqueries(|part| {
         Ok(if part.contains_outer_reference() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
-    };
-    match (error.find_root(), plan.apply_with_subqueries(find)) {
-        (DataFusionError::NotImplemented(_) | DataFusionError::Plan(_), Ok(TreeNodeRecursion::Stop)) => {
-            error.context("if the cause is a correlated subquery, write it as a join with a grouped table")
-        }
-        _ => error,
+    });
+    let is_correlated = matches!(search, Ok(TreeNodeRecursion::Stop));
+    let is_refusal = matches!(error.find_root(), DataFusionError::NotImplemented(_) | DataFusionError::Plan(_));
+    if is_refusal && is_correlated {
+        error.context("if the cause is a correlated subquery, write it as a join with a grouped table")
+    } else {
+        error
     }
 }
 
@@ -133,12 +139,14 @@ impl Query {
     }
 
     fn plan(&self, demand: &Demand) -> Result<(Arc<dyn ExecutionPlan>, Arc<TaskContext>)> {
-        let context = SessionContext::new_with_state(session(Some(actinic::library::machine_memory() as usize / 2)));
+        let memory_bytes = actinic::library::machine_memory() as usize / 2;
+        let context = SessionContext::new_with_state(session(Some(memory_bytes)));
         let mut statement = computed(context.state().sql_to_statement(&self.text, &Default::default()))?;
         let Syntax { has_wildcard } = Syntax::of(&mut statement)?;
         for (name, table) in &self.tables {
             let name = datafusion::common::TableReference::bare(name.as_str());
-            computed(context.register_table(name, Arc::new(Provider::new(table, demand.limits, has_wildcard)?)))?;
+            let provider = Provider::new(table, demand.limits, has_wildcard)?;
+            computed(context.register_table(name, Arc::new(provider)))?;
         }
         let only_queries = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
         let plan = block_on(async {
@@ -146,7 +154,8 @@ impl Query {
             only_queries.verify_plan(&plan)?;
             context.state().create_physical_plan(&plan).await.map_err(|error| with_way_around(error, &plan))
         });
-        Ok((computed(plan.and_then(scan::move_into_tasks))?, context.task_ctx()))
+        let plan = computed(plan.and_then(scan::move_into_tasks))?;
+        Ok((plan, context.task_ctx()))
     }
 
     pub(crate) fn prepare(&self, demand: Demand) -> Result<Prepared> {
@@ -157,7 +166,8 @@ impl Query {
         }
         let (plan, context) = apart(|| self.plan(&demand))?;
         if let Some(scan) = plan.downcast_ref::<Scan>() {
-            return computed(scan.dataset())?.prepare(&Demand { needed: Needed::All, ..demand });
+            let dataset = computed(scan.dataset())?;
+            return dataset.prepare(&Demand { needed: Needed::All, ..demand });
         }
         let empty = unpack(&Table::new_empty(plan.schema()))?;
         Ok(Prepared::new(Some(empty), move || {
@@ -170,36 +180,46 @@ impl Query {
     }
 }
 
+/// Stores these tables as one block.
+fn put_block(tables: &[Table], needs_digest: bool) -> Result<Block> {
+    let table = concat(tables)?;
+    let stats = Stats::of(&table, 0, needs_digest)?;
+    let batch = actinic::put(table.into())?;
+    Ok(Block { batch, stats })
+}
+
+/// Adds advice to an error for a lack of memory.
+fn explained(error: DataFusionError) -> DataFusionError {
+    let DataFusionError::ResourcesExhausted(reason) = error.find_root() else { return error };
+    DataFusionError::Execution(format!(
+        "the query needs too much memory in one process; `Dataset::join`, `group_by` and `sort` have no such limit: {reason}"
+    ))
+}
+
 /// The result of the plan, as blocks in the object store.
 fn run(plan: Arc<dyn ExecutionPlan>, context: Arc<TaskContext>, demand: &Demand) -> Result<Vec<Block>> {
-    let put = |tables: &[Table]| {
-        let table = concat(tables)?;
-        Ok::<_, Error>(Block { stats: Stats::of(&table, 0, demand.is_signed)?, batch: actinic::put(table.into())? })
-    };
-    let explained = |error: DataFusionError| {
-        match error.find_root() {
-        DataFusionError::ResourcesExhausted(reason) => DataFusionError::Execution(format!(
-            "the query needs too much memory in one process; `Dataset::join`, `group_by` and `sort` have no such limit: {reason}"
-        )),
-        _ => error,
-    }
-    };
     let thread =
         tokio::runtime::Builder::new_current_thread().build().map_err(|error| Error::Invalid(error.to_string()))?;
     thread.block_on(async {
-        let mut open = vec![unpack(&Table::new_empty(plan.schema()))?];
+        let empty = unpack(&Table::new_empty(plan.schema()))?;
+        let mut open = vec![empty];
         let mut tables = computed(execute_stream(plan, context))?;
         let mut blocks = Vec::new();
         let mut bytes = 0;
-        while let Some(table) = computed(tables.try_next().await.map_err(explained))? {
+        while let Some(table) = tables.next().await {
+            let table = computed(table.map_err(explained))?;
             if bytes >= demand.limits.block_bytes {
-                blocks.push(put(&std::mem::take(&mut open))?);
+                let full = std::mem::take(&mut open);
+                let block = put_block(&full, demand.is_signed)?;
+                blocks.push(block);
                 bytes = 0;
             }
             bytes += bytes_of(&table);
-            open.push(unpack(&table)?);
+            let table = unpack(&table)?;
+            open.push(table);
         }
-        blocks.push(put(&open)?);
+        let last = put_block(&open, demand.is_signed)?;
+        blocks.push(last);
         Ok(blocks)
     })
 }

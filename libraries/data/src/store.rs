@@ -73,7 +73,10 @@ fn split_scheme(text: &str) -> Option<(&str, &str)> {
     let (scheme, _) = text.split_once(":/")?;
     let is_scheme = scheme.starts_with(|first: char| first.is_ascii_alphabetic())
         && scheme.chars().all(|letter| letter.is_ascii_alphanumeric() || "+-.".contains(letter));
-    is_scheme.then(|| (scheme, &text[scheme.len() + 1..]))
+    if !is_scheme {
+        return None;
+    }
+    Some((scheme, &text[scheme.len() + 1..]))
 }
 
 impl Location {
@@ -114,7 +117,11 @@ impl Location {
     /// The folder that contains it, and its name there.
     pub(crate) fn split_name(&self) -> Option<(Self, &str)> {
         match self {
-            Self::Local(path) => Some((Self::Local(path.parent()?.to_owned()), path.file_name()?.to_str()?)),
+            Self::Local(path) => {
+                let folder = path.parent()?;
+                let name = path.file_name()?.to_str()?;
+                Some((Self::Local(folder.to_owned()), name))
+            }
             Self::Remote(object) if object.key.is_empty() => None,
             Self::Remote(object) => {
                 let (folder, name) = object.key.rsplit_once('/').unwrap_or(("", &object.key));
@@ -138,7 +145,8 @@ impl Location {
             Self::Remote(object) if !object.is_http() => &object.key,
             _ => return None,
         };
-        let start = text[..text.find(['*', '?', '[', '{'])?].rfind('/').map_or(0, |slash| slash + 1);
+        let wildcard = text.find(['*', '?', '[', '{'])?;
+        let start = text[..wildcard].rfind('/').map_or(0, |slash| slash + 1);
         let (base, pattern) = text.split_at(start);
         let base = match self {
             Self::Local(_) => Self::Local(base.into()),
@@ -165,12 +173,16 @@ impl Location {
 
     /// The content of a file, if it exists. Another process may replace it meanwhile.
     pub(crate) fn read(&self) -> Result<Option<Bytes>> {
-        Ok(self.read_latest()?.map(|(content, _)| content))
+        let latest = self.read_latest()?;
+        Ok(latest.map(|(content, _)| content))
     }
 
     pub(crate) fn read_latest(&self) -> Result<Option<(Bytes, Revision)>> {
         match self {
-            Self::Local(path) => Ok(local::read_all(path)?.map(|content| (content, Revision::unknown()))),
+            Self::Local(path) => {
+                let content = local::read_all(path)?;
+                Ok(content.map(|content| (content, Revision::unknown())))
+            }
             Self::Remote(object) => object.read_latest(),
         }
     }
@@ -225,7 +237,8 @@ impl Stamp {
     }
 
     pub(crate) fn read(&self, range: Range<u64>) -> Result<Bytes> {
-        Ok(self.read_ranges(&[range])?.swap_remove(0))
+        let mut contents = self.read_ranges(&[range])?;
+        Ok(contents.swap_remove(0))
     }
 
     /// Reads from a store with several requests at a time.
@@ -244,10 +257,13 @@ impl Stamp {
 
     /// The whole file, read as far as it is needed.
     pub(crate) fn stream(&self) -> Result<Box<dyn Read + Send>> {
-        Ok(match &self.location {
-            Location::Local(path) => Box::new(local::open(self, path)?),
-            Location::Remote(_) => Box::new(remote::Stream::new(self.clone())),
-        })
+        match &self.location {
+            Location::Local(path) => {
+                let file = local::open(self, path)?;
+                Ok(Box::new(file))
+            }
+            Location::Remote(_) => Ok(Box::new(remote::Stream::new(self.clone()))),
+        }
     }
 
     /// The open file, if it is local.
@@ -266,11 +282,15 @@ pub(crate) fn concurrently<T: Sync, R: Send>(items: &[T], request: impl Fn(&T) -
         return of_chunk(items);
     }
     std::thread::scope(|scope| {
-        let chunks = items.chunks(items.len().div_ceil(REQUESTS_MAX));
-        let threads: Vec<_> = chunks.map(|chunk| scope.spawn(|| of_chunk(chunk))).collect();
+        let mut threads = Vec::new();
+        for chunk in items.chunks(items.len().div_ceil(REQUESTS_MAX)) {
+            threads.push(scope.spawn(|| of_chunk(chunk)));
+        }
         let mut results = Vec::new();
         for thread in threads {
-            results.extend(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
+            let outcome = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            let of_thread = outcome?;
+            results.extend(of_thread);
         }
         Ok(results)
     })

@@ -50,14 +50,16 @@ impl Needed {
 
 /// The position of a column. The error lists the existing ones.
 pub(crate) fn index_of(schema: &Schema, name: &str) -> Result<usize> {
-    schema.fields().find(name).map(|(at, _)| at).ok_or_else(|| {
-        let names: Vec<_> = schema.fields().iter().map(|field| field.name().as_str()).collect();
-        Error::Invalid(format!("there is no column `{name}`; the columns are: {}", names.join(", ")))
-    })
+    if let Some((at, _)) = schema.fields().find(name) {
+        return Ok(at);
+    }
+    let names: Vec<_> = schema.fields().iter().map(|field| field.name().as_str()).collect();
+    Err(Error::Invalid(format!("there is no column `{name}`; the columns are: {}", names.join(", "))))
 }
 
 pub(crate) fn column(table: &Table, name: &str) -> Result<ArrayRef> {
-    Ok(table.column(index_of(table.schema_ref(), name)?).clone())
+    let at = index_of(table.schema_ref(), name)?;
+    Ok(table.column(at).clone())
 }
 
 /// A field for these values, which may be null.
@@ -78,9 +80,12 @@ pub(crate) fn with_schema(schema: SchemaRef, columns: Vec<ArrayRef>, rows: usize
 /// A table of these columns, which need different names.
 pub(crate) fn table_of(columns: Vec<(Field, ArrayRef)>, rows: usize) -> Result<Table> {
     let mut names = BTreeSet::new();
-    if let Some((field, _)) = columns.iter().find(|(field, _)| !names.insert(field.name())) {
-        let advice = "change one with `rename`, or with `Aggregate::named`";
-        return Err(Error::Invalid(format!("two columns would have the name `{}`; {advice}", field.name())));
+    for (field, _) in &columns {
+        let is_new = names.insert(field.name());
+        if !is_new {
+            let advice = "change one with `rename`, or with `Aggregate::named`";
+            return Err(Error::Invalid(format!("two columns would have the name `{}`; {advice}", field.name())));
+        }
     }
     let (fields, columns): (Vec<_>, _) = columns.into_iter().unzip();
     with_schema(Arc::new(Schema::new(fields)), columns, rows)
@@ -93,19 +98,23 @@ pub(crate) fn take_rows(table: &Table, rows: &UInt32Array) -> Result<Table> {
     }
 }
 
+/// The column of the table for this field, in its type. A missing one has nulls.
+fn conformed_column(table: &Table, field: &Field) -> Result<ArrayRef> {
+    let Some(values) = table.column_by_name(field.name()) else {
+        return Ok(new_null_array(field.data_type(), table.num_rows()));
+    };
+    convert(values, field.data_type()).map_err(|error| {
+        let reason = match error {
+            Error::Invalid(reason) => reason,
+            other => other.to_string(),
+        };
+        Error::Invalid(format!("the column `{}`: {reason}", field.name()))
+    })
+}
+
 /// The table with the columns of `schema`. Missing ones have nulls.
 pub(crate) fn conform(table: &Table, schema: SchemaRef) -> Result<Table> {
-    let column = |field: &Arc<Field>| match table.column_by_name(field.name()) {
-        Some(values) => convert(values, field.data_type()).map_err(|error| {
-            let reason = match error {
-                Error::Invalid(reason) => reason,
-                other => other.to_string(),
-            };
-            Error::Invalid(format!("the column `{}`: {reason}", field.name()))
-        }),
-        None => Ok(new_null_array(field.data_type(), table.num_rows())),
-    };
-    let columns = schema.fields().iter().map(column).collect::<Result<_>>()?;
+    let columns = schema.fields().iter().map(|field| conformed_column(table, field)).collect::<Result<_>>()?;
     with_schema(schema, columns, table.num_rows())
 }
 
@@ -129,16 +138,21 @@ pub(crate) fn concat<'a>(tables: impl IntoIterator<Item = &'a Table>) -> Result<
 
 /// For steps that regroup rows. Each piece of a dictionary or of views would keep the values of all rows.
 pub(crate) fn concat_unpacked<'a>(tables: impl IntoIterator<Item = &'a Table>) -> Result<Table> {
-    concat(&tables.into_iter().map(unpack).collect::<Result<Vec<_>>>()?)
+    let unpacked = tables.into_iter().map(unpack).collect::<Result<Vec<_>>>()?;
+    concat(&unpacked)
 }
 
 /// The rows in this range, as far as they exist.
 pub(crate) fn slice(table: &Table, rows: &Range<u64>) -> Table {
-    let [start, end] = [rows.start, rows.end].map(|row| row.min(table.num_rows() as u64) as usize);
+    let count = table.num_rows() as u64;
+    let start = rows.start.min(count) as usize;
+    let end = rows.end.min(count) as usize;
     table.slice(start, end.saturating_sub(start))
 }
 
 /// The size with plain columns, which is the same in each process.
 pub(crate) fn bytes_of(table: &Table) -> u64 {
-    unpack(table).as_ref().unwrap_or(table).columns().iter().map(|values| used_bytes(values)).sum::<usize>() as u64
+    let unpacked = unpack(table);
+    let plain = unpacked.as_ref().unwrap_or(table);
+    plain.columns().iter().map(|values| used_bytes(values) as u64).sum()
 }

@@ -34,7 +34,10 @@ impl PythonWorker {
     fn run(&mut self, batch: RecordBatch) -> Result<RecordBatch, actinic_python::Error> {
         let process = match &mut self.process {
             Some(process) => process,
-            None => self.process.insert(PythonProcess::start(&self.step.python)?),
+            None => {
+                let started = PythonProcess::start(&self.step.python)?;
+                self.process.insert(started)
+            }
         };
         process.call("__call__", (self.step.format, batch))
     }
@@ -78,10 +81,11 @@ impl PythonPool {
         })
     }
 
-    /// A stop lets Python exit normally. Its end returns the resources.
+    /// Stops the idle workers, so that Python exits normally, and waits until they have returned their resources. Kills the others.
     fn end_workers(&mut self) {
         let mut exits = Vec::new();
-        for member in self.slots.iter_mut().filter_map(Option::take) {
+        for slot in &mut self.slots {
+            let Some(member) = slot.take() else { continue };
             if member.is_placed() && member.borrowers == 0 {
                 exits.push(member.handle.raw().stop());
             } else {
@@ -109,11 +113,10 @@ impl PythonPool {
         }
         let own = self.fill(slot).number;
         let order = |member: &&mut Member| {
-            if member.is_placed() {
-                (false, member.number != own, member.borrowers as u64)
-            } else {
-                (true, false, member.number)
-            }
+            let is_waiting = !member.is_placed();
+            let is_substitute = !is_waiting && member.number != own;
+            let turn = if is_waiting { member.number } else { member.borrowers as u64 };
+            (is_waiting, is_substitute, turn)
         };
         let member = self.members().min_by_key(order).expect("invariant: the slot has a worker");
         member.borrowers += 1;
@@ -121,8 +124,10 @@ impl PythonPool {
     }
 
     fn return_worker(&mut self, number: u64, is_lost: bool) {
-        for slot in &mut self.slots {
-            slot.take_if(|member| is_lost && member.number == number);
+        if is_lost {
+            for slot in &mut self.slots {
+                slot.take_if(|member| member.number == number);
+            }
         }
         if let Some(member) = self.members().find(|member| member.number == number) {
             member.borrowers = member.borrowers.saturating_sub(1);
@@ -150,7 +155,7 @@ fn map_python(
     slot: usize,
     batch: RecordBatch,
 ) -> Result<RecordBatch, Box<dyn Error + Send + Sync>> {
-    let batch = RecordBatch::from(unpack(&batch)?);
+    let batch = unpack(&batch).map(RecordBatch::from)?;
     let mut retries = 0;
     loop {
         let (number, worker) = actinic::get(pool.borrow_worker(slot))?;
@@ -158,7 +163,9 @@ fn map_python(
         let is_lost = result.as_ref().is_err_and(is_loss);
         pool.return_worker(number, is_lost).get()?;
         if !is_lost || retries == RETRIES_MAX || actinic::is_cancelled() {
-            return Ok(unpack(&*result?)?.into());
+            let output = result?;
+            let output = unpack(&output)?;
+            return Ok(output.into());
         }
         retries += 1;
     }

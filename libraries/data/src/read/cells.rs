@@ -49,6 +49,14 @@ fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
+/// Whether the whole part of a number has one to three digits without a leading zero, and then groups of three.
+fn is_grouped(whole: &str, groups: &[char]) -> bool {
+    let mut parts = whole.split(groups);
+    let Some(first) = parts.next() else { return false };
+    let is_first_valid = is_digits(first) && first.len() <= 3 && !first.starts_with('0');
+    is_first_valid && parts.all(|part| is_digits(part) && part.len() == 3)
+}
+
 impl Spelling {
     /// The number with a decimal point, and without groups.
     fn plain<'a>(&self, text: &'a str) -> Option<Cow<'a, str>> {
@@ -63,15 +71,16 @@ impl Spelling {
             Marks::Comma => (',', &['.', '\u{a0}', '\u{202f}']),
         };
         let (whole, fraction) = digits.split_once(point).unwrap_or((digits, ""));
-        let mut parts = whole.split(groups);
-        let is_first = |first: &str| is_digits(first) && first.len() <= 3 && !first.starts_with('0');
-        let is_grouped = parts.next().is_some_and(is_first) && parts.all(|part| is_digits(part) && part.len() == 3);
-        let is_valid = (is_grouped || !whole.contains(groups)) && !fraction.contains(groups);
-        is_valid.then(|| text.replace(groups, "").replace(point, ".").into())
+        let is_whole_valid = is_grouped(whole, groups) || !whole.contains(groups);
+        if !is_whole_valid || fraction.contains(groups) {
+            return None;
+        }
+        Some(text.replace(groups, "").replace(point, ".").into())
     }
 
     pub(super) fn integer<T: std::str::FromStr>(&self, text: &str) -> Option<T> {
-        self.plain(text)?.parse().ok()
+        let plain = self.plain(text)?;
+        plain.parse().ok()
     }
 
     pub(super) fn float(&self, text: &str) -> Option<f64> {
@@ -80,56 +89,92 @@ impl Spelling {
         let is_long_integer = plain.len() > 15 && is_digits(plain.trim_start_matches('-'));
         let is_rounded = is_long_integer && format!("{number:.0}") != plain && number.to_string() != plain;
         let is_too_large = number.is_infinite() && plain.ends_with(|last: char| last.is_ascii_digit());
-        (self.is_given || !(is_rounded || is_too_large)).then_some(number)
+        let is_changed = is_rounded || is_too_large;
+        if is_changed && !self.is_given {
+            None
+        } else {
+            Some(number)
+        }
     }
 
     pub(super) fn boolean(text: &str) -> Option<bool> {
-        [false, true].into_iter().zip(["false", "true"]).find(|of| of.1.eq_ignore_ascii_case(text)).map(|of| of.0)
+        if text.eq_ignore_ascii_case("false") {
+            Some(false)
+        } else if text.eq_ignore_ascii_case("true") {
+            Some(true)
+        } else {
+            None
+        }
     }
 
     /// The date at the start of the text, and the rest.
     fn date_and_rest<'a>(&self, text: &'a str) -> Option<(NaiveDate, &'a str)> {
-        let (date, rest) = NaiveDate::parse_and_remainder(text, self.date.as_deref().unwrap_or("%Y-%m-%d")).ok()?;
+        let format = self.date.as_deref().unwrap_or("%Y-%m-%d");
+        let (date, rest) = NaiveDate::parse_and_remainder(text, format).ok()?;
+        let allows_short_year = self.date.as_ref().is_some_and(|format| format.contains("%y"));
+        if allows_short_year {
+            return Some((date, rest));
+        }
         // The format takes `1.2.3` for a day of the year 3.
-        let has_whole_year = || text.split(|letter: char| !letter.is_ascii_digit()).any(|digits| digits.len() >= 4);
-        (self.date.as_ref().is_some_and(|format| format.contains("%y")) || has_whole_year()).then_some((date, rest))
+        let has_whole_year = text.split(|letter: char| !letter.is_ascii_digit()).any(|digits| digits.len() >= 4);
+        if has_whole_year {
+            Some((date, rest))
+        } else {
+            None
+        }
     }
 
     /// In days since 1970.
     pub(super) fn date(&self, text: &str) -> Option<i32> {
-        let has_time =
-            self.date.as_ref().is_some_and(|format| ["%H", "%I", "%T", "%R"].iter().any(|of| format.contains(of)));
-        let (date, _) = self.date_and_rest(text).filter(|(_, rest)| rest.is_empty() && !has_time)?;
+        if let Some(format) = &self.date
+            && ["%H", "%I", "%T", "%R"].iter().any(|hour| format.contains(hour))
+        {
+            return None;
+        }
+        let (date, rest) = self.date_and_rest(text)?;
+        if !rest.is_empty() {
+            return None;
+        }
         Some(Date32Type::from_naive_date(date))
     }
 
     /// The time without a zone.
     fn local_time(&self, text: &str) -> Option<NaiveDateTime> {
-        if let Some(time) = self.date.as_ref().and_then(|format| NaiveDateTime::parse_from_str(text, format).ok()) {
+        if let Some(format) = &self.date
+            && let Ok(time) = NaiveDateTime::parse_from_str(text, format)
+        {
             return Some(time);
         }
         let (date, rest) = self.date_and_rest(text)?;
-        let Some(time) = rest.trim_start_matches(',').strip_prefix([' ', 'T']) else {
-            return rest.is_empty().then(|| date.and_time(NaiveTime::MIN));
-        };
-        TIMES.iter().find_map(|format| NaiveTime::parse_from_str(time, format).ok()).map(|time| date.and_time(time))
+        if rest.is_empty() {
+            return Some(date.and_time(NaiveTime::MIN));
+        }
+        let time = rest.trim_start_matches(',').strip_prefix([' ', 'T'])?;
+        let time = TIMES.iter().find_map(|format| NaiveTime::parse_from_str(time, format).ok())?;
+        Some(date.and_time(time))
     }
 
     /// In `unit` since 1970. With a zone, a guessed type takes only times with an offset; without one, only others.
     pub(super) fn time(&self, text: &str, unit: TimeUnit, zone: Option<&Tz>) -> Option<i64> {
         let time: DateTime<Utc> = match (self.local_time(text), zone) {
             (Some(local), None) => local.and_utc(),
-            (Some(local), Some(zone)) => {
-                zone.from_local_datetime(&local).earliest().filter(|_| self.is_given)?.to_utc()
+            (Some(local), Some(zone)) if self.is_given => {
+                let zoned = zone.from_local_datetime(&local).earliest()?;
+                zoned.to_utc()
             }
             (None, _) if zone.is_some() || self.is_given => string_to_datetime(&Utc, text).ok()?,
-            (None, _) => return None,
+            _ => return None,
         };
         match unit {
             TimeUnit::Second => Some(time.timestamp()),
             TimeUnit::Millisecond => Some(time.timestamp_millis()),
             TimeUnit::Microsecond => {
-                (self.is_given || time.timestamp_subsec_nanos().is_multiple_of(1_000)).then(|| time.timestamp_micros())
+                let is_exact = time.timestamp_subsec_nanos().is_multiple_of(1_000);
+                if is_exact || self.is_given {
+                    Some(time.timestamp_micros())
+                } else {
+                    None
+                }
             }
             TimeUnit::Nanosecond => time.timestamp_nanos_opt(),
         }
@@ -141,50 +186,59 @@ impl Spelling {
             texts: impl Iterator<Item = Option<&'a str>>,
             parse: impl Fn(&str) -> Option<T::Native>,
         ) -> ArrayRef {
-            Arc::new(texts.map(|text| parse(text?)).collect::<PrimitiveArray<T>>())
+            Arc::new(texts.map(|text| text.and_then(&parse)).collect::<PrimitiveArray<T>>())
         }
         let texts = || cells.iter().map(|cell| cell.as_deref().map(str::trim));
         let values = match to {
             DataType::Utf8 => {
-                return Ok((Arc::new(cells.iter().map(Option::as_deref).collect::<StringArray>()), Vec::new()))
+                let values: StringArray = cells.iter().map(Option::as_deref).collect();
+                return Ok((Arc::new(values), Vec::new()));
             }
             DataType::Null => new_null_array(to, cells.len()),
-            DataType::Boolean => Arc::new(texts().map(|text| Self::boolean(text?)).collect::<BooleanArray>()),
+            DataType::Boolean => Arc::new(texts().map(|text| text.and_then(Self::boolean)).collect::<BooleanArray>()),
             DataType::Int64 => numbers::<Int64Type>(texts(), |text| self.integer(text)),
             DataType::UInt64 => numbers::<UInt64Type>(texts(), |text| self.integer(text)),
             DataType::Float64 => numbers::<Float64Type>(texts(), |text| self.float(text)),
             DataType::Date32 => numbers::<Date32Type>(texts(), |text| self.date(text)),
             DataType::Timestamp(unit, zone) => {
                 let zone = zone.as_deref().map(str::parse::<Tz>).transpose()?;
-                cast(&numbers::<Int64Type>(texts(), |text| self.time(text, *unit, zone.as_ref())), to)?
+                let times = numbers::<Int64Type>(texts(), |text| self.time(text, *unit, zone.as_ref()));
+                cast(&times, to)?
             }
             _ if to.is_numeric() => {
-                arrow::compute::cast(&texts().map(|text| self.plain(text?)).collect::<StringArray>(), to)?
+                let plain: StringArray = texts().map(|text| text.and_then(|text| self.plain(text))).collect();
+                arrow::compute::cast(&plain, to)?
             }
             _ => arrow::compute::cast(&texts().collect::<StringArray>(), to)?,
         };
-        let nulls = values.logical_nulls().filter(|nulls| nulls.null_count() > 0);
-        let rows = nulls.iter().flat_map(|nulls| nulls.iter().zip(texts()).enumerate());
-        let is_lost =
-            |(is_valid, text): &(bool, Option<&str>)| !is_valid && text.is_some_and(|text| !is_null_text(text));
-        let bad = rows.filter(|(_, row)| is_lost(row)).map(|(row, _)| row).collect();
+        let mut bad = Vec::new();
+        if let Some(nulls) = values.logical_nulls()
+            && nulls.null_count() > 0
+        {
+            for (row, (is_valid, text)) in nulls.iter().zip(texts()).enumerate() {
+                if !is_valid && text.is_some_and(|text| !is_null_text(text)) {
+                    bad.push(row);
+                }
+            }
+        }
         Ok((values, bad))
     }
 
     /// Why a text in the record at `at` does not fit its column, and what helps.
     pub(super) fn misfit(&self, at: usize, column: &str, text: &str, to: &DataType) -> Fault {
-        let is_number = [Marks::Plain, Marks::Grouped, Marks::Comma]
-            .into_iter()
-            .any(|marks| Self { marks, date: None, is_given: true }.float(text.trim()).is_some());
+        let spellings =
+            [Marks::Plain, Marks::Grouped, Marks::Comma].map(|marks| Self { marks, date: None, is_given: true });
+        let is_number = spellings.iter().any(|spelling| spelling.float(text.trim()).is_some());
         let text: String = text.chars().take(60).collect();
-        let reason = match self.is_given {
-            true => format!(
+        let reason = if self.is_given {
+            format!(
                 "{text:?} in the column `{column}` is no {to}; see `Files::null_texts`, `decimal_comma` and `date_format`"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "{text:?} in the column `{column}` does not fit {to}, the type of the first rows; \
                  use `Files::column_type`, or raise `Files::sample_rows`"
-            ),
+            )
         };
         Fault { at, reason, is_sound: !self.is_given && to.is_numeric() && is_number }
     }

@@ -39,45 +39,65 @@ pub(super) enum Record {
 
 /// The position after the line that includes `at`.
 pub(super) fn line_end(text: &[u8], at: usize) -> Option<usize> {
-    let end = at + memchr::memchr2(b'\n', b'\r', &text[at..])?;
-    Some(end + if text[end..].starts_with(b"\r\n") { 2 } else { 1 })
+    let length = memchr::memchr2(b'\n', b'\r', &text[at..])?;
+    let end = at + length;
+    let ending_length = if text[end..].starts_with(b"\r\n") { 2 } else { 1 };
+    Some(end + ending_length)
 }
 
 /// A bit for each byte that is `wanted`.
 fn places_of(wanted: u8, bytes: &[u8; 64]) -> u64 {
-    // The product has the lowest bit of each byte in its highest byte.
-    let gathered = |word: &[u8; 8]| u64::from_le_bytes(*word).wrapping_mul(0x0102_0408_1020_4080) >> 56;
-    bytes.map(|byte| u8::from(byte == wanted)).as_chunks().0.iter().rfold(0, |bits, word| (bits << 8) | gathered(word))
+    let flags = bytes.map(|byte| u8::from(byte == wanted));
+    let (words, _) = flags.as_chunks::<8>();
+    let mut bits = 0;
+    for word in words.iter().rev() {
+        // The product has the lowest bit of each byte in its highest byte.
+        let gathered = u64::from_le_bytes(*word).wrapping_mul(0x0102_0408_1020_4080) >> 56;
+        bits = (bits << 8) | gathered;
+    }
+    bits
+}
+
+/// The record at `start`, which has a bad quote. `is_last`: no text follows.
+fn broken_record(text: &[u8], start: usize, is_last: bool) -> Record {
+    match line_end(text, start) {
+        Some(end) => Record::Broken(end, STRAY_QUOTE),
+        None if is_last => Record::Broken(text.len(), STRAY_QUOTE),
+        None => Record::Incomplete,
+    }
 }
 
 impl Dialect {
+    /// The position after the spaces at `at`, unless the delimiter is a space.
+    fn after_spaces(&self, text: &[u8], at: usize) -> usize {
+        at + text[at..].iter().take_while(|byte| **byte == b' ' && **byte != self.delimiter).count()
+    }
+
     /// Reads the record at `start` into `fields`. `is_last`: no text follows.
     pub(super) fn record(&self, text: &[u8], start: usize, is_last: bool, fields: &mut Vec<Span>) -> Record {
-        let broken = || match line_end(text, start).or(is_last.then_some(text.len())) {
-            Some(end) => Record::Broken(end, STRAY_QUOTE),
-            None => Record::Incomplete,
-        };
-        let after_spaces =
-            |at: usize| at + text[at..].iter().take_while(|of| **of == b' ' && **of != self.delimiter).count();
         fields.clear();
         let mut at = if self.has_spaces { start } else { self.plain_fields(text, start, fields) };
         loop {
             if self.has_spaces {
-                at = after_spaces(at);
+                at = self.after_spaces(text, at);
             }
-            if let Some(quote) = self.quote.filter(|quote| text.get(at) == Some(quote)) {
+            if let Some(quote) = self.quote
+                && text.get(at) == Some(&quote)
+            {
                 let Some(field) = self.quoted(text, at + 1, quote) else {
-                    return if is_last { broken() } else { Record::Incomplete };
+                    return if is_last { broken_record(text, start, is_last) } else { Record::Incomplete };
                 };
                 fields.push(field);
-                at = after_spaces(field.end + 1);
+                at = self.after_spaces(text, field.end + 1);
             } else {
                 let begin = at;
                 while at < text.len() && text[at] != self.delimiter && text[at] != b'\n' && text[at] != b'\r' {
                     at += 1;
                 }
-                let spaces = || text[begin..at].iter().rev().take_while(|byte| **byte == b' ').count();
-                let end = if self.has_spaces { at - spaces() } else { at };
+                let mut end = at;
+                if self.has_spaces {
+                    end -= text[begin..at].iter().rev().take_while(|byte| **byte == b' ').count();
+                }
                 fields.push(Span { start: begin, end, is_quoted: false, has_escapes: false });
             }
             match text.get(at) {
@@ -85,7 +105,7 @@ impl Dialect {
                 Some(b'\r') if text.get(at + 1) == Some(&b'\n') => return Record::Fields(at + 2),
                 Some(b'\n' | b'\r') => return Record::Fields(at + 1),
                 Some(byte) if *byte == self.delimiter => at += 1,
-                Some(_) => return broken(),
+                Some(_) => return broken_record(text, start, is_last),
             }
         }
     }
@@ -96,11 +116,16 @@ impl Dialect {
         let stop = plain.map_or(text.len(), |plain| start + plain);
         for block in (start..stop).step_by(64) {
             let Some(bytes) = text[block..].first_chunk() else { break };
-            let mut delimiters = places_of(self.delimiter, bytes) & (u64::MAX >> (block + 64).saturating_sub(stop));
+            let bytes_beyond_stop = (block + 64).saturating_sub(stop);
+            let mut delimiters = places_of(self.delimiter, bytes) & (u64::MAX >> bytes_beyond_stop);
+            // Unlike a loop with `push`, this checks the capacity only once.
             fields.extend((0..delimiters.count_ones()).map(|_| {
                 let end = block + delimiters.trailing_zeros() as usize;
+                // Clears the lowest bit that is set.
                 delimiters &= delimiters.wrapping_sub(1);
-                Span { start: std::mem::replace(&mut start, end + 1), end, is_quoted: false, has_escapes: false }
+                let field = Span { start, end, is_quoted: false, has_escapes: false };
+                start = end + 1;
+                field
             }));
         }
         start
@@ -110,7 +135,9 @@ impl Dialect {
     fn quoted(&self, text: &[u8], start: usize, quote: u8) -> Option<Span> {
         let mut at = start;
         loop {
-            let found = at + memchr::memchr2(quote, self.escape.unwrap_or(quote), text.get(at..)?)?;
+            let rest = text.get(at..)?;
+            let distance = memchr::memchr2(quote, self.escape.unwrap_or(quote), rest)?;
+            let found = at + distance;
             if text[found] == quote && text.get(found + 1) != Some(&quote) {
                 return Some(Span { start, end: found, is_quoted: true, has_escapes: at > start });
             }
@@ -124,11 +151,15 @@ impl Dialect {
         if !field.has_escapes {
             return Some(content.into());
         }
-        let is_mark = |letter: &char| [self.quote, self.escape].contains(&u8::try_from(*letter).ok().or(Some(0)));
+        let is_mark = |letter: &char| {
+            let byte = u8::try_from(*letter).unwrap_or(0);
+            self.quote == Some(byte) || self.escape == Some(byte)
+        };
         let mut letters = content.chars().peekable();
         let mut plain = String::with_capacity(content.len());
         while let Some(letter) = letters.next() {
-            plain.push(is_mark(&letter).then(|| letters.next_if(is_mark)).flatten().unwrap_or(letter));
+            let escaped = if is_mark(&letter) { letters.next_if(is_mark) } else { None };
+            plain.push(escaped.unwrap_or(letter));
         }
         Some(plain.into())
     }
@@ -139,16 +170,17 @@ impl Dialect {
         let first_quote = self.quote.and_then(|quote| memchr::memchr(quote, rest)).unwrap_or(rest.len());
         let mut end = memchr::memrchr2(b'\n', b'\r', &rest[..first_quote]).map(|at| start + at + 1);
         let mut fields = Vec::new();
-        while let Record::Fields(next) | Record::Broken(next, _) =
-            self.record(text, end.unwrap_or(start), false, &mut fields)
-        {
-            end = Some(next);
+        loop {
+            match self.record(text, end.unwrap_or(start), false, &mut fields) {
+                Record::Fields(next) | Record::Broken(next, _) => end = Some(next),
+                Record::Incomplete => return end,
+            }
         }
-        end
     }
 }
 
 /// Whether the record is a line with only spaces.
 pub(super) fn is_blank(text: &[u8], fields: &[Span]) -> bool {
-    matches!(fields, [only] if !only.is_quoted && text[only.start..only.end].trim_ascii().is_empty())
+    let [only] = fields else { return false };
+    !only.is_quoted && text[only.start..only.end].trim_ascii().is_empty()
 }

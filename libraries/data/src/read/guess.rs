@@ -74,9 +74,22 @@ fn fits((of, spelling): &Reading, text: &str) -> bool {
         DataType::UInt64 => spelling.integer::<u64>(text).is_some(),
         DataType::Float64 => spelling.float(text).is_some(),
         DataType::Date32 => spelling.date(text).is_some(),
-        DataType::Timestamp(unit, zone) => spelling.time(text, *unit, zone.as_ref().and(UTC.as_ref())).is_some(),
+        DataType::Timestamp(unit, zone) => {
+            let zone = if zone.is_some() { UTC.as_ref() } else { None };
+            spelling.time(text, *unit, zone).is_some()
+        }
         _ => false,
     }
+}
+
+/// The readings of a date, and of a time without a zone, in this format. `None` is ISO 8601.
+fn date_readings(format: Option<&str>) -> [Reading; 3] {
+    let types = [
+        DataType::Date32,
+        DataType::Timestamp(TimeUnit::Microsecond, None),
+        DataType::Timestamp(TimeUnit::Nanosecond, None),
+    ];
+    types.map(|of| (of, Spelling { date: format.map(str::to_owned), ..Spelling::default() }))
 }
 
 impl Guess {
@@ -91,17 +104,22 @@ impl Guess {
         for marks in [Marks::Grouped, Marks::Comma] {
             readings.extend([DataType::Int64, DataType::Float64].map(|of| number(of, marks)));
         }
-        let others = DATES.iter().filter(|_| date_format.is_none()).map(|format| Some(*format));
-        for date in date_format.map(Some).into_iter().chain([None]).chain(others) {
-            let spelling = Spelling { date: date.map(str::to_owned), ..Spelling::default() };
-            let times = [TimeUnit::Microsecond, TimeUnit::Nanosecond].map(|unit| DataType::Timestamp(unit, None));
-            readings.extend([DataType::Date32].into_iter().chain(times).map(|of| (of, spelling.clone())));
+        if date_format.is_some() {
+            readings.extend(date_readings(date_format));
+            readings.extend(date_readings(None));
+        } else {
+            readings.extend(date_readings(None));
+            for format in DATES {
+                readings.extend(date_readings(Some(format)));
+            }
         }
         let instants =
             [TimeUnit::Microsecond, TimeUnit::Nanosecond].map(|unit| DataType::Timestamp(unit, Some("UTC".into())));
         readings.extend(instants.map(|of| (of, Spelling::default())));
-        // A given format of dates can look like a number.
-        readings.sort_by_key(|(_, spelling)| date_format.is_none() || spelling.date.is_none());
+        if date_format.is_some() {
+            // A given format of dates can look like a number, so its readings come first.
+            readings.sort_by_key(|(_, spelling)| spelling.date.is_none());
+        }
         if let Some(given) = &given {
             readings
                 .retain(|(of, _)| (of.is_numeric() && given.is_numeric()) || (of.is_temporal() && given.is_temporal()));
@@ -118,11 +136,14 @@ impl Guess {
         }
         self.values += 1;
         self.readings.retain_mut(|(reading, misses)| {
-            *misses += usize::from(!fits(reading, text));
+            if !fits(reading, text) {
+                *misses += 1;
+            }
             *misses == 0 || self.given.is_some()
         });
         if let Some((_, fraction)) = text.rsplit_once(',') {
-            self.fractions.lengths_differ |= *self.fractions.length.get_or_insert(fraction.len()) != fraction.len();
+            let first_length = *self.fractions.length.get_or_insert(fraction.len());
+            self.fractions.lengths_differ |= first_length != fraction.len();
             self.fractions.has_last_zero |= fraction.ends_with('0');
         }
     }
@@ -164,7 +185,12 @@ impl Guess {
     /// Whether texts such as `1,2` are rather lists. A program writes numbers with equally many decimals, or without a last zero.
     fn may_be_lists(&self, delimiter: u8) -> bool {
         let is_uneven = self.fractions.lengths_differ && self.fractions.has_last_zero;
-        self.given.is_none() && (delimiter == b',' || (delimiter != b';' && is_uneven))
+        let delimiter_allows_lists = match delimiter {
+            b',' => true,
+            b';' => false,
+            _ => is_uneven,
+        };
+        self.given.is_none() && delimiter_allows_lists
     }
 
     /// Whether the numbers have a decimal comma, if only one answer fits.
@@ -177,37 +203,44 @@ impl Guess {
     }
 
     fn reading_of_numbers(&self, doubts: Doubts) -> Option<&Reading> {
-        let must_be_whole = self.given.as_ref().is_some_and(DataType::is_integer);
-        match (self.number(false), self.number(true), doubts.has_comma) {
-            (_, Some(comma), Some(true)) => Some(comma),
-            (None, Some(comma), None) if !self.may_be_lists(doubts.delimiter) => Some(comma),
-            (Some(point), None, _) | (Some(point), _, Some(false)) => Some(point),
-            (Some(point), _, _) if point.1.marks == Marks::Plain && !doubts.doubts_point => Some(point),
-            (Some(point), Some(comma), _) if must_be_whole => [point, comma].into_iter().find(|of| of.0.is_integer()),
-            _ => None,
+        let point = self.number(false);
+        let Some(comma) = self.number(true) else { return point };
+        if let Some(has_comma) = doubts.has_comma {
+            return if has_comma { Some(comma) } else { point };
         }
+        let Some(point) = point else {
+            return if self.may_be_lists(doubts.delimiter) { None } else { Some(comma) };
+        };
+        let (_, spelling) = point;
+        if spelling.marks == Marks::Plain && !doubts.doubts_point {
+            return Some(point);
+        }
+        let must_be_whole = self.given.as_ref().is_some_and(DataType::is_integer);
+        if !must_be_whole {
+            return None;
+        }
+        [point, comma].into_iter().find(|(of, _)| of.is_integer())
     }
 
     pub(super) fn reading(&self, doubts: Doubts) -> Result<Reading, Ambiguous> {
-        match self.best().next() {
-            _ if !self.has_value() && !self.has_null_text => Ok((DataType::Null, Spelling::default())),
-            None => Ok((DataType::Utf8, Spelling::default())),
-            Some(first @ (DataType::Int64 | DataType::UInt64, Spelling { marks: Marks::Plain, .. })) => {
-                Ok(first.clone())
-            }
-            Some((of, _)) if of.is_numeric() => {
-                self.reading_of_numbers(doubts).cloned().ok_or(Ambiguous("decimal_comma"))
-            }
-            Some(first) => {
-                let is_month_first = |format: &String| format.starts_with("%m");
-                let is_other = |(_, other): &Reading| {
-                    other.date != first.1.date && other.date.as_ref().is_some_and(is_month_first)
-                };
-                match self.best().any(is_other) {
-                    true => Err(Ambiguous("date_format")),
-                    false => Ok(first.clone()),
-                }
-            }
+        if !self.has_value() && !self.has_null_text {
+            return Ok((DataType::Null, Spelling::default()));
         }
+        let Some(first) = self.best().next() else { return Ok((DataType::Utf8, Spelling::default())) };
+        let (of, spelling) = first;
+        let is_plain_integer = matches!(of, DataType::Int64 | DataType::UInt64) && spelling.marks == Marks::Plain;
+        if is_plain_integer {
+            return Ok(first.clone());
+        }
+        if of.is_numeric() {
+            return self.reading_of_numbers(doubts).cloned().ok_or(Ambiguous("decimal_comma"));
+        }
+        let formats = self.best().filter_map(|(_, other)| other.date.as_ref());
+        let mut other_formats = formats.filter(|format| Some(*format) != spelling.date.as_ref());
+        let may_have_month_first = other_formats.any(|format| format.starts_with("%m"));
+        if may_have_month_first {
+            return Err(Ambiguous("date_format"));
+        }
+        Ok(first.clone())
     }
 }

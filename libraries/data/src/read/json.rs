@@ -31,7 +31,10 @@ struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 pub(super) struct Object<'a>(pub(super) Vec<(Cow<'a, str>, Raw<'a>)>);
 
 fn raw(value: &RawValue) -> Raw<'_> {
-    Some(value.get()).filter(|text| *text != "null")
+    match value.get() {
+        "null" => None,
+        text => Some(text),
+    }
 }
 
 impl<'de> Deserialize<'de> for Object<'de> {
@@ -61,14 +64,19 @@ pub(super) fn object(text: &str) -> Option<Object<'_>> {
 }
 
 pub(super) fn items(text: &str) -> Option<Vec<Raw<'_>>> {
-    Some(serde_json::from_str::<Vec<&RawValue>>(text).ok()?.into_iter().map(raw).collect())
+    let items: Vec<&RawValue> = serde_json::from_str(text).ok()?;
+    Some(items.into_iter().map(raw).collect())
 }
 
 /// The content of a string, or else the JSON. `None` for an invalid escape.
 fn text_of(value: &str) -> Option<Cow<'_, str>> {
-    match value.starts_with('"') {
-        true => serde_json::from_str(value).ok().map(|Text(text)| text),
-        false => Some(FLOAT_WORDS.iter().find(|(_, json)| *json == value).map_or(value, |(word, _)| word).into()),
+    if value.starts_with('"') {
+        let Text(text) = serde_json::from_str(value).ok()?;
+        return Some(text);
+    }
+    match FLOAT_WORDS.iter().find(|(_, json)| *json == value) {
+        Some((word, _)) => Some(Cow::Borrowed(word)),
+        None => Some(Cow::Borrowed(value)),
     }
 }
 
@@ -83,18 +91,37 @@ pub(super) fn without_float_words(chunk: Chunk) -> Chunk {
     let mut at = 0;
     while let Some(&byte) = text.get(at) {
         let may_be_word = !is_in_string && matches!(byte, b'-' | b'I' | b'N');
-        if let Some((word, json)) = FLOAT_WORDS.iter().find(|of| may_be_word && text[at..].starts_with(of.0.as_bytes()))
+        if may_be_word
+            && let Some((word, json)) = FLOAT_WORDS.iter().find(|(word, _)| text[at..].starts_with(word.as_bytes()))
         {
             valid.extend_from_slice(json.as_bytes());
             at += word.len();
             continue;
         }
-        let length = if byte == b'\\' && matches!(text.get(at + 1), Some(b'"' | b'\\')) { 2 } else { 1 };
-        is_in_string = byte != b'\n' && is_in_string != (byte == b'"');
+        let is_escape = byte == b'\\' && matches!(text.get(at + 1), Some(b'"' | b'\\'));
+        let length = if is_escape { 2 } else { 1 };
+        match byte {
+            b'\n' => is_in_string = false,
+            b'"' => is_in_string = !is_in_string,
+            _ => {}
+        }
         valid.extend_from_slice(&text[at..at + length]);
         at += length;
     }
     Chunk { text: valid.into(), ..chunk }
+}
+
+/// Why this line cannot be parsed.
+fn reason_of(error: &serde_json::Error, line: &[u8]) -> String {
+    if std::str::from_utf8(line).is_err() {
+        return format!("it {NOT_UTF8}");
+    }
+    let error = error.to_string();
+    let cause = match error.rsplit_once(" at line ") {
+        Some((cause, _position)) => cause,
+        None => &error,
+    };
+    format!("invalid JSON: {cause}")
 }
 
 /// The objects of a chunk with their positions.
@@ -104,21 +131,17 @@ pub(super) fn objects(chunk: &Chunk) -> impl Iterator<Item = Result<(usize, Obje
     std::iter::from_fn(move || {
         let start = text.len() - text[at..].trim_ascii_start().len();
         let mut values = serde_json::Deserializer::from_slice(&text[start..]).into_iter();
-        Some(match values.next()? {
+        let parsed = values.next()?;
+        match parsed {
             Ok(object) => {
                 at = start + values.byte_offset();
-                Ok((start, object))
+                Some(Ok((start, object)))
             }
             Err(error) => {
                 at = memchr::memchr(b'\n', &text[start..]).map_or(text.len(), |end| start + end);
-                let error = error.to_string();
-                let reason = match std::str::from_utf8(&text[start..at]) {
-                    Ok(_) => format!("invalid JSON: {}", error.rsplit_once(" at line ").map_or(&*error, |of| of.0)),
-                    Err(_) => format!("it {NOT_UTF8}"),
-                };
-                Err(Fault::new(start, reason))
+                Some(Err(Fault::new(start, reason_of(&error, &text[start..at]))))
             }
-        })
+        }
     })
 }
 
@@ -139,16 +162,18 @@ impl<'a, 'f> Columns<'a, 'f> {
         for values in &mut self.values {
             values.push(None);
         }
+        let Object(entries) = object?;
         let mut unknown = None;
-        for (name, value) in object?.0 {
+        for (name, value) in entries {
             match self.positions.get(&*name).and_then(|at| self.values[*at].last_mut()) {
                 Some(last) => *last = value,
                 None if is_strict && value.is_some() => unknown = Some(name),
                 None => {}
             }
         }
+        let unknown = unknown?;
         let advice = "raise `Files::sample_rows`, add it with `Files::column_type`, or `select` the others";
-        Some(format!("the field `{}` is not in the first rows; {advice}", unknown?))
+        Some(format!("the field `{unknown}` is not in the first rows; {advice}"))
     }
 }
 
@@ -158,23 +183,26 @@ type Misfits = Vec<Fault>;
 pub(super) fn convert(values: &[Raw<'_>], field: &Field, spelling: &Spelling) -> Result<(ArrayRef, Misfits)> {
     let to = field.data_type();
     let misfit = |row: usize| spelling.misfit(row, field.name(), values[row].unwrap_or_default(), to);
+    let needs_arrow = to.is_nested() || to.is_binary() || (to.is_temporal() && *to != DataType::Date32);
     match to {
         DataType::Struct(fields) => of_objects(values, fields, spelling, misfit),
         DataType::List(item) => of_lists(values, field.name(), item, spelling, misfit),
         DataType::Map(entry, false) if !spelling.is_given => of_maps(values, field.name(), entry, spelling, misfit),
-        _ if to.is_nested() || to.is_binary() || (to.is_temporal() && *to != DataType::Date32) => {
-            let bad: Vec<usize> = match by_arrow(values, field) {
-                Ok(all) => return Ok((all, Vec::new())),
-                Err(_) => (0..values.len()).filter(|row| by_arrow(&values[*row..=*row], field).is_err()).collect(),
-            };
+        _ if needs_arrow => {
+            if let Ok(all) = by_arrow(values, field) {
+                return Ok((all, Vec::new()));
+            }
+            let bad: Vec<usize> =
+                (0..values.len()).filter(|row| by_arrow(&values[*row..=*row], field).is_err()).collect();
             let mut good = values.to_vec();
             for row in &bad {
                 good[*row] = None;
             }
-            Ok((by_arrow(&good, field)?, bad.into_iter().map(misfit).collect()))
+            let all = by_arrow(&good, field)?;
+            Ok((all, bad.into_iter().map(misfit).collect()))
         }
         _ => {
-            let texts: Vec<_> = values.iter().map(|value| text_of((*value)?)).collect();
+            let texts: Vec<_> = values.iter().map(|value| value.and_then(text_of)).collect();
             let (all, bad) = spelling.convert(&texts, to)?;
             let invalid = (0..values.len()).filter(|row| values[*row].is_some() && texts[*row].is_none());
             let invalid = invalid.map(|row| {
@@ -191,7 +219,11 @@ fn by_arrow(values: &[Raw<'_>], field: &Field) -> Result<ArrayRef> {
     let builder = arrow::json::ReaderBuilder::new_with_field(field.clone().with_nullable(true));
     let mut decoder = builder.with_coerce_primitive(true).with_batch_size(values.len().max(1)).build_decoder()?;
     decoder.decode(json.as_bytes())?;
-    Ok(decoder.flush()?.map_or_else(|| new_null_array(field.data_type(), 0), |table| table.column(0).clone()))
+    let decoded = decoder.flush()?;
+    Ok(match decoded {
+        Some(table) => table.column(0).clone(),
+        None => new_null_array(field.data_type(), 0),
+    })
 }
 
 fn of_objects(
@@ -206,12 +238,13 @@ fn of_objects(
     for (row, value) in values.iter().enumerate() {
         let object = value.and_then(object);
         is_valid.push(object.is_some());
-        misfits.extend((value.is_some() && object.is_none()).then(|| misfit(row)));
-        misfits.extend(columns.push(object, !spelling.is_given).map(|reason| Fault {
-            at: row,
-            reason,
-            is_sound: true,
-        }));
+        if value.is_some() && object.is_none() {
+            misfits.push(misfit(row));
+        }
+        let unknown_field = columns.push(object, !spelling.is_given);
+        if let Some(reason) = unknown_field {
+            misfits.push(Fault { at: row, reason, is_sound: true });
+        }
     }
     let mut children = Vec::new();
     for (values, field) in columns.values.iter().zip(fields) {
@@ -224,6 +257,12 @@ fn of_objects(
     Ok((Arc::new(all), misfits))
 }
 
+/// Moves the fault of an item to the row that has this item.
+fn in_row(fault: Fault, offsets: &OffsetBuffer<i32>) -> Fault {
+    let row = offsets.partition_point(|start| *start as usize <= fault.at) - 1;
+    Fault { at: row, ..fault }
+}
+
 fn of_lists(
     values: &[Raw<'_>],
     name: &str,
@@ -231,13 +270,13 @@ fn of_lists(
     spelling: &Spelling,
     misfit: impl Fn(usize) -> Fault,
 ) -> Result<(ArrayRef, Misfits)> {
-    let lists: Vec<_> = values.iter().map(|value| items((*value)?)).collect();
-    let offsets = OffsetBuffer::<i32>::from_lengths(lists.iter().map(|list| list.as_ref().map_or(0, Vec::len)));
+    let lists: Vec<_> = values.iter().map(|value| value.and_then(items)).collect();
+    let lengths = lists.iter().map(|list| list.as_ref().map_or(0, Vec::len));
+    let offsets = OffsetBuffer::<i32>::from_lengths(lengths);
     let all: Vec<Raw<'_>> = lists.iter().flatten().flatten().copied().collect();
     let (all, bad) = convert(&all, &Field::clone(item).with_name(name), spelling)?;
-    let row_of = |at: usize| offsets.partition_point(|start| *start as usize <= at) - 1;
     let no_lists = (0..values.len()).filter(|row| values[*row].is_some() && lists[*row].is_none()).map(misfit);
-    let misfits = bad.into_iter().map(|fault| Fault { at: row_of(fault.at), ..fault }).chain(no_lists).collect();
+    let misfits = bad.into_iter().map(|fault| in_row(fault, &offsets)).chain(no_lists).collect();
     let nulls = lists.iter().map(Option::is_some).collect();
     let lists = ListArray::try_new(item.clone(), offsets, all, Some(nulls))?;
     Ok((Arc::new(lists), misfits))
@@ -251,16 +290,20 @@ fn of_maps(
     misfit: impl Fn(usize) -> Fault,
 ) -> Result<(ArrayRef, Misfits)> {
     let DataType::Struct(fields) = entry.data_type() else { unreachable!("invariant: a map has structs") };
-    let maps: Vec<_> = values.iter().map(|value| object((*value)?)).collect();
-    let offsets = OffsetBuffer::<i32>::from_lengths(maps.iter().map(|map| map.as_ref().map_or(0, |map| map.0.len())));
-    let entries = || maps.iter().flatten().flat_map(|map| &map.0);
+    let maps: Vec<_> = values.iter().map(|value| value.and_then(object)).collect();
+    let lengths = maps.iter().map(|map| match map {
+        Some(Object(entries)) => entries.len(),
+        None => 0,
+    });
+    let offsets = OffsetBuffer::<i32>::from_lengths(lengths);
+    let entries = || maps.iter().flatten().flat_map(|Object(entries)| entries);
     let keys = Arc::new(entries().map(|(key, _)| Some(key)).collect::<StringArray>());
     let all: Vec<Raw<'_>> = entries().map(|(_, value)| *value).collect();
     let (all, bad) = convert(&all, &Field::clone(&fields[1]).with_name(name), spelling)?;
-    let row_of = |at: usize| offsets.partition_point(|start| *start as usize <= at) - 1;
     let no_maps = (0..values.len()).filter(|row| values[*row].is_some() && maps[*row].is_none()).map(misfit);
-    let misfits = bad.into_iter().map(|fault| Fault { at: row_of(fault.at), ..fault }).chain(no_maps).collect();
+    let misfits = bad.into_iter().map(|fault| in_row(fault, &offsets)).chain(no_maps).collect();
     let entries = StructArray::try_new(fields.clone(), vec![keys, all], None)?;
     let nulls = maps.iter().map(Option::is_some).collect();
-    Ok((Arc::new(MapArray::try_new(entry.clone(), offsets, entries, Some(nulls), false)?), misfits))
+    let maps = MapArray::try_new(entry.clone(), offsets, entries, Some(nulls), false)?;
+    Ok((Arc::new(maps), misfits))
 }

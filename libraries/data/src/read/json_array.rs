@@ -17,8 +17,12 @@ impl<R> ArrayLines<R> {
 
     fn replace(&mut self, byte: u8) -> u8 {
         if self.is_in_string {
-            self.is_in_string = self.is_escaped || byte != b'"';
-            self.is_escaped = !self.is_escaped && byte == b'\\';
+            match byte {
+                _ if self.is_escaped => self.is_escaped = false,
+                b'\\' => self.is_escaped = true,
+                b'"' => self.is_in_string = false,
+                _ => {}
+            }
             return byte;
         }
         let depth = self.depth;
@@ -28,9 +32,10 @@ impl<R> ArrayLines<R> {
             b']' | b'}' => self.depth = depth.saturating_sub(1),
             _ => {}
         }
-        match (byte, depth) {
-            (b',' | b']', 1) => b'\n',
-            (b'[', 0) | (b'\n' | b'\r', _) => b' ',
+        match byte {
+            b',' | b']' if depth == 1 => b'\n',
+            b'[' if depth == 0 => b' ',
+            b'\n' | b'\r' => b' ',
             _ => byte,
         }
     }

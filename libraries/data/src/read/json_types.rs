@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use arrow::datatypes::{DataType, Field};
 
-use super::{cells::Spelling, json};
+use super::{
+    cells::Spelling,
+    json::{self, Object},
+};
 use crate::types::map_of;
 
 /// Deeper values stay JSON texts. Arrow's format for blocks allows 64 levels.
@@ -22,7 +25,8 @@ pub(super) struct Shapes {
 impl Shapes {
     pub(super) fn entry(&mut self, name: String) -> &mut Shape {
         let position = self.by_name.len();
-        &mut self.by_name.entry(name).or_insert((position, Shape::Unknown)).1
+        let (_, shape) = self.by_name.entry(name).or_insert((position, Shape::Unknown));
+        shape
     }
 
     pub(super) fn len(&self) -> usize {
@@ -78,6 +82,12 @@ pub(super) enum Shape {
 }
 
 impl Keys {
+    /// Whether there are many keys, and the average object has under a tenth of them.
+    fn are_rare(&self) -> bool {
+        let keys = self.shapes.len();
+        keys > RARE_KEYS_MAX && 10 * self.values < self.objects * keys as u64
+    }
+
     fn into_values(self) -> Shape {
         self.shapes.into_ordered().map(|(_, shape)| shape).fold(Shape::Unknown, Shape::merged)
     }
@@ -105,26 +115,29 @@ impl Shape {
                 *float = *float && (value.ends_with("E9999") || Spelling::default().float(value).is_some());
             }
             (Self::List(item), b'[') => {
-                for of in json::items(value).into_iter().flatten().flatten() {
-                    item.add(of, level + 1, only_widens);
+                let items = json::items(value).unwrap_or_default();
+                for value in items.into_iter().flatten() {
+                    item.add(value, level + 1, only_widens);
                 }
             }
             (Self::Object(keys), b'{') => {
                 keys.objects += 1;
-                for (name, value) in json::object(value).into_iter().flat_map(|object| object.0) {
+                let Object(entries) = json::object(value).unwrap_or(Object(Vec::new()));
+                for (name, value) in entries {
                     keys.values += 1;
                     let field = keys.shapes.entry(name.into_owned());
                     if let Some(value) = value {
                         field.add(value, level + 1, only_widens);
                     }
                 }
-                if keys.shapes.len() > RARE_KEYS_MAX && 10 * keys.values < keys.objects * keys.shapes.len() as u64 {
-                    *self = Self::Map(Box::new(std::mem::take(keys).into_values()));
+                if keys.are_rare() {
+                    let values = std::mem::take(keys).into_values();
+                    *self = Self::Map(Box::new(values));
                 }
             }
             (Self::Map(item), b'{') => {
-                let values = json::object(value).into_iter().flat_map(|object| object.0).filter_map(|of| of.1);
-                for value in values {
+                let Some(Object(entries)) = json::object(value) else { return };
+                for value in entries.into_iter().filter_map(|(_, value)| value) {
                     item.add(value, level + 2, only_widens);
                 }
             }
@@ -138,7 +151,7 @@ impl Shape {
         match (self, other) {
             (Self::Unknown, known) | (known, Self::Unknown) => known,
             (Self::Boolean, Self::Boolean) => Self::Boolean,
-            (Self::Number(a), Self::Number(b)) => Self::Number([0, 1, 2].map(|at| a[at] && b[at])),
+            (Self::Number(a), Self::Number(b)) => Self::Number(std::array::from_fn(|at| a[at] && b[at])),
             (Self::List(a), Self::List(b)) => Self::List(Box::new(a.merged(*b))),
             (Self::Map(a), Self::Map(b)) => Self::Map(Box::new(a.merged(*b))),
             (Self::Map(item), Self::Object(keys)) | (Self::Object(keys), Self::Map(item)) => {
@@ -179,9 +192,9 @@ impl Shape {
         match self {
             Self::Unknown => DataType::Null,
             Self::Boolean => DataType::Boolean,
-            Self::Number([true, ..]) => DataType::Int64,
-            Self::Number([_, true, _]) => DataType::UInt64,
-            Self::Number([.., true]) => DataType::Float64,
+            Self::Number([fits_signed, _, _]) if *fits_signed => DataType::Int64,
+            Self::Number([_, fits_unsigned, _]) if *fits_unsigned => DataType::UInt64,
+            Self::Number([_, _, fits_float]) if *fits_float => DataType::Float64,
             Self::List(item) => DataType::new_list(item.data_type(keeps_order), true),
             Self::Map(item) => map_of(DataType::Utf8, item.data_type(keeps_order)),
             // Parquet cannot store a struct without fields.

@@ -59,7 +59,9 @@ impl<'a> Reading<'a> {
                 Record::Incomplete => break,
             };
             let is_blank = is_blank(text, &fields);
-            rows.extend((!is_blank).then_some(Row { start, end, fields, follows_blank }));
+            if !is_blank {
+                rows.push(Row { start, end, fields, follows_blank });
+            }
             start = end;
             follows_blank = is_blank;
         }
@@ -76,26 +78,36 @@ impl<'a> Reading<'a> {
         self.values(row).any(|value| guess::is_typed(&value))
     }
 
+    /// The commonest number of fields in the later half of the rows. Of equally common ones, it is the greatest.
+    fn usual_width(&self) -> Option<usize> {
+        let later_rows = &self.rows[self.rows.len() / 2..];
+        let rows_with = |width: usize| later_rows.iter().filter(|row| row.fields.len() == width).count();
+        later_rows.iter().map(|row| row.fields.len()).max_by_key(|width| (rows_with(*width), *width))
+    }
+
+    /// Whether the row has values in under half of `width` columns, or only one, and is not the header above an index without a name.
+    fn is_sparse(&self, row: &'a Row, width: usize) -> bool {
+        let values = self.values(row).count();
+        let values_max = (width.saturating_sub(1) / 2).max(1);
+        let is_first_empty = row.fields.first().is_some_and(|first| first.start == first.end);
+        let lacks_only_first = row.fields.len() == width && values + 1 == width && is_first_empty;
+        values <= values_max && !lacks_only_first
+    }
+
     /// The number of title rows before the header. A sparse row counts as a title only with further evidence, such as a blank line before
     /// the header, since a wrong guess would lose rows.
     fn titles(&'a self) -> usize {
-        let widths = || self.rows[self.rows.len() / 2..].iter().map(|row| row.fields.len());
-        let usual = widths().max_by_key(|width| (widths().filter(|other| other == width).count(), *width));
-        let Some(width) = usual else { return 0 };
+        let Some(width) = self.usual_width() else { return 0 };
         let is_comment = |row: &Row| self.text[row.start] == b'#' && row.fields.len() != width;
-        // The header above an index without a name.
-        let lacks_only_first = |row: &'a Row| {
-            row.fields.len() == width
-                && self.values(row).count() + 1 == width
-                && row.fields.first().is_some_and(|first| first.start == first.end)
-        };
-        let is_sparse = |row: &'a Row| self.values(row).count() <= 1.max((width.max(1) - 1) / 2);
-        let is_title = |row: &&'a Row| is_comment(row) || (is_sparse(row) && !lacks_only_first(row));
-        let count = self.rows.iter().take_while(is_title).count();
-        let (titles, [header, rows @ ..]) = self.rows.split_at(count) else { return 0 };
+        let count = self.rows.iter().take_while(|row| is_comment(row) || self.is_sparse(row, width)).count();
+        let (titles, rest) = self.rows.split_at(count);
+        let [header, rows @ ..] = rest else { return 0 };
         // A word such as `name` or `user_id` is rather the header of the first column than a title.
         let is_name = |value: Cow<'_, str>| value.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
-        let has_names = matches!(titles, [only] if self.values(only).next().is_some_and(is_name));
+        let has_names = match titles {
+            [only] => self.values(only).next().is_some_and(is_name),
+            _ => false,
+        };
         let is_padded = width > 2 && titles.iter().all(|title| title.fields.len() == width) && !has_names;
         let is_clear = header.follows_blank
             || is_padded
@@ -123,8 +135,11 @@ impl<'a> Reading<'a> {
 /// The position after a byte order mark, skipped lines and Excel's `sep=`, with the delimiter of that.
 fn preamble(text: &[u8], hints: &Hints) -> (usize, Option<u8>) {
     let after_line = |at: usize| line_end(text, at).unwrap_or(text.len());
-    let start = if text.starts_with(BYTE_ORDER_MARK) { BYTE_ORDER_MARK.len() } else { 0 };
-    let start = (0..hints.skipped_lines.unwrap_or(0).min(text.len())).fold(start, |at, _| after_line(at));
+    let mut start = if text.starts_with(BYTE_ORDER_MARK) { BYTE_ORDER_MARK.len() } else { 0 };
+    let skipped_lines = hints.skipped_lines.unwrap_or(0).min(text.len());
+    for _ in 0..skipped_lines {
+        start = after_line(start);
+    }
     match &text[start..] {
         [b's', b'e', b'p', b'=', delimiter, b'\r' | b'\n', ..] => (after_line(start), Some(*delimiter)),
         _ => (start, None),
@@ -135,11 +150,19 @@ fn preamble(text: &[u8], hints: &Hints) -> (usize, Option<u8>) {
 fn distinct(names: Vec<String>) -> Vec<String> {
     let mut taken: HashSet<String> = names.iter().cloned().collect();
     let mut seen = HashSet::new();
-    let distinct = |name: String| match seen.insert(name.clone()) {
-        true => name,
-        false => (1..).map(|number| format!("{name}_{number}")).find(|free| taken.insert(free.clone())).unwrap_or(name),
-    };
-    names.into_iter().map(distinct).collect()
+    let mut distinct = Vec::with_capacity(names.len());
+    for name in names {
+        let is_first = seen.insert(name.clone());
+        if is_first {
+            distinct.push(name);
+            continue;
+        }
+        let mut numbered = (1..).map(|number| format!("{name}_{number}"));
+        let free = numbered.find(|candidate| !taken.contains(candidate)).unwrap_or(name);
+        taken.insert(free.clone());
+        distinct.push(free);
+    }
+    distinct
 }
 
 impl Layout {
@@ -148,10 +171,12 @@ impl Layout {
         let mut text = Vec::new();
         let mut length = 64 << 10;
         loop {
-            let is_last = !file.fill(&mut text, length)?;
+            let has_more = file.fill(&mut text, length)?;
+            let is_last = !has_more;
             let (reading, titles) = Self::best_reading(&text, is_last, hints);
-            if is_last || reading.rows.len() > titles + 2 || (length >= RECORD_BYTES_MAX && reading.rows.len() > titles)
-            {
+            // A header and two rows show the layout. At the limit, the header must do.
+            let rows_min = if length >= RECORD_BYTES_MAX { 1 } else { 3 };
+            if is_last || reading.rows.len() >= titles + rows_min {
                 return Self::of(stamp, &reading, titles, hints);
             }
             if length >= RECORD_BYTES_MAX {
@@ -178,17 +203,20 @@ impl Layout {
         let score = |(reading, titles): &(Reading<'_>, usize)| {
             let rows = reading.rows.get(*titles..).unwrap_or_default();
             let width = rows.first().map_or(0, |header| header.fields.len());
-            let fitting = 100 * rows.iter().filter(|row| row.fields.len() == width).count() / rows.len().max(1);
+            if width <= 1 {
+                return (false, 0, false, width);
+            }
+            let fitting_percent = 100 * rows.iter().filter(|row| row.fields.len() == width).count() / rows.len();
             // Without a header, decimal commas look like delimiters.
             let is_sure = hints.has_header || reading.dialect.delimiter != b',';
-            (width > 1, if width > 1 { fitting } else { 0 }, is_sure && width > 1, width)
+            (true, fitting_percent, is_sure, width)
         };
-        match hints.delimiter.or(declared) {
-            Some(delimiter) => of_delimiter(delimiter),
-            None => {
-                DELIMITERS.into_iter().rev().map(of_delimiter).max_by_key(score).unwrap_or_else(|| of_delimiter(b','))
-            }
+        if let Some(delimiter) = hints.delimiter.or(declared) {
+            return of_delimiter(delimiter);
         }
+        // Of equal scores, `max_by_key` takes the last.
+        let readings = DELIMITERS.into_iter().rev().map(of_delimiter);
+        readings.max_by_key(score).unwrap_or_else(|| of_delimiter(b','))
     }
 
     fn of(stamp: &Stamp, reading: &Reading<'_>, titles: usize, hints: &Hints) -> Result<Self> {
@@ -211,15 +239,19 @@ impl Layout {
             let file = &stamp.location;
             warn(&format!("{titles} rows before the header of {file:?} are left out; see `Files::skip_lines`"));
         }
-        let mut names: Vec<String> = match (&hints.schema, hints.has_header) {
-            (_, true) => {
-                let names = first.fields.iter().map(|field| Some(dialect.text(text, *field)?.trim().to_owned()));
-                names.collect::<Option<_>>().ok_or_else(|| fault(&format!("the header {NOT_UTF8}")))?
+        let mut names: Vec<String> = Vec::new();
+        if hints.has_header {
+            for field in &first.fields {
+                let name = dialect.text(text, *field).ok_or_else(|| fault(&format!("the header {NOT_UTF8}")))?;
+                names.push(name.trim().to_owned());
             }
-            (Some(schema), false) => schema.fields().iter().map(|field| field.name().clone()).collect(),
-            (None, false) => (1..=first.fields.len()).map(|number| format!("column_{number}")).collect(),
-        };
-        let is_unused = |at: usize| rest.iter().filter_map(|row| row.fields.get(at)).all(|of| of.start == of.end);
+        } else if let Some(schema) = &hints.schema {
+            names.extend(schema.fields().iter().map(|field| field.name().clone()));
+        } else {
+            names.extend((1..=first.fields.len()).map(|number| format!("column_{number}")));
+        }
+        let is_unused =
+            |at: usize| rest.iter().filter_map(|row| row.fields.get(at)).all(|field| field.start == field.end);
         while names.len() > 1 && names.last().is_some_and(String::is_empty) && is_unused(names.len() - 1) {
             names.pop();
         }
@@ -227,11 +259,12 @@ impl Layout {
         for value in rows[titles..].iter().flat_map(|row| reading.values(row)) {
             seen_marks.add(&value);
         }
+        let start = if hints.has_header { first.end } else { first.start };
         Ok(Self {
             seen_marks,
             has_decimal_points: false,
             dialect: *dialect,
-            start: if hints.has_header { first.end } else { first.start } as u64,
+            start: start as u64,
             has_empty_texts: names.len() > 1 && !first.fields.iter().all(|field| field.is_quoted),
             names: distinct(names),
         })
@@ -273,11 +306,16 @@ impl<'a> Cells<'a> {
             let start = self.at;
             let (end, reason) = match self.layout.dialect.record(self.text, start, true, &mut fields) {
                 Record::Fields(end) if is_blank(self.text, &fields) => (end, None),
-                Record::Fields(end) => (end, self.add(&fields, start, &mut batch).err()),
+                Record::Fields(end) => {
+                    let added = self.add(&fields, start, &mut batch);
+                    (end, added.err())
+                }
                 Record::Broken(end, reason) => (end, Some(reason.to_owned())),
                 Record::Incomplete => (self.text.len(), None),
             };
-            faults.extend(reason.map(|reason| Fault::new(start, reason)));
+            if let Some(reason) = reason {
+                faults.push(Fault::new(start, reason));
+            }
             self.at = end;
         }
         Some(batch)
@@ -289,6 +327,11 @@ impl<'a> Cells<'a> {
             Some(text) if !field.has_escapes => Some(text.into()),
             _ => self.layout.dialect.text(self.text, field),
         }
+    }
+
+    /// Whether the field has content, or stands for an empty text.
+    fn has_value(&self, field: &Span) -> bool {
+        field.start < field.end || (field.is_quoted && self.layout.has_empty_texts)
     }
 
     fn add(&self, fields: &[Span], start: usize, batch: &mut Batch<'a>) -> Result<(), String> {
@@ -303,19 +346,18 @@ impl<'a> Cells<'a> {
             ));
         }
         for (at, position) in self.positions.iter().enumerate() {
-            let is_value = |of: &&Span| of.start < of.end || (of.is_quoted && self.layout.has_empty_texts);
-            match fields.get(*position).filter(is_value).map(|field| self.text_of(*field)) {
-                Some(None) => {
-                    for column in &mut batch.columns[..at] {
-                        column.pop();
-                    }
-                    return Err(format!("the column `{}` {NOT_UTF8}", self.layout.names[*position]));
+            let Some(field) = fields.get(*position).filter(|field| self.has_value(field)) else {
+                batch.columns[at].push(None);
+                continue;
+            };
+            let Some(text) = self.text_of(*field) else {
+                for column in &mut batch.columns[..at] {
+                    column.pop();
                 }
-                text => {
-                    let is_null = |text: &str| self.settings.null_texts.iter().any(|null| null == text.trim());
-                    batch.columns[at].push(text.flatten().filter(|text| !is_null(text)));
-                }
-            }
+                return Err(format!("the column `{}` {NOT_UTF8}", self.layout.names[*position]));
+            };
+            let is_null = self.settings.null_texts.iter().any(|null| null == text.trim());
+            batch.columns[at].push(if is_null { None } else { Some(text) });
         }
         batch.starts.push(start);
         Ok(())

@@ -25,33 +25,25 @@ pub(super) struct Listed {
 pub(super) fn files(location: &Location, format: Format) -> Result<Vec<Listed>> {
     // Some stores show a folder as an empty object.
     let is_in_bucket = matches!(location, Location::Remote(object) if !object.is_http());
-    if let Some(stamp) = location.stamp()?.filter(|stamp| stamp.bytes > 0 || !is_in_bucket) {
+    if let Some(stamp) = location.stamp()?
+        && (stamp.bytes > 0 || !is_in_bucket)
+    {
         return Ok(vec![Listed { stamp, partitions: Vec::new(), types: Vec::new() }]);
     }
     let (folder, pattern) = location.split_pattern().unwrap_or_else(|| (location.clone(), "**".to_owned()));
     let glob = globset::GlobBuilder::new(&pattern).literal_separator(true).build();
-    let glob = glob.map_err(|error| location.error(error))?.compile_matcher();
-    // A pattern can also match a folder.
-    let is_chosen = |path: &str| {
-        // Cameras begin the names of some photos with `_`.
-        let name = path.rsplit('/').next().unwrap_or_default();
-        let is_photo =
-            |part: &str| format == Format::Binary && part == name && part.starts_with('_') && part.contains('.');
-        let is_visible = !path.split('/').any(|part| part.starts_with(['.', '_']) && !is_photo(part));
-        is_visible && (glob.is_match(path) || parents(path).any(|of| glob.is_match(of.trim_end_matches('/'))))
-    };
+    let glob = glob.map_err(|error| location.error(error))?;
+    let glob = glob.compile_matcher();
+    let is_chosen = |path: &str| is_visible(path, format) && matches_path_or_folder(&glob, path);
     let snapshot = Snapshot::of(&folder, &is_chosen)?;
     let entries = &snapshot.entries;
     let mut chosen: Vec<&Entry> =
-        entries.iter().filter(|of| is_chosen(&of.name) && snapshot.counts(&of.name)).collect();
+        entries.iter().filter(|entry| is_chosen(&entry.name) && snapshot.counts(&entry.name)).collect();
     chosen.sort_by(|a, b| a.stamp.location.cmp(&b.stamp.location));
-    if let Some(log) =
-        entries.iter().find(|entry| entry.name.split('/').any(|of| ["_delta_log", ".hoodie"].contains(&of)))
-    {
-        let table = parents(&log.name)
-            .take_while(|of| !of.ends_with("_delta_log/") && !of.ends_with(".hoodie/"))
-            .last()
-            .unwrap_or_default();
+    if let Some(log) = entries.iter().find(|entry| is_in_table_log(&entry.name)) {
+        let above_log =
+            parents(&log.name).take_while(|parent| !parent.ends_with("_delta_log/") && !parent.ends_with(".hoodie/"));
+        let table = above_log.last().unwrap_or_default();
         if chosen.iter().any(|entry| entry.name.starts_with(table)) {
             return Err(location.error("it has a table of Delta Lake or Hudi; such files include removed rows"));
         }
@@ -63,13 +55,33 @@ pub(super) fn files(location: &Location, format: Format) -> Result<Vec<Listed>> 
     if chosen.is_empty() {
         return Err(location.error(format!("it has only files of other kinds, such as {first}")));
     }
-    let listed = |entry: &Entry| {
+    let mut listed = Vec::with_capacity(chosen.len());
+    for entry in chosen {
         let partitions = partitions(&entry.name);
-        let columns = snapshot.columns_of(&entry.name);
-        let types = partitions.iter().map(|(name, _)| columns?.partition_type(name)).collect();
-        Listed { stamp: entry.stamp.clone(), partitions, types }
-    };
-    Ok(chosen.into_iter().map(listed).collect())
+        let types = match snapshot.columns_of(&entry.name) {
+            Some(columns) => partitions.iter().map(|(name, _)| columns.partition_type(name)).collect(),
+            None => vec![None; partitions.len()],
+        };
+        listed.push(Listed { stamp: entry.stamp.clone(), partitions, types });
+    }
+    Ok(listed)
+}
+
+/// Whether no part of the path is hidden by a leading `.` or `_`.
+fn is_visible(path: &str, format: Format) -> bool {
+    let name = path.rsplit('/').next().unwrap_or_default();
+    // Cameras begin the names of some photos with `_`.
+    let may_be_photo = format == Format::Binary && name.starts_with('_') && name.contains('.');
+    path.split('/').all(|part| !part.starts_with(['.', '_']) || (may_be_photo && part == name))
+}
+
+fn matches_path_or_folder(glob: &globset::GlobMatcher, path: &str) -> bool {
+    glob.is_match(path) || parents(path).any(|folder| glob.is_match(folder.trim_end_matches('/')))
+}
+
+/// Whether the path is in the log of a table of Delta Lake or Hudi.
+fn is_in_table_log(path: &str) -> bool {
+    path.split('/').any(|part| matches!(part, "_delta_log" | ".hoodie"))
 }
 
 /// Whether the file is known to have no rows of this format. An unknown ending counts as data, so that no row is left out.

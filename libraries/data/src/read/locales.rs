@@ -40,11 +40,14 @@ pub(super) fn separate(files: &mut [File], columns: &[(Field, Spelling)]) {
         files.iter().filter_map(|file| file.layout.as_ref()).any(|layout| layout.dialect.delimiter != b',');
     let mut doubtful = None;
     for file in files {
-        let Some(layout) = file.layout.as_mut().filter(|layout| !layout.seen_marks.has_comma) else { continue };
+        let Some(layout) = &mut file.layout else { continue };
+        if layout.seen_marks.has_comma {
+            continue;
+        }
         if has_other_delimiters && layout.dialect.delimiter == b',' && layout.names.len() > 1 {
             Arc::make_mut(layout).has_decimal_points = true;
-        } else if layout.seen_marks.has_point {
-            doubtful.get_or_insert(&file.stamp.location);
+        } else if layout.seen_marks.has_point && doubtful.is_none() {
+            doubtful = Some(&file.stamp.location);
         }
     }
     if let Some(file) = doubtful {

@@ -43,22 +43,32 @@ pub(super) struct Rows {
     range: Range<u64>,
 }
 
+/// The footers that a process keeps, and their size in memory.
+#[derive(Default)]
+struct Footers {
+    by_file: HashMap<Stamp, ArrowReaderMetadata>,
+    bytes: usize,
+}
+
 fn footer(stamp: &Stamp) -> Result<ArrowReaderMetadata> {
-    static KEPT: LazyLock<Mutex<(HashMap<Stamp, ArrowReaderMetadata>, usize)>> = LazyLock::new(Mutex::default);
-    if let Some(footer) = KEPT.lock().0.get(stamp) {
+    static KEPT: LazyLock<Mutex<Footers>> = LazyLock::new(Mutex::default);
+    if let Some(footer) = KEPT.lock().by_file.get(stamp) {
         return Ok(footer.clone());
     }
     let footer = match stamp.file()? {
         Some(file) => ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()),
-        None => ArrowReaderMetadata::load(&Pages::of_footer(stamp)?, ArrowReaderOptions::new()),
+        None => {
+            let pages = Pages::of_footer(stamp)?;
+            ArrowReaderMetadata::load(&pages, ArrowReaderOptions::new())
+        }
     };
     let footer = footer.and_then(with_wide_int96).map_err(|error| stamp.error(error))?;
     let mut kept = KEPT.lock();
-    if kept.1 > FOOTERS_BYTES_MAX {
-        *kept = Default::default();
+    if kept.bytes > FOOTERS_BYTES_MAX {
+        *kept = Footers::default();
     }
-    kept.1 += footer.metadata().memory_size();
-    kept.0.insert(stamp.clone(), footer.clone());
+    kept.bytes += footer.metadata().memory_size();
+    kept.by_file.insert(stamp.clone(), footer.clone());
     Ok(footer)
 }
 
@@ -67,9 +77,9 @@ fn with_wide_int96(footer: ArrowReaderMetadata) -> parquet::errors::Result<Arrow
     let mut fields = footer.schema().fields().to_vec();
     for (field, stored) in fields.iter_mut().zip(footer.parquet_schema().root_schema().get_fields()) {
         let is_int96 = stored.is_primitive() && stored.get_physical_type() == parquet::basic::Type::INT96;
-        if let (true, DataType::Timestamp(TimeUnit::Nanosecond, zone)) = (is_int96, field.data_type()) {
-            *field =
-                Arc::new(Field::clone(field).with_data_type(DataType::Timestamp(TimeUnit::Microsecond, zone.clone())));
+        if is_int96 && let DataType::Timestamp(TimeUnit::Nanosecond, zone) = field.data_type() {
+            let wide = DataType::Timestamp(TimeUnit::Microsecond, zone.clone());
+            *field = Arc::new(Field::clone(field).with_data_type(wide));
         }
     }
     if fields[..] == footer.schema().fields()[..] {
@@ -83,7 +93,8 @@ fn with_wide_int96(footer: ArrowReaderMetadata) -> parquet::errors::Result<Arrow
 pub(crate) fn columns(files: &[&Stamp], is_needed: &dyn Fn(&str) -> bool) -> Result<(Vec<Field>, u64)> {
     let summaries = concurrently(files, |file| {
         let footer = footer(file)?;
-        Ok((footer.schema().clone(), footer.metadata().file_metadata().num_rows().max(0) as u64))
+        let rows = footer.metadata().file_metadata().num_rows().max(0) as u64;
+        Ok((footer.schema().clone(), rows))
     })?;
     let mut fields = Vec::<Field>::new();
     let mut positions = HashMap::new();
@@ -99,11 +110,12 @@ pub(crate) fn columns(files: &[&Stamp], is_needed: &dyn Fn(&str) -> bool) -> Res
                 Some(both) => fields[at].set_data_type(both),
                 None if !is_needed(found.name()) => {}
                 None => {
-                    return Err(file.error(format!(
-                    "its column `{}` has the type {of}, and {} in earlier files; choose one with `Files::column_type`",
-                    found.name(),
-                    fields[at].data_type()
-                )))
+                    let reason = format!(
+                        "its column `{}` has the type {of}, and {} in earlier files; choose one with `Files::column_type`",
+                        found.name(),
+                        fields[at].data_type()
+                    );
+                    return Err(file.error(reason));
                 }
             }
         }
@@ -113,11 +125,13 @@ pub(crate) fn columns(files: &[&Stamp], is_needed: &dyn Fn(&str) -> bool) -> Res
 
 /// The columns of one file.
 pub(crate) fn schema(file: &Stamp) -> Result<SchemaRef> {
-    Ok(footer(file)?.schema().clone())
+    let footer = footer(file)?;
+    Ok(footer.schema().clone())
 }
 
 pub(super) fn has_column(file: &Stamp, name: &str) -> Result<bool> {
-    Ok(footer(file)?.schema().index_of(name).is_ok())
+    let footer = footer(file)?;
+    Ok(footer.schema().index_of(name).is_ok())
 }
 
 /// The position in the file of each field that it has.
@@ -130,32 +144,52 @@ fn leaves(footer: &ArrowReaderMetadata, roots: &[usize]) -> Vec<usize> {
     (0..schema.num_columns()).filter(|leaf| roots.contains(&schema.get_column_root_idx(*leaf))).collect()
 }
 
+/// An estimate of a column chunk in memory. A dictionary makes a column smaller in the file.
+fn decoded_bytes(chunk: &ColumnChunkMetaData) -> u64 {
+    let of_values = 8 * chunk.num_values() + chunk.unencoded_byte_array_data_bytes().unwrap_or(0);
+    chunk.uncompressed_size().max(of_values).max(0) as u64
+}
+
 /// Joins small row groups, and divides large ones. Each portion comes with its size in memory.
 pub(super) fn portions(file: &File, columns: &Columns, pruner: &Pruner, block_bytes: u64) -> Result<Vec<(Rows, u64)>> {
     let footer = footer(&file.stamp)?;
     let leaves = leaves(&footer, &roots(&footer, columns.fields()));
     let row_bytes_min = columns.fields().iter().map(|field| fixed_bytes(field.data_type())).sum();
-    // A dictionary makes a column smaller in the file than in memory.
-    let decoded = |leaf: &ColumnChunkMetaData| {
-        leaf.uncompressed_size().max(8 * leaf.num_values() + leaf.unencoded_byte_array_data_bytes().unwrap_or(0))
-    };
     let is_kept = pruner.keeps_groups(&footer);
     let mut portions = Vec::<(Rows, u64)>::new();
     for (index, group) in footer.metadata().row_groups().iter().enumerate().filter(|(index, _)| is_kept[*index]) {
         let rows = group.num_rows().max(0) as u64;
-        let bytes: u64 = leaves.iter().map(|leaf| decoded(group.column(*leaf)).max(0) as u64).sum();
+        let bytes: u64 = leaves.iter().map(|leaf| decoded_bytes(group.column(*leaf))).sum();
         let bytes = bytes.max(rows.saturating_mul(row_bytes_min));
-        if let Some((last, open)) = portions.last_mut().filter(|(_, open)| open.saturating_add(bytes) < block_bytes) {
+        if let Some((last, last_bytes)) = portions.last_mut()
+            && last_bytes.saturating_add(bytes) < block_bytes
+        {
             last.groups.push(index);
             last.range.end += rows;
-            *open += bytes;
+            *last_bytes += bytes;
             continue;
         }
         let parts = bytes.div_ceil(block_bytes).clamp(1, rows.max(1));
-        let part = |at| Rows { groups: vec![index], range: rows * at / parts..rows * (at + 1) / parts };
-        portions.extend((0..parts).map(|at| (part(at), bytes.min(block_bytes))));
+        for part in 0..parts {
+            let range = rows * part / parts..rows * (part + 1) / parts;
+            portions.push((Rows { groups: vec![index], range }, bytes.min(block_bytes)));
+        }
     }
     Ok(portions)
+}
+
+/// The positions in the file of the chunks of these columns in these row groups.
+fn chunk_ranges(footer: &ArrowReaderMetadata, roots: &[usize], groups: &[usize]) -> Vec<Range<u64>> {
+    let leaves = leaves(footer, roots);
+    let mut ranges = Vec::new();
+    for group in groups {
+        let group = footer.metadata().row_group(*group);
+        for leaf in &leaves {
+            let (start, bytes) = group.column(*leaf).byte_range();
+            ranges.push(start..start + bytes);
+        }
+    }
+    ranges
 }
 
 /// The columns among `fields` that the file has, and the number of rows.
@@ -169,21 +203,27 @@ pub(super) fn read(stamp: &Stamp, rows: &Rows, fields: &Fields) -> Result<(Vec<O
     let tables = match stamp.file()? {
         Some(file) => decode(file, footer, roots, rows),
         None => {
-            let leaves = leaves(&footer, &roots);
-            let groups = rows.groups.iter().map(|group| footer.metadata().row_group(*group));
-            let chunks = groups.flat_map(|group| leaves.iter().map(|leaf| group.column(*leaf).byte_range()));
-            decode(Pages::of_chunks(stamp, chunks.map(|(start, bytes)| start..start + bytes))?, footer, roots, rows)
+            let chunks = chunk_ranges(&footer, &roots, &rows.groups);
+            let pages = Pages::of_chunks(stamp, chunks.into_iter())?;
+            decode(pages, footer, roots, rows)
         }
     };
-    let table = concat(&tables.map_err(|error| stamp.error(error))?)?;
+    let tables = tables.map_err(|error| stamp.error(error))?;
+    let table = concat(&tables)?;
     if table.num_rows() != count {
         return Err(stamp.error(format!("it gives {} of {count} rows; its footer is wrong", table.num_rows())));
     }
-    let column = |field: &Arc<Field>| {
-        let values = table.column_by_name(field.name()).map(|values| convert(values, field.data_type())).transpose();
-        values.map_err(|error| stamp.error(format!("the column `{}`: {error}", field.name())))
-    };
-    Ok((fields.iter().map(column).collect::<Result<_>>()?, count))
+    let mut columns = Vec::new();
+    for field in fields {
+        let Some(values) = table.column_by_name(field.name()) else {
+            columns.push(None);
+            continue;
+        };
+        let values = convert(values, field.data_type())
+            .map_err(|error| stamp.error(format!("the column `{}`: {error}", field.name())))?;
+        columns.push(Some(values));
+    }
+    Ok((columns, count))
 }
 
 fn decode(
@@ -196,5 +236,6 @@ fn decode(
     let mask = ProjectionMask::roots(footer.parquet_schema(), roots);
     let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(input, footer).with_projection(mask);
     let reader = reader.with_row_groups(groups.clone()).with_offset(range.start as usize).with_limit(count);
-    Ok(reader.with_batch_size(count).build()?.collect::<Result<_, _>>()?)
+    let reader = reader.with_batch_size(count).build()?;
+    Ok(reader.collect::<Result<_, _>>()?)
 }

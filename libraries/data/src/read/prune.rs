@@ -34,16 +34,22 @@ pub(super) struct Pruner {
     schema: SchemaRef,
 }
 
+/// `None` if the condition cannot be used for pruning.
+fn predicate(condition: &Condition, empty: &Table) -> Option<PruningPredicate> {
+    let (condition, schema) = match condition {
+        Condition::Expr(condition) => {
+            let planned = compute::predicate(condition, empty)?;
+            (planned, empty.schema())
+        }
+        Condition::Planned(condition, schema) => (condition.clone(), schema.clone()),
+    };
+    PruningPredicateBuilder::new().with_file_schema(schema).try_build(condition).ok()
+}
+
 impl Pruner {
     pub(super) fn new(conditions: &[Condition], empty: &Table) -> Self {
-        let predicate = |condition: &Condition| {
-            let (condition, schema) = match condition {
-                Condition::Expr(condition) => (compute::predicate(condition, empty)?, empty.schema()),
-                Condition::Planned(condition, schema) => (condition.clone(), schema.clone()),
-            };
-            PruningPredicateBuilder::new().with_file_schema(schema).try_build(condition).ok()
-        };
-        Self { predicates: conditions.iter().filter_map(predicate).collect(), schema: empty.schema() }
+        let predicates = conditions.iter().filter_map(|condition| predicate(condition, empty)).collect();
+        Self { predicates, schema: empty.schema() }
     }
 
     fn keeps(&self, statistics: &dyn PruningStatistics) -> Vec<bool> {
@@ -56,7 +62,7 @@ impl Pruner {
         is_kept
     }
 
-    /// By the values in its path.
+    /// Whether a row of the file can match, judged by the values in its path.
     pub(super) fn keeps_file(&self, file: &File, columns: &Columns) -> bool {
         self.keeps(&OfPath { file, columns })[0]
     }
@@ -74,7 +80,7 @@ struct OfPath<'a> {
 impl PruningStatistics for OfPath<'_> {
     fn min_values(&self, column: &Column) -> Option<ArrayRef> {
         let (at, _) = self.columns.fields().find(&column.name)?;
-        self.columns.constant(at, self.file).ok().flatten()
+        self.columns.constant(at, self.file).ok()?
     }
 
     fn max_values(&self, column: &Column) -> Option<ArrayRef> {
@@ -86,7 +92,8 @@ impl PruningStatistics for OfPath<'_> {
     }
 
     fn null_counts(&self, column: &Column) -> Option<ArrayRef> {
-        Some(Arc::new(UInt64Array::from_value(self.min_values(column)?.logical_null_count() as u64, 1)))
+        let value = self.min_values(column)?;
+        Some(Arc::new(UInt64Array::from_value(value.logical_null_count() as u64, 1)))
     }
 
     fn row_counts(&self) -> Option<ArrayRef> {
@@ -103,6 +110,12 @@ struct OfGroups<'a> {
     schema: &'a SchemaRef,
 }
 
+/// Old writers have ordered bytes by their sign.
+fn is_misordered(statistics: &Statistics) -> bool {
+    matches!(statistics, Statistics::ByteArray(_) | Statistics::FixedLenByteArray(_))
+        && statistics.is_min_max_deprecated()
+}
+
 impl OfGroups<'_> {
     fn groups(&self) -> &[RowGroupMetaData] {
         self.footer.metadata().row_groups()
@@ -110,32 +123,36 @@ impl OfGroups<'_> {
 
     /// The statistics of a column, and its type in the dataset.
     fn of<'a>(&'a self, column: &'a Column) -> Option<(StatisticsConverter<'a>, &'a DataType)> {
-        let to = self.schema.field_with_name(&column.name).ok()?.data_type();
+        let field = self.schema.field_with_name(&column.name).ok()?;
+        let to = field.data_type();
         let converter =
             StatisticsConverter::try_new(&column.name, self.footer.schema(), self.footer.parquet_schema()).ok()?;
         let leaf = converter.parquet_column_index()?;
-        // Old writers have ordered bytes by their sign.
-        let is_misordered = |of: &Statistics| {
-            matches!(of, Statistics::ByteArray(_) | Statistics::FixedLenByteArray(_)) && of.is_min_max_deprecated()
-        };
         let from = &crate::types::plain_type(converter.arrow_field().data_type());
         // Statistics omit NaN, which is greater than all numbers. Another cast could change the order.
-        let is_usable = !to.is_floating()
-            && (from == to || (from.is_integer() && to.is_integer()))
-            && !self.groups().iter().filter_map(|group| group.column(leaf).statistics()).any(is_misordered);
-        is_usable.then(|| (converter.with_missing_null_counts_as_zero(false), to))
+        let keeps_order = from == to || (from.is_integer() && to.is_integer());
+        if to.is_floating() || !keeps_order {
+            return None;
+        }
+        let mut statistics = self.groups().iter().filter_map(|group| group.column(leaf).statistics());
+        if statistics.any(is_misordered) {
+            return None;
+        }
+        Some((converter.with_missing_null_counts_as_zero(false), to))
     }
 }
 
 impl PruningStatistics for OfGroups<'_> {
     fn min_values(&self, column: &Column) -> Option<ArrayRef> {
         let (converter, to) = self.of(column)?;
-        cast(&converter.row_group_mins(self.groups()).ok()?, to).ok()
+        let mins = converter.row_group_mins(self.groups()).ok()?;
+        cast(&mins, to).ok()
     }
 
     fn max_values(&self, column: &Column) -> Option<ArrayRef> {
         let (converter, to) = self.of(column)?;
-        cast(&converter.row_group_maxes(self.groups()).ok()?, to).ok()
+        let maxes = converter.row_group_maxes(self.groups()).ok()?;
+        cast(&maxes, to).ok()
     }
 
     fn num_containers(&self) -> usize {
@@ -143,7 +160,9 @@ impl PruningStatistics for OfGroups<'_> {
     }
 
     fn null_counts(&self, column: &Column) -> Option<ArrayRef> {
-        Some(Arc::new(self.of(column)?.0.row_group_null_counts(self.groups()).ok()?))
+        let (converter, _) = self.of(column)?;
+        let counts = converter.row_group_null_counts(self.groups()).ok()?;
+        Some(Arc::new(counts))
     }
 
     fn row_counts(&self) -> Option<ArrayRef> {

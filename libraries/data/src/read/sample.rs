@@ -41,6 +41,15 @@ impl Progress {
         Self { rows_left: options.hints.sampled_rows, bytes_left: options.look_ahead_bytes, searched: 0 }
     }
 
+    /// The rows of the next batch.
+    fn batch_rows(&self) -> usize {
+        if self.rows_left > 0 {
+            self.rows_left.min(ROWS)
+        } else {
+            ROWS
+        }
+    }
+
     fn on_chunk(&mut self, bytes: usize) {
         self.searched += bytes;
         self.bytes_left = self.bytes_left.saturating_sub(bytes);
@@ -61,7 +70,8 @@ impl Column {
     }
 
     fn reads_on(&self, progress: &Progress) -> bool {
-        self.is_open(progress) || (self.is_needed && progress.bytes_left > 0 && self.guess.is_narrow())
+        let may_widen = self.is_needed && progress.bytes_left > 0 && self.guess.is_narrow();
+        self.is_open(progress) || may_widen
     }
 }
 
@@ -79,13 +89,14 @@ fn sample_csv(
             return Ok(());
         }
         if chunks.is_none() {
-            chunks = Some(file.chunks(&options.settings, CHUNK_BYTES)?);
+            let opened = file.chunks(&options.settings, CHUNK_BYTES)?;
+            chunks = Some(opened);
         }
-        let Some(chunk) = chunks.as_mut().and_then(Iterator::next).transpose()? else { return Ok(()) };
+        let Some(chunk) = chunks.as_mut().and_then(Iterator::next) else { return Ok(()) };
+        let chunk = chunk?;
         let mut cells = layout.cells(&chunk, &positions, &options.settings);
-        let rows = |progress: &Progress| if progress.rows_left > 0 { progress.rows_left.min(ROWS) } else { ROWS };
         // Tasks report the bad rows.
-        while let Some(batch) = cells.next(rows(progress), &mut Vec::new()) {
+        while let Some(batch) = cells.next(progress.batch_rows(), &mut Vec::new()) {
             for (texts, position) in batch.columns.iter().zip(&positions) {
                 let column = &mut columns[own[*position]];
                 let texts = texts.iter().flatten();
@@ -112,35 +123,39 @@ pub(super) fn of_csv(
     let mut columns = Vec::<Column>::new();
     let mut known = HashMap::new();
     let mut progress = Progress::new(options);
-    for (file, layout) in files.iter().filter_map(|file| Some((file, &**file.layout.as_ref()?))) {
-        if !known.is_empty() && !layout.names.is_empty() && !layout.names.iter().any(|name| known.contains_key(name)) {
+    for file in files {
+        let Some(layout) = file.layout.as_deref() else { continue };
+        let shares_column = layout.names.iter().any(|name| known.contains_key(name));
+        if !shares_column && !known.is_empty() && !layout.names.is_empty() {
             warn(&format!("{} shares no column with the files before it", file.stamp.location.to_path().display()));
         }
-        let column_of = |name: &String| {
-            *known.entry(name.clone()).or_insert_with(|| {
+        let mut own = Vec::with_capacity(layout.names.len());
+        for name in &layout.names {
+            let at = *known.entry(name.clone()).or_insert(columns.len());
+            if at == columns.len() {
                 let guess = Guess::new(options.hints.date_format.as_deref(), options.given_type(name));
                 columns.push(Column { name: name.clone(), guess, is_needed: is_needed(name) });
                 // A column that a later file adds has a search of its own.
                 progress.searched = 0;
-                columns.len() - 1
-            })
-        };
-        let own: Vec<usize> = layout.names.iter().map(column_of).collect();
+            }
+            own.push(at);
+        }
         sample_csv(options, (file, layout), (&mut columns, &own), &mut progress)?;
     }
-    let mut delimiters = files.iter().filter_map(|file| Some(file.layout.as_ref()?.dialect.delimiter));
+    let layouts = files.iter().filter_map(|file| file.layout.as_ref());
+    let mut delimiters = layouts.map(|layout| layout.dialect.delimiter);
     let delimiter = delimiters.find(|delimiter| *delimiter != b',').unwrap_or(b',');
     // Other columns can raise a doubt, but never turn a point into a mark of thousands.
-    let shows = |has_comma| columns.iter().any(|column| column.guess.shows_comma(delimiter) == Some(has_comma));
-    let shows_comma = shows(true);
-    let may_have_comma = delimiter == b';' && !shows(false);
-    let reading = |Column { name, guess, is_needed }: &Column| {
-        let read = |doubts_point| {
-            guess.reading(Doubts { has_comma: options.hints.has_decimal_comma, delimiter, doubts_point })
-        };
-        let reading = match read(shows_comma || (may_have_comma && !guess.is_given())) {
+    let shows_comma = columns.iter().any(|column| column.guess.shows_comma(delimiter) == Some(true));
+    let shows_point = columns.iter().any(|column| column.guess.shows_comma(delimiter) == Some(false));
+    let may_have_comma = delimiter == b';' && !shows_point;
+    let mut readings = Vec::with_capacity(columns.len());
+    for Column { name, guess, is_needed } in &columns {
+        let doubts_point = shows_comma || (may_have_comma && !guess.is_given());
+        let doubts = Doubts { has_comma: options.hints.has_decimal_comma, delimiter, doubts_point };
+        let reading = match guess.reading(doubts) {
             Ok(reading) => {
-                if *is_needed && may_have_comma && read(true).is_err() {
+                if *is_needed && may_have_comma && guess.reading(Doubts { doubts_point: true, ..doubts }).is_err() {
                     warn(&format!("the points in the column `{name}` count as decimal points; if they mark thousands, use `Files::decimal_comma`"));
                 }
                 reading
@@ -148,17 +163,18 @@ pub(super) fn of_csv(
             Err(Ambiguous(option)) => {
                 let reason =
                     format!("the values of the column `{name}` have two readings; choose one with `Files::{option}`");
-                match (is_needed, guess.is_given()) {
-                    (true, true) => return Err(files[0].stamp.error(reason)),
-                    (true, false) => warn(&format!("{reason}. Until then, they are texts")),
-                    (false, _) => {}
+                if *is_needed {
+                    if guess.is_given() {
+                        return Err(files[0].stamp.error(reason));
+                    }
+                    warn(&format!("{reason}. Until then, they are texts"));
                 }
                 (DataType::Utf8, Spelling::default())
             }
         };
-        Ok((name.clone(), reading))
-    };
-    columns.iter().map(reading).collect()
+        readings.push((name.clone(), reading));
+    }
+    Ok(readings)
 }
 
 /// The fields of the objects that have been read.
@@ -173,7 +189,14 @@ struct Fields {
 impl Fields {
     /// The needed ones that still lack a type.
     fn lacking(&self, is_needed: &dyn Fn(&str) -> bool) -> Vec<String> {
-        self.shapes.iter().filter(|(name, shape)| is_needed(name) && !shape.is_known()).map(|of| of.0.clone()).collect()
+        let lacking = self.shapes.iter().filter(|(name, shape)| is_needed(name) && !shape.is_known());
+        lacking.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Whether there are too many fields, of which the average object has under a hundredth.
+    fn are_too_rare(&self) -> bool {
+        let count = self.shapes.len();
+        count > RARE_FIELDS_MAX && 100 * self.values < self.rows * count as u64
     }
 }
 
@@ -192,27 +215,33 @@ pub(super) fn of_json(options: &Files, files: &[File], is_needed: &dyn Fn(&str) 
     let mut progress = Progress::new(options);
     'files: for file in files {
         for chunk in file.chunks(&options.settings, CHUNK_BYTES)? {
-            let chunk = json::without_float_words(chunk?);
+            let chunk = chunk.map(json::without_float_words)?;
             let mut open = fields.lacking(is_needed);
             for object in json::objects(&chunk) {
                 let is_late = progress.rows_left == 0;
-                let object = match object {
+                let json::Object(entries) = match object {
                     Ok((_, object)) => object,
                     Err(_) if options.settings.skips_bad_rows || is_late => continue,
-                    Err(fault) => return chunk.report(&file.stamp, vec![fault], None).map(|()| Default::default()),
+                    Err(fault) => {
+                        chunk.report(&file.stamp, vec![fault], None)?;
+                        return Ok(JsonColumns::default());
+                    }
                 };
                 let reads_all = !is_late || progress.bytes_left > 0;
-                fields.rows += u64::from(reads_all);
-                for (name, value) in object.0 {
-                    let only_widens = is_late && !open.iter().any(|of| *of == name);
-                    if only_widens && !(reads_all && value.is_some()) {
+                if reads_all {
+                    fields.rows += 1;
+                }
+                for (name, value) in entries {
+                    let only_widens = is_late && !open.iter().any(|open_name| *open_name == name);
+                    let can_widen = reads_all && value.is_some();
+                    if only_widens && !can_widen {
                         continue;
                     }
                     fields.values += 1;
                     fields.bytes += (name.len() + value.map_or(0, str::len) + 4) as u64;
-                    let value = value.filter(|_| is_needed(&name));
+                    let is_wanted = value.is_some() && is_needed(&name);
                     let shape = fields.shapes.entry(name.into_owned());
-                    if let Some(value) = value {
+                    if is_wanted && let Some(value) = value {
                         shape.add(value, 0, only_widens);
                     }
                 }
@@ -221,7 +250,7 @@ pub(super) fn of_json(options: &Files, files: &[File], is_needed: &dyn Fn(&str) 
                 }
                 progress.rows_left = progress.rows_left.saturating_sub(1);
             }
-            if fields.shapes.len() > RARE_FIELDS_MAX && 100 * fields.values < fields.rows * fields.shapes.len() as u64 {
+            if fields.are_too_rare() {
                 return Err(file.stamp.error(format!(
                     "its objects have over {RARE_FIELDS_MAX} rare fields, which are too many columns; \
                      name those that you need with `Files::schema`, or read `Files::lines`"
@@ -251,32 +280,38 @@ pub(super) fn of_partitions<'a>(
 ) -> Vec<(String, Reading)> {
     let mut columns = Vec::<(&String, Guess, DataType)>::new();
     for ((name, value), recorded) in values {
-        let at = columns.iter().position(|column| column.0 == name).unwrap_or_else(|| {
+        let at = columns.iter().position(|(other, ..)| *other == name).unwrap_or(columns.len());
+        if at == columns.len() {
             columns.push((name, Guess::new(date_format, None), DataType::Null));
-            columns.len() - 1
-        });
+        }
         let (_, guess, known) = &mut columns[at];
-        match (value, recorded) {
-            (_, Some(recorded)) => *known = wider(known, recorded).unwrap_or(DataType::Utf8),
-            // Null has a name of its own.
-            (Some(value), None) if is_null_text(value) || value.trim() != value => *known = DataType::Utf8,
-            (value, None) => {
-                if let Some(value) = value {
-                    guess.add(value);
-                }
-            }
+        if let Some(recorded) = recorded {
+            *known = wider(known, recorded).unwrap_or(DataType::Utf8);
+            continue;
+        }
+        let Some(value) = value else { continue };
+        // A folder of null has a name of its own, so a value such as `NA` is a text.
+        if is_null_text(value) || value.trim() != value {
+            *known = DataType::Utf8;
+        } else {
+            guess.add(value);
         }
     }
-    let reading = |(name, guess, known): (&String, Guess, DataType)| {
-        let guessed = match guess.reading(Doubts { has_comma: None, delimiter: b',', doubts_point: false }) {
-            Ok((of @ (DataType::Int64 | DataType::Date32), spelling)) if spelling == Spelling::default() => of,
-            Ok((DataType::Null, _)) => DataType::Null,
-            _ => DataType::Utf8,
-        };
-        let of = wider(&known, &guessed).filter(|of| !of.is_null()).unwrap_or(DataType::Utf8);
-        (name.clone(), (of, Spelling { is_given: !known.is_null(), ..Spelling::default() }))
+    columns.into_iter().map(|(name, guess, known)| (name.clone(), partition_reading(&guess, &known))).collect()
+}
+
+/// The reading of a column in the names of folders. `known` is the type of the values that `guess` has not seen.
+fn partition_reading(guess: &Guess, known: &DataType) -> Reading {
+    let guessed = match guess.reading(Doubts { has_comma: None, delimiter: b',', doubts_point: false }) {
+        Ok((of @ (DataType::Int64 | DataType::Date32), spelling)) if spelling == Spelling::default() => of,
+        Ok((DataType::Null, _)) => DataType::Null,
+        _ => DataType::Utf8,
     };
-    columns.into_iter().map(reading).collect()
+    let of = match wider(known, &guessed) {
+        None | Some(DataType::Null) => DataType::Utf8,
+        Some(both) => both,
+    };
+    (of, Spelling { is_given: !known.is_null(), ..Spelling::default() })
 }
 
 /// The columns in the names of the folders of files that no manifest lists.

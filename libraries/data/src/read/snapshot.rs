@@ -27,17 +27,26 @@ struct Table {
 impl Table {
     fn at(location: &Location, above: &str) -> Result<Option<Self>> {
         let marks = Marks::load(location)?;
-        let (manifest, is_complete) = match (Manifest::load(location), marks) {
-            (Ok(None), None) => return Ok(None),
-            (Ok(None), Some(marks)) => (Ok(None), marks.is_complete),
-            (loaded, _) => {
-                let is_complete = loaded.iter().flatten().any(|(manifest, _)| !manifest.commits.is_empty());
-                (loaded, is_complete)
+        let loaded = Manifest::load(location);
+        let is_complete = match &loaded {
+            Ok(Some((manifest, _))) => !manifest.commits.is_empty(),
+            Ok(None) => {
+                let Some(marks) = marks else { return Ok(None) };
+                marks.is_complete
             }
+            Err(_) => false,
         };
+        // The error of a newer format precedes that of its manifest.
         check_format(location)?;
-        let manifest = manifest?.map(|(manifest, _)| manifest);
+        let loaded = loaded?;
+        let manifest = loaded.map(|(manifest, _)| manifest);
         Ok(Some(Self { location: location.clone(), above: above.to_owned(), manifest, is_complete }))
+    }
+
+    /// The path of one of its files in a listing that has this table at `root`. `None` for a file outside of the listed folder.
+    fn listed_path(&self, root: &str, file: &str) -> Option<String> {
+        let below_folder = file.strip_prefix(&self.above)?;
+        Some(format!("{root}{below_folder}"))
     }
 
     /// The table at this folder, or the one of which it is a partition.
@@ -48,9 +57,11 @@ impl Table {
             if let Some(table) = Self::at(&folder, &above)? {
                 return Ok(Some(table));
             }
-            let Some((parent, name)) = folder.split_name().filter(|(_, name)| name.contains('=')) else {
+            let Some((parent, name)) = folder.split_name() else { return Ok(None) };
+            let is_partition = name.contains('=');
+            if !is_partition {
                 return Ok(None);
-            };
+            }
             above = format!("{name}/{above}");
             folder = parent;
         }
@@ -73,19 +84,28 @@ impl Snapshot {
         let marked = paths().filter_map(|path| path.strip_suffix(MANIFEST).or(path.strip_suffix(PLAN)));
         let marked: BTreeSet<&str> = marked.filter(|root| root.is_empty() || root.ends_with('/')).collect();
         // A listing can miss a manifest that is newer than its start.
-        let of_files = paths().filter(|of| Name::parse(of).is_some()).map(|of| root_of(of, |at| marked.contains(at)));
-        let roots: Vec<&str> = of_files.chain(marked.iter().copied()).collect::<BTreeSet<_>>().into_iter().collect();
-        let found = concurrently(&roots, |root| match root.is_empty() {
-            true => Table::around(folder),
-            false => Table::at(&folder.join(root), ""),
+        let mut roots = marked.clone();
+        for path in paths().filter(|path| Name::parse(path).is_some()) {
+            roots.insert(root_of(path, |parent| marked.contains(parent)));
+        }
+        let roots: Vec<&str> = roots.into_iter().collect();
+        let found = concurrently(&roots, |root| {
+            if root.is_empty() {
+                Table::around(folder)
+            } else {
+                Table::at(&folder.join(root), "")
+            }
         })?;
-        let tables: BTreeMap<_, _> =
-            roots.iter().zip(found).filter_map(|(root, table)| Some(((*root).to_owned(), table?))).collect();
-        let listed = tables.iter().flat_map(|(root, table)| {
-            let files = table.manifest.iter().flat_map(Manifest::files);
-            files.filter_map(move |file| Some(format!("{root}{}", file.strip_prefix(&table.above)?)))
-        });
-        Ok(Self { listed: listed.collect(), entries, tables })
+        let mut tables = BTreeMap::new();
+        let mut listed = HashSet::new();
+        for (root, table) in roots.into_iter().zip(found) {
+            let Some(table) = table else { continue };
+            if let Some(manifest) = &table.manifest {
+                listed.extend(manifest.files().filter_map(|file| table.listed_path(root, file)));
+            }
+            tables.insert(root.to_owned(), table);
+        }
+        Ok(Self { entries, tables, listed })
     }
 
     /// Fails if a table with chosen files has no complete write, or has lost such a file.
@@ -96,19 +116,22 @@ impl Snapshot {
             let paths: HashSet<&str> = snapshot.entries.iter().map(|entry| entry.name.as_str()).collect();
             let mut is_whole = true;
             for (root, table) in &snapshot.tables {
-                let is_read = || root.is_empty() || paths.iter().any(|of| of.starts_with(root) && is_chosen(of));
+                let is_read = || root.is_empty() || paths.iter().any(|path| path.starts_with(root) && is_chosen(path));
                 if !table.is_complete && is_read() {
                     return Err(table.location.error(
                         "it is an incomplete output; run its pipeline again to complete it, and keep it outside of that pipeline's input",
                     ));
                 }
                 let Some(manifest) = &table.manifest else { continue };
-                let path_of = |file: &str| file.strip_prefix(&table.above).map(|rest| format!("{root}{rest}"));
-                let (removed, lost) =
-                    manifest.missing(|file| path_of(file).is_none_or(|of| paths.contains(&*of) || !is_chosen(&of)));
+                // A file that is not read counts as present.
+                let (removed, lost) = manifest.missing(|file| match table.listed_path(root, file) {
+                    Some(path) => paths.contains(path.as_str()) || !is_chosen(&path),
+                    None => true,
+                });
                 // A file that a manifest has listed before a listing and after it has existed throughout.
                 let was_listed = |file: &&str| {
-                    previous.as_ref().zip(path_of(file)).is_some_and(|(previous, path)| previous.listed.contains(&path))
+                    let Some(previous) = &previous else { return false };
+                    table.listed_path(root, file).is_some_and(|path| previous.listed.contains(&path))
                 };
                 if let Some(file) = lost.iter().copied().find(was_listed) {
                     return Err(table.location.error(format!(
@@ -126,7 +149,9 @@ impl Snapshot {
     }
 
     fn manifest_of(&self, path: &str) -> Option<&Manifest> {
-        self.tables.get(root_of(path, |folder| self.tables.contains_key(folder)))?.manifest.as_ref()
+        let root = root_of(path, |folder| self.tables.contains_key(folder));
+        let table = self.tables.get(root)?;
+        table.manifest.as_ref()
     }
 
     /// False for a file of a write that has not committed, or was replaced.
@@ -136,6 +161,11 @@ impl Snapshot {
 
     /// The columns of the table that contains this file, if a write has committed the file.
     pub(super) fn columns_of(&self, path: &str) -> Option<&TableColumns> {
-        Some(&self.manifest_of(path).filter(|_| self.listed.contains(path))?.columns)
+        let manifest = self.manifest_of(path)?;
+        if self.listed.contains(path) {
+            Some(&manifest.columns)
+        } else {
+            None
+        }
     }
 }

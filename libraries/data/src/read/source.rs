@@ -37,23 +37,38 @@ const GROWTH_MAX: u64 = 4;
 pub(super) struct File {
     pub(super) stamp: Stamp,
     pub(super) partitions: Vec<Partition>,
-    /// Of CSV.
+    /// Only a file of CSV has one.
     pub(super) layout: Option<Arc<Layout>>,
 }
 
 impl File {
     pub(super) fn chunks(&self, settings: &Settings, chunk_bytes: u64) -> Result<Chunks> {
-        Ok(self.chunks_of(Text::open(&self.stamp, settings)?, chunk_bytes))
+        let text = Text::open(&self.stamp, settings)?;
+        Ok(self.chunks_of(text, chunk_bytes))
     }
 
     fn chunks_of(&self, text: Text, chunk_bytes: u64) -> Chunks {
         Chunks::new(text, self.layout.as_ref().map(|layout| (layout.dialect, layout.start)), chunk_bytes)
     }
 
+    /// Whether the file may store this column itself. JSON has no header that would rule it out.
+    fn may_store(&self, name: &String, format: Format) -> Result<bool> {
+        match &self.layout {
+            Some(layout) => Ok(layout.names.contains(name)),
+            None if format == Format::Parquet => parquet::has_column(&self.stamp, name),
+            None => Ok(true),
+        }
+    }
+
     /// An estimate.
     fn unpacked_bytes(&self) -> u64 {
-        let is_packed = self.stamp.location.to_path().extension().is_some_and(|of| of == "gz" || of == "zst");
-        self.stamp.bytes * if is_packed { COMPRESSION } else { 1 }
+        let is_packed =
+            self.stamp.location.to_path().extension().is_some_and(|ending| ending == "gz" || ending == "zst");
+        if is_packed {
+            self.stamp.bytes * COMPRESSION
+        } else {
+            self.stamp.bytes
+        }
     }
 }
 
@@ -79,8 +94,12 @@ fn named((name, (of, spelling)): (String, Reading)) -> (Field, Spelling) {
 
 impl Files {
     pub(super) fn given_type(&self, name: &str) -> Option<DataType> {
-        let of_schema = || Some(self.hints.schema.as_ref()?.field_with_name(name).ok()?.data_type());
-        self.hints.types.iter().rfind(|of| of.0 == name).map(|of| &of.1).or_else(of_schema).cloned()
+        if let Some((_, of)) = self.hints.types.iter().rfind(|(column, _)| column == name) {
+            return Some(of.clone());
+        }
+        let schema = self.hints.schema.as_ref()?;
+        let field = schema.field_with_name(name).ok()?;
+        Some(field.data_type().clone())
     }
 
     /// Adds the columns in the names of folders. A file's own column precedes one in its path.
@@ -90,16 +109,12 @@ impl Files {
         files: &mut [File],
         columns: &mut Vec<(Field, Spelling)>,
     ) -> Result<()> {
-        let position = |columns: &[(Field, Spelling)], name: &str| columns.iter().position(|of| of.0.name() == name);
         let mut values = Vec::new();
         for (listed, file) in listed.iter().zip(files) {
             for (partition, recorded) in listed.partitions.iter().zip(&listed.types) {
-                let is_stored = position(columns, &partition.0).is_some()
-                    && match (&file.layout, self.settings.format) {
-                        (Some(layout), _) => layout.names.contains(&partition.0),
-                        (None, Format::Parquet) => parquet::has_column(&file.stamp, &partition.0)?,
-                        (None, _) => true,
-                    };
+                let (name, _) = partition;
+                let is_known = columns.iter().any(|(field, _)| field.name() == name);
+                let is_stored = if is_known { file.may_store(name, self.settings.format)? } else { false };
                 if !is_stored {
                     file.partitions.push(partition.clone());
                     values.push((partition, recorded.as_ref()));
@@ -107,14 +122,15 @@ impl Files {
             }
         }
         for (name, (of, spelling)) in sample::of_partitions(self.hints.date_format.as_deref(), values.into_iter()) {
-            match position(columns, &name).map(|at| &mut columns[at]) {
-                Some(stored) if stored.0.data_type().is_null() => *stored = named((name, (of, spelling))),
-                Some((stored, _)) => {
-                    if let Some(of) = wider(stored.data_type(), &of) {
-                        stored.set_data_type(of);
-                    }
-                }
-                None => columns.push(named((name, (of, spelling)))),
+            let Some((stored, stored_spelling)) = columns.iter_mut().find(|(field, _)| *field.name() == name) else {
+                columns.push((Field::new(name, of, true), spelling));
+                continue;
+            };
+            if stored.data_type().is_null() {
+                *stored = Field::new(name, of, true);
+                *stored_spelling = spelling;
+            } else if let Some(both) = wider(stored.data_type(), &of) {
+                stored.set_data_type(both);
             }
         }
         Ok(())
@@ -123,12 +139,16 @@ impl Files {
     /// Lists the files, and finds their columns.
     pub(crate) fn open(&self, needed: &Needed) -> Result<Opened> {
         let format = self.settings.format;
-        let listed = concurrently(&self.locations()?, |location| list::files(location, format))?;
+        let locations = self.locations()?;
+        let listed = concurrently(&locations, |location| list::files(location, format))?;
         let listed: Vec<_> = listed.into_iter().flatten().collect();
         let mut files = concurrently(&listed, |Listed { stamp, .. }| {
-            let layout =
-                (format == Format::Csv).then(|| Layout::find(stamp, &self.settings, &self.hints)).transpose()?;
-            Ok(File { stamp: stamp.clone(), partitions: Vec::new(), layout: layout.map(Arc::new) })
+            let mut file = File { stamp: stamp.clone(), partitions: Vec::new(), layout: None };
+            if format == Format::Csv {
+                let layout = Layout::find(stamp, &self.settings, &self.hints)?;
+                file.layout = Some(Arc::new(layout));
+            }
+            Ok(file)
         })?;
         let is_read = |name: &str| {
             let is_known = self.hints.schema.is_none() || self.given_type(name).is_some();
@@ -139,7 +159,10 @@ impl Files {
         let mut growth = 1;
         let mut is_reordered = false;
         let mut columns: Vec<(Field, Spelling)> = match format {
-            Format::Csv => sample::of_csv(self, &files, &is_read)?.into_iter().map(named).collect(),
+            Format::Csv => {
+                let readings = sample::of_csv(self, &files, &is_read)?;
+                readings.into_iter().map(named).collect()
+            }
             Format::JsonLines if self.hints.schema.is_some() => Vec::new(),
             Format::JsonLines => {
                 let found = sample::of_json(self, &files, &is_needed)?;
@@ -148,9 +171,9 @@ impl Files {
                 found.fields.into_iter().map(|field| (field, Spelling::default())).collect()
             }
             Format::Parquet => {
-                let fields;
-                (fields, rows) =
-                    parquet::columns(&files.iter().map(|file| &file.stamp).collect::<Vec<_>>(), &is_needed)?;
+                let stamps: Vec<_> = files.iter().map(|file| &file.stamp).collect();
+                let (fields, counted_rows) = parquet::columns(&stamps, &is_needed)?;
+                rows = counted_rows;
                 fields.into_iter().map(|field| (field, Spelling::default())).collect()
             }
             Format::Lines => vec![(Field::new("text", DataType::Utf8, true), Spelling::default())],
@@ -187,12 +210,13 @@ impl Files {
             if self.settings.format != Format::JsonLines && !found.is_empty() {
                 index_of(&schema, field.name()).map_err(|error| first.error(error))?;
             }
-            let shown = spellings.get(field.name()).map_or_else(Spelling::default, |shown| (*shown).clone());
+            let shown = match spellings.get(field.name()) {
+                Some(shown) => Spelling::clone(shown),
+                None => Spelling::default(),
+            };
+            let needs_comma = shown.marks == Marks::Plain && self.hints.has_decimal_comma == Some(true);
             let spelling = Spelling {
-                marks: match (shown.marks, self.hints.has_decimal_comma) {
-                    (Marks::Plain, Some(true)) => Marks::Comma,
-                    (marks, _) => marks,
-                },
+                marks: if needs_comma { Marks::Comma } else { shown.marks },
                 date: self.hints.date_format.clone().or(shown.date),
                 is_given: true,
             };
@@ -254,27 +278,29 @@ impl Opened {
         let settings = self.options.settings.clone();
         let is_read = |at: &usize| settings.skips_bad_rows || needed.has(self.empty.schema_ref().field(*at).name());
         let read: Vec<usize> = (0..self.empty.num_columns()).filter(is_read).collect();
+        let empty = self.empty.project(&read)?;
         let columns = Arc::new(Columns {
-            empty: self.empty.project(&read)?.into(),
+            empty: empty.into(),
             spellings: read.iter().map(|at| self.spellings[*at].clone()).collect(),
             needs_all: *needed == Needed::All && self.options.hints.schema.is_none(),
             settings,
         });
         let pruner = Pruner::new(conditions, &self.empty);
         let of_files = columns.clone();
-        let pieces = (0..self.files.len()).flat_map(move |at| {
-            let pieces = pieces(&self.files[at], &of_files, &pruner, block_bytes);
-            pieces.unwrap_or_else(|error| Box::new(std::iter::once(Err(error))))
-        });
+        let pieces =
+            (0..self.files.len()).flat_map(move |at| match pieces(&self.files[at], &of_files, &pruner, block_bytes) {
+                Ok(pieces) => pieces,
+                Err(error) => Box::new(std::iter::once(Err(error))),
+            });
         let mut pieces = pieces.peekable();
         let mut is_first = true;
         Ok(std::iter::from_fn(move || {
             let mut split = Split { columns: columns.clone(), pieces: Vec::new() };
             let mut room = block_bytes;
             while room > 0 {
-                let fits =
-                    |next: &Result<(Piece, u64)>| split.pieces.is_empty() || next.as_ref().is_ok_and(|of| of.1 <= room);
-                match pieces.next_if(fits) {
+                let next =
+                    pieces.next_if(|next| split.pieces.is_empty() || matches!(next, Ok((_, bytes)) if *bytes <= room));
+                match next {
                     Some(Ok((piece, bytes))) => {
                         split.pieces.push(piece);
                         room = room.saturating_sub(bytes.max(block_bytes / FILES_MAX));
@@ -283,7 +309,11 @@ impl Opened {
                     None => break,
                 }
             }
-            (std::mem::take(&mut is_first) || !split.pieces.is_empty()).then_some(Ok(split))
+            if split.pieces.is_empty() && !is_first {
+                return None;
+            }
+            is_first = false;
+            Some(Ok(split))
         }))
     }
 }
@@ -298,18 +328,21 @@ fn pieces(file: &File, columns: &Columns, pruner: &Pruner, block_bytes: u64) -> 
     }
     if format == Format::Parquet {
         let portions = parquet::portions(file, columns, pruner, block_bytes)?;
-        return Ok(Box::new(portions.into_iter().map(move |(rows, bytes)| Ok(piece(Portion::Rows(rows), bytes)))));
+        let pieces = portions.into_iter().map(move |(rows, bytes)| Ok(piece(Portion::Rows(rows), bytes)));
+        return Ok(Box::new(pieces));
     }
     if format == Format::Binary || file.unpacked_bytes() <= block_bytes {
-        return Ok(Box::new(std::iter::once(Ok(piece(Portion::Whole, file.unpacked_bytes())))));
+        let whole = piece(Portion::Whole, file.unpacked_bytes());
+        return Ok(Box::new(std::iter::once(Ok(whole))));
     }
     let text = Text::open(&file.stamp, &columns.settings)?;
     // Other text would be downloaded or unpacked twice.
     let is_read_again = text.is_plain && matches!(file.stamp.location, Location::Local(_));
-    Ok(Box::new(file.chunks_of(text, block_bytes).map(move |chunk| {
+    let pieces = file.chunks_of(text, block_bytes).map(move |chunk| {
         let chunk = chunk?;
-        let portion =
-            Portion::Text { range: chunk.range(), line: chunk.line, text: (!is_read_again).then_some(chunk.text) };
-        Ok(piece(portion, block_bytes))
-    })))
+        let range = chunk.range();
+        let text = if is_read_again { None } else { Some(chunk.text) };
+        Ok(piece(Portion::Text { range, line: chunk.line, text }, block_bytes))
+    });
+    Ok(Box::new(pieces))
 }

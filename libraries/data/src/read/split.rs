@@ -92,12 +92,13 @@ impl Columns {
             None => return Ok(None),
         };
         let (value, bad) = self.spellings[at].convert(&[text.as_deref().map(Cow::from)], field.data_type())?;
-        match (text, bad.is_empty()) {
-            (Some(text), false) => {
-                Err(file.stamp.error(self.spellings[at].misfit(0, field.name(), &text, field.data_type()).reason))
-            }
-            _ => Ok(Some(value)),
+        if !bad.is_empty()
+            && let Some(text) = text
+        {
+            let fault = self.spellings[at].misfit(0, field.name(), &text, field.data_type());
+            return Err(file.stamp.error(fault.reason));
         }
+        Ok(Some(value))
     }
 }
 
@@ -122,15 +123,27 @@ impl Reader<'_> {
                 if stamp.bytes > BINARY_BYTES_MAX {
                     return Err(stamp.error("it has more than 1 GiB, which is the limit for a value"));
                 }
-                let content = || Ok(Arc::new(BinaryArray::from_vec(vec![&stamp.read(0..stamp.bytes)?])) as ArrayRef);
-                let values = self.columns.fields().iter().map(|of| (of.name() == "bytes").then(content).transpose());
-                self.add(values.collect::<Result<_>>()?, 1, None)
+                let mut values = vec![None; self.columns.fields().len()];
+                for (field, value) in self.columns.fields().iter().zip(&mut values) {
+                    if field.name() == "bytes" {
+                        let content = stamp.read(0..stamp.bytes)?;
+                        *value = Some(Arc::new(BinaryArray::from_vec(vec![&content])) as ArrayRef);
+                    }
+                }
+                self.add(values, 1, None)
             }
             Portion::Whole => {
-                self.file.chunks(settings, RECORD_BYTES_MAX)?.try_for_each(|chunk| self.read_text(chunk?))
+                for chunk in self.file.chunks(settings, RECORD_BYTES_MAX)? {
+                    let chunk = chunk?;
+                    self.read_text(chunk)?;
+                }
+                Ok(())
             }
             Portion::Text { range, line, text } => {
-                let text = text.clone().map_or_else(|| stamp.read(range.clone()), Ok)?;
+                let text = match text {
+                    Some(text) => text.clone(),
+                    None => stamp.read(range.clone())?,
+                };
                 self.read_text(Chunk { text, start: range.start, line: *line })
             }
         }
@@ -138,13 +151,19 @@ impl Reader<'_> {
 
     /// Adds rows. `values` has the columns that the file contains.
     fn add(&mut self, values: Vec<Option<ArrayRef>>, rows: usize, is_good: Option<BooleanArray>) -> Result<()> {
-        let complete = |(at, values): (usize, Option<ArrayRef>)| match self.columns.constant(at, self.file)? {
-            Some(value) => Ok(take(&value, &UInt32Array::from_value(0, rows), None)?),
-            None => Ok(values.unwrap_or_else(|| new_null_array(self.columns.fields()[at].data_type(), rows))),
-        };
-        let values = values.into_iter().enumerate().map(complete).collect::<Result<_>>()?;
-        let table = with_schema(self.columns.empty.schema(), values, rows)?;
-        self.tables.push(is_good.map_or(Ok(table.clone()), |is_good| filter_record_batch(&table, &is_good))?);
+        let mut columns = Vec::with_capacity(values.len());
+        for (at, values) in values.into_iter().enumerate() {
+            let column = match self.columns.constant(at, self.file)? {
+                Some(value) => take(&value, &UInt32Array::from_value(0, rows), None)?,
+                None => values.unwrap_or_else(|| new_null_array(self.columns.fields()[at].data_type(), rows)),
+            };
+            columns.push(column);
+        }
+        let mut table = with_schema(self.columns.empty.schema(), columns, rows)?;
+        if let Some(is_good) = is_good {
+            table = filter_record_batch(&table, &is_good)?;
+        }
+        self.tables.push(table);
         Ok(())
     }
 
@@ -157,26 +176,36 @@ impl Reader<'_> {
         faults: Vec<Fault>,
     ) -> Result<()> {
         let bad: HashSet<usize> = faults.iter().map(|fault| fault.at).collect();
-        chunk.report(&self.file.stamp, faults, self.columns.settings.skips_bad_rows.then_some(self.skipped))?;
-        let is_good = (!bad.is_empty()).then(|| starts.iter().map(|start| Some(!bad.contains(start))).collect());
-        self.add(values, starts.len(), is_good)
+        let skipped = if self.columns.settings.skips_bad_rows { Some(&mut *self.skipped) } else { None };
+        chunk.report(&self.file.stamp, faults, skipped)?;
+        if bad.is_empty() {
+            return self.add(values, starts.len(), None);
+        }
+        let is_good = starts.iter().map(|start| Some(!bad.contains(start))).collect();
+        self.add(values, starts.len(), Some(is_good))
     }
 
     fn read_text(&mut self, chunk: Chunk) -> Result<()> {
-        match (&self.file.layout, self.columns.settings.format) {
-            (Some(layout), _) => self.read_csv(&chunk, layout),
-            (None, Format::JsonLines) => self.read_json(&json::without_float_words(chunk)),
-            (None, _) => self.read_lines(&chunk),
+        match &self.file.layout {
+            Some(layout) => self.read_csv(&chunk, layout),
+            None if self.columns.settings.format == Format::JsonLines => {
+                self.read_json(&json::without_float_words(chunk))
+            }
+            None => self.read_lines(&chunk),
         }
     }
 
     fn read_csv(&mut self, chunk: &Chunk, layout: &Layout) -> Result<()> {
         let Columns { spellings, settings, .. } = self.columns;
         let fields = self.columns.fields();
-        let position = |(at, field): (usize, &Arc<arrow::datatypes::Field>)| {
-            Some((at, layout.names.iter().position(|name| name == field.name())?))
-        };
-        let (present, positions): (Vec<usize>, Vec<usize>) = fields.iter().enumerate().filter_map(position).unzip();
+        let mut present = Vec::new();
+        let mut positions = Vec::new();
+        for (at, field) in fields.iter().enumerate() {
+            if let Some(position) = layout.names.iter().position(|name| name == field.name()) {
+                present.push(at);
+                positions.push(position);
+            }
+        }
         let mut cells = layout.cells(chunk, &positions, settings);
         let mut faults = Vec::new();
         while let Some(batch) = cells.next(DECODED_ROWS, &mut faults) {
@@ -187,10 +216,10 @@ impl Reader<'_> {
                     spelling.marks = Marks::Plain;
                 }
                 let (column, bad) = spelling.convert(texts, fields[at].data_type())?;
-                let text = |row: usize| texts[row].as_deref().unwrap_or_default();
-                let name = fields[at].name();
-                let to = fields[at].data_type();
-                faults.extend(bad.into_iter().map(|row| spelling.misfit(batch.starts[row], name, text(row), to)));
+                for row in bad {
+                    let text = texts[row].as_deref().unwrap_or_default();
+                    faults.push(spelling.misfit(batch.starts[row], fields[at].name(), text, fields[at].data_type()));
+                }
                 values[at] = Some(column);
             }
             self.add_records(chunk, &batch.starts, values, std::mem::take(&mut faults))?;
@@ -209,21 +238,23 @@ impl Reader<'_> {
                 match object {
                     Ok((at, object)) => {
                         starts.push(at);
-                        faults.extend(columns.push(Some(object), self.columns.needs_all).map(|reason| Fault {
-                            at,
-                            reason,
-                            is_sound: true,
-                        }));
+                        let unknown_field = columns.push(Some(object), self.columns.needs_all);
+                        if let Some(reason) = unknown_field {
+                            faults.push(Fault { at, reason, is_sound: true });
+                        }
                     }
                     Err(fault) => faults.push(fault),
                 }
             }
             let mut values = Vec::new();
             for ((raw, field), spelling) in columns.values.iter().zip(fields).zip(&self.columns.spellings) {
-                let is_present = raw.iter().any(Option::is_some);
-                let (column, misfits) = is_present.then(|| json::convert(raw, field, spelling)).transpose()?.unzip();
-                faults.extend(misfits.into_iter().flatten().map(|fault| Fault { at: starts[fault.at], ..fault }));
-                values.push(column);
+                if raw.iter().all(Option::is_none) {
+                    values.push(None);
+                    continue;
+                }
+                let (column, misfits) = json::convert(raw, field, spelling)?;
+                faults.extend(misfits.into_iter().map(|fault| Fault { at: starts[fault.at], ..fault }));
+                values.push(Some(column));
             }
             self.add_records(chunk, &starts, values, faults)?;
         }
@@ -234,16 +265,25 @@ impl Reader<'_> {
         let mut starts = Vec::new();
         let mut faults = Vec::new();
         let mut at = chunk.first_record();
-        let lines = chunk.text[at..].split_inclusive(|byte| *byte == b'\n').map(|line| {
+        let mut lines = Vec::new();
+        for line in chunk.text[at..].split_inclusive(|byte| *byte == b'\n') {
             starts.push(at);
-            let text = std::str::from_utf8(line).ok().map(|line| line.lines().next().unwrap_or_default());
-            faults.extend(text.is_none().then(|| Fault::new(at, format!("it {NOT_UTF8}"))));
+            match std::str::from_utf8(line) {
+                Ok(line) => lines.push(Some(line.lines().next().unwrap_or_default())),
+                Err(_) => {
+                    lines.push(None);
+                    faults.push(Fault::new(at, format!("it {NOT_UTF8}")));
+                }
+            }
             at += line.len();
-            text
-        });
-        let lines: ArrayRef = Arc::new(lines.collect::<Vec<_>>().into_iter().collect::<StringArray>());
-        let values =
-            self.columns.fields().iter().map(|field| (field.name() == "text").then(|| lines.clone())).collect();
+        }
+        let lines: ArrayRef = Arc::new(lines.into_iter().collect::<StringArray>());
+        let mut values = vec![None; self.columns.fields().len()];
+        for (field, value) in self.columns.fields().iter().zip(&mut values) {
+            if field.name() == "text" {
+                *value = Some(lines.clone());
+            }
+        }
         self.add_records(chunk, &starts, values, faults)
     }
 }

@@ -34,14 +34,30 @@ pub(super) struct Text {
     pub(super) is_plain: bool,
 }
 
+/// Whether the start of a file is UTF-8, and not only ASCII. A full buffer can end within a character.
+fn shows_utf8(start: &[u8]) -> bool {
+    let valid = &start[..Encoding::utf8_valid_up_to(start)];
+    let is_valid = valid.len() == start.len() || valid.len() >= (1 << 16) - 3;
+    is_valid && !valid.is_ascii()
+}
+
+/// Whether each second byte at the start of a file is zero.
+fn shows_utf16(start: &[u8]) -> bool {
+    matches!(start, [1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, ..])
+}
+
 impl Text {
     pub(super) fn open(stamp: &Stamp, settings: &Settings) -> Result<Self> {
         let failed = |error| stamp.error(error);
-        let mut file = BufReader::with_capacity(1 << 16, stamp.stream()?);
-        let (unpacked, is_packed): (Box<dyn Read + Send>, _) = match file.fill_buf().map_err(failed)? {
+        let stream = stamp.stream()?;
+        let mut file = BufReader::with_capacity(1 << 16, stream);
+        let magic = file.fill_buf().map_err(failed)?;
+        let (unpacked, is_packed): (Box<dyn Read + Send>, _) = match magic {
             [0x1f, 0x8b, ..] => (Box::new(flate2::bufread::MultiGzDecoder::new(file)), true),
+            // Zstandard begins with a frame of data, or with a skippable one.
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
-                (Box::new(zstd::Decoder::with_buffer(file).map_err(failed)?), true)
+                let decoder = zstd::Decoder::with_buffer(file).map_err(failed)?;
+                (Box::new(decoder), true)
             }
             _ => (Box::new(file), false),
         };
@@ -50,16 +66,20 @@ impl Text {
         if let Some((_, kind)) = OTHER_FILES.iter().find(|(mark, _)| start.starts_with(mark)) {
             return Err(stamp.error(format!("it is {kind}")));
         }
-        let given = settings.encoding.as_ref().map(|label| {
-            Encoding::for_label(label.as_bytes()).ok_or_else(|| stamp.error(format!("there is no encoding `{label}`")))
-        });
-        // A folder can have both. Text in another encoding is hardly ever valid UTF-8.
-        let valid = &start[..Encoding::utf8_valid_up_to(start)];
-        let is_utf8 = !valid.is_ascii() && (valid.len() == start.len() || valid.len() >= (1 << 16) - 3);
-        let given = given.transpose()?.filter(|given| !(is_utf8 && given.is_single_byte()));
+        let mut given = None;
+        if let Some(label) = &settings.encoding {
+            let encoding = Encoding::for_label(label.as_bytes())
+                .ok_or_else(|| stamp.error(format!("there is no encoding `{label}`")))?;
+            // A folder can also have files in UTF-8. Text in another encoding is hardly ever valid UTF-8.
+            let is_overruled = encoding.is_single_byte() && shows_utf8(start);
+            if !is_overruled {
+                given = Some(encoding);
+            }
+        }
         let encoding = Encoding::for_bom(start).map(|(marked, _)| marked).or(given);
-        let (reader, is_plain): (Box<dyn Read + Send>, _) = match encoding.filter(|of| *of != encoding_rs::UTF_8) {
-            None if matches!(start, [1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, ..]) => {
+        let other_encoding = encoding.filter(|encoding| *encoding != encoding_rs::UTF_8);
+        let (reader, is_plain): (Box<dyn Read + Send>, _) = match other_encoding {
+            None if shows_utf16(start) => {
                 return Err(stamp.error("it seems to be UTF-16; use `Files::encoding(\"utf-16le\")`, or `utf-16be`"));
             }
             None => (Box::new(unpacked), !is_packed),
@@ -68,10 +88,10 @@ impl Text {
         let mut reader = BufReader::new(reader);
         let start = reader.fill_buf().map_err(failed)?;
         let first = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(start).trim_ascii_start().first();
-        Ok(match settings.format == Format::JsonLines && first == Some(&b'[') {
-            true => Self { stamp: stamp.clone(), reader: Box::new(ArrayLines::new(reader)), is_plain: false },
-            false => Self { stamp: stamp.clone(), reader: Box::new(reader), is_plain },
-        })
+        if settings.format == Format::JsonLines && first == Some(&b'[') {
+            return Ok(Self { stamp: stamp.clone(), reader: Box::new(ArrayLines::new(reader)), is_plain: false });
+        }
+        Ok(Self { stamp: stamp.clone(), reader: Box::new(reader), is_plain })
     }
 
     /// Reads until `buffer` has this length. False at the end of the file.
@@ -140,10 +160,10 @@ impl Chunk {
         }
         let Some(skipped) = skipped else { return Ok(()) };
         skipped.count += faults.len() as u64;
-        let examples = faults.iter().take(Skipped::EXAMPLES_MAX - skipped.examples.len());
-        skipped
-            .examples
-            .extend(examples.map(|fault| format!("{}: {}", stamp.location.to_path().display(), describe(fault))));
+        let room = Skipped::EXAMPLES_MAX - skipped.examples.len();
+        for fault in faults.iter().take(room) {
+            skipped.examples.push(format!("{}: {}", stamp.location.to_path().display(), describe(fault)));
+        }
         Ok(())
     }
 }
@@ -151,7 +171,7 @@ impl Chunk {
 /// The chunks of a file, one at least.
 pub(super) struct Chunks {
     text: Text,
-    /// Of CSV, where a quoted field can contain the end of a line. It applies from this position on.
+    /// The dialect of CSV, where a quoted field can contain the end of a line. It applies from this position on.
     dialect: Option<(Dialect, u64)>,
     chunk_bytes: u64,
     rest: Vec<u8>,
@@ -176,8 +196,12 @@ impl Chunks {
         let limit = RECORD_BYTES_MAX.max(self.chunk_bytes);
         let mut length = self.chunk_bytes.max(self.rest.len() as u64 + 1);
         let end = loop {
-            self.has_ended = !self.text.fill(&mut self.rest, length)?;
-            match self.has_ended.then_some(self.rest.len()).or_else(|| self.last_record_end()) {
+            let has_more = self.text.fill(&mut self.rest, length)?;
+            self.has_ended = !has_more;
+            if self.has_ended {
+                break self.rest.len();
+            }
+            match self.last_record_end() {
                 Some(end) => break end,
                 None if length < limit => length = limit.min(2 * length),
                 None => {
@@ -190,7 +214,8 @@ impl Chunks {
             }
         };
         let rest = self.rest.split_off(end);
-        let chunk = Chunk { text: std::mem::replace(&mut self.rest, rest).into(), start: self.start, line: self.line };
+        let text = std::mem::replace(&mut self.rest, rest);
+        let chunk = Chunk { text: text.into(), start: self.start, line: self.line };
         self.start += end as u64;
         self.line += line_ends(&chunk.text);
         Ok(chunk)
@@ -201,8 +226,17 @@ impl Iterator for Chunks {
     type Item = Result<Chunk>;
 
     fn next(&mut self) -> Option<Result<Chunk>> {
-        let chunk = (!self.has_ended).then(|| self.cut())?;
-        self.has_ended |= chunk.is_err();
-        (!chunk.as_ref().is_ok_and(|chunk| chunk.text.is_empty() && chunk.start > 0)).then_some(chunk)
+        if self.has_ended {
+            return None;
+        }
+        match self.cut() {
+            // Only the first chunk may be empty.
+            Ok(chunk) if chunk.text.is_empty() && chunk.start > 0 => None,
+            Ok(chunk) => Some(Ok(chunk)),
+            Err(error) => {
+                self.has_ended = true;
+                Some(Err(error))
+            }
+        }
     }
 }

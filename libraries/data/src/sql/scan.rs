@@ -63,12 +63,17 @@ impl Provider {
             dataset.source = Arc::new(Source::Opened(Arc::new(opened)));
         }
         // Only its results show the columns of a function. A query may scan them several times.
-        if dataset.prepare(&dataset.demand(Needed::All))?.empty.is_none() {
+        let prepared = dataset.prepare(&dataset.demand(Needed::All))?;
+        let has_known_columns = prepared.empty.is_some();
+        drop(prepared);
+        if !has_known_columns {
             dataset = dataset.materialize()?;
-            rows = Some(dataset.count()?);
+            let count = dataset.count()?;
+            rows = Some(count);
         }
-        let fields: Vec<_> =
-            columns_of(&unpack(&Table::new_empty(dataset.schema()?))?).into_iter().map(|of| of.0).collect();
+        let schema = dataset.schema()?;
+        let empty = unpack(&Table::new_empty(schema))?;
+        let fields: Vec<_> = columns_of(&empty).into_iter().map(|(field, _)| field).collect();
         Ok(Self { dataset, schema: Arc::new(Schema::new(fields)), rows, has_wildcard })
     }
 }
@@ -90,8 +95,10 @@ impl TableProvider for Provider {
     }
 
     async fn scan(&self, _: &dyn Session, columns: Option<&[usize]>, _: &[Expr], _: Option<usize>) -> Result<Operator> {
-        let schema =
-            columns.map_or_else(|| Ok(self.schema.clone()), |columns| self.schema.project(columns).map(Arc::new))?;
+        let schema = match columns {
+            Some(columns) => self.schema.project(columns).map(Arc::new)?,
+            None => self.schema.clone(),
+        };
         let leaf = Arc::new(EmptyExec::new(schema.clone()));
         let mut dataset = self.dataset.clone();
         if self.has_wildcard && schema.fields().len() == self.schema.fields().len() {
@@ -127,7 +134,8 @@ impl Scan {
     /// The scan with one more operator. The earlier ones become its input.
     fn with(&self, operator: Operator) -> Result<Self> {
         let mut source = self.source.clone();
-        if let (Some(filter), true) = (operator.downcast_ref::<FilterExec>(), self.operators.children().is_empty()) {
+        let is_first = self.operators.children().is_empty();
+        if is_first && let Some(filter) = operator.downcast_ref::<FilterExec>() {
             source.stages.push(Stage::Hint(Condition::Planned(filter.predicate().clone(), self.columns.clone())));
         }
         let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute);
@@ -143,7 +151,8 @@ impl Scan {
         if self.operators.children().is_empty() {
             return Ok(dataset);
         }
-        Ok(dataset.then(Op::Plan(datafusion_proto::bytes::physical_plan_to_bytes(self.operators.clone())?)))
+        let plan = datafusion_proto::bytes::physical_plan_to_bytes(self.operators.clone())?;
+        Ok(dataset.then(Op::Plan(plan)))
     }
 }
 
@@ -151,7 +160,8 @@ impl Scan {
 fn uses_subquery(operator: &Operator) -> bool {
     let mut is_found = false;
     let visited = operator.apply_expressions(&mut |expr| {
-        is_found |= expr.exists(|part| Ok(part.is::<ScalarSubqueryExpr>()))?;
+        let has_subquery = expr.exists(|part| Ok(part.is::<ScalarSubqueryExpr>()))?;
+        is_found |= has_subquery;
         Ok(TreeNodeRecursion::Continue)
     });
     is_found || visited.is_err()
@@ -159,52 +169,64 @@ fn uses_subquery(operator: &Operator) -> bool {
 
 /// Moves each operator that needs only one block at a time into the scan below it. An aggregation is divided for that.
 pub(super) fn move_into_tasks(plan: Operator) -> Result<Operator> {
-    let moved = |operator: Operator| {
-        let children = operator.children();
-        let scan = children.first().and_then(|child| child.downcast_ref::<Scan>());
-        let Some(scan) = scan.filter(|_| operator.fetch().is_none() && !uses_subquery(&operator)) else {
-            return Ok(Transformed::no(operator));
-        };
-        let aggregation = operator.downcast_ref::<AggregateExec>();
-        let moved: Operator = match aggregation.map(|of| (of, of.mode())) {
-            Some((whole, AggregateMode::Single)) => {
-                let keys = whole.group_expr();
-                let functions = whole.aggr_expr().to_vec();
-                let filters = whole.filter_expr().to_vec();
-                let input = children[0].clone();
-                let columns = whole.input_schema();
-                let partial = AggregateExec::try_new(
-                    AggregateMode::Partial,
-                    keys.clone(),
-                    functions,
-                    filters,
-                    input,
-                    columns.clone(),
-                )?;
-                let functions = partial.aggr_expr().to_vec();
-                let filters = vec![None; partial.aggr_expr().len()];
-                let partials = Arc::new(scan.with(Arc::new(partial))?);
-                Arc::new(AggregateExec::try_new(
-                    AggregateMode::Final,
-                    keys.as_final(),
-                    functions,
-                    filters,
-                    partials,
-                    columns,
-                )?)
-            }
-            Some((_, AggregateMode::Partial)) => Arc::new(scan.with(operator.clone())?),
-            _ if operator.is::<FilterExec>() || operator.is::<ProjectionExec>() => {
-                Arc::new(scan.with(operator.clone())?)
-            }
-            _ => return Ok(Transformed::no(operator)),
-        };
-        // DataFusion cannot encode each expression.
-        let scan = moved.downcast_ref::<Scan>().or_else(|| moved.children()[0].downcast_ref());
-        let is_movable = scan.is_some_and(|scan| scan.dataset().is_ok());
-        Ok(if is_movable { Transformed::yes(moved) } else { Transformed::no(operator) })
+    plan.transform_up(move_into_scan).data()
+}
+
+/// Moves one operator, if its input is a scan whose tasks can run it.
+fn move_into_scan(operator: Operator) -> Result<Transformed<Operator>> {
+    let Some(scan) = scan_below(&operator) else { return Ok(Transformed::no(operator)) };
+    if operator.fetch().is_some() || uses_subquery(&operator) {
+        return Ok(Transformed::no(operator));
+    }
+    let needs_one_block = match operator.downcast_ref::<AggregateExec>() {
+        Some(aggregation) => *aggregation.mode() == AggregateMode::Partial,
+        None => operator.is::<FilterExec>() || operator.is::<ProjectionExec>(),
     };
-    plan.transform_up(moved).data()
+    let moved: Operator = if needs_one_block {
+        let scan = scan.with(operator.clone())?;
+        Arc::new(scan)
+    } else if let Some(whole) = operator.downcast_ref::<AggregateExec>()
+        && *whole.mode() == AggregateMode::Single
+    {
+        divided(whole, scan)?
+    } else {
+        return Ok(Transformed::no(operator));
+    };
+    // DataFusion cannot encode each expression.
+    let scan = moved.downcast_ref::<Scan>().or_else(|| scan_below(&moved));
+    let is_movable = scan.is_some_and(|scan| scan.dataset().is_ok());
+    Ok(if is_movable { Transformed::yes(moved) } else { Transformed::no(operator) })
+}
+
+/// The first input of an operator, if it is a scan.
+fn scan_below(operator: &Operator) -> Option<&Scan> {
+    let input = operator.children().into_iter().next()?;
+    input.downcast_ref()
+}
+
+/// Divides the aggregation of a scan into a partial one within that scan, and a final one above it.
+fn divided(whole: &AggregateExec, scan: &Scan) -> Result<Operator> {
+    let keys = whole.group_expr();
+    let functions = whole.aggr_expr().to_vec();
+    let filters = whole.filter_expr().to_vec();
+    let input = whole.input().clone();
+    let columns = whole.input_schema();
+    let partial =
+        AggregateExec::try_new(AggregateMode::Partial, keys.clone(), functions, filters, input, columns.clone())?;
+    let functions = partial.aggr_expr().to_vec();
+    let filters = vec![None; partial.aggr_expr().len()];
+    let partials = scan.with(Arc::new(partial))?;
+    let merged =
+        AggregateExec::try_new(AggregateMode::Final, keys.as_final(), functions, filters, Arc::new(partials), columns)?;
+    Ok(Arc::new(merged))
+}
+
+/// Cuts a block into the batches for an operator, with this schema.
+fn batches_of(block: crate::Result<Table>, schema: &SchemaRef) -> crate::Result<Vec<Table>> {
+    let block = block?;
+    let rows = block.num_rows();
+    let table = with_schema(schema.clone(), block.columns().to_vec(), rows)?;
+    Ok((0..rows).step_by(BATCH_ROWS).map(|at| table.slice(at, BATCH_ROWS.min(rows - at))).collect())
 }
 
 impl fmt::Debug for Scan {
@@ -246,10 +268,12 @@ impl ExecutionPlan for Scan {
     fn statistics_from_inputs(&self, _: &[Arc<Statistics>], _: &StatisticsArgs) -> Result<Arc<Statistics>> {
         let schema = self.schema();
         let row_bytes: u64 = schema.fields().iter().map(|field| fixed_bytes(field.data_type()).max(8)).sum();
-        let times = |factor: u64| {
-            self.rows.map_or(Precision::Absent, |rows| Precision::Inexact(rows.saturating_mul(factor) as usize))
-        };
-        Ok(Arc::new(Statistics::new_unknown(&schema).with_num_rows(times(1)).with_total_byte_size(times(row_bytes))))
+        let mut statistics = Statistics::new_unknown(&schema);
+        if let Some(rows) = self.rows {
+            statistics.num_rows = Precision::Inexact(rows as usize);
+            statistics.total_byte_size = Precision::Inexact(rows.saturating_mul(row_bytes) as usize);
+        }
+        Ok(Arc::new(statistics))
     }
 
     /// The pipeline starts at the first poll, and each poll blocks.
@@ -258,19 +282,16 @@ impl ExecutionPlan for Scan {
         let schema = self.schema();
         let mut blocks = None;
         let tables = std::iter::from_fn(move || {
-            match blocks.get_or_insert_with(|| dataset.blocks(Order::OfInputs).map_err(Some)) {
+            // The error of a failed start is in an `Option`, so that the stream gives it once, and then ends.
+            let started = blocks.get_or_insert_with(|| dataset.blocks(Order::OfInputs).map_err(Some));
+            match started {
                 Ok(blocks) => blocks.next_table(),
                 Err(error) => error.take().map(Err),
             }
         });
-        let batches = tables.flat_map(move |table| {
-            match table.and_then(|table| with_schema(schema.clone(), table.columns().to_vec(), table.num_rows())) {
-                Ok(table) => {
-                    let rows = table.num_rows();
-                    (0..rows).step_by(BATCH_ROWS).map(|at| Ok(table.slice(at, BATCH_ROWS.min(rows - at)))).collect()
-                }
-                Err(error) => vec![Err(DataFusionError::External(Box::new(error)))],
-            }
+        let batches = tables.flat_map(move |table| match batches_of(table, &schema) {
+            Ok(batches) => batches.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(DataFusionError::External(Box::new(error)))],
         });
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), futures::stream::iter(batches))))
     }

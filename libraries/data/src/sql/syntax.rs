@@ -19,7 +19,10 @@ pub(super) struct Syntax {
 }
 
 fn flow(result: Result<(), String>) -> ControlFlow<String> {
-    result.map_or_else(ControlFlow::Break, ControlFlow::Continue)
+    match result {
+        Ok(()) => ControlFlow::Continue(()),
+        Err(reason) => ControlFlow::Break(reason),
+    }
 }
 
 /// Refuses `INTERSECT ALL` and `EXCEPT ALL`. DataFusion 56 plans them as semi and anti joins, which do not count the duplicates.
@@ -39,7 +42,8 @@ impl VisitorMut for Syntax {
     type Break = String;
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<String> {
-        flow(check_sets(&query.body).and_then(|()| using::rewrite_order(query)))
+        flow(check_sets(&query.body))?;
+        flow(using::rewrite_order(query))
     }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<String> {
@@ -64,6 +68,9 @@ impl Syntax {
     pub(super) fn of(statement: &mut Statement) -> Result<Self> {
         let mut syntax = Self::default();
         let Statement::Statement(statement) = statement else { return Ok(syntax) };
-        statement.visit(&mut syntax).break_value().map_or(Ok(syntax), |reason| Err(Error::Invalid(reason)))
+        match statement.visit(&mut syntax) {
+            ControlFlow::Continue(()) => Ok(syntax),
+            ControlFlow::Break(reason) => Err(Error::Invalid(reason)),
+        }
     }
 }

@@ -7,8 +7,8 @@ use std::{collections::HashSet, ops::ControlFlow};
 
 use datafusion::sql::sqlparser::{
     ast::{
-        Expr, Ident, JoinConstraint, JoinOperator, OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor,
-        TableWithJoins, VisitMut, VisitorMut,
+        Expr, Ident, JoinConstraint, JoinOperator, ObjectName, OrderByKind, Query, Select, SelectItem, SetExpr,
+        TableFactor, TableWithJoins, VisitMut, VisitorMut,
     },
     dialect::GenericDialect,
     parser::{Parser, ParserError},
@@ -35,7 +35,8 @@ fn refusal(what: &str) -> String {
 }
 
 fn parsed<T>(text: &str, parse: impl FnOnce(&mut Parser<'_>) -> Result<T, ParserError>) -> Result<T, String> {
-    Parser::new(&GenericDialect).try_with_sql(text).and_then(|mut of| parse(&mut of)).map_err(|of| of.to_string())
+    let mut parser = Parser::new(&GenericDialect).try_with_sql(text).map_err(|error| error.to_string())?;
+    parse(&mut parser).map_err(|error| error.to_string())
 }
 
 fn constraint_of(operator: &JoinOperator) -> Option<(Kept, &JoinConstraint)> {
@@ -49,10 +50,9 @@ fn constraint_of(operator: &JoinOperator) -> Option<(Kept, &JoinConstraint)> {
 }
 
 fn shared_names(operator: &JoinOperator) -> Vec<&Ident> {
-    match constraint_of(operator) {
-        Some((_, JoinConstraint::Using(names))) => names.iter().filter_map(|name| name.0.last()?.as_ident()).collect(),
-        _ => Vec::new(),
-    }
+    let Some((_, JoinConstraint::Using(names))) = constraint_of(operator) else { return Vec::new() };
+    let last_parts = names.iter().filter_map(|ObjectName(parts)| parts.last());
+    last_parts.filter_map(|part| part.as_ident()).collect()
 }
 
 fn has_outer_key(from: &TableWithJoins) -> bool {
@@ -63,14 +63,20 @@ fn has_outer_key(from: &TableWithJoins) -> bool {
 
 fn repeats_key(from: &TableWithJoins) -> bool {
     let mut seen = HashSet::new();
-    !from.joins.iter().flat_map(|join| shared_names(&join.join_operator)).all(|name| seen.insert(&name.value))
+    for name in from.joins.iter().flat_map(|join| shared_names(&join.join_operator)) {
+        let is_new = seen.insert(&name.value);
+        if !is_new {
+            return true;
+        }
+    }
+    false
 }
 
 pub(super) fn check_nested(from: &TableWithJoins) -> Result<(), String> {
-    match has_outer_key(from) {
-        true => Err(refusal("an outer join with `USING` or `NATURAL` in parentheses")),
-        false => Ok(()),
+    if has_outer_key(from) {
+        return Err(refusal("an outer join with `USING` or `NATURAL` in parentheses"));
     }
+    Ok(())
 }
 
 fn name_of(table: &TableFactor) -> Result<String, String> {
@@ -87,26 +93,33 @@ fn keys_of(from: &TableWithJoins, has_wildcard: bool) -> Result<Vec<Key>, String
     let mut keys = Vec::<Key>::new();
     for (at, join) in from.joins.iter().enumerate() {
         let Some((kept, constraint)) = constraint_of(&join.join_operator) else { continue };
-        if *constraint == JoinConstraint::Natural && (has_wildcard || !matches!(kept, Kept::Matches | Kept::Left)) {
+        let has_merged_keys = matches!(kept, Kept::Right | Kept::Both);
+        if *constraint == JoinConstraint::Natural && (has_wildcard || has_merged_keys) {
             return Err(refusal("this `NATURAL` join"));
         }
         for name in shared_names(&join.join_operator) {
             let earlier = keys.extract_if(.., |key| key.name.value == name.value).next();
-            let left = match (earlier, name_of(&from.relation)) {
-                (Some(Key { is_merged: true, .. }), _) => {
-                    return Err(refusal("`USING` the key of a right or full join"))
-                }
-                (Some(Key { value, .. }), _) => value,
-                (None, Ok(first)) if at == 0 => format!("{first}.{name}"),
-                // DataFusion finds the first column with this name.
-                (None, _) => name.to_string(),
+            let left = match earlier {
+                Some(key) if key.is_merged => return Err(refusal("`USING` the key of a right or full join")),
+                Some(key) => key.value,
+                None => match name_of(&from.relation) {
+                    Ok(first) if at == 0 => format!("{first}.{name}"),
+                    // DataFusion finds the first column with this name.
+                    _ => name.to_string(),
+                },
             };
             let value = match kept {
                 Kept::Matches | Kept::Left => left,
-                Kept::Right => format!("{}.{name}", name_of(&join.relation)?),
-                Kept::Both => format!("coalesce({left}, {}.{name})", name_of(&join.relation)?),
+                Kept::Right => {
+                    let table = name_of(&join.relation)?;
+                    format!("{table}.{name}")
+                }
+                Kept::Both => {
+                    let table = name_of(&join.relation)?;
+                    format!("coalesce({left}, {table}.{name})")
+                }
             };
-            keys.push(Key { name: name.clone(), value, is_merged: matches!(kept, Kept::Right | Kept::Both) });
+            keys.push(Key { name: name.clone(), value, is_merged: has_merged_keys });
         }
     }
     Ok(keys)
@@ -120,25 +133,42 @@ fn has_wildcard(select: &Select) -> bool {
 fn all_keys(select: &Select) -> Result<Option<Vec<Key>>, String> {
     let mut keys = None;
     for from in select.from.iter().filter(|from| has_outer_key(from) || repeats_key(from)) {
-        keys.get_or_insert_with(Vec::new).extend(keys_of(from, has_wildcard(select))?);
+        let own = keys_of(from, has_wildcard(select))?;
+        keys.get_or_insert_with(Vec::new).extend(own);
     }
     Ok(keys)
+}
+
+/// The `*` of one table: without the keys that it shares with the tables before it, and with the values of the other merged keys.
+fn wildcard_of(table: &TableFactor, shared: &[&Ident], keys: &[Key]) -> Result<SelectItem, String> {
+    let excluded: Vec<_> = shared.iter().map(ToString::to_string).collect();
+    let mut replaced = Vec::new();
+    for key in keys {
+        let is_shared = shared.iter().any(|name| name.value == key.name.value);
+        if key.is_merged && !is_shared {
+            replaced.push(format!("{} AS {}", key.value, key.name));
+        }
+    }
+    let table = name_of(table)?;
+    let mut text = format!("{table}.*");
+    if !excluded.is_empty() {
+        text += &format!(" EXCLUDE ({})", excluded.join(", "));
+    }
+    if !replaced.is_empty() {
+        text += &format!(" REPLACE ({})", replaced.join(", "));
+    }
+    parsed(&text, |parser| parser.parse_select_item())
 }
 
 /// The columns of each table, with each key once, at its first place.
 fn expand_wildcard(select: &Select, keys: &[Key]) -> Result<Vec<SelectItem>, String> {
     let mut items = Vec::new();
     for from in &select.from {
-        let joined = from.joins.iter().map(|join| (&join.relation, shared_names(&join.join_operator)));
-        for (table, shared) in [(&from.relation, Vec::new())].into_iter().chain(joined) {
-            let merged = keys.iter().filter(|key| key.is_merged && !shared.iter().any(|of| of.value == key.name.value));
-            let lists = [
-                ("EXCLUDE", shared.iter().map(ToString::to_string).collect::<Vec<_>>()),
-                ("REPLACE", merged.map(|key| format!("{} AS {}", key.value, key.name)).collect()),
-            ];
-            let options = lists.iter().filter(|(_, list)| !list.is_empty());
-            let options: String = options.map(|(word, list)| format!(" {word} ({})", list.join(", "))).collect();
-            items.push(parsed(&format!("{}.*{options}", name_of(table)?), |parser| parser.parse_select_item())?);
+        let first = wildcard_of(&from.relation, &[], keys)?;
+        items.push(first);
+        for join in &from.joins {
+            let joined = wildcard_of(&join.relation, &shared_names(&join.join_operator), keys)?;
+            items.push(joined);
         }
     }
     Ok(items)
@@ -164,9 +194,10 @@ impl VisitorMut for Sides<'_> {
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<String> {
-        let Some(key) = key_named(self.keys, expr).filter(|_| self.depth == 0) else {
+        if self.depth > 0 {
             return ControlFlow::Continue(());
-        };
+        }
+        let Some(key) = key_named(self.keys, expr) else { return ControlFlow::Continue(()) };
         match parsed(&key.value, |parser| parser.parse_expr()) {
             Ok(value) => *expr = value,
             Err(reason) => return ControlFlow::Break(reason),
@@ -176,28 +207,40 @@ impl VisitorMut for Sides<'_> {
 }
 
 fn key_named<'a>(keys: &'a [Key], expr: &Expr) -> Option<&'a Key> {
-    keys.iter().find(|key| matches!(expr, Expr::Identifier(name) if name.value == key.name.value))
+    let Expr::Identifier(name) = expr else { return None };
+    keys.iter().find(|key| key.name.value == name.value)
 }
 
 fn name_sides(part: &mut impl VisitMut, keys: &[Key]) -> Result<(), String> {
-    part.visit(&mut Sides { keys, depth: 0 }).break_value().map_or(Ok(()), Err)
+    match part.visit(&mut Sides { keys, depth: 0 }) {
+        ControlFlow::Continue(()) => Ok(()),
+        ControlFlow::Break(reason) => Err(reason),
+    }
+}
+
+/// Whether the result of the query has a column with the name of this key.
+fn is_in_result(key: &Key, select: &Select) -> bool {
+    let mut names = select.projection.iter().filter_map(|item| match item {
+        SelectItem::UnnamedExpr(Expr::Identifier(name)) => Some(name),
+        SelectItem::ExprWithAlias { alias, .. } => Some(alias),
+        _ => None,
+    });
+    has_wildcard(select) || names.any(|name| name.value == key.name.value)
 }
 
 /// Precedes [`rewrite_select`] for the body of the query.
 pub(super) fn rewrite_order(query: &mut Query) -> Result<(), String> {
-    let (SetExpr::Select(select), Some(order)) = (&*query.body, &mut query.order_by) else { return Ok(()) };
-    let (Some(keys), OrderByKind::Expressions(terms)) = (all_keys(select)?, &mut order.kind) else { return Ok(()) };
-    let is_result = |key: &Key| {
-        let has_name = |item: &SelectItem| match item {
-            SelectItem::UnnamedExpr(Expr::Identifier(name)) | SelectItem::ExprWithAlias { alias: name, .. } => {
-                name.value == key.name.value
-            }
-            _ => false,
-        };
-        has_wildcard(select) || select.projection.iter().any(has_name)
-    };
-    let mut of_input = terms.iter_mut().filter(|term| !key_named(&keys, &term.expr).is_some_and(is_result));
-    of_input.try_for_each(|term| name_sides(term, &keys))
+    let SetExpr::Select(select) = &*query.body else { return Ok(()) };
+    let Some(order) = &mut query.order_by else { return Ok(()) };
+    let Some(keys) = all_keys(select)? else { return Ok(()) };
+    let OrderByKind::Expressions(terms) = &mut order.kind else { return Ok(()) };
+    for term in terms {
+        let names_result = key_named(&keys, &term.expr).is_some_and(|key| is_in_result(key, select));
+        if !names_result {
+            name_sides(term, &keys)?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn rewrite_select(select: &mut Select) -> Result<(), String> {

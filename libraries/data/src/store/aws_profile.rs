@@ -22,9 +22,13 @@ const SETTINGS: [(&str, Key); 5] = [
 
 /// The settings in one section of a file. Indented lines belong to one service, and are left out.
 fn section(variable: &str, default: &str, title: &str) -> BTreeMap<String, String> {
-    let file = env::var_os(variable).map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".aws").join(default)));
+    let file = match env::var_os(variable) {
+        Some(path) => Some(PathBuf::from(path)),
+        None => env::home_dir().map(|home| home.join(".aws").join(default)),
+    };
     let text = file.and_then(|file| fs::read_to_string(file).ok()).unwrap_or_default();
-    let lines = text.trim_start_matches('\u{feff}').lines().skip_while(|line| line.trim() != format!("[{title}]"));
+    let heading = format!("[{title}]");
+    let lines = text.trim_start_matches('\u{feff}').lines().skip_while(|line| line.trim() != heading);
     let own = lines.skip(1).take_while(|line| !line.starts_with('[')).filter(|line| !line.starts_with([' ', '\t']));
     let pairs = own.filter_map(|line| line.split_once('='));
     pairs.map(|(name, value)| (name.trim().to_ascii_lowercase(), value.trim().to_owned())).collect()
@@ -48,7 +52,9 @@ pub(super) fn apply(mut builder: AmazonS3Builder) -> AmazonS3Builder {
         return builder;
     }
     for (name, key) in SETTINGS {
-        if let Some(value) = profile.get(name).filter(|_| builder.get_config_value(&key).is_none()) {
+        if let Some(value) = profile.get(name)
+            && builder.get_config_value(&key).is_none()
+        {
             builder = builder.with_config(key, value);
         }
     }

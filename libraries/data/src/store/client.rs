@@ -30,21 +30,30 @@ pub(super) enum Traffic {
     Upload,
 }
 
+/// Whether the options or the variables of a cloud have this setting. The names are in lower case.
+fn is_set(options: &StoreOptions, setting: &str) -> bool {
+    ["", "aws_", "azure_", "google_"].into_iter().any(|cloud| {
+        let name = format!("{cloud}{setting}");
+        options.contains_key(&name) || (name.contains('_') && std::env::var_os(name.to_ascii_uppercase()).is_some())
+    })
+}
+
 /// The options of the program, and the time limits that it has not set.
 fn with_timeouts(options: &StoreOptions, traffic: Traffic) -> StoreOptions {
     let mut all: StoreOptions =
         options.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone())).collect();
-    let has = |name: &str| {
-        ["", "aws_", "azure_", "google_"].map(|cloud| format!("{cloud}{name}")).iter().any(|name| {
-            all.contains_key(name) || (name.contains('_') && std::env::var_os(name.to_ascii_uppercase()).is_some())
-        })
-    };
+    if is_set(&all, "timeout") {
+        return all;
+    }
     let limits: &[_] = match traffic {
         Traffic::Ordinary => &[("timeout", "1day"), ("read_timeout", "30s")],
         Traffic::Upload => &[("timeout", "10m")],
     };
-    let missing: Vec<_> = limits.iter().filter(|(name, _)| !has("timeout") && !has(name)).collect();
-    all.extend(missing.into_iter().map(|(name, limit)| ((*name).to_owned(), (*limit).to_owned())));
+    for &(name, limit) in limits {
+        if !is_set(&all, name) {
+            all.insert(name.to_owned(), limit.to_owned());
+        }
+    }
     all
 }
 
@@ -53,7 +62,10 @@ fn with_or_without_roots<T>(is_plain: bool, build: impl Fn(Option<&str>) -> Resu
     // The HTTP client needs a default. One that the program has installed stays.
     #[allow(deprecated, reason = "the other provider of rustls, aws-lc, is a large build in C")]
     let _ = rustls::crypto::ring::default_provider().install_default();
-    build(None).or_else(|error| if is_plain { build(Some("true")) } else { Err(error) })
+    match build(None) {
+        Err(_) if is_plain => build(Some("true")),
+        built => built,
+    }
 }
 
 fn connect(url: &str, options: &StoreOptions) -> Result<Store> {
@@ -61,7 +73,8 @@ fn connect(url: &str, options: &StoreOptions) -> Result<Store> {
         ($builder:expr) => {{
             let mut builder = $builder.with_url(url);
             for (name, value) in options {
-                builder = builder.with_config(name.parse()?, value);
+                let key = name.parse()?;
+                builder = builder.with_config(key, value);
             }
             builder
         }};
@@ -75,15 +88,22 @@ fn connect(url: &str, options: &StoreOptions) -> Result<Store> {
             let builder = if is_plain { builder.with_allow_http(true) } else { builder };
             let key = AmazonS3ConfigKey::Client(ClientConfigKey::NoSystemCertificates);
             with_or_without_roots(is_plain, |no_roots| {
-                Ok(Arc::new(no_roots.into_iter().fold(builder.clone(), |of, no| of.with_config(key, no)).build()?) as _)
+                let mut builder = builder.clone();
+                if let Some(no_roots) = no_roots {
+                    builder = builder.with_config(key, no_roots);
+                }
+                let store = builder.build()?;
+                Ok(Arc::new(store) as Store)
             })
         }
         Some("gs") => with_or_without_roots(false, |_| {
-            Ok(Arc::new(configured!(GoogleCloudStorageBuilder::from_env()).build()?) as _)
+            let store = configured!(GoogleCloudStorageBuilder::from_env()).build()?;
+            Ok(Arc::new(store) as Store)
         }),
-        _ => {
-            with_or_without_roots(false, |_| Ok(Arc::new(configured!(MicrosoftAzureBuilder::from_env()).build()?) as _))
-        }
+        _ => with_or_without_roots(false, |_| {
+            let store = configured!(MicrosoftAzureBuilder::from_env()).build()?;
+            Ok(Arc::new(store) as Store)
+        }),
     }
 }
 
@@ -94,7 +114,8 @@ pub(super) fn of_bucket(url: &str, options: &StoreOptions, traffic: Traffic) -> 
     let key = (url.to_owned(), options.clone(), traffic);
     let mut stores = STORES.lock();
     if !stores.contains_key(&key) {
-        stores.insert(key.clone(), connect(url, &with_timeouts(options, traffic))?);
+        let store = connect(url, &with_timeouts(options, traffic))?;
+        stores.insert(key.clone(), store);
     }
     Ok(stores[&key].clone())
 }
@@ -107,13 +128,17 @@ pub(super) fn of_web(is_plain: bool, options: &StoreOptions) -> Result<HttpClien
     if !clients.contains_key(&key) {
         let mut settings = ClientOptions::new().with_allow_http(is_plain);
         for (name, value) in with_timeouts(options, Traffic::Ordinary) {
-            settings = settings.with_config(name.parse()?, value);
+            let name = name.parse()?;
+            settings = settings.with_config(name, value);
         }
         let client = with_or_without_roots(is_plain, |no_roots| {
-            let without = |of: ClientOptions, no| of.with_config(ClientConfigKey::NoSystemCertificates, no);
-            ReqwestConnector::default().connect(&no_roots.into_iter().fold(settings.clone(), without))
-        });
-        clients.insert(key.clone(), client?);
+            let mut settings = settings.clone();
+            if let Some(no_roots) = no_roots {
+                settings = settings.with_config(ClientConfigKey::NoSystemCertificates, no_roots);
+            }
+            ReqwestConnector::default().connect(&settings)
+        })?;
+        clients.insert(key.clone(), client);
     }
     Ok(clients[&key].clone())
 }
@@ -124,6 +149,10 @@ pub(super) fn run<T: Send + 'static>(request: impl Future<Output = T> + Send + '
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).thread_name("data-store").enable_all().build()
     });
     let (sender, receiver) = mpsc::channel();
-    THREADS.as_ref().map_err(ToString::to_string)?.spawn(async move { drop(sender.send(request.await)) });
+    let threads = THREADS.as_ref().map_err(ToString::to_string)?;
+    threads.spawn(async move {
+        let answer = request.await;
+        let _ = sender.send(answer);
+    });
     receiver.recv().map_err(|_| "the client has panicked".to_owned())
 }

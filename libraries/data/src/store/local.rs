@@ -6,7 +6,7 @@ use std::{
     io::{self, ErrorKind, Write},
     ops::Range,
     os::unix::fs::FileExt,
-    path::Path,
+    path::{Path, PathBuf},
     time::UNIX_EPOCH,
 };
 
@@ -33,10 +33,18 @@ fn stamp_of(path: &Path, metadata: &fs::Metadata) -> Stamp {
 
 pub(super) fn stamp(path: &Path) -> Result<Option<Stamp>> {
     match fs::metadata(path) {
-        Ok(metadata) => Ok((!metadata.is_dir()).then(|| stamp_of(path, &metadata))),
+        Ok(metadata) if metadata.is_dir() => Ok(None),
+        Ok(metadata) => Ok(Some(stamp_of(path, &metadata))),
         Err(error) if is_missing(&error) => Ok(None),
         Err(error) => Err(Error::of_file(path)(error)),
     }
+}
+
+/// The path of a folder without links, and its entries.
+fn open_folder(folder: &Path) -> io::Result<(PathBuf, fs::ReadDir)> {
+    let resolved = folder.canonicalize()?;
+    let entries = fs::read_dir(folder)?;
+    Ok((resolved, entries))
 }
 
 pub(super) fn list(root: &Path) -> Result<Vec<Entry>> {
@@ -44,13 +52,14 @@ pub(super) fn list(root: &Path) -> Result<Vec<Entry>> {
     let mut seen = BTreeSet::new();
     let mut open = vec![(root.to_owned(), String::new())];
     while let Some((folder, prefix)) = open.pop() {
-        let (resolved, entries) = match folder.canonicalize().and_then(|to| Ok((to, fs::read_dir(&folder)?))) {
+        let (resolved, entries) = match open_folder(&folder) {
             // An overwrite has removed it.
             Err(error) if is_missing(&error) && folder != root => continue,
             opened => opened.map_err(Error::of_file(&folder))?,
         };
         // A link can lead back.
-        if !seen.insert(resolved) {
+        let is_new = seen.insert(resolved);
+        if !is_new {
             continue;
         }
         for entry in entries {
@@ -79,10 +88,11 @@ pub(super) fn open(stamp: &Stamp, path: &Path) -> Result<File> {
             "{error}; each node needs the files at the same path, and no write may replace them meanwhile"
         ))
     })?;
-    match file.metadata().map_err(|error| stamp.error(error))?.len() == stamp.bytes {
-        true => Ok(file),
-        false => Err(stamp.changed()),
+    let metadata = file.metadata().map_err(|error| stamp.error(error))?;
+    if metadata.len() != stamp.bytes {
+        return Err(stamp.changed());
     }
+    Ok(file)
 }
 
 pub(super) fn read_all(path: &Path) -> Result<Option<Bytes>> {
@@ -110,7 +120,11 @@ pub(super) fn put(path: &Path, content: &[u8]) -> io::Result<()> {
         file.sync_all()?;
         fs::rename(&temporary, path)
     };
-    write().inspect_err(|_| drop(fs::remove_file(&temporary)))
+    let written = write();
+    if written.is_err() {
+        let _ = fs::remove_file(&temporary);
+    }
+    written
 }
 
 pub(super) fn sync(folder: &Path) -> io::Result<()> {
@@ -118,5 +132,8 @@ pub(super) fn sync(folder: &Path) -> io::Result<()> {
 }
 
 pub(super) fn remove(path: &Path) -> io::Result<()> {
-    fs::remove_file(path).or_else(|error| if is_missing(&error) { Ok(()) } else { Err(error) })
+    match fs::remove_file(path) {
+        Err(error) if is_missing(&error) => Ok(()),
+        removed => removed,
+    }
 }

@@ -90,7 +90,9 @@ impl Object {
     pub(super) fn error(&self, reason: impl ToString) -> Error {
         let mut reason = reason.to_string();
         // The client's errors have the whole URL, and its query can be a signature.
-        if let Some((_, query)) = self.bucket.url.split_once('?').filter(|(_, query)| !query.is_empty()) {
+        if let Some((_, query)) = self.bucket.url.split_once('?')
+            && !query.is_empty()
+        {
             reason = reason.replace(query, "…");
         }
         Error::File { path: self.to_string().into(), reason }
@@ -110,7 +112,9 @@ impl Object {
         let path = Path::parse(&self.key).map_err(|error| self.error(error))?;
         let mut cuts = 0;
         loop {
-            match client::run(request.clone()(store.clone(), path.clone())).map_err(|reason| self.error(reason))? {
+            let send = request.clone();
+            let answer = client::run(send(store.clone(), path.clone())).map_err(|reason| self.error(reason))?;
+            match answer {
                 Err(error) if cuts < CUTS_MAX && is_cut(&error) => cuts += 1,
                 answer => return answer.map_err(failed),
             }
@@ -158,11 +162,15 @@ impl Object {
                 }
             }
         })?;
-        let entry = |meta: &ObjectMeta| {
-            let name = meta.location.as_ref().strip_prefix(&self.key)?.trim_start_matches('/');
-            (!name.is_empty()).then(|| Entry { name: name.to_owned(), stamp: self.stamp_of(meta) })
-        };
-        Ok(all.iter().filter_map(entry).collect())
+        let mut entries = Vec::new();
+        for meta in &all {
+            let Some(below_folder) = meta.location.as_ref().strip_prefix(&self.key) else { continue };
+            let name = below_folder.trim_start_matches('/');
+            if !name.is_empty() {
+                entries.push(Entry { name: name.to_owned(), stamp: self.stamp_of(meta) });
+            }
+        }
+        Ok(entries)
     }
 
     pub(super) fn read_ranges(&self, stamp: &Stamp, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
@@ -177,30 +185,35 @@ impl Object {
                 Err(object_store::Error::Precondition { .. }) => Ok(None),
                 read => read.map(Some),
             }
-        });
-        read?.ok_or_else(|| stamp.changed())
+        })?;
+        read.ok_or_else(|| stamp.changed())
     }
 
     pub(super) fn read_latest(&self) -> Result<Option<(Bytes, Revision)>> {
         self.request(Traffic::Ordinary, |store, path| async move {
             let Some(found) = unless_missing(store.get(&path).await)? else { return Ok(None) };
             let version = UpdateVersion { e_tag: found.meta.e_tag.clone(), version: found.meta.version.clone() };
-            Ok(Some((found.bytes().await?, Revision(version))))
+            let content = found.bytes().await?;
+            Ok(Some((content, Revision(version))))
         })
     }
 
     pub(super) fn put(&self, content: Bytes) -> Result<()> {
         self.request(traffic_of(&content), |store, path| async move {
-            match content.len() as u64 > REQUEST_BYTES_MAX {
-                true => put_in_parts(&*store, &path, content).await,
-                false => store.put(&path, content.into()).await.map(drop),
+            if content.len() as u64 > REQUEST_BYTES_MAX {
+                put_in_parts(&*store, &path, content).await
+            } else {
+                store.put(&path, content.into()).await.map(drop)
             }
         })
     }
 
     pub(super) fn put_if(&self, content: Bytes, expected: Option<&Revision>) -> Result<Conditional> {
         use object_store::Error::{AlreadyExists, NotImplemented, NotSupported, Precondition};
-        let mode = expected.map_or(PutMode::Create, |Revision(version)| PutMode::Update(version.clone()));
+        let mode = match expected {
+            Some(Revision(version)) => PutMode::Update(version.clone()),
+            None => PutMode::Create,
+        };
         self.request(traffic_of(&content), |store, path| async move {
             match store.put_opts(&path, content.into(), mode.into()).await {
                 Ok(_) => Ok(Conditional::Written),
@@ -227,9 +240,10 @@ fn is_cut(error: &object_store::Error) -> bool {
 }
 
 fn traffic_of(content: &[u8]) -> Traffic {
-    match content.len() > SMALL_PUT_BYTES {
-        true => Traffic::Upload,
-        false => Traffic::Ordinary,
+    if content.len() > SMALL_PUT_BYTES {
+        Traffic::Upload
+    } else {
+        Traffic::Ordinary
     }
 }
 
@@ -237,9 +251,11 @@ fn traffic_of(content: &[u8]) -> Traffic {
 async fn put_in_parts(store: &dyn ObjectStore, path: &Path, content: Bytes) -> StoreResult<()> {
     let part_bytes = (REQUEST_BYTES_MAX as usize).max(content.len().div_ceil(PARTS_MAX));
     let mut upload = store.put_multipart(path).await?;
-    let starts = (0..content.len()).step_by(part_bytes);
-    let parts: Vec<_> =
-        starts.map(|at| upload.put_part(content.slice(at..content.len().min(at + part_bytes)).into())).collect();
+    let mut parts = Vec::new();
+    for start in (0..content.len()).step_by(part_bytes) {
+        let end = content.len().min(start + part_bytes);
+        parts.push(upload.put_part(content.slice(start..end).into()));
+    }
     let sent = match futures::stream::iter(parts).buffered(4).try_collect::<()>().await {
         Ok(()) => upload.complete().await.map(drop),
         Err(error) => Err(error),
@@ -260,7 +276,10 @@ fn unless_missing<T>(result: StoreResult<T>) -> StoreResult<Option<T>> {
 
 /// The ETag without its quotes, or else the time of the last change. Azure quotes an ETag in headers, but not in listings.
 fn version_of(meta: &ObjectMeta) -> String {
-    meta.e_tag.as_ref().map_or_else(|| meta.last_modified.to_string(), |tag| tag.trim_matches('"').to_owned())
+    match &meta.e_tag {
+        Some(tag) => tag.trim_matches('"').to_owned(),
+        None => meta.last_modified.to_string(),
+    }
 }
 
 /// Fails with `Precondition` if the object has changed.
@@ -286,12 +305,13 @@ async fn fetch(store: Store, path: Path, expected: Stamp, range: Range<u64>) -> 
 /// Without a password, a query and options.
 impl fmt::Display for Object {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match Url::parse(&self.bucket.url).ok().filter(|_| self.is_http()) {
-            Some(url) => {
-                write!(f, "{}://{}/{}", url.scheme(), &url[Position::BeforeHost..Position::AfterPort], self.key)
-            }
-            None => write!(f, "{}/{}", self.bucket.url, self.key),
+        if self.is_http()
+            && let Ok(url) = Url::parse(&self.bucket.url)
+        {
+            let host_and_port = &url[Position::BeforeHost..Position::AfterPort];
+            return write!(f, "{}://{host_and_port}/{}", url.scheme(), self.key);
         }
+        write!(f, "{}/{}", self.bucket.url, self.key)
     }
 }
 
@@ -311,7 +331,8 @@ impl Stream {
 impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.unread.is_empty() && self.fetched < self.stamp.bytes {
-            let end = self.stamp.bytes.min(self.fetched + (8 * self.fetched).clamp(256 << 10, 4 * REQUEST_BYTES_MAX));
+            let length = (8 * self.fetched).clamp(256 << 10, 4 * REQUEST_BYTES_MAX);
+            let end = self.stamp.bytes.min(self.fetched + length);
             self.unread = self.stamp.read(self.fetched..end).map_err(io::Error::other)?;
             self.fetched = end;
         }

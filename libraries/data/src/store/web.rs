@@ -57,7 +57,8 @@ async fn download(response: HttpResponse) -> Result<Answer, Failure> {
     let mut bytes = 0;
     let mut chunks = response.into_body().bytes_stream();
     while let Some(chunk) = chunks.try_next().await? {
-        file.write_all(&chunk).and_then(|()| hasher.write_all(&chunk)).map_err(lasting)?;
+        file.write_all(&chunk).map_err(lasting)?;
+        hasher.write_all(&chunk).map_err(lasting)?;
         bytes += chunk.len() as u64;
     }
     Ok(Answer { body: Body::Whole(Arc::new(file)), bytes, version: format!("{WHOLE}{:x}", hasher.digest()) })
@@ -66,7 +67,9 @@ async fn download(response: HttpResponse) -> Result<Answer, Failure> {
 async fn attempt(client: &HttpClient, url: &str, range: Option<&Range<u64>>) -> Result<Answer, Failure> {
     let mut request = HttpRequest::new(HttpRequestBody::empty());
     *request.uri_mut() = url.parse().map_err(|_| Failure::Lasting("it is no valid URL".to_owned()))?;
-    if let Some(value) = range.and_then(|range| format!("bytes={}-{}", range.start, range.end - 1).parse().ok()) {
+    if let Some(range) = range
+        && let Ok(value) = format!("bytes={}-{}", range.start, range.end - 1).parse()
+    {
         request.headers_mut().insert("range", value);
     }
     let response = client.execute(request).await?;
@@ -76,15 +79,15 @@ async fn attempt(client: &HttpClient, url: &str, range: Option<&Range<u64>>) -> 
         (200 | 204, _) => download(response).await,
         (206, Some(range)) => {
             let sent = format!("bytes {}-{}/", range.start, range.end - 1);
-            let bytes = header("content-range").and_then(|of| of.strip_prefix(&sent)?.parse().ok());
-            let bytes = bytes.ok_or(Failure::NoRange)?;
-            let version = header("etag").or(header("last-modified")).unwrap_or_default().trim_matches('"').to_owned();
-            match response.into_body().bytes().await? {
-                body if body.len() as u64 == range.end - range.start => {
-                    Ok(Answer { body: Body::Range(body), bytes, version })
-                }
-                _ => Err(Failure::Passing("the server has sent only a part of a range".to_owned())),
+            let size = header("content-range").and_then(|value| value.strip_prefix(&sent)).ok_or(Failure::NoRange)?;
+            let bytes = size.parse().map_err(|_| Failure::NoRange)?;
+            let tag = header("etag").or(header("last-modified")).unwrap_or_default();
+            let version = tag.trim_matches('"').to_owned();
+            let body = response.into_body().bytes().await?;
+            if body.len() as u64 != range.end - range.start {
+                return Err(Failure::Passing("the server has sent only a part of a range".to_owned()));
             }
+            Ok(Answer { body: Body::Range(body), bytes, version })
         }
         (416, Some(_)) => Err(Failure::NoRange),
         (404 | 410, _) => Err(Failure::NoFile),
@@ -109,26 +112,36 @@ async fn get(client: HttpClient, url: String, mut range: Option<Range<u64>>) -> 
     }
 }
 
+/// Keeps a download, and drops the oldest ones beyond the limits.
+fn keep(stamp: &Stamp, file: &Arc<File>) {
+    let mut kept = DOWNLOADS.lock();
+    kept.retain(|(other, _)| other != stamp);
+    while !kept.is_empty() {
+        let kept_bytes: u64 = kept.iter().map(|(other, _)| other.bytes).sum();
+        let has_room = kept.len() < DOWNLOADS_MAX && kept_bytes + stamp.bytes <= DOWNLOADS_BYTES_MAX;
+        if has_room {
+            break;
+        }
+        kept.pop_front();
+    }
+    kept.push_back((stamp.clone(), file.clone()));
+}
+
 fn request(object: &Object, range: Option<Range<u64>>) -> Result<(Stamp, Body)> {
     let (url, options) = object.url_and_options();
     let client = client::of_web(url.starts_with("http:"), options).map_err(|error| object.error(sentence(&error)))?;
-    let answer = client::run(get(client, url.to_owned(), range)).and_then(|answer| answer);
+    let answer = client::run(get(client, url.to_owned(), range)).map_err(|reason| object.error(reason))?;
     let Answer { body, bytes, version } = answer.map_err(|reason| object.error(reason))?;
     let stamp = Stamp { location: Location::Remote(object.clone()), bytes, version };
     if let Body::Whole(file) = &body {
-        let mut kept = DOWNLOADS.lock();
-        kept.retain(|(other, _)| *other != stamp);
-        let size = |kept: &VecDeque<(Stamp, _)>| kept.iter().map(|(stamp, _)| stamp.bytes).sum::<u64>();
-        while kept.len() >= DOWNLOADS_MAX || (!kept.is_empty() && size(&kept) + bytes > DOWNLOADS_BYTES_MAX) {
-            kept.pop_front();
-        }
-        kept.push_back((stamp.clone(), file.clone()));
+        keep(&stamp, file);
     }
     Ok((stamp, body))
 }
 
 pub(super) fn stamp(object: &Object) -> Result<Stamp> {
-    Ok(request(object, Some(0..1))?.0)
+    let (stamp, _) = request(object, Some(0..1))?;
+    Ok(stamp)
 }
 
 pub(super) fn read(object: &Object, stamp: &Stamp, range: &Range<u64>) -> Result<Bytes> {
@@ -140,10 +153,14 @@ pub(super) fn read(object: &Object, stamp: &Stamp, range: &Range<u64>) -> Result
     let mut parts = Vec::new();
     for start in range.clone().step_by(REQUEST_BYTES_MAX as usize) {
         let part = start..range.end.min(start + REQUEST_BYTES_MAX);
-        match request(object, (!stamp.version.starts_with(WHOLE)).then_some(part))? {
-            (found, Body::Range(part)) if found == *stamp => parts.push(part),
-            (found, Body::Whole(file)) if found == *stamp => return of_file(&file, range.clone()),
-            _ => return Err(stamp.changed()),
+        let asked = if stamp.version.starts_with(WHOLE) { None } else { Some(part) };
+        let (found, body) = request(object, asked)?;
+        if found != *stamp {
+            return Err(stamp.changed());
+        }
+        match body {
+            Body::Range(part) => parts.push(part),
+            Body::Whole(file) => return of_file(&file, range.clone()),
         }
     }
     Ok(parts.concat().into())

@@ -45,7 +45,8 @@ impl Pages {
         chunks.sort_by_key(|chunk| chunk.start);
         let firsts: Vec<_> =
             chunks.iter().map(|chunk| chunk.start..chunk.end.min(chunk.start + WINDOW_BYTES)).collect();
-        let windows = chunks.into_iter().zip(stamp.read_ranges(&firsts)?);
+        let contents = stamp.read_ranges(&firsts)?;
+        let windows = chunks.into_iter().zip(contents);
         let windows = windows.map(|(chunk, bytes)| Window { start: chunk.start, chunk, bytes }).collect();
         Ok(Self { stamp: stamp.clone(), windows: Arc::new(Mutex::new(windows)) })
     }
@@ -59,7 +60,8 @@ impl Pages {
             return self.stamp.read(start..end);
         };
         if start < window.start || end > window.start + window.bytes.len() as u64 {
-            window.bytes = self.stamp.read(start..window.chunk.end.min(end.max(start + WINDOW_BYTES)))?;
+            let wanted_end = end.max(start + WINDOW_BYTES);
+            window.bytes = self.stamp.read(start..wanted_end.min(window.chunk.end))?;
             window.start = start;
         }
         Ok(window.bytes.slice((start - window.start) as usize..))
@@ -92,7 +94,9 @@ pub(super) struct Cursor {
 
 impl Read for Cursor {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = (&self.pages.from(self.at, 1).map_err(io::Error::other)?[..]).read(buffer)?;
+        let available = self.pages.from(self.at, 1).map_err(io::Error::other)?;
+        let mut available: &[u8] = &available;
+        let count = available.read(buffer)?;
         self.at += count as u64;
         Ok(count)
     }
