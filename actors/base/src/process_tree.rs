@@ -15,9 +15,22 @@ struct Process {
 fn read(id: u32) -> Option<Process> {
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
     // The name before these fields can contain any character.
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let ticks = fields.get(11..15)?.iter().filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
-    (fields[0] != "Z").then_some(Process { id, parent: fields[1].parse().ok()?, ticks })
+    let (_, after_name) = stat.rsplit_once(')')?;
+    let fields: Vec<&str> = after_name.split_whitespace().collect();
+    let times = fields.get(11..15)?;
+    let is_zombie = fields[0] == "Z";
+    if is_zombie {
+        return None;
+    }
+    let parent = fields[1].parse().ok()?;
+    let ticks = times.iter().filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+    Some(Process { id, parent, ticks })
+}
+
+/// The id of the process or thread, if the entry is the folder of one.
+fn id_of(entry: &fs::DirEntry) -> Option<u32> {
+    let name = entry.file_name();
+    name.to_str()?.parse().ok()
 }
 
 /// Whether a process exists, and has not ended.
@@ -32,10 +45,14 @@ pub struct ProcessTree(SortedMap<u32, Vec<Process>>);
 impl ProcessTree {
     #[must_use]
     pub fn read() -> Self {
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let mut children: SortedMap<u32, Vec<Process>> = SortedMap::new();
-        for process in entries.filter_map(|entry| read(entry.file_name().to_str()?.parse().ok()?)) {
-            children.entry(process.parent).or_default().push(process);
+        let Ok(entries) = fs::read_dir("/proc") else { return Self(children) };
+        for entry in entries.flatten() {
+            if let Some(id) = id_of(&entry)
+                && let Some(process) = read(id)
+            {
+                children.entry(process.parent).or_default().push(process);
+            }
         }
         Self(children)
     }
@@ -54,7 +71,8 @@ impl ProcessTree {
 
     /// A process and all that it has started, directly or not. They leave the tree.
     pub fn take_family(&mut self, id: u32) -> Vec<u32> {
-        self.take_descendants(id).iter().map(|process| process.id).chain([id]).collect()
+        let descendants = self.take_descendants(id);
+        descendants.iter().map(|process| process.id).chain([id]).collect()
     }
 }
 
@@ -62,8 +80,10 @@ impl ProcessTree {
 #[must_use]
 pub fn cpu_time() -> Option<Duration> {
     let own = read(std::process::id())?;
-    let ticks = own.ticks + ProcessTree::read().take_descendants(own.id).iter().map(|child| child.ticks).sum::<u64>();
-    Some(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
+    let descendants = ProcessTree::read().take_descendants(own.id);
+    let ticks = own.ticks + descendants.iter().map(|child| child.ticks).sum::<u64>();
+    let ticks_per_second = rustix::param::clock_ticks_per_second();
+    Some(Duration::from_secs_f64(ticks as f64 / ticks_per_second as f64))
 }
 
 /// What the scheduler has counted for one thread.
@@ -83,18 +103,21 @@ pub struct ThreadTimes {
 pub fn thread_times() -> Vec<(u32, ThreadTimes)> {
     let mut times = Vec::new();
     for process in ProcessTree::read().take_family(std::process::id()) {
-        let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
-        times.extend(threads.filter_map(|thread| times_of(&thread)));
+        let Ok(threads) = fs::read_dir(format!("/proc/{process}/task")) else { continue };
+        times.extend(threads.flatten().filter_map(|thread| times_of(&thread)));
     }
     times
 }
 
 /// The file `schedstat` has these three figures, with the times in nanoseconds.
 fn times_of(thread: &fs::DirEntry) -> Option<(u32, ThreadTimes)> {
-    let id = thread.file_name().to_str()?.parse().ok()?;
+    let id = id_of(thread)?;
     let text = fs::read_to_string(thread.path().join("schedstat")).ok()?;
     let mut figures = text.split_whitespace().map_while(|figure| figure.parse::<u64>().ok());
-    let running = Duration::from_nanos(figures.next()?);
-    let waiting = Duration::from_nanos(figures.next()?);
-    Some((id, ThreadTimes { running, waiting, turns: figures.next()? }))
+    let running_ns = figures.next()?;
+    let waiting_ns = figures.next()?;
+    let turns = figures.next()?;
+    let times =
+        ThreadTimes { running: Duration::from_nanos(running_ns), waiting: Duration::from_nanos(waiting_ns), turns };
+    Some((id, times))
 }

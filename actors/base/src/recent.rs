@@ -25,14 +25,17 @@ impl<K: Copy + Eq + Hash, V, const MAX: usize> Recent<K, V, MAX> {
     /// for it.
     pub fn insert(&mut self, key: K, value: V) -> Option<K> {
         self.remove(&key);
-        let oldest = if self.entries.len() >= MAX { self.order.pop_first().map(|(_, oldest)| oldest) } else { None };
-        if let Some(oldest) = &oldest {
-            self.entries.remove(oldest);
+        let mut dropped = None;
+        if self.entries.len() >= MAX
+            && let Some((_, oldest)) = self.order.pop_first()
+        {
+            self.entries.remove(&oldest);
+            dropped = Some(oldest);
         }
         self.entries.insert(key, (self.next, value));
         self.order.insert(self.next, key);
         self.next += 1;
-        oldest
+        dropped
     }
 
     pub fn get(&self, key: &K) -> Option<&V> {

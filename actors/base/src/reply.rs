@@ -23,7 +23,7 @@ fn typed<T: 'static>(answer: Box<dyn Any + Send>) -> T {
 
 impl<T: Send + 'static> ReplySender<T> {
     pub fn send(&self, answer: T) -> Result<(), SendError<T>> {
-        self.0.send(Box::new(answer)).map_err(|unsent| SendError(typed(unsent.0)))
+        self.0.send(Box::new(answer)).map_err(|SendError(unsent)| SendError(typed(unsent)))
     }
 }
 

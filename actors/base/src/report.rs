@@ -30,7 +30,8 @@ pub fn warn_once(text: &str) {
 /// Warns once in this process for each `subject`, which is kept.
 pub fn warn_once_for(subject: &str, text: impl FnOnce() -> String) {
     static WRITTEN: Mutex<SortedSet<String>> = Mutex::new(SortedSet::new());
-    if WRITTEN.lock().insert(subject.to_owned()) {
+    let is_first = WRITTEN.lock().insert(subject.to_owned());
+    if is_first {
         write(&text());
     }
 }

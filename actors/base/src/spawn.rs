@@ -18,7 +18,8 @@ pub fn local<T: 'static>(future: impl Future<Output = T> + 'static) -> JoinHandl
 
 /// As [`actix_rt::task::spawn_blocking`]: the work starts at once, and goes on if the future is dropped.
 pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
-    Blocking(start(Box::new(move || Box::new(work()))), PhantomData)
+    let handle = start(Box::new(move || Box::new(work())));
+    Blocking(handle, PhantomData)
 }
 
 fn start(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> JoinHandle<Box<dyn Any + Send>> {
@@ -32,6 +33,7 @@ impl<T: 'static> Future for Blocking<T> {
     type Output = Result<T, JoinError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(cx).map_ok(|value| *value.downcast().expect("invariant: the work returns this type"))
+        let polled = Pin::new(&mut self.0).poll(cx);
+        polled.map_ok(|value| *value.downcast().expect("invariant: the work returns this type"))
     }
 }

@@ -166,20 +166,23 @@ impl ObjectStore {
         let mut pause = Duration::ZERO;
         loop {
             let no_memory = match in_memory(pause) {
+                Ok(done) => return Ok(done),
                 Err(error) if error.is_lack_of_room() => error,
-                done => return done,
+                Err(error) => return Err(error),
             };
             let no_disk = match on_disk() {
+                Ok(done) => return Ok(done),
                 Err(error) => error,
-                done => return done,
             };
             let left = longest.saturating_sub(start.elapsed());
             let never_fits_disk = self.config.spill_bytes_max.is_some_and(|max_bytes| len as u64 > max_bytes);
-            match no_memory {
-                StoreError::TooLarge { .. } if never_fits_disk => return Err(no_memory),
-                StoreError::TooLarge { .. } if left.is_zero() => return Err(no_disk),
-                _ if left.is_zero() => return Err(no_memory.after(longest, no_disk)),
-                _ => {}
+            let never_fits_memory = matches!(no_memory, StoreError::TooLarge { .. });
+            if never_fits_memory && never_fits_disk {
+                return Err(no_memory);
+            }
+            if left.is_zero() {
+                let error = if never_fits_memory { no_disk } else { no_memory.after(longest, no_disk) };
+                return Err(error);
             }
             pause = left.min(DISK_AGAIN);
             if !matches!(no_memory, StoreError::Full { .. }) {
@@ -196,13 +199,17 @@ impl ObjectStore {
             return Err(error);
         }
         let layout = Layout::write(encoded, &mut segment.bytes_mut(&mut extent)[..len]);
-        Ok((self.core.lock().insert(extent, len), layout))
+        let key = self.core.lock().insert(extent, len);
+        Ok((key, layout))
     }
 
     fn put_on_disk(&self, len: usize, encoded: &Encoded) -> Result<(Key, Layout), StoreError> {
         let (file, path) = self.reserve_file(len)?;
         match spill::write_encoded(&path, encoded) {
-            Ok(layout) => Ok((self.core.lock().insert_spilled(file, len), layout)),
+            Ok(layout) => {
+                let key = self.core.lock().insert_spilled(file, len);
+                Ok((key, layout))
+            }
             Err(source) => {
                 self.give_back_file(file, len);
                 Err(SpillError::Io { path, source }.into())
@@ -213,14 +220,22 @@ impl ObjectStore {
     /// Creates the file of an object that has no room in memory.
     fn reserve_file(&self, len: usize) -> Result<(FileId, PathBuf), StoreError> {
         let folder = self.spill_folder()?;
-        let (file, deletions) = {
-            let mut core = self.core.lock();
-            (core.reserve_file(len), core.take_deletions())
-        };
+        let mut core = self.core.lock();
+        let file = core.reserve_file(len);
+        let deletions = core.take_deletions();
+        drop(core);
         self.delete(deletions);
-        let file = file.ok_or(SpillError::Limit { max_bytes: self.config.spill_bytes_max.unwrap_or(u64::MAX) })?;
-        let created = folder.create_room(file, len).inspect_err(|_| self.core.lock().give_back_file(len));
-        Ok((file, created?))
+        let Some(file) = file else {
+            let max_bytes = self.config.spill_bytes_max.unwrap_or(u64::MAX);
+            return Err(SpillError::Limit { max_bytes }.into());
+        };
+        match folder.create_room(file, len) {
+            Ok(path) => Ok((file, path)),
+            Err(error) => {
+                self.core.lock().give_back_file(len);
+                Err(error.into())
+            }
+        }
     }
 
     fn give_back_file(&self, file: FileId, len: usize) {
@@ -261,10 +276,10 @@ impl ObjectStore {
         if self.closed.load(Ordering::Acquire) {
             return Ok(0);
         }
-        let (orders, deletions) = {
-            let mut core = self.core.lock();
-            (core.over_high_water(SPILL_STEP_BYTES), core.take_deletions())
-        };
+        let mut core = self.core.lock();
+        let orders = core.over_high_water(SPILL_STEP_BYTES);
+        let deletions = core.take_deletions();
+        drop(core);
         self.delete(deletions);
         let count = orders.len();
         self.carry_out(orders)?;
@@ -274,7 +289,8 @@ impl ObjectStore {
     /// [`Self::spill_over_high_water`] for the background thread. After a failure it pauses and limits its log lines, because the
     /// log may be on the full disk.
     pub fn spill_in_background(&self) {
-        if self.spill_failed.lock().is_some_and(|at| at.elapsed() < SPILL_PAUSE) {
+        let is_paused = self.spill_failed.lock().is_some_and(|at| at.elapsed() < SPILL_PAUSE);
+        if is_paused {
             return;
         }
         let Err(error) = self.spill_over_high_water() else { return };
@@ -353,7 +369,8 @@ impl ObjectStore {
         let mut rounds = 0;
         let mut core = self.core.lock();
         loop {
-            let room = core.reserve(len, spill_error.is_none() && rounds < rounds_max);
+            let may_spill = spill_error.is_none() && rounds < rounds_max;
+            let room = core.reserve(len, may_spill);
             let deletions = core.take_deletions();
             if !deletions.is_empty() {
                 parking_lot::MutexGuard::unlocked(&mut core, || self.delete(deletions));
@@ -368,14 +385,19 @@ impl ObjectStore {
                     spill_error = result.err();
                     rounds += 1;
                 }
-                ReserveOutcome::Wait { at_spill_limit } if expired || (longest.is_zero() && !core.is_spilling()) => {
-                    let limit = self.config.spill_bytes_max.filter(|_| at_spill_limit);
-                    let cause = spill_error.or(limit.map(|max_bytes| SpillError::Limit { max_bytes }));
-                    return Err(StoreError::full(len, &core, longest, cause));
-                }
-                ReserveOutcome::Wait { .. } => {
-                    // `None` if the timeout is too long for a deadline, such as `Duration::MAX`.
+                ReserveOutcome::Wait { at_spill_limit } => {
+                    let must_not_wait = expired || (longest.is_zero() && !core.is_spilling());
+                    if must_not_wait {
+                        if spill_error.is_none()
+                            && at_spill_limit
+                            && let Some(max_bytes) = self.config.spill_bytes_max
+                        {
+                            spill_error = Some(SpillError::Limit { max_bytes });
+                        }
+                        return Err(StoreError::full(len, &core, longest, spill_error));
+                    }
                     let longest = if longest.is_zero() { SPILLING_MAX } else { longest };
+                    // `None` if the timeout is too long for a deadline, such as `Duration::MAX`.
                     let until = deadline.get_or_insert_with(|| Instant::now().checked_add(longest));
                     match *until {
                         Some(until) => expired = self.changed.wait_until(&mut core, until).timed_out(),
@@ -426,7 +448,8 @@ impl ObjectStore {
 
     fn write(&self, order: &SpillOrder) -> Result<(), SpillError> {
         let segment = self.segment.get().expect("invariant: a spilled extent is within the segment");
-        self.spill_folder()?.write(order.file, &segment.bytes(&order.extent)[..order.len])
+        let folder = self.spill_folder()?;
+        folder.write(order.file, &segment.bytes(&order.extent)[..order.len])
     }
 
     fn delete(&self, files: Vec<FileId>) {
@@ -460,13 +483,16 @@ impl ObjectStore {
     }
 
     fn restore(self: &Arc<Self>, key: Key, spilled: SpilledObject) -> Result<ObjectBytes, StoreError> {
-        let result = match self.read_back(spilled.file, spilled.len) {
-            Err(error) if error.is_lack_of_room() => return self.map_file(key, spilled),
-            result => result,
-        };
+        let result = self.read_back(spilled.file, spilled.len);
+        if result.as_ref().is_err_and(StoreError::is_lack_of_room) {
+            return self.map_file(key, spilled);
+        }
         let mut core = self.core.lock();
         let pinned = match result {
-            Ok(extent) => Ok(ObjectBytes::InMemory(View::new(self, key, core.restored(key, extent)))),
+            Ok(extent) => {
+                let extent = core.restored(key, extent);
+                Ok(ObjectBytes::InMemory(View::new(self, key, extent)))
+            }
             Err(error) => {
                 core.restore_failed(key);
                 Err(error)
@@ -500,17 +526,21 @@ impl ObjectStore {
     fn read_back(&self, file: FileId, len: usize) -> Result<Extent, StoreError> {
         let segment = self.segment()?;
         let mut extent = self.reserve(len, Duration::ZERO, SPILL_ROUNDS_MAX)?;
-        let read = self.back_with_memory(segment, &extent).and_then(|()| {
-            let bytes = &mut segment.bytes_mut(&mut extent)[..len];
-            Ok(self.spill_folder()?.read(file, bytes)?)
-        });
-        match read {
+        match self.read_into(segment, &mut extent, file, len) {
             Ok(()) => Ok(extent),
             Err(error) => {
                 self.give_back(extent);
                 Err(error)
             }
         }
+    }
+
+    fn read_into(&self, segment: &Segment, extent: &mut Extent, file: FileId, len: usize) -> Result<(), StoreError> {
+        self.back_with_memory(segment, extent)?;
+        let bytes = &mut segment.bytes_mut(extent)[..len];
+        let folder = self.spill_folder()?;
+        folder.read(file, bytes)?;
+        Ok(())
     }
 
     /// A reader has ended, and has dropped its reference to the extent.

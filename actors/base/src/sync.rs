@@ -23,10 +23,14 @@ impl spin::RelaxStrategy for Backoff {
     #[cold]
     fn relax() {
         thread_local!(static STEPS: std::cell::Cell<u32> = const { std::cell::Cell::new(1) });
-        match STEPS.replace(STEPS.get().wrapping_add(1)) {
-            step if step % 4_096 == 0 => thread::sleep(std::time::Duration::from_micros(1)),
-            step if step % 32 == 0 => thread::yield_now(),
-            _ => std::hint::spin_loop(),
+        let step = STEPS.get();
+        STEPS.set(step.wrapping_add(1));
+        if step.is_multiple_of(4_096) {
+            thread::sleep(std::time::Duration::from_micros(1));
+        } else if step.is_multiple_of(32) {
+            thread::yield_now();
+        } else {
+            std::hint::spin_loop();
         }
     }
 }
@@ -52,7 +56,10 @@ impl<T> OnceLock<T> {
     pub fn set(&self, value: T) -> Result<(), T> {
         let mut value = Some(value);
         self.0.call_once(|| value.take().expect("invariant: the closure runs once"));
-        value.map_or(Ok(()), Err)
+        match value {
+            None => Ok(()),
+            Some(unused) => Err(unused),
+        }
     }
 }
 

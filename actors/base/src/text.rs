@@ -8,8 +8,9 @@ pub const REASON_BYTES_MAX: usize = 1 << 10;
 
 /// The beginning of a text, with an ellipsis if it has more than `bytes_max` bytes.
 pub fn shortened(text: &str, bytes_max: usize) -> String {
-    match (0..=bytes_max.min(text.len())).rev().find(|end| text.is_char_boundary(*end)) {
-        Some(end) if end < text.len() => format!("{}…", &text[..end]),
-        _ => text.to_owned(),
+    if text.len() <= bytes_max {
+        return text.to_owned();
     }
+    let end = text.floor_char_boundary(bytes_max);
+    format!("{}…", &text[..end])
 }

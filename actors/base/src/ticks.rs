@@ -28,11 +28,13 @@ pub trait Ticking: Actor<Context = Context<Self>> {
         let period = if self.is_busy() { Self::PERIOD } else { IDLE_PERIOD };
         let timer = ctx.run_interval(period, |this, ctx| {
             this.on_tick(ctx);
-            if this.ticks().is_slow() == this.is_busy() {
+            let has_wrong_period = this.ticks().is_slow() == this.is_busy();
+            if has_wrong_period {
                 this.start_ticks(ctx);
             }
         });
-        if let Some((former, _)) = self.ticks().0.replace((timer, period)) {
+        let former = self.ticks().0.replace((timer, period));
+        if let Some((former, _)) = former {
             ctx.cancel_future(former);
         }
     }

@@ -33,9 +33,16 @@ fn stable(name: &'static str) -> &'static str {
     if !name.contains("actinic_actors_") && !name.contains("actinic_core::") {
         return name;
     }
-    let rename = |name: String, (now, stored): &(&str, &str)| name.replace(now, stored);
     let mut renamed = RENAMED.lock();
-    renamed.entry(name).or_insert_with(|| RENAMES.iter().fold(name.to_owned(), rename).leak())
+    renamed.entry(name).or_insert_with(|| stored_form(name).leak())
+}
+
+fn stored_form(name: &str) -> String {
+    let mut name = name.to_owned();
+    for (now, stored) in RENAMES {
+        name = name.replace(now, stored);
+    }
+    name
 }
 
 #[cfg(test)]

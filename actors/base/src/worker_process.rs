@@ -10,7 +10,8 @@ use rustix::process::{getpgrp, getpid, getppid, kill_process, Pid, Signal};
 /// An I/O error.
 pub fn own_input() -> io::Result<std::fs::File> {
     let input = io::stdin().as_fd().try_clone_to_owned()?;
-    rustix::stdio::dup2_stdin(std::fs::File::open("/dev/null")?)?;
+    let null = std::fs::File::open("/dev/null")?;
+    rustix::stdio::dup2_stdin(null)?;
     Ok(input.into())
 }
 
@@ -22,9 +23,12 @@ pub fn end_own_group() {
         return;
     }
     let Ok(entries) = std::fs::read_dir("/proc") else { return };
-    let pids = entries.flatten().filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));
-    for pid in pids.filter(|pid| *pid != me && group_of(*pid) == Some(group)) {
-        let _ = kill_process(pid, Signal::KILL);
+    for entry in entries.flatten() {
+        let file_name = entry.file_name();
+        let Some(pid) = file_name.to_str().and_then(parse_pid) else { continue };
+        if pid != me && group_of(pid) == Some(group) {
+            let _ = kill_process(pid, Signal::KILL);
+        }
     }
 }
 
@@ -46,7 +50,9 @@ impl ParentNode {
 
     /// Kills the node, unless it has ended and this process has another parent.
     pub fn kill(&self) {
-        if let Some(node) = self.0.filter(|node| getppid() == Some(*node)) {
+        if let Some(node) = self.0
+            && getppid() == Some(node)
+        {
             let _ = kill_process(node, Signal::KILL);
         }
     }
@@ -56,5 +62,11 @@ impl ParentNode {
 fn group_of(pid: Pid) -> Option<Pid> {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
     let (_, fields) = stat.rsplit_once(')')?;
-    Pid::from_raw(fields.split_whitespace().nth(2)?.parse().ok()?)
+    let group = fields.split_whitespace().nth(2)?;
+    parse_pid(group)
+}
+
+fn parse_pid(text: &str) -> Option<Pid> {
+    let number = text.parse().ok()?;
+    Pid::from_raw(number)
 }

@@ -33,6 +33,6 @@ const PREEMPTIONS: usize = 2;
 fn check(model: impl Fn() + Send + Sync + 'static) {
     actinic_actors_base::panics::install_hook();
     let mut builder = loom::model::Builder::new();
-    builder.preemption_bound = builder.preemption_bound.or(Some(PREEMPTIONS));
+    builder.preemption_bound.get_or_insert(PREEMPTIONS);
     builder.check(model);
 }

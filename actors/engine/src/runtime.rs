@@ -29,6 +29,7 @@
 //!    turn needs no CPU permit, since the actor's resources were granted for its life.
 //! 4. A panic ends the actor's current life. The supervision core decides whether the actor restarts.
 
+// For `super::sync` in the files that `interleavings.rs` compiles a second time.
 use actinic_actors_base::sync;
 
 pub mod actor;
@@ -78,7 +79,5 @@ pub mod threads;
 pub mod wait;
 pub mod wait_chain;
 pub mod wait_graph;
-
-// For `super::sync` in the files that `interleavings.rs` compiles a second time.
 
 pub use self::{portable::WireForm, remote_object::RemoteObject};

@@ -89,13 +89,7 @@ impl KnownCause {
             Self::PlannedEnd => {
                 matches!(kind, K::WorkerLost { reason, .. } | K::ActorDied { reason, .. } if self.is_in(reason))
             }
-            Self::EarlyMessage
-            | Self::UnloadableState
-            | Self::FailedConstructor
-            | Self::PanicInStart
-            | Self::LostFile => {
-                matches!(kind, K::ActorDied { reason, .. } if self.is_in(reason))
-            }
+            _ => matches!(kind, K::ActorDied { reason, .. } if self.is_in(reason)),
         }
     }
 

@@ -72,7 +72,8 @@ pub fn misfit(bundle: &ResourceSet, demand: &ResourceSet) -> Misfit {
     if demand.is_empty() {
         return Misfit::default();
     }
-    Misfit(bundle.iter().filter(|(name, _)| demand.of(name).is_zero()).count(), size(bundle))
+    let unused_kinds = bundle.iter().filter(|(name, _)| demand.of(name).is_zero()).count();
+    Misfit(unused_kinds, size(bundle))
 }
 
 /// Changes of groups, to be reported by the shell.
@@ -107,6 +108,17 @@ pub(super) struct Bundle {
     pub(super) place: Option<Place>,
 }
 
+impl Bundle {
+    /// Its node, if it is placed.
+    pub(super) fn node(&self) -> Option<NodeId> {
+        self.place.as_ref().map(|place| place.node)
+    }
+
+    fn has_room_for(&self, demand: &ResourceSet) -> bool {
+        self.place.as_ref().is_some_and(|place| place.pool.fits(demand))
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Group {
     /// The position in the queue. Older groups have smaller values.
@@ -126,9 +138,9 @@ impl Group {
     }
 
     fn best_fit(&self, demand: &ResourceSet) -> Option<u32> {
-        let has_room = |bundle: &Bundle| bundle.place.as_ref().is_some_and(|place| place.pool.fits(demand));
-        let open = (0..).zip(&self.bundles).filter(|(_, bundle)| has_room(bundle));
-        open.min_by_key(|(_, bundle)| misfit(&bundle.demand, demand)).map(|(index, _)| index)
+        let with_room = (0..).zip(&self.bundles).filter(|(_, bundle)| bundle.has_room_for(demand));
+        let (index, _) = with_room.min_by_key(|(_, bundle)| misfit(&bundle.demand, demand))?;
+        Some(index)
     }
 
     pub(super) fn leases(&self) -> u32 {
@@ -152,8 +164,9 @@ impl PlacementCore {
         if self.groups.contains_key(&id) {
             return Err(GroupError::AlreadyExists(id));
         }
-        let infeasible = self.judge(strategy, &bundles.iter().collect::<Vec<_>>()).err();
-        if let Some(reason) = infeasible.as_ref().filter(|_| !wait_for_nodes) {
+        let demands: Vec<_> = bundles.iter().collect();
+        let infeasible = self.judge(strategy, &demands).err();
+        if !wait_for_nodes && let Some(reason) = &infeasible {
             return Err(GroupError::Infeasible(reason.clone()));
         }
         self.retry(effects);
@@ -180,21 +193,22 @@ impl PlacementCore {
             return Err(Refusal::Removing(id));
         }
         let bundles = group.bundles.len() as u32;
-        let range = match bundle.or_else(|| group.best_fit(demand)) {
+        let chosen = bundle.or_else(|| group.best_fit(demand));
+        let candidates = match chosen {
             Some(bundle) if bundle >= bundles => return Err(Refusal::UnknownBundle { group: id, bundle, bundles }),
-            Some(bundle) => bundle as usize..bundle as usize + 1,
-            None => 0..bundles as usize,
+            Some(bundle) => bundle..bundle + 1,
+            None => 0..bundles,
         };
         let mut refusal = None;
-        for (index, bundle) in group.bundles.iter_mut().enumerate().take(range.end).skip(range.start) {
-            let Some(place) = &mut bundle.place else {
+        for index in candidates {
+            let Some(place) = &mut group.bundles[index as usize].place else {
                 refusal = Some(Refusal::NotPlaced(id));
                 continue;
             };
             match place.pool.try_allocate(demand) {
                 Ok(allocation) => {
                     place.leases += 1;
-                    let origin = Origin::Bundle { group: id, bundle: index as u32, epoch: place.epoch };
+                    let origin = Origin::Bundle { group: id, bundle: index, epoch: place.epoch };
                     return Ok(Lease { node: place.node, origin, allocation });
                 }
                 // A temporary reason is more useful than a permanent one.
@@ -229,26 +243,34 @@ impl PlacementCore {
     /// wait. `None` if the group does not exist or is being removed.
     #[must_use]
     pub fn free_in_group(&self, id: PlacementGroupId, bundle: Option<u32>) -> Option<ResourceSet> {
-        let group = self.groups.get(&id).filter(|group| !group.removing)?;
+        let group = self.groups.get(&id)?;
+        if group.removing {
+            return None;
+        }
         let mut free = ResourceSet::new();
-        let bundles = group.bundles.iter().enumerate();
-        let asked = bundles.filter(|(index, _)| bundle.is_none_or(|bundle| bundle as usize == *index));
-        for place in asked.filter_map(|(_, bundle)| bundle.place.as_ref()) {
-            free.max_with(place.pool.free());
+        for (index, Bundle { place, .. }) in group.bundles.iter().enumerate() {
+            let is_asked_for = bundle.is_none_or(|asked| asked as usize == index);
+            if is_asked_for && let Some(place) = place {
+                free.max_with(place.pool.free());
+            }
         }
         Some(free)
     }
 
     /// The total resources of each bundle.
     pub fn bundles(&self, id: PlacementGroupId) -> impl Iterator<Item = &ResourceSet> {
-        self.groups.get(&id).into_iter().flat_map(|group| &group.bundles).map(|bundle| &bundle.demand)
+        let bundles: &[Bundle] = match self.groups.get(&id) {
+            Some(group) => &group.bundles,
+            None => &[],
+        };
+        bundles.iter().map(|bundle| &bundle.demand)
     }
 
     /// The node of each bundle. `None` for bundles that wait.
     #[must_use]
     pub fn group_nodes(&self, id: PlacementGroupId) -> Option<Vec<Option<NodeId>>> {
         let group = self.groups.get(&id)?;
-        Some(group.bundles.iter().map(|bundle| bundle.place.as_ref().map(|place| place.node)).collect())
+        Some(group.bundles.iter().map(Bundle::node).collect())
     }
 
     pub(super) fn release_in_group(
@@ -263,12 +285,14 @@ impl PlacementCore {
         let Some(bundle) = group.bundles.get_mut(index as usize) else {
             return;
         };
-        let Some(place) = bundle.place.as_mut().filter(|place| place.epoch == epoch) else {
+        let Some(place) = &mut bundle.place else { return };
+        if place.epoch != epoch {
             return;
-        };
+        }
         place.pool.release(allocation);
         place.leases -= 1;
-        if let Some(place) = bundle.place.take_if(|place| group.removing && place.leases == 0) {
+        let is_done = group.removing && place.leases == 0;
+        if is_done && let Some(place) = bundle.place.take() {
             let node = self.nodes.get_mut(&place.node).expect("invariant: a bundle's node is present");
             node.resources.release(place.reserved);
             self.retry_due = true;
@@ -282,7 +306,8 @@ impl PlacementCore {
         for (id, group) in &mut self.groups {
             let mut lost = Vec::new();
             for (index, bundle) in group.bundles.iter_mut().enumerate() {
-                if bundle.place.take_if(|place| place.node == node).is_some() {
+                if bundle.node() == Some(node) {
+                    bundle.place = None;
                     lost.push(index as u32);
                 }
             }
@@ -299,8 +324,8 @@ impl PlacementCore {
     }
 
     fn bury_if_idle(&mut self, id: PlacementGroupId, effects: &mut Vec<PlacementEffect>) {
-        let idle = |group: &Group| group.removing && group.bundles.iter().all(|bundle| bundle.place.is_none());
-        if self.groups.get(&id).is_some_and(idle) {
+        let Some(group) = self.groups.get(&id) else { return };
+        if group.removing && group.bundles.iter().all(|bundle| bundle.place.is_none()) {
             self.groups.remove(&id);
             effects.push(PlacementEffect::Removed { group: id });
         }
@@ -314,14 +339,15 @@ impl PlacementCore {
                 !group.removing && !group.is_placed(),
                 "a group waits if and only if a bundle is not placed"
             );
-            for (bundle, place) in group.bundles.iter().filter_map(|bundle| Some((bundle, bundle.place.as_ref()?))) {
+            for bundle in &group.bundles {
+                let Some(place) = &bundle.place else { continue };
                 assert!(self.nodes.contains_key(&place.node), "a bundle is on a present node");
                 assert_eq!(&bundle.demand, place.pool.total());
                 let idle = place.pool.free() == place.pool.total();
                 assert!(idle || place.leases > 0, "the allocated resources of a bundle are leased");
                 place.pool.sanity_check();
             }
-            let nodes: Vec<_> = group.bundles.iter().filter_map(|bundle| Some(bundle.place.as_ref()?.node)).collect();
+            let nodes: Vec<_> = group.bundles.iter().filter_map(Bundle::node).collect();
             let mut distinct = nodes.clone();
             distinct.order();
             distinct.dedup();

@@ -89,15 +89,18 @@ impl NodeResources {
     pub fn with_devices(total: ResourceSet, names: &[&str]) -> Self {
         let mut devices = SortedMap::new();
         for name in names {
-            let units = total.of(name).0.div_ceil(Quantity::UNIT);
-            if units == 0 || units > Self::DEVICES_MAX {
+            let Quantity(amount) = total.of(name);
+            let count = amount.div_ceil(Quantity::UNIT);
+            if count == 0 || count > Self::DEVICES_MAX {
                 continue;
             }
-            let device = |index: u64| {
-                let capacity = Quantity((total.of(name).0 - index * Quantity::UNIT).min(Quantity::UNIT));
-                Device { index: index as u32, capacity, free: capacity }
-            };
-            devices.insert((*name).to_owned(), (0..units).map(device).collect());
+            let mut of_resource = Vec::with_capacity(count as usize);
+            for index in 0..count {
+                let rest = amount - index * Quantity::UNIT;
+                let capacity = Quantity(rest.min(Quantity::UNIT));
+                of_resource.push(Device { index: index as u32, capacity, free: capacity });
+            }
+            devices.insert((*name).to_owned(), of_resource);
         }
         Self { free: total.clone(), total, devices }
     }
@@ -105,9 +108,12 @@ impl NodeResources {
     /// The pool of a bundle that reserved `allocation`. It has the same devices.
     #[must_use]
     pub fn of_allocation(allocation: &Allocation) -> Self {
-        let device = |share: &DeviceShare| Device { index: share.index, capacity: share.share, free: share.share };
-        let devices = allocation.devices.iter();
-        let devices = devices.map(|(name, shares)| (name.clone(), shares.iter().map(device).collect())).collect();
+        let mut devices = SortedMap::new();
+        for (name, shares) in &allocation.devices {
+            let of_resource =
+                shares.iter().map(|&DeviceShare { index, share }| Device { index, capacity: share, free: share });
+            devices.insert(name.clone(), of_resource.collect());
+        }
         Self { total: allocation.demand.clone(), free: allocation.demand.clone(), devices }
     }
 
@@ -127,12 +133,17 @@ impl NodeResources {
         self.devices.get(resource).map_or(&[], Vec::as_slice)
     }
 
+    fn devices_mut(&mut self, resource: &str) -> &mut [Device] {
+        self.devices.get_mut(resource).map_or(&mut [], Vec::as_mut_slice)
+    }
+
     /// The largest demand for the devices of `resource` that fits now. `None` if it has none.
     #[must_use]
     pub fn largest_free(&self, resource: &str) -> Option<Quantity> {
         let free = self.devices(resource).iter().map(|device| device.free);
-        let whole = free.clone().filter(|free| *free == Quantity::ONE).count() as u64;
-        Some(free.max()?.max(Quantity(whole * Quantity::UNIT)))
+        let on_one_device = free.clone().max()?;
+        let whole_devices = free.filter(|free| *free == Quantity::ONE).count() as u64;
+        Some(on_one_device.max(Quantity(whole_devices * Quantity::UNIT)))
     }
 
     /// This pool without any allocations.
@@ -152,11 +163,12 @@ impl NodeResources {
     /// [`Refusal::Busy`] if too little is free now, [`Refusal::Infeasible`] if the demand can never be satisfied.
     pub fn try_allocate(&mut self, demand: &ResourceSet) -> Result<Allocation, Refusal> {
         let devices = self.choose(demand)?;
-        if self.free.take(demand).is_err() {
+        let taken = self.free.take(demand);
+        if taken.is_err() {
             return Err(self.refusal(demand));
         }
         for (name, shares) in &devices {
-            for device in self.devices.get_mut(name).into_iter().flatten() {
+            for device in self.devices_mut(name) {
                 if let Some(taken) = shares.iter().find(|taken| taken.index == device.index) {
                     device.free.0 -= taken.share.0;
                 }
@@ -180,8 +192,7 @@ impl NodeResources {
         assert!(self.total.covers(&self.free), "more was released than was allocated");
         for (name, shares) in &allocation.devices {
             for taken in shares {
-                let device =
-                    self.devices.get_mut(name).into_iter().flatten().find(|device| device.index == taken.index);
+                let device = self.devices_mut(name).iter_mut().find(|device| device.index == taken.index);
                 let device = device.expect("a released device does not belong to this pool");
                 device.free.0 += taken.share.0;
                 assert!(device.free <= device.capacity, "more of a device was released than was allocated");
@@ -204,7 +215,8 @@ impl NodeResources {
                     devices.iter().map(|device| device.capacity).max().unwrap_or_default()
                 }
                 Some(devices) => {
-                    Quantity(devices.iter().filter(|d| d.capacity == Quantity::ONE).count() as u64 * Quantity::UNIT)
+                    let whole_devices = devices.iter().filter(|device| device.capacity == Quantity::ONE).count() as u64;
+                    Quantity(whole_devices * Quantity::UNIT)
                 }
             };
             if total < asked {
@@ -219,10 +231,14 @@ impl NodeResources {
         if let Err(never) = self.can_ever_fit(demand) {
             return Refusal::Infeasible(never);
         }
-        let short =
-            demand.iter().find(|(name, asked)| self.free.of(name) < *asked || self.pick(name, *asked).is_none());
-        let (name, asked) = short.unwrap_or_default();
+        let lacking = demand.iter().find(|(name, asked)| self.lacks(name, *asked));
+        let (name, asked) = lacking.unwrap_or_default();
         Refusal::Busy { resource: name.to_owned(), asked, free: self.free.of(name) }
+    }
+
+    /// Whether too little of a resource is free, in total or on its devices.
+    fn lacks(&self, name: &str, asked: Quantity) -> bool {
+        self.free.of(name) < asked || self.pick(name, asked).is_none()
     }
 
     fn choose(&self, demand: &ResourceSet) -> Result<SortedMap<String, Vec<DeviceShare>>, Refusal> {
@@ -256,7 +272,10 @@ impl NodeResources {
         let wanted = (asked.0 / Quantity::UNIT) as usize;
         let empty = devices.iter().filter(|device| device.free == Quantity::ONE).take(wanted);
         let shares: Vec<_> = empty.map(|device| DeviceShare { index: device.index, share: Quantity::ONE }).collect();
-        (shares.len() == wanted).then_some(shares)
+        if shares.len() < wanted {
+            return None;
+        }
+        Some(shares)
     }
 
     /// Checks that devices and sums agree.
@@ -279,10 +298,10 @@ impl NodeResources {
 /// [`Infeasible::NotWhole`].
 pub fn check_demand(demand: &ResourceSet) -> Result<(), Infeasible> {
     let asked = demand.of(GPU);
-    match is_divisible(asked) {
-        true => Ok(()),
-        false => Err(Infeasible::NotWhole { resource: GPU.to_owned(), asked }),
+    if !is_divisible(asked) {
+        return Err(Infeasible::NotWhole { resource: GPU.to_owned(), asked });
     }
+    Ok(())
 }
 
 /// Whether this quantity can be allocated on devices: a fraction of one, or a whole number.

@@ -64,18 +64,13 @@ pub(super) fn reserve(nodes: &mut Nodes, wanted: &Wanted<'_>) -> Result<Vec<Rese
     let mut bundles = wanted.bundles.clone();
     bundles.order_by_key(|(index, demand)| (Reverse(size(demand)), *index));
     let mut plan = Plan { nodes, prepared: Vec::new() };
-    let whole = match wanted.strategy {
+    let is_whole = match wanted.strategy {
         PlacementStrategy::StrictPack => plan.strict_pack(&bundles, &wanted.placed),
         PlacementStrategy::Pack => plan.pack(bundles.clone(), &wanted.placed),
         PlacementStrategy::StrictSpread => plan.strict_spread(&bundles, &wanted.placed),
-        PlacementStrategy::Spread => {
-            plan.strict_spread(&bundles, &wanted.placed) || plan.spread(&bundles, &wanted.placed) || {
-                plan.abort();
-                plan.pack(bundles.clone(), &wanted.placed)
-            }
-        }
+        PlacementStrategy::Spread => plan.spread_or_pack(&bundles, &wanted.placed),
     };
-    if !whole {
+    if !is_whole {
         plan.abort();
         plan.tight(wanted.strategy, &bundles)?;
     }
@@ -89,7 +84,8 @@ pub fn check_fit<'a>(
     bundles: impl Iterator<Item = &'a ResourceSet>,
 ) -> Result<(), GroupInfeasible> {
     let mut nodes: Nodes = pools.map(|(id, resources)| (id, Node { epoch: 0, resources })).collect();
-    match reserve(&mut nodes, &Wanted { strategy, bundles: bundles.enumerate().collect(), placed: Vec::new() }) {
+    let wanted = Wanted { strategy, bundles: bundles.enumerate().collect(), placed: Vec::new() };
+    match reserve(&mut nodes, &wanted) {
         Ok(_) => Ok(()),
         Err(NoPlan::Impossible) => Err(GroupInfeasible::Together { strategy }),
         Err(NoPlan::Undecided) => Err(GroupInfeasible::NoArrangementFound),
@@ -121,7 +117,8 @@ pub fn plan_beside_gpus(
     placed: &[NodeId],
 ) -> Option<Vec<(usize, NodeId)>> {
     let has_gpu = |node: &NodeResources| !node.free().of(GPU).is_zero();
-    if !nodes.values().any(has_gpu) || bundles.iter().any(|(_, demand)| !demand.of(GPU).is_zero()) {
+    let needs_gpu = bundles.iter().any(|(_, demand)| !demand.of(GPU).is_zero());
+    if needs_gpu || !nodes.values().any(has_gpu) {
         return None;
     }
     let mut others = nodes.clone();
@@ -136,7 +133,9 @@ pub fn plan_beside_gpus(
 /// Whether `demand` needs no GPU, but would take other resources from a node with GPUs. Work for these GPUs may need them.
 #[must_use]
 pub fn blocks_gpus(resources: &ResourceSet, demand: &ResourceSet) -> bool {
-    !resources.of(GPU).is_zero() && demand.of(GPU).is_zero() && !demand.is_empty()
+    let has_gpu = !resources.of(GPU).is_zero();
+    let needs_gpu = !demand.of(GPU).is_zero();
+    has_gpu && !needs_gpu && !demand.is_empty()
 }
 
 /// The sort key for trying larger bundles first: devices, then CPUs, then other resources.
@@ -148,7 +147,14 @@ pub(super) fn size(demand: &ResourceSet) -> (Quantity, Quantity, u64) {
 /// How many of `bundles` a node can take, greedily in their order.
 fn holds(node: &NodeResources, bundles: &[(usize, &ResourceSet)]) -> usize {
     let mut trial = node.clone();
-    bundles.iter().filter(|(_, demand)| trial.try_allocate(demand).is_ok()).count()
+    let mut count = 0;
+    for (_, demand) in bundles {
+        let allocated = trial.try_allocate(demand);
+        if allocated.is_ok() {
+            count += 1;
+        }
+    }
+    count
 }
 
 struct Plan<'a> {
@@ -159,9 +165,19 @@ struct Plan<'a> {
 impl Plan<'_> {
     /// The first phase for one bundle.
     fn prepare(&mut self, bundle: usize, node: NodeId, demand: &ResourceSet) -> bool {
-        let taken = self.nodes.get_mut(&node).and_then(|on| on.resources.try_allocate(demand).ok());
-        let Some(allocation) = taken else { return false };
+        let Some(Node { resources, .. }) = self.nodes.get_mut(&node) else { return false };
+        let Ok(allocation) = resources.try_allocate(demand) else { return false };
         self.prepared.push(Reserved { bundle, node, allocation });
+        true
+    }
+
+    /// Prepares the bundles on one node, up to the first that does not fit. Returns whether all have fitted.
+    fn prepare_all(&mut self, bundles: &[(usize, &ResourceSet)], node: NodeId) -> bool {
+        for (index, demand) in bundles {
+            if !self.prepare(*index, node, demand) {
+                return false;
+            }
+        }
         true
     }
 
@@ -181,8 +197,8 @@ impl Plan<'_> {
     /// Prepares all bundles or none, after the method of their strategy has failed.
     fn tight(&mut self, strategy: PlacementStrategy, bundles: &[(usize, &ResourceSet)]) -> Result<(), NoPlan> {
         // The failed method was exact for `StrictSpread`, which uses a matching, and for equal bundles, where the order does not matter.
-        let was_exact =
-            strategy == PlacementStrategy::StrictSpread || bundles.windows(2).all(|two| two[0].1 == two[1].1);
+        let are_equal = bundles.array_windows().all(|[(_, first), (_, second)]| first == second);
+        let was_exact = strategy == PlacementStrategy::StrictSpread || are_equal;
         if was_exact || !self.has_enough(bundles) {
             return Err(NoPlan::Impossible);
         }
@@ -190,7 +206,11 @@ impl Plan<'_> {
             PlacementStrategy::StrictPack => Err(NoPlan::Impossible),
             _ => search(self.nodes, bundles),
         };
-        let nodes = found.map_err(|why| if self.devices_matter(bundles) { NoPlan::Undecided } else { why })?;
+        let nodes = match found {
+            Ok(nodes) => nodes,
+            Err(_) if self.devices_matter(bundles) => return Err(NoPlan::Undecided),
+            Err(why) => return Err(why),
+        };
         for ((index, demand), node) in bundles.iter().zip(nodes) {
             let is_prepared = self.prepare(*index, node, demand);
             assert!(is_prepared, "invariant: the search has made the same allocations in copies of the pools");
@@ -200,12 +220,21 @@ impl Plan<'_> {
 
     /// Whether the free resources suffice in sum, and each bundle fits somewhere.
     fn has_enough(&self, bundles: &[(usize, &ResourceSet)]) -> bool {
-        let pools = || self.nodes.values().map(|node| &node.resources);
         let mut free = ResourceSet::new();
-        for pool in pools() {
-            free.add(pool.free());
+        for node in self.nodes.values() {
+            free.add(node.resources.free());
         }
-        bundles.iter().all(|(_, demand)| free.take(demand).is_ok() && pools().any(|pool| pool.fits(demand)))
+        for (_, demand) in bundles {
+            let taken = free.take(demand);
+            if taken.is_err() {
+                return false;
+            }
+            let fits_somewhere = self.nodes.values().any(|node| node.resources.fits(demand));
+            if !fits_somewhere {
+                return false;
+            }
+        }
+        true
     }
 
     /// Whether unequal fractions of GPUs might fit on other devices than those that their node chooses.
@@ -221,7 +250,7 @@ impl Plan<'_> {
             None => self.nodes.keys().copied().collect(),
         };
         for node in candidates {
-            if bundles.iter().all(|(index, demand)| self.prepare(*index, node, demand)) {
+            if self.prepare_all(bundles, node) {
                 return true;
             }
             self.abort();
@@ -234,38 +263,78 @@ impl Plan<'_> {
         let mut candidates: Vec<_> = self.nodes.keys().copied().collect();
         candidates.order_by_key(|node| (!own.contains(node), *node));
         while !left.is_empty() {
-            let mut best = (0, None);
-            for (at, node) in candidates.iter().enumerate() {
-                let count = holds(&self.nodes[node].resources, &left);
-                if count > best.0 {
-                    best = (count, Some(at));
-                }
-                if count == left.len() || (count > 0 && own.contains(node)) {
-                    best = (count, Some(at));
-                    break;
-                }
-            }
-            let (_, Some(at)) = best else { return false };
+            let Some(at) = self.best_to_pack(&candidates, &left, &own) else { return false };
             let node = candidates.remove(at);
-            left.retain(|(index, demand)| !self.prepare(*index, node, demand));
+            left.retain(|(index, demand)| {
+                let is_prepared = self.prepare(*index, node, demand);
+                !is_prepared
+            });
         }
         true
+    }
+
+    /// The index of the first candidate that takes all bundles, or that is an `own` node of the group and takes some. Without
+    /// such a candidate, that of the one which takes most.
+    fn best_to_pack(
+        &self,
+        candidates: &[NodeId],
+        bundles: &[(usize, &ResourceSet)],
+        own: &SortedSet<NodeId>,
+    ) -> Option<usize> {
+        let mut best = None;
+        let mut best_count = 0;
+        for (at, node) in candidates.iter().enumerate() {
+            let count = holds(&self.nodes[node].resources, bundles);
+            let takes_all = count == bundles.len();
+            if takes_all || (count > 0 && own.contains(node)) {
+                return Some(at);
+            }
+            if count > best_count {
+                best = Some(at);
+                best_count = count;
+            }
+        }
+        best
+    }
+
+    fn spread_or_pack(&mut self, bundles: &[(usize, &ResourceSet)], placed: &[NodeId]) -> bool {
+        if self.strict_spread(bundles, placed) {
+            return true;
+        }
+        if self.spread(bundles, placed) {
+            return true;
+        }
+        self.abort();
+        self.pack(bundles.to_vec(), placed)
     }
 
     fn strict_spread(&mut self, bundles: &[(usize, &ResourceSet)], placed: &[NodeId]) -> bool {
         let own: SortedSet<_> = placed.iter().copied().collect();
         let free: Vec<_> = self.nodes.keys().copied().filter(|node| !own.contains(node)).collect();
-        if free.len() < bundles.len() || own.len() < placed.len() {
+        let shares_a_node = own.len() < placed.len();
+        if free.len() < bundles.len() || shares_a_node {
             return false;
         }
-        let fits = |bundle: usize, node: usize| self.nodes[&free[node]].resources.fits(bundles[bundle].1);
+        let fits = |bundle: usize, node: usize| {
+            let (_, demand) = bundles[bundle];
+            self.nodes[&free[node]].resources.fits(demand)
+        };
         let mut matching = Matching { fits, bundle_of: vec![None; free.len()] };
-        if !(0..bundles.len()).all(|bundle| matching.augment(bundle, &mut vec![false; free.len()])) {
-            return false;
+        for bundle in 0..bundles.len() {
+            let mut seen = vec![false; free.len()];
+            if !matching.augment(bundle, &mut seen) {
+                return false;
+            }
         }
-        let pairs: Vec<_> =
-            matching.bundle_of.iter().enumerate().filter_map(|(at, bundle)| Some((at, (*bundle)?))).collect();
-        pairs.into_iter().all(|(at, bundle)| self.prepare(bundles[bundle].0, free[at], bundles[bundle].1))
+        let Matching { bundle_of, .. } = matching;
+        for (node, bundle) in free.iter().zip(bundle_of) {
+            let Some(bundle) = bundle else { continue };
+            let (index, demand) = bundles[bundle];
+            if !self.prepare(index, *node, demand) {
+                return false;
+            }
+        }
+        true
     }
 
     fn spread(&mut self, bundles: &[(usize, &ResourceSet)], placed: &[NodeId]) -> bool {
@@ -274,13 +343,16 @@ impl Plan<'_> {
         for node in placed {
             *load.entry(*node).or_default() += 1;
         }
-        for (index, demand) in bundles {
+        'bundles: for (index, demand) in bundles {
             let mut candidates: Vec<_> = load.iter().map(|(node, count)| (*count, *node)).collect();
             candidates.order();
-            let Some((_, node)) = candidates.into_iter().find(|(_, node)| self.prepare(*index, *node, demand)) else {
-                return false;
-            };
-            *load.entry(node).or_default() += 1;
+            for (_, node) in candidates {
+                if self.prepare(*index, node, demand) {
+                    *load.entry(node).or_default() += 1;
+                    continue 'bundles;
+                }
+            }
+            return false;
         }
         true
     }

@@ -17,7 +17,7 @@ use actinic_gcs::{NodeId, PlacementGroupId, ResourceSet};
 use super::{
     core::PlacementCore,
     explain::{GroupInfeasible, GroupStatus, Refusal},
-    groups::{Group, Place, PlacementEffect, PlacementStrategy},
+    groups::{Bundle, Group, Place, PlacementEffect, PlacementStrategy},
     node::NodeResources,
     plan::{check_fit, reserve, Wanted},
 };
@@ -30,17 +30,22 @@ impl PlacementCore {
 
     /// Tries the waiting groups, if resources were freed since the last time. Call it once after a batch of events.
     pub fn retry(&mut self, effects: &mut Vec<PlacementEffect>) {
-        if !std::mem::take(&mut self.retry_due) {
+        if !self.retry_due {
             return;
         }
+        self.retry_due = false;
         let mut failed = 0;
         let mut last = Bound::Unbounded;
-        while let Some((age, id)) = self.waiting.range((last, Bound::Unbounded)).next().map(|(age, id)| (*age, *id)) {
+        while let Some((&age, &id)) = self.waiting.range((last, Bound::Unbounded)).next() {
             last = Bound::Excluded(age);
             if failed >= Self::TRIES_MAX || self.overdue_before(age).is_some() {
                 return;
             }
-            if self.groups[&id].infeasible.is_none() && !self.place(id, effects) {
+            if self.groups[&id].infeasible.is_some() {
+                continue;
+            }
+            let is_placed = self.place(id, effects);
+            if !is_placed {
                 failed += 1;
             }
         }
@@ -49,12 +54,16 @@ impl PlacementCore {
     /// Places the newest group, if it fits and may overtake the earlier ones.
     pub(super) fn try_newest(&mut self, id: PlacementGroupId, effects: &mut Vec<PlacementEffect>) -> bool {
         let group = &self.groups[&id];
-        group.infeasible.is_none() && self.overdue_before(group.age).is_none() && self.place(id, effects)
+        if group.infeasible.is_some() || self.overdue_before(group.age).is_some() {
+            return false;
+        }
+        self.place(id, effects)
     }
 
     /// The overdue group that is older than `age` and blocks later ones.
     fn overdue_before(&self, age: u64) -> Option<PlacementGroupId> {
-        self.overdue.range(..age).next().and_then(|age| self.waiting.get(age)).copied()
+        let oldest = self.overdue.range(..age).next()?;
+        self.waiting.get(oldest).copied()
     }
 
     /// Reserves all missing bundles of a group, or none.
@@ -71,12 +80,14 @@ impl PlacementCore {
         }
         group.passes = 0;
         let age = group.age;
-        let nodes = group.bundles.iter().filter_map(|bundle| Some(bundle.place.as_ref()?.node)).collect();
+        let nodes = group.bundles.iter().filter_map(Bundle::node).collect();
         effects.push(PlacementEffect::Placed { group: id, nodes });
         self.waiting.remove(&age);
         self.overdue.remove(&age);
         for (age, passed) in self.waiting.range(..age) {
-            if let Some(passed) = self.groups.get_mut(passed).filter(|group| group.infeasible.is_none()) {
+            if let Some(passed) = self.groups.get_mut(passed)
+                && passed.infeasible.is_none()
+            {
                 passed.passes = passed.passes.saturating_add(1);
                 if passed.is_overdue() {
                     self.overdue.insert(*age);
@@ -89,8 +100,7 @@ impl PlacementCore {
     /// Checks whether the present nodes could take the group if they were empty.
     pub(super) fn judge(&self, strategy: PlacementStrategy, bundles: &[&ResourceSet]) -> Result<(), GroupInfeasible> {
         for (index, demand) in bundles.iter().enumerate() {
-            let reason = self.can_ever_fit(demand);
-            reason.map_err(|reason| GroupInfeasible::Bundle { bundle: index as u32, reason })?;
+            self.can_ever_fit(demand).map_err(|reason| GroupInfeasible::Bundle { bundle: index as u32, reason })?;
         }
         if strategy == PlacementStrategy::StrictSpread && self.nodes.len() < bundles.len() {
             let bundles = bundles.len() as u32;
@@ -164,6 +174,6 @@ impl Group {
 fn wanted(group: &Group) -> Wanted<'_> {
     let lacking = group.bundles.iter().enumerate().filter(|(_, bundle)| bundle.place.is_none());
     let bundles = lacking.map(|(index, bundle)| (index, &bundle.demand)).collect();
-    let placed: Vec<NodeId> = group.bundles.iter().filter_map(|bundle| Some(bundle.place.as_ref()?.node)).collect();
+    let placed: Vec<NodeId> = group.bundles.iter().filter_map(Bundle::node).collect();
     Wanted { strategy: group.strategy, bundles, placed }
 }

@@ -14,11 +14,15 @@ const STEPS_MAX: usize = 10_000;
 
 /// Returns a node for each of `bundles`. They fit if they are allocated in this order.
 pub(super) fn search(nodes: &Nodes, bundles: &[(usize, &ResourceSet)]) -> Result<Vec<NodeId>, NoPlan> {
-    let (ids, pools): (Vec<_>, _) = nodes
-        .iter()
-        .filter(|(_, node)| bundles.iter().rev().any(|(_, demand)| node.resources.fits(demand)))
-        .map(|(id, node)| (*id, node.resources.clone()))
-        .unzip();
+    let mut ids = Vec::new();
+    let mut pools = Vec::new();
+    for (id, node) in nodes {
+        let takes_a_bundle = bundles.iter().rev().any(|(_, demand)| node.resources.fits(demand));
+        if takes_a_bundle {
+            ids.push(*id);
+            pools.push(node.resources.clone());
+        }
+    }
     let mut search = Search { pools, chosen: Vec::new(), steps_left: STEPS_MAX };
     search.place(bundles, 0)?;
     Ok(search.chosen.iter().rev().map(|at| ids[*at]).collect())
@@ -39,13 +43,22 @@ impl Search {
         let mut tried: Vec<usize> = Vec::new();
         for at in from..self.pools.len() {
             self.steps_left = self.steps_left.checked_sub(1).ok_or(NoPlan::Undecided)?;
-            if !self.pools[at].fits(demand) || tried.iter().any(|other| self.pools[*other] == self.pools[at]) {
+            if !self.pools[at].fits(demand) {
+                continue;
+            }
+            let equals_a_tried_pool = tried.iter().any(|other| self.pools[*other] == self.pools[at]);
+            if equals_a_tried_pool {
                 continue;
             }
             let Ok(allocation) = self.pools[at].try_allocate(demand) else { continue };
-            match self.place(rest, if is_repeated { at } else { 0 }) {
+            let next_from = if is_repeated { at } else { 0 };
+            match self.place(rest, next_from) {
+                Ok(()) => {
+                    self.chosen.push(at);
+                    return Ok(());
+                }
                 Err(NoPlan::Impossible) => self.pools[at].release(allocation),
-                outcome => return outcome.map(|()| self.chosen.push(at)),
+                Err(NoPlan::Undecided) => return Err(NoPlan::Undecided),
             }
             tried.push(at);
         }

@@ -9,14 +9,20 @@ pub const STARVING_MS: u64 = 480;
 /// For a demand that has waited `waited_ms`: the waiting times at which its latest reservation begins and ends. `None` before the first
 /// one.
 fn latest(waited_ms: u64) -> Option<std::ops::Range<u64>> {
-    let start = STARVING_MS << (waited_ms / STARVING_MS).checked_ilog2()?;
+    let doublings = (waited_ms / STARVING_MS).checked_ilog2()?;
+    let start = STARVING_MS << doublings;
     Some(start..start.saturating_add(start / 3))
 }
 
 /// The waiting time at which the present reservation has begun. `None` between reservations.
 #[must_use]
 pub fn reserved_since(waited_ms: u64) -> Option<u64> {
-    latest(waited_ms).filter(|period| period.contains(&waited_ms)).map(|period| period.start)
+    let period = latest(waited_ms)?;
+    if period.contains(&waited_ms) {
+        Some(period.start)
+    } else {
+        None
+    }
 }
 
 /// The waiting time at which the next reservation begins, or the present one ends.

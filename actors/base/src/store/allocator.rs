@@ -71,14 +71,16 @@ impl ExtentAllocator {
 
     /// All free ranges as (offset, length): the holes in order, then the top.
     pub(super) fn free_ranges(&self) -> impl Iterator<Item = (usize, usize)> + '_ {
-        let top = (self.top < self.capacity).then_some((self.top, self.capacity - self.top));
-        self.holes.iter().map(|(offset, len)| (*offset, *len)).chain(top)
+        let holes = self.holes.iter().map(|(offset, len)| (*offset, *len));
+        let top = if self.top < self.capacity { Some((self.top, self.capacity - self.top)) } else { None };
+        holes.chain(top)
     }
 
     /// Allocates at least `len` bytes. `None` if there is no contiguous range.
     pub(super) fn allocate(&mut self, len: usize) -> Option<Extent> {
         let len = rounded(len)?;
-        let offset = match self.holes_by_len.range((len, 0)..).next().copied() {
+        let smallest_fitting_hole = self.holes_by_len.range((len, 0)..).next().copied();
+        let offset = match smallest_fitting_hole {
             Some((hole_len, offset)) => {
                 self.remove_hole(offset, hole_len);
                 if hole_len > len {
@@ -87,8 +89,9 @@ impl ExtentAllocator {
                 offset
             }
             None if self.capacity - self.top >= len => {
+                let offset = self.top;
                 self.top += len;
-                self.top - len
+                offset
             }
             None => return None,
         };

@@ -17,20 +17,21 @@ const PART_BYTES: usize = 1 << 20;
 /// Copies `from` to `into`. Both must have the same length.
 pub(super) fn copy(from: &[u8], into: &mut [u8]) {
     static PROCESSORS: OnceLock<usize> = OnceLock::new();
-    let count = || thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    match (from.len() / THREAD_BYTES).min(THREADS_MAX) {
-        0 | 1 => into.copy_from_slice(from),
-        threads => copy_by(threads.min(*PROCESSORS.get_or_init(count)), from, into),
+    let threads_wanted = (from.len() / THREAD_BYTES).min(THREADS_MAX);
+    if threads_wanted <= 1 {
+        into.copy_from_slice(from);
+        return;
     }
+    let processors = *PROCESSORS.get_or_init(|| thread::available_parallelism().map_or(1, NonZeroUsize::get));
+    copy_by(threads_wanted.min(processors), from, into);
 }
 
 fn copy_by(threads: usize, from: &[u8], into: &mut [u8]) {
     let parts = Mutex::new(from.chunks(PART_BYTES).zip(into.chunks_mut(PART_BYTES)));
-    let take = || parts.lock().next();
-    let work = || {
-        while let Some((from, into)) = take() {
-            copy_past_caches(from, into);
-        }
+    let work = || loop {
+        let next_part = parts.lock().next();
+        let Some((from, into)) = next_part else { return };
+        copy_past_caches(from, into);
     };
     thread::scope(|scope| {
         for _ in 1..threads {

@@ -344,7 +344,8 @@ impl Core {
 
     fn remove_if_done(&mut self, key: Key) {
         let entry = &self.entries[key.0];
-        if !entry.released || entry.pins + entry.file_pins > 0 || entry.phase != SpillPhase::Settled {
+        let has_readers = entry.pins + entry.file_pins > 0;
+        if !entry.released || has_readers || entry.phase != SpillPhase::Settled {
             return;
         }
         if entry.extent.is_some() {

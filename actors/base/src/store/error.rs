@@ -74,7 +74,9 @@ impl StoreError {
     pub(super) fn after(mut self, longest: Duration, no_disk: Self) -> Self {
         if let Self::Full { waited, spill, .. } = &mut self {
             *waited = longest;
-            if let (None, Self::Spill(error)) = (&spill, no_disk) {
+            if spill.is_none()
+                && let Self::Spill(error) = no_disk
+            {
                 *spill = Some(error);
             }
         }

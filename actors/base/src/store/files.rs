@@ -26,10 +26,11 @@ pub fn open_own(path: &Path) -> io::Result<File> {
 /// As [`open_own`], and `PermissionDenied` if the file's mode gives other users access.
 pub fn open_secret(path: &Path) -> io::Result<File> {
     let file = checked(OpenOptions::new().read(true), path)?;
-    match file.metadata()?.mode() & 0o077 {
-        0 => Ok(file),
-        _ => Err(refused("other users can read or change it; `chmod 600` it if its content is still a secret")),
+    let rights_of_others = file.metadata()?.mode() & 0o077;
+    if rights_of_others != 0 {
+        return Err(refused("other users can read or change it; `chmod 600` it if its content is still a secret"));
     }
+    Ok(file)
 }
 
 /// Creates a file that only this user can read, for appending.
@@ -41,12 +42,11 @@ pub fn create_private(path: &Path) -> io::Result<File> {
 }
 
 fn checked(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
-    let file = options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path).map_err(|error| {
-        match error.raw_os_error() {
-            // A link, a pipe without a reader, or a socket.
-            Some(libc::ELOOP | libc::ENXIO) => refused("it is not an ordinary file"),
-            _ => error,
-        }
+    let opened = options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path);
+    let file = opened.map_err(|error| match error.raw_os_error() {
+        // A link, a pipe without a reader, or a socket.
+        Some(libc::ELOOP | libc::ENXIO) => refused("it is not an ordinary file"),
+        _ => error,
     })?;
     let metadata = file.metadata()?;
     if !metadata.is_file() {

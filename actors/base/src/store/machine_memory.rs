@@ -30,37 +30,41 @@ pub fn tightest() -> Memory {
 
 /// The memory limit of this process: that of the machine or of the smallest cgroup around it.
 pub fn bound_bytes() -> Option<u64> {
-    cgroups()
-        .into_iter()
-        .map(|memory| memory.total)
-        .chain(machine().map(|memory| memory.total).or_else(super::shm::memory_bytes))
-        .min()
+    let of_cgroups = cgroups().into_iter().map(|memory| memory.total);
+    let of_machine = match machine() {
+        Some(memory) => Some(memory.total),
+        None => super::shm::memory_bytes(),
+    };
+    of_cgroups.chain(of_machine).min()
 }
 
 fn machine() -> Option<Memory> {
     let text = fs::read_to_string("/proc/meminfo").ok()?;
-    let bytes = |name: &str| {
-        let line = text.lines().find_map(|line| line.strip_prefix(name))?;
-        line.trim_end_matches("kB").trim().parse::<u64>().ok().map(|kib| kib * 1_024)
-    };
-    let total = bytes("MemTotal:")?;
-    let available = bytes("MemAvailable:")?;
+    let total = meminfo_bytes(&text, "MemTotal:")?;
+    let available = meminfo_bytes(&text, "MemAvailable:")?;
     Some(Memory { used: total.saturating_sub(available), total })
+}
+
+fn meminfo_bytes(meminfo: &str, name: &str) -> Option<u64> {
+    let value = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
+    let kib: u64 = value.trim_end_matches("kB").trim().parse().ok()?;
+    Some(kib * 1_024)
 }
 
 /// The cgroups around this process that have a limit.
 fn cgroups() -> Vec<Memory> {
     let text = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    text.lines()
-        .flat_map(|line| {
-            let mut parts = line.splitn(3, ':').skip(1);
-            match (parts.next(), parts.next()) {
-                (Some(""), Some(path)) => around("/sys/fs/cgroup", path, VERSION_2),
-                (Some("memory"), Some(path)) => around("/sys/fs/cgroup/memory", path, VERSION_1),
-                _ => Vec::new(),
-            }
-        })
-        .collect()
+    let mut all = Vec::new();
+    for line in text.lines() {
+        let Some((_hierarchy, rest)) = line.split_once(':') else { continue };
+        let Some((controllers, path)) = rest.split_once(':') else { continue };
+        match controllers {
+            "" => all.extend(around("/sys/fs/cgroup", path, VERSION_2)),
+            "memory" => all.extend(around("/sys/fs/cgroup/memory", path, VERSION_1)),
+            _ => {}
+        }
+    }
+    all
 }
 
 /// The names of the files of a cgroup, and of fields in its `memory.stat`.
@@ -86,21 +90,39 @@ const VERSION_2: &CgroupNames = &CgroupNames {
     unwritten: ["file_dirty", "file_writeback"],
 };
 
-fn around(root: &str, path: &str, CgroupNames { bound, usage, cached, unwritten }: &CgroupNames) -> Vec<Memory> {
-    let number = |path: &Path| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok();
-    let of = |folder: &Path| {
-        let total = number(&folder.join(bound))?;
-        let used = number(&folder.join(usage))?;
-        let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
-        let field =
-            |name| stat.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok()).unwrap_or(0);
-        let [inactive, active] = cached.map(field);
-        // Written pages begin as inactive ones, and the kernel slows their writer down before it kills a process.
-        let reclaimable = inactive.max((inactive + active).saturating_sub(unwritten.map(field).iter().sum()));
-        Some(Memory { used: used.saturating_sub(reclaimable), total })
-    };
-    let whole = Path::new(root).join(path.trim_start_matches('/'));
-    whole.ancestors().take_while(|folder| folder.starts_with(root)).filter_map(of).collect()
+fn around(root: &str, path: &str, names: &CgroupNames) -> Vec<Memory> {
+    let innermost = Path::new(root).join(path.trim_start_matches('/'));
+    let folders = innermost.ancestors().take_while(|folder| folder.starts_with(root));
+    folders.filter_map(|folder| of_cgroup(folder, names)).collect()
+}
+
+fn of_cgroup(folder: &Path, names: &CgroupNames) -> Option<Memory> {
+    let total = read_number(&folder.join(names.bound))?;
+    let used = read_number(&folder.join(names.usage))?;
+    let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
+    let [inactive, active] = names.cached.map(|name| stat_field(&stat, name));
+    let [dirty, in_writeback] = names.unwritten.map(|name| stat_field(&stat, name));
+    let clean = (inactive + active).saturating_sub(dirty + in_writeback);
+    // Written pages begin as inactive ones, and the kernel slows their writer down before it kills a process.
+    let reclaimable = inactive.max(clean);
+    Some(Memory { used: used.saturating_sub(reclaimable), total })
+}
+
+fn read_number(file: &Path) -> Option<u64> {
+    let text = fs::read_to_string(file).ok()?;
+    text.trim().parse().ok()
+}
+
+/// A field of `memory.stat`; 0 if it is missing.
+fn stat_field(stat: &str, name: &str) -> u64 {
+    for line in stat.lines() {
+        if let Some(value) = line.strip_prefix(name)
+            && let Ok(number) = value.trim().parse()
+        {
+            return number;
+        }
+    }
+    0
 }
 
 /// Memory in bytes of this machine or of the cgroup around this process; 1 GiB if unknown.

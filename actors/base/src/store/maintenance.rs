@@ -48,7 +48,8 @@ impl StoreMaintenance {
             self.steps = start_thread(self.store.clone());
         }
         if let Some(steps) = &self.steps {
-            self.busy = steps.send(ctx.address().recipient()).is_ok();
+            let sent = steps.send(ctx.address().recipient());
+            self.busy = sent.is_ok();
         }
     }
 }

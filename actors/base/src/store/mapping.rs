@@ -49,8 +49,9 @@ impl Placement {
         if !self.fits(whole.len() as u64) {
             return None;
         }
-        let part = |start: u64, end: u64| whole.slice(start as usize..end as usize);
-        Some((part(0, self.meta_bytes), self.buffers.iter().map(|(start, end)| part(*start, *end)).collect()))
+        let meta = whole.slice(..self.meta_bytes as usize);
+        let buffers = self.buffers.iter().map(|&(start, end)| whole.slice(start as usize..end as usize)).collect();
+        Some((meta, buffers))
     }
 }
 
@@ -68,8 +69,8 @@ impl From<Layout> for Placement {
 ///
 /// [`StoreError::Spill`].
 pub fn write_to_file(file: &Path, encoded: &Encoded) -> Result<Placement, StoreError> {
-    let failed = |source| SpillError::Io { path: file.to_owned(), source };
-    Ok(write_encoded(file, encoded).map_err(failed)?.into())
+    let layout = write_encoded(file, encoded).map_err(|source| SpillError::Io { path: file.to_owned(), source })?;
+    Ok(layout.into())
 }
 
 /// The first `len` bytes of the object in a file of a node. `pin` is dropped with the last part of the view.
@@ -78,11 +79,13 @@ pub fn write_to_file(file: &Path, encoded: &Encoded) -> Result<Placement, StoreE
 ///
 /// [`StoreError::Spill`], also if the file is too short.
 pub fn view_file(file: &Path, len: usize, pin: impl Send + Sync + 'static) -> Result<Bytes, StoreError> {
-    let failed = |source| SpillError::Io { path: file.to_owned(), source };
-    let mapped = MappedFile::open(file).map_err(failed)?;
-    let end = HEADER_BYTES.checked_add(len).filter(|end| *end <= mapped.bytes().len());
-    let range = HEADER_BYTES..end.ok_or(SpillError::Corrupt { path: file.to_owned(), what: "its length is wrong" })?;
-    Ok(Bytes::from_owner(FileView { mapped, range, _pin: pin }))
+    let mapped = MappedFile::open(file).map_err(|source| SpillError::Io { path: file.to_owned(), source })?;
+    match HEADER_BYTES.checked_add(len) {
+        Some(end) if end <= mapped.bytes().len() => {
+            Ok(Bytes::from_owner(FileView { mapped, range: HEADER_BYTES..end, _pin: pin }))
+        }
+        _ => Err(SpillError::Corrupt { path: file.to_owned(), what: "its length is wrong" }.into()),
+    }
 }
 
 struct FileView<P> {
@@ -136,19 +139,23 @@ impl Mapping {
 
     fn range(&self, offset: usize, len: usize) -> Option<Range<usize>> {
         let end = offset.checked_add(len)?;
-        (end <= self.mapped.len()).then_some(offset..end)
+        if end > self.mapped.len() {
+            return None;
+        }
+        Some(offset..end)
     }
 
     /// Writes a value to reserved memory. Call this once for each reservation, which ends when it is sealed. `None` if the range is
     /// outside of the segment or too small.
     #[must_use]
     pub fn write(&self, offset: usize, len: usize, encoded: &Encoded) -> Option<Placement> {
-        self.range(offset, len)?;
-        if len < Layout::room_bytes(encoded) || !self.mapped.is_own() {
+        let is_in_segment = self.range(offset, len).is_some();
+        if !is_in_segment || len < Layout::room_bytes(encoded) || !self.mapped.is_own() {
             return None;
         }
         let mut grant = Grant::new(offset, len);
-        Some(Layout::write(encoded, self.mapped.bytes_mut(&mut grant)).into())
+        let layout = Layout::write(encoded, self.mapped.bytes_mut(&mut grant));
+        Some(layout.into())
     }
 
     /// A view of bytes that the node has pinned. `pin` is dropped with the last part of the view. `None` if the range is outside of

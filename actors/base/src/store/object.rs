@@ -32,10 +32,12 @@ pub(super) struct Layout {
 impl Layout {
     /// The length of an extent for an encoded value.
     pub(super) fn room_bytes(encoded: &Encoded) -> usize {
-        encoded.buffers.iter().fold(encoded.meta.len(), |end, buffer| {
+        let mut end = encoded.meta.len();
+        for buffer in &encoded.buffers {
             let slack = if buffer.len() < LARGE_BYTES_MIN { 0 } else { PAGE_BYTES - ALIGNMENT_BYTES };
-            end.next_multiple_of(ALIGNMENT_BYTES) + slack + buffer.len()
-        })
+            end = end.next_multiple_of(ALIGNMENT_BYTES) + slack + buffer.len();
+        }
+        end
     }
 
     /// Writes an encoded value to aligned memory.
@@ -43,7 +45,8 @@ impl Layout {
         let meta_len = encoded.meta.len();
         into[..meta_len].copy_from_slice(&encoded.meta);
         let mut end = meta_len;
-        let buffers = encoded.buffers.iter().map(|buffer| {
+        let mut buffers = SmallVec::with_capacity(encoded.buffers.len());
+        for buffer in &encoded.buffers {
             let mut start = end.next_multiple_of(ALIGNMENT_BYTES);
             if buffer.len() >= LARGE_BYTES_MIN {
                 start += bytes_to_same_place_in_page(into[start..].as_ptr() as usize, buffer.as_ptr() as usize);
@@ -52,9 +55,8 @@ impl Layout {
             into[end..start].fill(0);
             end = start + buffer.len();
             copy(buffer, &mut into[start..end]);
-            start..end
-        });
-        let buffers = buffers.collect();
+            buffers.push(start..end);
+        }
         into[end..].fill(0);
         Self { meta_len, buffers }
     }
@@ -74,8 +76,9 @@ impl Layout {
 /// the destination has a slightly higher offset than the source, a processor assumes that the reads depend on the writes, and loses
 /// two thirds of the speed.
 fn bytes_to_same_place_in_page(to: usize, from: usize) -> usize {
-    let wanted = from % PAGE_BYTES / ALIGNMENT_BYTES * ALIGNMENT_BYTES;
-    (PAGE_BYTES + wanted - to % PAGE_BYTES) % PAGE_BYTES
+    let wanted_offset = from % PAGE_BYTES / ALIGNMENT_BYTES * ALIGNMENT_BYTES;
+    let present_offset = to % PAGE_BYTES;
+    (PAGE_BYTES + wanted_offset - present_offset) % PAGE_BYTES
 }
 
 /// An object in the store. It can be read as long as this handle exists, and may be spilled meanwhile.
@@ -110,7 +113,8 @@ impl StoredObject {
     ///
     /// [`StoreError::Spill`] if the file of a spilled object is damaged or missing.
     pub fn parts(&self) -> Result<Parts, StoreError> {
-        let whole = Bytes::from_owner(self.store.pin(self.key)?);
+        let pinned = self.store.pin(self.key)?;
+        let whole = Bytes::from_owner(pinned);
         let buffers = self.layout.buffers.iter().map(|range| whole.slice(range.clone())).collect();
         Ok(Parts { meta: whole.slice(..self.layout.meta_len), buffers, refs: Arc::clone(&self.refs) })
     }

@@ -38,12 +38,14 @@ impl OwnerLock {
             let name = format!("{}{:x}-{:08x}", prefix(), process::id(), random());
             let lock_path = folder.join(format!("{name}{LOCK_SUFFIX}"));
             let lock = match files::create_private(&lock_path) {
+                Ok(lock) => lock,
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
-                lock => lock?,
+                Err(error) => return Err(error),
             };
             // Another process may have tried to reclaim the file between its creation and its lock. That process then has the lock
             // or has removed the file, so this name is given up.
-            if lock_now(&lock)? && is_same_file(&lock, &lock_path) {
+            let is_locked = lock_now(&lock)?;
+            if is_locked && is_same_file(&lock, &lock_path) {
                 return Ok(Self { name, lock_path, _lock: lock });
             }
         }
@@ -99,19 +101,23 @@ pub(super) fn reclaim(folder: &Path, remove: impl Fn(&str) -> io::Result<()>) ->
 fn reclaim_one(lock_path: &Path, remove: impl FnOnce() -> io::Result<()>) -> io::Result<bool> {
     // Other users can create files in this folder, even with names of this user.
     let lock = match files::open_own(lock_path) {
+        Ok(lock) => lock,
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
             return Ok(false);
         }
-        lock => lock?,
+        Err(error) => return Err(error),
     };
-    if !lock_now(&lock)? || !is_same_file(&lock, lock_path) {
+    let is_locked = lock_now(&lock)?;
+    if !is_locked || !is_same_file(&lock, lock_path) {
         return Ok(false);
     }
-    // The lock file is removed last. If this process dies before, the next one tries again.
-    match remove() {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => fs::remove_file(lock_path)?,
+    if let Err(error) = remove()
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        return Err(error);
     }
+    // The lock file is removed last. If this process dies before, the next one tries again.
+    fs::remove_file(lock_path)?;
     Ok(true)
 }
 
@@ -124,10 +130,9 @@ fn lock_now(file: &File) -> io::Result<bool> {
 }
 
 fn is_same_file(file: &File, path: &Path) -> bool {
-    match (file.metadata(), fs::symlink_metadata(path)) {
-        (Ok(opened), Ok(named)) => (opened.dev(), opened.ino()) == (named.dev(), named.ino()),
-        _ => false,
-    }
+    let Ok(opened) = file.metadata() else { return false };
+    let Ok(named) = fs::symlink_metadata(path) else { return false };
+    opened.dev() == named.dev() && opened.ino() == named.ino()
 }
 
 fn prefix() -> String {

@@ -27,7 +27,8 @@ impl Page {
     /// # Errors
     /// That of the system.
     pub fn of(file: &File) -> io::Result<Self> {
-        if file.metadata()?.len() < PAGE_BYTES as u64 {
+        let metadata = file.metadata()?;
+        if metadata.len() < PAGE_BYTES as u64 {
             file.set_len(PAGE_BYTES as u64)?;
         }
         let access = libc::PROT_READ | libc::PROT_WRITE;
@@ -37,7 +38,8 @@ impl Page {
         if at == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
         }
-        NonNull::new(at.cast()).map(|words| Self { words }).ok_or_else(|| io::ErrorKind::OutOfMemory.into())
+        let words = NonNull::new(at.cast()).ok_or(io::ErrorKind::OutOfMemory)?;
+        Ok(Self { words })
     }
 
     pub fn words(&self) -> &[AtomicU64; PAGE_WORDS] {

@@ -94,9 +94,10 @@ impl Reservation {
         let target = match self.room.take().expect("invariant: a reservation has its room until it is sealed") {
             Room::Memory(extent) => Target::Memory(Shares::new(extent)),
             Room::File(file, path) => {
-                let shares = FileShares::open(&path, HEADER_BYTES, len);
                 self.room = Some(Room::File(file, path.clone()));
-                Target::File(shares.map_err(|source| SpillError::Io { path, source })?, self)
+                let shares =
+                    FileShares::open(&path, HEADER_BYTES, len).map_err(|source| SpillError::Io { path, source })?;
+                Target::File(shares, self)
             }
         };
         Ok(Arc::new(ObjectWriter { store, target: Some(target), len }))
@@ -251,7 +252,8 @@ impl SealedObject {
     ///
     /// As [`StoredObject::parts`](super::StoredObject::parts).
     pub fn view(&self) -> Result<SharedView, StoreError> {
-        Ok(SharedView { bytes: self.store.pin(self.key)?, len: self.len })
+        let bytes = self.store.pin(self.key)?;
+        Ok(SharedView { bytes, len: self.len })
     }
 
     /// A view for a short read, such as one chunk of a transfer. A spilled object is read from its file, so it takes no memory
@@ -261,7 +263,8 @@ impl SealedObject {
     ///
     /// As [`SealedObject::view`].
     pub fn view_in_place(&self) -> Result<SharedView, StoreError> {
-        Ok(SharedView { bytes: self.store.pin_in_place(self.key)?, len: self.len })
+        let bytes = self.store.pin_in_place(self.key)?;
+        Ok(SharedView { bytes, len: self.len })
     }
 }
 
@@ -295,7 +298,9 @@ impl SharedView {
     /// Reads a part from the disk if it is there, so that a later access does not block.
     pub fn load(&self, range: Range<usize>) {
         let part = self.as_ref().get(range).unwrap_or_default();
-        std::hint::black_box(part.iter().step_by(PAGE_BYTES).fold(0, |all, byte| all ^ byte));
+        let one_byte_of_each_page = part.iter().step_by(PAGE_BYTES);
+        let mixed = one_byte_of_each_page.fold(0, |mixed, byte| mixed ^ byte);
+        std::hint::black_box(mixed);
     }
 }
 
@@ -309,7 +314,10 @@ impl ObjectStore {
     /// Reserves memory without spilling, waiting, or touching cold memory.
     #[must_use]
     pub fn room_now(self: &Arc<Self>, len: usize) -> Option<Reservation> {
-        self.segment.get()?;
+        let has_segment = self.segment.get().is_some();
+        if !has_segment {
+            return None;
+        }
         let mut core = self.core.lock();
         let Answer::Granted(extent) = core.reserve(len, false) else { return None };
         if core.cold_part(extent.offset()..extent.end()).is_empty() {
@@ -361,7 +369,8 @@ impl ObjectStore {
     ///
     /// As [`ObjectStore::put`].
     pub fn room_for_transfer(self: &Arc<Self>, len: usize) -> Result<Reservation, StoreError> {
-        match self.room_within(len, TRANSFER_WAIT_MAX.min(self.config.put_timeout), u32::MAX) {
+        let longest = TRANSFER_WAIT_MAX.min(self.config.put_timeout);
+        match self.room_within(len, longest, u32::MAX) {
             Err(error) if error.is_lack_of_room() => self.room_in_file(len).or_else(|_| self.room(len)),
             reserved => reserved,
         }

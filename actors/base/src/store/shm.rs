@@ -137,7 +137,8 @@ impl Segment {
         for offset in std::iter::once(first).chain(others) {
             // SAFETY: in bounds, and valid as long as `self`. Other threads may use the byte meanwhile, but an atomic OR with zero
             // loses none of their writes.
-            unsafe { AtomicU8::from_ptr(self.memory.as_ptr().add(offset)) }.fetch_or(0, Ordering::Relaxed);
+            let byte = unsafe { AtomicU8::from_ptr(self.memory.as_ptr().add(offset)) };
+            byte.fetch_or(0, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -151,12 +152,14 @@ impl LentParts {
     /// Lends a part of `len` bytes. `None` if it overlaps with one in use, or is out of bounds.
     fn lend(&self, part: Range<usize>, len: usize) -> Option<Range<usize>> {
         let mut lent = self.0.lock();
-        let within = part.start < part.end && part.end <= len;
-        let before = lent.range(..part.end).next_back().is_none_or(|(_, end)| *end <= part.start);
-        (within && before).then(|| {
-            lent.insert(part.start, part.end);
-            part
-        })
+        let is_within = part.start < part.end && part.end <= len;
+        let last_before_end = lent.range(..part.end).next_back();
+        let overlaps = last_before_end.is_some_and(|(_, end)| *end > part.start);
+        if !is_within || overlaps {
+            return None;
+        }
+        lent.insert(part.start, part.end);
+        Some(part)
     }
 
     fn assert_lent(&self, part: &Range<usize>) {
@@ -260,12 +263,14 @@ pub(super) struct MappedFile(Mmap);
 impl MappedFile {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let file = fs::File::open(path)?;
-        if file.metadata()?.uid() != user_id() {
+        let owner = file.metadata()?.uid();
+        if owner != user_id() {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the file belongs to another user"));
         }
         // SAFETY: only this user can write to the file. No program of Actinic does after the object is complete: the file is only
         // removed, and then the mapping remains.
-        Ok(Self(unsafe { Mmap::map(&file)? }))
+        let mapping = unsafe { Mmap::map(&file) }?;
+        Ok(Self(mapping))
     }
 
     pub(super) fn bytes(&self) -> &[u8] {
@@ -297,7 +302,8 @@ impl NewFile {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let file = fs::File::options().read(true).write(true).open(path)?;
         // SAFETY: the file was created for this one writer, and has no reader before it is complete.
-        Ok(Self(unsafe { MmapMut::map_mut(&file)? }))
+        let mapping = unsafe { MmapMut::map_mut(&file) }?;
+        Ok(Self(mapping))
     }
 
     pub(super) fn bytes_mut(&mut self) -> &mut [u8] {
@@ -322,15 +328,19 @@ impl Mapped {
     /// Maps the segment with this name. `mapping_guard` is dropped after the mapping.
     pub(super) fn open(name: &str, mapping_guard: Box<dyn Send + Sync>) -> io::Result<Self> {
         let write = ShmemConf::new().os_id(os_id(name)).open().map_err(io_error)?;
-        Ok(Self { write: Some(write), ..Self::open_to_read(name, mapping_guard)? })
+        let read_only = Self::open_to_read(name, mapping_guard)?;
+        Ok(Self { write: Some(write), ..read_only })
     }
 
     /// As [`Mapped::open`], for reading only.
     pub(super) fn open_to_read(name: &str, mapping_guard: Box<dyn Send + Sync>) -> io::Result<Self> {
         let read = ShmemConf::new().os_id(os_id(name)).open().map_err(io_error)?;
         // After the end of the owner another user may have taken the name. But a file of this user cannot be replaced by others.
-        if cfg!(target_os = "linux") && fs::symlink_metadata(folder().join(name))?.uid() != user_id() {
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the segment belongs to another user"));
+        if cfg!(target_os = "linux") {
+            let metadata = fs::symlink_metadata(folder().join(name))?;
+            if metadata.uid() != user_id() {
+                return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the segment belongs to another user"));
+            }
         }
         // SAFETY: the range is that of our own mapping, to which no reference exists yet.
         let result = unsafe { libc::mprotect(read.as_ptr().cast(), read.len(), libc::PROT_READ) };
@@ -341,7 +351,10 @@ impl Mapped {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.write.as_ref().map_or(self.read.len(), |write| write.len().min(self.read.len()))
+        match &self.write {
+            Some(write) => write.len().min(self.read.len()),
+            None => self.read.len(),
+        }
     }
 
     /// Whether the segment belongs to this process's own node.
@@ -420,8 +433,8 @@ fn io_error(error: ShmemError) -> io::Error {
 pub fn shared_memory() -> Option<u64> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let device = fs::metadata(folder()).ok()?.dev();
-    let said = format!("{} {device} {}", boot.trim(), user_id());
-    let hash = Sha256::digest(said.as_bytes());
+    let identity = format!("{} {device} {}", boot.trim(), user_id());
+    let hash = Sha256::digest(identity.as_bytes());
     hash.first_chunk().map(|first| u64::from_le_bytes(*first))
 }
 
@@ -443,9 +456,12 @@ pub(super) fn disk_bytes(path: &Path) -> Option<(u64, u64)> {
     let mut answer: libc::statvfs = unsafe { std::mem::zeroed() };
     // SAFETY: `path` ends with a zero byte, and `answer` has the expected type.
     let result = unsafe { libc::statvfs(path.as_ptr(), &mut answer) };
+    if result != 0 {
+        return None;
+    }
     #[allow(clippy::unnecessary_cast, reason = "the fields' width differs between systems")]
-    let (free, total, block) = (answer.f_bavail as u64, answer.f_blocks as u64, answer.f_frsize as u64);
-    (result == 0).then_some((free * block, total * block))
+    let bytes_of = |blocks: libc::fsblkcnt_t| blocks as u64 * answer.f_frsize as u64;
+    Some((bytes_of(answer.f_bavail), bytes_of(answer.f_blocks)))
 }
 
 /// The memory of this machine. `None` if it is unknown.

@@ -64,8 +64,8 @@ pub(super) struct SpillFolder {
 impl SpillFolder {
     /// Creates a folder in `base`.
     pub(super) fn create(base: &Path) -> Result<Self, SpillError> {
-        let failed = |source| SpillError::Io { path: base.to_owned(), source };
-        Ok(Self { folder: OwnFolder::create(base).map_err(failed)? })
+        let folder = OwnFolder::create(base).map_err(|source| SpillError::Io { path: base.to_owned(), source })?;
+        Ok(Self { folder })
     }
 
     fn path_of(&self, file: FileId) -> PathBuf {
@@ -75,13 +75,18 @@ impl SpillFolder {
     pub(super) fn write(&self, file: FileId, bytes: &[u8]) -> Result<(), SpillError> {
         let path = self.path_of(file);
         let unfinished = path.with_extension("unfinished");
-        let written = self.prepare(bytes.len()).and_then(|()| write_file(&unfinished, bytes));
-        let result = written.and_then(|()| fs::rename(&unfinished, &path));
-        result.map_err(|source| {
+        if let Err(source) = self.write_and_rename(&unfinished, &path, bytes) {
             // A partial file would only keep the disk full.
             let _ = fs::remove_file(&unfinished);
-            self.classify(path, source)
-        })
+            return Err(self.classify(path, source));
+        }
+        Ok(())
+    }
+
+    fn write_and_rename(&self, unfinished: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        self.prepare(bytes.len())?;
+        write_file(unfinished, bytes)?;
+        fs::rename(unfinished, path)
     }
 
     /// Reads the bytes of an object. `into` must have their length.
@@ -96,15 +101,16 @@ impl SpillFolder {
         let path = self.path_of(file);
         let mapped = MappedFile::open(&path).map_err(|source| failure(&path, source))?;
         let is_good = is_checked && mapped.bytes().len() == HEADER_BYTES + len;
-        checked(&path, Ok(if is_good { None } else { damage(mapped.bytes(), len) }))?;
+        if !is_good && let Some(what) = damage(mapped.bytes(), len) {
+            return Err(SpillError::Corrupt { path, what });
+        }
         Ok(SpilledView { mapped, path })
     }
 
     /// Creates the file of an object of `len` bytes that has no room in memory. Its content is written with [`write_encoded`].
     pub(super) fn create_room(&self, file: FileId, len: usize) -> Result<PathBuf, SpillError> {
         let path = self.path_of(file);
-        let allocate = |file: File| NewFile::allocate(&file, (HEADER_BYTES + len) as u64);
-        match self.prepare(len).and_then(|()| new_file(&path)).and_then(allocate) {
+        match self.allocate_file(&path, len) {
             Ok(()) => Ok(path),
             Err(source) => {
                 let _ = fs::remove_file(&path);
@@ -113,10 +119,18 @@ impl SpillFolder {
         }
     }
 
+    fn allocate_file(&self, path: &Path, len: usize) -> io::Result<()> {
+        self.prepare(len)?;
+        let file = new_file(path)?;
+        NewFile::allocate(&file, (HEADER_BYTES + len) as u64)
+    }
+
     pub(super) fn delete(&self, file: FileId) {
         let path = self.path_of(file);
         // A closed store has removed its folder.
-        if let Some(error) = fs::remove_file(&path).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+        if let Err(error) = fs::remove_file(&path)
+            && error.kind() != io::ErrorKind::NotFound
+        {
             crate::log!(warn, path = %path.display(), %error, "a spilled object could not be deleted");
         }
     }
@@ -124,14 +138,14 @@ impl SpillFolder {
     /// Prepares the folder for a file of `len` bytes. Fails if that would use the reserve of the disk.
     fn prepare(&self, len: usize) -> io::Result<()> {
         self.folder.restore()?;
-        match shm::disk_bytes(self.folder.path()) {
-            Some((free, total)) if !has_space(free, total, len as u64) => {
-                let what =
-                    format!("{free} of {total} bytes are free, and spilling leaves a part of them to other programs");
-                Err(io::Error::new(io::ErrorKind::StorageFull, what))
-            }
-            _ => Ok(()),
+        if let Some((free, total)) = shm::disk_bytes(self.folder.path())
+            && !has_space(free, total, len as u64)
+        {
+            let what =
+                format!("{free} of {total} bytes are free, and spilling leaves a part of them to other programs");
+            return Err(io::Error::new(io::ErrorKind::StorageFull, what));
         }
+        Ok(())
     }
 
     fn classify(&self, path: PathBuf, source: io::Error) -> SpillError {
@@ -185,8 +199,9 @@ pub(super) fn write_encoded(path: &Path, encoded: &Encoded) -> io::Result<Layout
 pub(super) fn write_header(path: &Path) -> Result<(), SpillError> {
     let failed = |source| SpillError::Io { path: path.to_owned(), source };
     let mut file = NewFile::open(path).map_err(failed)?;
-    let too_short = || failed(io::ErrorKind::InvalidData.into());
-    let (head, object) = file.bytes_mut().split_at_mut_checked(HEADER_BYTES).ok_or_else(too_short)?;
+    let Some((head, object)) = file.bytes_mut().split_at_mut_checked(HEADER_BYTES) else {
+        return Err(failed(io::ErrorKind::InvalidData.into()));
+    };
     head.copy_from_slice(&header(object.len(), &checksum_of(object)));
     Ok(())
 }
@@ -210,7 +225,12 @@ fn checksum_of(object: &[u8]) -> Checksum {
 fn damage(file: &[u8], len: usize) -> Option<&'static str> {
     match file.split_first_chunk::<HEADER_BYTES>() {
         Some((found, object)) if object.len() == len => {
-            (*found != header(len, &checksum_of(object))).then_some("its checksum is wrong")
+            let expected = header(len, &checksum_of(object));
+            if *found == expected {
+                None
+            } else {
+                Some("its checksum is wrong")
+            }
         }
         _ => Some("its length is wrong"),
     }
@@ -270,7 +290,10 @@ pub fn read_from(mut file: impl Read, file_bytes: u64, into: &mut [u8]) -> io::R
         file.read_exact(step)?;
         checksum.add(step);
     }
-    Ok((found != header(len, &checksum)).then_some("its checksum is wrong"))
+    if found != header(len, &checksum) {
+        return Ok(Some("its checksum is wrong"));
+    }
+    Ok(None)
 }
 
 pub fn header(len: usize, checksum: &Checksum) -> [u8; HEADER_BYTES] {

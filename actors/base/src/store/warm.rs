@@ -23,11 +23,13 @@ impl Warm {
 
     /// The part of `range` that may be cold.
     pub(super) fn cold_part(&self, range: Range<usize>) -> Range<usize> {
-        let start = range.start.max(self.end).min(range.end);
-        match self.islands.range(..=start).next_back() {
-            Some((_, island_end)) if *island_end > start => (*island_end).min(range.end)..range.end,
-            _ => start..range.end,
+        let mut start = range.start.max(self.end).min(range.end);
+        if let Some((_, &island_end)) = self.islands.range(..=start).next_back()
+            && island_end > start
+        {
+            start = island_end.min(range.end);
         }
+        start..range.end
     }
 
     pub(super) fn add(&mut self, range: Range<usize>) {
@@ -48,15 +50,23 @@ impl Warm {
 
     /// The next range to touch, up to `step` bytes, until everything below `target` is warm.
     pub(super) fn next_step(&self, target: usize, step: usize) -> Option<Range<usize>> {
-        let limit = target.min(self.end.saturating_add(step));
+        let mut limit = target.min(self.end.saturating_add(step));
         // Touching up to the start of the next warm range merges both.
-        let limit = self.islands.keys().next().map_or(limit, |start| limit.min(*start));
-        (limit > self.end).then_some(self.end..limit)
+        if let Some(next_start) = self.islands.keys().next() {
+            limit = limit.min(*next_start);
+        }
+        if limit <= self.end {
+            return None;
+        }
+        Some(self.end..limit)
     }
 
     fn touching(&self, range: &Range<usize>) -> Option<(usize, usize)> {
         let (start, end) = self.islands.range(..=range.end).next_back()?;
-        (*end >= range.start).then_some((*start, *end))
+        if *end < range.start {
+            return None;
+        }
+        Some((*start, *end))
     }
 }
 

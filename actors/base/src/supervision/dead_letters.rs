@@ -95,7 +95,7 @@ impl DeadLetters {
 
 fn cut(text: &mut String) {
     if text.len() > DeadLetters::TEXT_BYTES_MAX {
-        let end = (0..=DeadLetters::TEXT_BYTES_MAX).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
+        let end = text.floor_char_boundary(DeadLetters::TEXT_BYTES_MAX);
         text.truncate(end);
         text.shrink_to_fit();
     }

@@ -110,12 +110,16 @@ impl<T> OnceLock<T> {
     }
 
     pub(crate) fn get(&self) -> Option<&T> {
-        self.is_set.load(Ordering::Acquire).then(|| self.value.get()).flatten()
+        if !self.is_set.load(Ordering::Acquire) {
+            return None;
+        }
+        self.value.get()
     }
 
     pub(crate) fn set(&self, value: T) -> Result<(), T> {
         // No other thread runs between an operation of `loom` and the next one: both lines are one step.
-        if self.is_set.swap(true, Ordering::AcqRel) {
+        let was_set = self.is_set.swap(true, Ordering::AcqRel);
+        if was_set {
             return Err(value);
         }
         self.value.set(value)
@@ -145,8 +149,9 @@ pub(crate) mod thread {
 
     impl Thread {
         pub(crate) fn unpark(&self) {
-            *self.0 .0.lock() = true;
-            self.0 .1.notify_all();
+            let (unparked, changed) = &*self.0;
+            *unparked.lock() = true;
+            changed.notify_all();
         }
     }
 
@@ -156,9 +161,10 @@ pub(crate) mod thread {
 
     pub(crate) fn park() {
         let Thread(token) = current();
-        let mut unparked = token.0.lock();
+        let (unparked, changed) = &*token;
+        let mut unparked = unparked.lock();
         while !*unparked {
-            token.1.wait(&mut unparked);
+            changed.wait(&mut unparked);
         }
         *unparked = false;
     }
@@ -190,12 +196,14 @@ impl<T> Queue<T> {
     fn take(&self, max: usize) -> VecDeque<T> {
         loop {
             let removed = self.0.removed.load(Ordering::Relaxed);
-            let count = self.0.pushed.load(Ordering::Acquire).saturating_sub(removed).min(max);
+            let pushed = self.0.pushed.load(Ordering::Acquire);
+            let count = pushed.saturating_sub(removed).min(max);
             if count == 0 {
                 return VecDeque::new();
             }
             let next = removed + count;
-            if self.0.removed.compare_exchange(removed, next, Ordering::AcqRel, Ordering::Relaxed).is_ok() {
+            let claimed = self.0.removed.compare_exchange(removed, next, Ordering::AcqRel, Ordering::Relaxed);
+            if claimed.is_ok() {
                 return self.0.elements.lock().unwrap_or_else(PoisonError::into_inner).drain(..count).collect();
             }
         }
@@ -206,7 +214,9 @@ impl<T> Queue<T> {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.pushed.load(Ordering::Relaxed).saturating_sub(self.0.removed.load(Ordering::Relaxed))
+        let pushed = self.0.pushed.load(Ordering::Relaxed);
+        let removed = self.0.removed.load(Ordering::Relaxed);
+        pushed.saturating_sub(removed)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -261,17 +271,19 @@ impl<M> Default for Recipient<M> {
 
 impl<M> Recipient<M> {
     pub(crate) fn do_send(&self, message: M) {
-        self.0 .0.lock().push_back(message);
-        self.0 .1.notify_all();
+        let (mailbox, arrival) = &*self.0;
+        mailbox.lock().push_back(message);
+        arrival.notify_all();
     }
 
     /// Waits for the next message, as the actor does.
     pub(crate) fn next(&self) -> M {
-        let mut mailbox = self.0 .0.lock();
+        let (mailbox, arrival) = &*self.0;
+        let mut mailbox = mailbox.lock();
         loop {
             match mailbox.pop_front() {
                 Some(message) => return message,
-                None => self.0 .1.wait(&mut mailbox),
+                None => arrival.wait(&mut mailbox),
             }
         }
     }

@@ -11,9 +11,10 @@ use crate::{sorted::OrderBy, store::allocator::rounded};
 impl Core {
     /// Requests memory for `len` bytes. Without `may_spill`, only objects that already have a file are removed from memory.
     pub(in crate::store) fn reserve(&mut self, len: usize, may_spill: bool) -> ReserveOutcome {
-        let Some(needed) = rounded(len).filter(|needed| *needed <= self.extents.capacity()) else {
+        let Some(needed) = rounded(len) else { return ReserveOutcome::TooLarge };
+        if needed > self.extents.capacity() {
             return ReserveOutcome::TooLarge;
-        };
+        }
         if let Some(extent) = self.extents.allocate(needed) {
             return ReserveOutcome::Granted(extent);
         }
@@ -46,18 +47,24 @@ impl Core {
         if excess == 0 {
             return Vec::new();
         }
-        let excess = excess.saturating_sub(self.bytes_of(|entry| entry.is_copy && entry.is_evictable())).min(step);
-        let may_go = |entry: &Entry| entry.is_evictable() && !entry.is_copy;
-        let mut candidates: Vec<_> =
-            self.entries.iter().filter(|(_, e)| may_go(e)).map(|(i, e)| (e.last_used, Key(i), e.len)).collect();
+        let droppable_bytes = self.bytes_of(|entry| entry.is_copy && entry.is_evictable());
+        let wanted_bytes = excess.saturating_sub(droppable_bytes).min(step);
+        let mut candidates = Vec::new();
+        for (index, entry) in &self.entries {
+            if entry.is_evictable() && !entry.is_copy {
+                candidates.push((entry.last_used, Key(index), entry.len));
+            }
+        }
         candidates.order();
-        let mut freed = 0;
-        let victims = candidates.into_iter().take_while(|(_, _, len)| {
-            let wanted = freed < excess;
-            freed += len;
-            wanted
-        });
-        let victims = victims.map(|(_, key, _)| key).collect();
+        let mut victims = Vec::new();
+        let mut freed_bytes = 0;
+        for (_, key, len) in candidates {
+            if freed_bytes >= wanted_bytes {
+                break;
+            }
+            victims.push(key);
+            freed_bytes += len;
+        }
         self.make_way(victims).unwrap_or_default()
     }
 
@@ -112,15 +119,18 @@ impl Core {
     /// Adds an object that was written to `file` only.
     pub(in crate::store) fn insert_spilled(&mut self, file: FileId, len: usize) -> Key {
         let last_used = self.next_use();
-        let phase = SpillPhase::Settled;
-        let pins = 0;
-        let file_pins = 0;
-        let is_checked = false;
-        let is_copy = false;
-        let released = false;
-        let extent = None;
-        let file = Some(file);
-        let entry = Entry { len, last_used, pins, extent, file, file_pins, is_checked, is_copy, phase, released };
+        let entry = Entry {
+            len,
+            last_used,
+            pins: 0,
+            extent: None,
+            file: Some(file),
+            file_pins: 0,
+            is_checked: false,
+            is_copy: false,
+            phase: SpillPhase::Settled,
+            released: false,
+        };
         self.totals.objects += 1;
         self.totals.spilled_objects += 1;
         self.totals.spilled_bytes += len as u64;
@@ -191,13 +201,14 @@ impl Core {
     fn tiles(&self, may_spill: bool) -> Vec<Tile<Key>> {
         let mut tiles: Vec<_> =
             self.extents.free_ranges().map(|(start, len)| Tile { start, len, content: Content::Free }).collect();
-        tiles.extend(self.by_offset.iter().map(|(start, key)| {
+        tiles.reserve(self.by_offset.len());
+        for (start, key) in &self.by_offset {
             let entry = &self.entries[key.0];
             let len = entry.extent.as_ref().map_or(0, |extent| extent.len());
             let may_go = entry.is_evictable() && (may_spill || entry.file.is_some());
             let content = if may_go { Content::Spillable(*key, entry.last_used) } else { Content::Fixed };
-            Tile { start: *start, len, content }
-        }));
+            tiles.push(Tile { start: *start, len, content });
+        }
         tiles.order_by_key(|tile| tile.start);
         tiles
     }

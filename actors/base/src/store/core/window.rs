@@ -24,6 +24,10 @@ pub(super) enum Content<K> {
 }
 
 impl<K> Tile<K> {
+    fn end(&self) -> usize {
+        self.start + self.len
+    }
+
     fn spilled_bytes(&self) -> usize {
         match self.content {
             Content::Spillable(..) => self.len,
@@ -70,7 +74,8 @@ impl Window {
 
     /// The cost of a window: its latest use, then the bytes to write.
     fn cost(&self) -> (u64, usize) {
-        (self.latest.front().map_or(0, |(_, used_at)| *used_at), self.spilled_bytes)
+        let latest_use = self.latest.front().map_or(0, |(_, used_at)| *used_at);
+        (latest_use, self.spilled_bytes)
     }
 }
 
@@ -88,13 +93,19 @@ pub(super) fn choose<K: Copy>(tiles: &[Tile<K>], needed: usize) -> Option<Vec<K>
                 continue;
             }
         };
-        if at > window.left && tiles[at - 1].start + tiles[at - 1].len != tile.start {
+        let follows_a_gap = at > window.left && tiles[at - 1].end() != tile.start;
+        if follows_a_gap {
             window = Window::starting_at(at);
         }
         window.push(at, tile, used_at);
         window.narrow(tiles, needed);
-        if window.bytes >= needed && best.as_ref().is_none_or(|(least, _)| window.cost() < *least) {
-            best = Some((window.cost(), window.left..=at));
+        if window.bytes < needed {
+            continue;
+        }
+        let cost = window.cost();
+        let is_cheapest = best.as_ref().is_none_or(|(least, _)| cost < *least);
+        if is_cheapest {
+            best = Some((cost, window.left..=at));
         }
     }
     let (_, range) = best?;

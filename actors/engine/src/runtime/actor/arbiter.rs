@@ -22,7 +22,7 @@ use actix::{System, SystemRunner};
 use futures::future::{BoxFuture, LocalBoxFuture};
 use parking_lot::Mutex;
 use tokio::{
-    sync::mpsc::{unbounded_channel, UnboundedReceiver, UnboundedSender},
+    sync::mpsc::{error::SendError, unbounded_channel, UnboundedReceiver, UnboundedSender},
     task::{yield_now, LocalEnterGuard, LocalSet},
 };
 
@@ -57,12 +57,12 @@ impl OwnArbiter {
         if matches!(*thread, ArbiterThread::Missing) {
             *thread = start(engine).unwrap_or_default();
         }
-        let unsent = match &*thread {
-            ArbiterThread::Running(_, turns) => turns.send(turn).err().map(|error| error.0),
-            _ => Some(turn),
-        };
-        if let Some(turn) = unsent {
+        let ArbiterThread::Running(_, turns) = &*thread else {
             engine.run_queue.push_turn(turn);
+            return;
+        };
+        if let Err(SendError(unsent)) = turns.send(turn) {
+            engine.run_queue.push_turn(unsent);
         }
     }
 
@@ -104,26 +104,16 @@ fn start(engine: &Arc<Engine>) -> Option<ArbiterThread> {
         System::current().stop();
         let _ = system.run();
     });
-    let id = thread.ok()?.thread().id();
-    is_ready.recv().ok().map(|()| ArbiterThread::Running(id, sender))
+    let thread = thread.ok()?;
+    is_ready.recv().ok()?;
+    Some(ArbiterThread::Running(thread.thread().id(), sender))
 }
 
 fn run_turns(engine: &Arc<Engine>, system: &SystemRunner, mut turns: UnboundedReceiver<Arc<dyn Turn>>) {
     thread_origin::mark_thread(engine.tag);
     context::attach(engine);
     renew_spawned();
-    let mut next_turn = || {
-        let spawned = SPAWNED.with_borrow(|spawned| spawned.as_ref().map(|(_, set)| set.clone()))?;
-        system.block_on(spawned.run_until(async {
-            // Otherwise a busy actor would starve what it has spawned.
-            yield_now().await;
-            if engine.is_down() {
-                turns.close();
-            }
-            turns.recv().await
-        }))
-    };
-    while let Some(turn) = next_turn() {
+    while let Some(turn) = next_turn(engine, system, &mut turns) {
         engine.run_queue.note_progress();
         context::with_io(engine, || turn.run(engine));
         let _ = context::with_thread(blocking::start_submitted);
@@ -131,12 +121,32 @@ fn run_turns(engine: &Arc<Engine>, system: &SystemRunner, mut turns: UnboundedRe
     panics::contain_drop((FUTURES.take(), SPAWNED.take()));
 }
 
+/// Runs what the actor has spawned, until a turn arrives. `None` after the last one.
+fn next_turn(
+    engine: &Engine,
+    system: &SystemRunner,
+    turns: &mut UnboundedReceiver<Arc<dyn Turn>>,
+) -> Option<Arc<dyn Turn>> {
+    let spawned = SPAWNED.with_borrow(|spawned| {
+        let (_, set) = spawned.as_ref()?;
+        Some(set.clone())
+    })?;
+    system.block_on(spawned.run_until(async {
+        // Otherwise a busy actor would starve what it has spawned.
+        yield_now().await;
+        if engine.is_down() {
+            turns.close();
+        }
+        turns.recv().await
+    }))
+}
+
 /// The key of a future in `FUTURES`. It is unique in the process, so a drop on another thread has no effect.
 struct FutureKey(u64);
 
 impl FutureKey {
     fn take(&self) -> Option<Box<dyn Any>> {
-        FUTURES.try_with(|futures| futures.borrow_mut().remove(&self.0)).ok().flatten()
+        FUTURES.try_with(|futures| futures.borrow_mut().remove(&self.0)).unwrap_or(None)
     }
 
     fn put(&self, future: Box<dyn Any>) {

@@ -40,7 +40,10 @@ impl CallerQueue {
         let place = self.lock().enter(thread::current());
         let _waiting = Waiting { queue: self, place };
         loop {
-            let left = deadline.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()));
+            let left = match deadline {
+                Some(deadline) => deadline.saturating_duration_since(Instant::now()),
+                None => Duration::MAX,
+            };
             if left.is_zero() {
                 return;
             }
@@ -54,11 +57,13 @@ impl CallerQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, CallerQueueCore<Thread>> {
-        self.waiting.get_or_init(Box::default).0.lock()
+        let (core, _) = self.waiting.get_or_init(Box::default);
+        core.lock()
     }
 
     pub fn excess(&self) -> &Arc<ExcessCalls> {
-        &self.waiting.get_or_init(Box::default).1
+        let (_, excess) = self.waiting.get_or_init(Box::default);
+        excess
     }
 
     fn change<R>(&self, change: impl FnOnce(&mut CallerQueueCore<Thread>) -> R) -> R {
@@ -77,7 +82,8 @@ struct Waiting<'a> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        if let Some(next) = self.queue.change(|core| core.leave(self.place)) {
+        let next = self.queue.change(|core| core.leave(self.place));
+        if let Some(next) = next {
             next.unpark();
         }
     }

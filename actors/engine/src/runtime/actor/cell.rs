@@ -276,12 +276,17 @@ impl MethodRules {
 
     #[inline(always)]
     fn access_of(&self, method: &MethodInfo) -> Access {
-        match (method.exclusive, method.is_async) {
-            (true, true) => Access::ExclusiveAsync,
-            (true, false) => Access::Exclusive,
-            (false, false) if self.one_reader => Access::Reader,
-            (false, false) if self.separates_synchronous && method.group.is_none() => Access::Serial,
-            (false, _) => Access::Shared,
+        if method.exclusive {
+            return if method.is_async { Access::ExclusiveAsync } else { Access::Exclusive };
+        }
+        if method.is_async {
+            Access::Shared
+        } else if self.one_reader {
+            Access::Reader
+        } else if self.separates_synchronous && method.group.is_none() {
+            Access::Serial
+        } else {
+            Access::Shared
         }
     }
 }
@@ -316,11 +321,12 @@ impl Inner {
     }
 
     fn on_constructed(&mut self, failure: Option<&str>) {
-        let before = self
-            .life_end
-            .as_mut()
-            .and_then(|life_end| life_end.constructor_failures.take())
-            .map_or(0, |(times, _)| times);
+        let mut before = 0;
+        if let Some(life_end) = &mut self.life_end
+            && let Some((times, _)) = life_end.constructor_failures.take()
+        {
+            before = times;
+        }
         if let Some(reason) = failure {
             let reason = reason.chars().take(FAILURE_CHARS_MAX).collect();
             self.life_end().constructor_failures = Some((before.saturating_add(1), reason));
@@ -380,18 +386,20 @@ fn shared(options: ActorOptions) -> Arc<ActorOptions> {
         /// The latest one is first.
         static RECENT: RefCell<[Weak<ActorOptions>; 8]> = RefCell::default();
     }
-    let find = |recent: &RefCell<[Weak<ActorOptions>; 8]>| {
-        recent.borrow().iter().filter_map(Weak::upgrade).find(|recent| **recent == options)
-    };
-    RECENT.try_with(find).ok().flatten().unwrap_or_else(|| {
-        let options = Arc::new(options);
-        let _ = RECENT.try_with(|recent| {
-            let mut recent = recent.borrow_mut();
-            recent.rotate_right(1);
-            recent[0] = Arc::downgrade(&options);
-        });
-        options
-    })
+    let found = RECENT.try_with(|recent| {
+        let recent = recent.borrow();
+        recent.iter().filter_map(Weak::upgrade).find(|candidate| **candidate == options)
+    });
+    if let Ok(Some(equal)) = found {
+        return equal;
+    }
+    let options = Arc::new(options);
+    let _ = RECENT.try_with(|recent| {
+        let mut recent = recent.borrow_mut();
+        recent.rotate_right(1);
+        recent[0] = Arc::downgrade(&options);
+    });
+    options
 }
 
 impl ActorCell {
@@ -450,8 +458,9 @@ impl ActorCell {
     /// The index of the concurrency group of a method.
     #[inline(always)]
     fn group_of(&self, method: &MethodInfo) -> usize {
-        let position = |name| self.options.concurrency_groups.iter().position(|(group, _)| group == name);
-        method.group.and_then(position).map_or(0, |at| at + 1)
+        let Some(name) = method.group else { return 0 };
+        let position = self.options.concurrency_groups.iter().position(|(group, _)| group == name);
+        position.map_or(0, |at| at + 1)
     }
 
     /// How often a call is retried after it crashed the actor.
@@ -480,11 +489,6 @@ impl ActorCell {
     /// The reason why the actor cannot move: it has calls, timers or watches that would be lost, or its state cannot be encoded.
     pub fn save_for_move(&self, codec: &dyn StateCodec) -> Result<Parts, String> {
         let busy = || "it has calls from its own process".to_owned();
-        let idle_since = || {
-            let inner = self.inner.lock();
-            let is_idle = inner.core.phase() == ActorPhase::Alive && inner.core.pending() + inner.core.running() == 0;
-            is_idle.then(|| inner.core.next_sequence())
-        };
         if !self.engine.actors.timers.are_paused(TimerOwner::Local(self.address())) {
             return Err("it has set timers for itself, which end with its process; set them in `started`".to_owned());
         }
@@ -494,24 +498,47 @@ impl ActorCell {
         if self.engine.actors.open_watches.lock().contains_key(&self.id()) {
             return Err("it waits for `on_death` or `on_child_death`, which end with its process".to_owned());
         }
-        let before = idle_since().ok_or_else(busy)?;
+        let before = self.next_sequence_if_idle().ok_or_else(busy)?;
         let state = self.state.slot().try_read().ok_or_else(busy)?;
         let state = state.state().ok_or_else(busy)?;
-        let saved =
-            actinic_actors_base::panics::catch(|| codec.save(state)).unwrap_or_else(|panic| Err(panic.message))?;
-        (idle_since() == Some(before)).then_some(saved).ok_or_else(busy)
+        let saved = match actinic_actors_base::panics::catch(|| codec.save(state)) {
+            Ok(encoded) => encoded?,
+            Err(panic) => return Err(panic.message),
+        };
+        if self.next_sequence_if_idle() != Some(before) {
+            return Err(busy());
+        }
+        Ok(saved)
+    }
+
+    /// The number that the next call gets, if the actor is alive and has no call.
+    fn next_sequence_if_idle(&self) -> Option<u64> {
+        let inner = self.inner.lock();
+        let is_idle = inner.core.phase() == ActorPhase::Alive && inner.core.pending() + inner.core.running() == 0;
+        if is_idle {
+            Some(inner.core.next_sequence())
+        } else {
+            None
+        }
     }
 
     /// Adds a registered call to the mailbox. `ready` tells whether all its arguments are.
     pub fn offer(self: &Arc<Self>, call: Arc<dyn Call>, ready: bool, thread: Option<&context::ThreadState>) {
-        let waits = self.signals.callers.has_precedence()
-            && !call.head().is_essential()
-            && self.cycle_through_mailbox().is_none()
-            && !self.inner.lock().core.may_exceed_limit(call.caller(), ready);
-        let refused = if waits { Some(call) } else { self.offer_unless_full(call, ready, thread) };
-        if let Some(call) = refused {
+        if self.signals.callers.has_precedence() && !self.may_overtake_callers(&*call, ready) {
             self.on_full(call, ready);
+            return;
         }
+        if let Some(refused) = self.offer_unless_full(call, ready, thread) {
+            self.on_full(refused, ready);
+        }
+    }
+
+    /// Whether a call need not queue behind the threads that wait for room in the mailbox.
+    fn may_overtake_callers(&self, call: &dyn Call, ready: bool) -> bool {
+        if call.head().is_essential() || self.cycle_through_mailbox().is_some() {
+            return true;
+        }
+        self.inner.lock().core.may_exceed_limit(call.caller(), ready)
     }
 
     /// As [`ActorCell::offer`]. Returns the call if the mailbox is full.
@@ -532,7 +559,11 @@ impl ActorCell {
         let _cancelled;
         let mut inner = self.inner.lock();
         let Inner { core, life_end, .. } = &mut *inner;
-        let is_late = match life_end.as_mut().map_or(Ok(false), |end| end.admission.on_call(&*call, core.is_held())) {
+        let admitted = match life_end {
+            Some(life_end) => life_end.admission.on_call(&*call, core.is_held()),
+            None => Ok(false),
+        };
+        let is_late = match admitted {
             Ok(is_late) => is_late,
             Err(error) => {
                 drop(inner);
@@ -543,10 +574,12 @@ impl ActorCell {
         _cancelled = if inner.core.is_full() { self.make_room(&mut inner) } else { Vec::new() };
         // Set before the call becomes visible.
         call.head().sequence.store(inner.core.next_sequence(), Ordering::Relaxed);
-        let offered = match call.head().is_essential() {
-            _ if is_late => inner.core.offer_late(call, caller, group, access, ready),
-            true => inner.core.offer_essential(call, caller, group, access, ready),
-            false => inner.core.offer(call, caller, group, access, ready),
+        let offered = if is_late {
+            inner.core.offer_late(call, caller, group, access, ready)
+        } else if call.head().is_essential() {
+            inner.core.offer_essential(call, caller, group, access, ready)
+        } else {
+            inner.core.offer(call, caller, group, access, ready)
         };
         if let Offer::Full(call) | Offer::Dead(call) = &offered {
             // The next accepted call gets this sequence number. A cancel of the refused call must not find that other call by it.
@@ -580,10 +613,16 @@ impl ActorCell {
     /// A call of this actor was cancelled, perhaps before it started.
     pub fn on_cancelled_call(self: &Arc<Self>, call: &dyn Call) {
         self.signals.on_cancelled();
-        // The number is read under the lock, since a refused call has one for a moment.
         let group = self.group_of(call.method());
-        let sequence = || call.head().sequence.load(Ordering::Relaxed);
-        if !self.engine.is_down() && self.inner.lock().core.on_cancelled(sequence(), call.caller(), group) {
+        if self.engine.is_down() {
+            return;
+        }
+        let mut inner = self.inner.lock();
+        // The number is read under the lock, since a refused call has one for a moment.
+        let sequence = call.head().sequence.load(Ordering::Relaxed);
+        let wake = inner.core.on_cancelled(sequence, call.caller(), group);
+        drop(inner);
+        if wake {
             self.queue_turn(None);
         }
     }
@@ -624,12 +663,16 @@ impl ActorCell {
     #[inline(always)]
     fn queue_turn(self: &Arc<Self>, thread: Option<&context::ThreadState>) {
         if let Some(arbiter) = self.arbiter() {
-            return arbiter.push_turn(&self.engine, self.clone());
+            arbiter.push_turn(&self.engine, self.clone());
+            return;
         }
         // A process can have several engines. The LIFO slot is only used if the thread belongs to this one.
-        match thread.filter(|thread| Arc::ptr_eq(thread.engine(), &self.engine)) {
-            Some(thread) => self.engine.run_queue.submit(Work::Turn(self.clone()), &thread.lifo_slot),
-            None => self.engine.run_queue.push_turn(self.clone()),
+        if let Some(thread) = thread
+            && Arc::ptr_eq(thread.engine(), &self.engine)
+        {
+            self.engine.run_queue.submit(Work::Turn(self.clone()), &thread.lifo_slot);
+        } else {
+            self.engine.run_queue.push_turn(self.clone());
         }
     }
 }

@@ -46,6 +46,35 @@ struct Entry {
     front: Option<TaskId>,
 }
 
+impl Entry {
+    /// The call, unless it has finished. `seen` gets a reference to it, so that the last one is not dropped under the lock.
+    fn unfinished_call(&self, seen: &mut Vec<Arc<dyn Task>>) -> Option<Arc<dyn Task>> {
+        let call = self.call.upgrade()?;
+        seen.push(call.clone());
+        if is_unfinished(&call) {
+            Some(call)
+        } else {
+            None
+        }
+    }
+
+    /// The batch up to and including this call. It is empty if the call has finished or was awaited, since that ends a batch.
+    fn open_batch(&self, seen: &mut Vec<Arc<dyn Task>>) -> Batch {
+        // The mailbox has one reference to a call, and its result another.
+        let is_dropped = self.call.strong_count() == 1;
+        let Some(call) = self.unfinished_call(seen) else { return Batch::default() };
+        if call.head().was_watched() || call.is_awaited() {
+            return Batch::default();
+        }
+        let mut batch = self.before;
+        batch.calls += 1;
+        if is_dropped {
+            batch.dropped += 1;
+        }
+        batch
+    }
+}
+
 /// The earlier calls of a batch.
 #[derive(Clone, Copy, Default)]
 struct Batch {
@@ -75,6 +104,10 @@ fn is_unfinished(call: &Arc<dyn Task>) -> bool {
     call.head().state() != TaskState::Done
 }
 
+fn is_alive_and_unfinished(call: &Weak<dyn Task>) -> bool {
+    call.upgrade().is_some_and(|call| is_unfinished(&call))
+}
+
 impl ExcessCalls {
     /// Returns whether `call` becomes an excess call. It is essential then, so that the mailbox accepts it.
     pub fn admit(
@@ -89,27 +122,25 @@ impl ExcessCalls {
         }
         // Dropped after the lock, since the last reference to a call runs user code.
         let mut seen = Vec::new();
-        let mut unfinished =
-            |entry: &Entry| entry.call.upgrade().inspect(|call| seen.push(call.clone())).filter(is_unfinished);
         let front = mailbox.front();
         let thread = thread::current().id();
         let mut entries = self.0.lock();
-        let extended = |previous: &Entry| {
-            // The mailbox has one reference to a call, and its result another.
-            let is_dropped = previous.call.strong_count() == 1;
-            unfinished(previous).filter(|call| !call.head().was_watched() && !call.is_awaited())?;
-            Some(Batch { calls: previous.before.calls + 1, dropped: previous.before.dropped + usize::from(is_dropped) })
+        let previous = entries.all.iter().rfind(|entry| entry.thread == thread);
+        let before = match previous {
+            Some(previous) => previous.open_batch(&mut seen),
+            None => Batch::default(),
         };
-        let before = entries.all.iter().rfind(|entry| entry.thread == thread).and_then(extended).unwrap_or_default();
         if before.calls >= BATCH_MAX.max(mailbox.limit()) || before.dropped >= DROPPED_MAX.max(mailbox.limit()) {
             return false;
         }
-        while entries.all.front().is_some_and(|entry| unfinished(entry).is_none()) {
+        while let Some(oldest) = entries.all.front()
+            && oldest.unfinished_call(&mut seen).is_none()
+        {
             entries.all.pop_front();
         }
         if entries.all.len() == entries.all.capacity() {
             // The first call may be a long one.
-            entries.all.retain(|entry| unfinished(entry).is_some());
+            entries.all.retain(|entry| entry.unfinished_call(&mut seen).is_some());
             let len = entries.all.len();
             entries.all.reserve(len);
         }
@@ -124,24 +155,28 @@ impl ExcessCalls {
     /// For a thread that blocks: returns a check whether the excess call ahead of the thread has run. The thread may then exceed the limit,
     /// too, since later excess calls could keep the mailbox full.
     pub fn turn_of_thread(&self) -> impl FnMut() -> bool + '_ {
-        let waits = |call: &Weak<dyn Task>| call.upgrade().as_ref().is_some_and(is_unfinished);
-        let mut ahead = None;
+        let mut ahead: Option<(Weak<dyn Task>, Option<Instant>)> = None;
         move || {
             if ahead.is_none() {
                 let latest = self.0.lock().all.back().map(|entry| (entry.call.clone(), entry.deadline));
-                ahead = latest.filter(|(call, _)| waits(call));
+                ahead = latest.filter(|(call, _)| is_alive_and_unfinished(call));
+            }
+            let Some((call, deadline)) = &ahead else { return false };
+            if is_alive_and_unfinished(call) {
+                return false;
             }
             // After its deadline, that call may have been refused.
-            ahead
-                .take_if(|(call, _)| !waits(call))
-                .is_some_and(|(_, deadline)| deadline.is_none_or(|at| Instant::now() < at))
+            let has_run = deadline.is_none_or(|at| Instant::now() < at);
+            ahead = None;
+            has_run
         }
     }
 
     fn set_timer(self: &Arc<Self>, entries: &mut Entries, engine: &Arc<Engine>, mailbox: Weak<dyn FullMailbox>) {
-        let Some(deadline) = entries.all.front().and_then(|entry| entry.deadline).filter(|_| !entries.has_timer) else {
+        if entries.has_timer {
             return;
-        };
+        }
+        let Some(deadline) = entries.all.front().and_then(|entry| entry.deadline) else { return };
         entries.has_timer = true;
         let this = self.clone();
         let left = deadline.saturating_duration_since(Instant::now());
@@ -153,10 +188,13 @@ impl ExcessCalls {
         let front = mailbox.front();
         let now = Instant::now();
         let mut entries = self.0.lock();
-        let count = entries.all.partition_point(|entry| entry.deadline.is_some_and(|at| at <= now));
-        let has_more_time =
-            |entry: &Entry| entry.before.calls > 0 && entry.front != front && entry.call.strong_count() > 0;
-        let (kept, due): (Vec<_>, Vec<_>) = entries.all.drain(..count).partition(has_more_time);
+        let expired_count = entries.all.partition_point(|entry| entry.deadline.is_some_and(|at| at <= now));
+        let has_more_time = |entry: &Entry| {
+            let is_later_in_batch = entry.before.calls > 0;
+            let has_mailbox_moved = entry.front != front;
+            is_later_in_batch && has_mailbox_moved && entry.call.strong_count() > 0
+        };
+        let (kept, due): (Vec<_>, Vec<_>) = entries.all.drain(..expired_count).partition(has_more_time);
         let deadline = blocking::deadline_after(entries.longest);
         entries.all.extend(kept.into_iter().map(|entry| Entry { deadline, front, ..entry }));
         entries.has_timer = false;

@@ -31,11 +31,16 @@ impl Admission {
     /// # Errors
     /// If its method is refused.
     pub(super) fn on_call(&mut self, call: &dyn Call, is_held: bool) -> Result<bool, TaskError> {
-        if let Some((_, error)) = self.refused.as_ref().filter(|(method, _)| *method == call.method().name) {
+        if let Some((method, error)) = &self.refused
+            && *method == call.method().name
+        {
             return Err(error.clone());
         }
         let head = call.head();
-        let is_late = self.ticking.iter().any(|(timer, was_ending)| *timer == head.parent && (*was_ending || !is_held));
+        let is_late = self.ticking.iter().any(|&(timer, was_ending)| {
+            let is_ending = was_ending || !is_held;
+            timer == head.parent && is_ending
+        });
         if is_late || self.late.contains(&head.parent) {
             self.late.push(head.id);
         }
@@ -48,7 +53,9 @@ struct Ticking<'a>(&'a ActorCell, TaskId);
 
 impl Drop for Ticking<'_> {
     fn drop(&mut self) {
-        self.0.inner.lock().life_end().admission.ticking.retain(|(timer, _)| *timer != self.1);
+        let Self(cell, ended) = *self;
+        let mut inner = cell.inner.lock();
+        inner.life_end().admission.ticking.retain(|(timer, _)| *timer != ended);
     }
 }
 
@@ -60,7 +67,9 @@ impl ActorCell {
             return matches!(task.head().kind(), TaskKind::Method(id) | TaskKind::Creation(id) if id == self.id());
         }
         let current = context::current_id(&self.engine);
-        self.inner.lock().life_end.iter().flat_map(|end| &end.admission.ticking).any(|(timer, _)| *timer == current)
+        let inner = self.inner.lock();
+        let Some(life_end) = &inner.life_end else { return false };
+        life_end.admission.ticking.iter().any(|(timer, _)| *timer == current)
     }
 
     /// The tick lasts until the result is dropped. `None` if it must be skipped.
@@ -73,7 +82,10 @@ impl ActorCell {
         if is_ending {
             let running = self.running.ids();
             admission.late.retain(|call| has_waiting || running.contains(call));
-            running.iter().find(|call| !admission.late.contains(call))?;
+            let are_all_late = running.iter().all(|call| admission.late.contains(call));
+            if are_all_late {
+                return None;
+            }
         } else if !has_waiting {
             admission.late.clear();
         }

@@ -51,18 +51,26 @@ impl CallLog {
     /// A call starts. `encoded` is `None` if it cannot be logged.
     pub(super) fn on_start(&mut self, call: TaskId, encoded: Option<Bytes>) {
         // An earlier call was interrupted, perhaps after a change.
-        self.has_gap |= self.running.is_some() || encoded.is_none();
+        let was_interrupted = self.running.is_some();
+        if was_interrupted || encoded.is_none() {
+            self.has_gap = true;
+        }
         self.running = encoded.map(|encoded| (call, encoded));
     }
 
     /// A call has ended. Returns whether it should be [logged](Self::append_latest), or else a checkpoint is due. `every` is zero for
     /// no limit.
     pub(super) fn on_end(&mut self, call: TaskId, every: u64) -> bool {
-        let has_room = |encoded: &Bytes| self.bytes + encoded.len() <= LOG_BYTES_MAX;
-        let entry = self.running.take().filter(|(id, encoded)| *id == call && !self.has_gap && has_room(encoded));
+        self.unlogged = None;
+        if let Some((started, encoded)) = self.running.take() {
+            let has_room = self.bytes + encoded.len() <= LOG_BYTES_MAX;
+            if started == call && !self.has_gap && has_room {
+                self.unlogged = Some(encoded);
+            }
+        }
         self.has_gap = true;
-        self.unlogged = entry.map(|(_, call)| call);
-        (every == 0 || self.calls.len() as u64 + 1 < every) && self.can_append()
+        let is_checkpoint_due = every > 0 && self.calls.len() as u64 + 1 >= every;
+        !is_checkpoint_due && self.can_append()
     }
 
     pub(super) fn can_append(&self) -> bool {
@@ -102,9 +110,13 @@ impl TaskEncoder for LogEncoder {
 
 /// Encodes a call that has not started. This runs user code.
 pub(super) fn encode(call: &dyn Task) -> Option<Bytes> {
-    let run = call.export(&LogEncoder)?.ok()?;
+    let Some(Ok(run)) = call.export(&LogEncoder) else { return None };
     let bytes: usize = run.args.iter().flat_map(WireArg::values).map(WireValue::size_bytes).sum();
-    (bytes <= CALL_BYTES_MAX).then(|| actinic_gcs::msgpack::to_vec(&(run.function, run.args)).ok())?.map(Bytes::from)
+    if bytes > CALL_BYTES_MAX {
+        return None;
+    }
+    let encoded = actinic_gcs::msgpack::to_vec(&(run.function, run.args)).ok()?;
+    Some(Bytes::from(encoded))
 }
 
 /// The method and the arguments of a logged call.
@@ -128,7 +140,8 @@ pub fn replaying<R>(constructor: TaskId, replay: impl FnOnce() -> R) -> R {
 /// Whether the current method runs again to rebuild the state of its actor.
 #[must_use]
 pub fn is_replaying() -> bool {
-    REPLAYING.get().is_some_and(|constructor| context::current_task().is_some_and(|task| task.head().id == constructor))
+    let Some(constructor) = REPLAYING.get() else { return false };
+    context::current_task().is_some_and(|task| task.head().id == constructor)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use actinic_actors_base::{data::codec::Parts, panics};
 use actinic_actors_wire::protocol::StateUpdate;
 use actinic_gcs::TaskId;
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use super::{
     call_log::{self, CallLog},
@@ -73,15 +73,20 @@ impl Checkpoints {
             calls_done: AtomicU64::new(0),
             has_replayed: AtomicBool::new(false),
             is_overdue: AtomicBool::new(false),
-            log: has_log.then(Mutex::default),
+            log: if has_log { Some(Mutex::default()) } else { None },
             prepared: Mutex::default(),
         }
+    }
+
+    /// Locks the latest checkpoint.
+    fn saved_state(&self) -> MappedMutexGuard<'_, Option<SavedOrLost>> {
+        MutexGuard::map(self.saved.lock(), |(_, state)| state)
     }
 
     /// Sets the first state, which replaces the constructor, and the calls that have followed it.
     pub(super) fn begin_with(&self, saved: Option<Parts>, calls: Vec<Bytes>) {
         let takes_calls = !saved.as_ref().is_some_and(has_objects);
-        self.saved.lock().1 = saved.map(Ok);
+        *self.saved_state() = saved.map(Ok);
         if let Some(log) = &self.log {
             *log.lock() = CallLog::of(calls, takes_calls);
         }
@@ -94,7 +99,8 @@ impl Checkpoints {
     #[must_use]
     pub(super) fn set(&self, done: u64, state: SavedOrLost, record: impl FnOnce()) -> Option<SavedOrLost> {
         let mut saved = self.saved.lock();
-        if done <= saved.0 {
+        let (saved_after, saved_state) = &mut *saved;
+        if done <= *saved_after {
             return Some(state);
         }
         record();
@@ -102,15 +108,16 @@ impl Checkpoints {
         if let Some(log) = &self.log {
             log.lock().on_checkpoint(takes_calls);
         }
-        std::mem::replace(&mut *saved, (done, Some(state))).1
+        *saved_after = done;
+        saved_state.replace(state)
     }
 
     /// Removes the saved state of a dead actor. Its drop can run user code.
     #[must_use]
     pub(super) fn clear(&self) -> Option<Parts> {
-        let saved = self.saved.lock().1.take().and_then(Result::ok);
+        let saved = self.saved_state().take();
         self.begin_with(None, Vec::new());
-        saved
+        saved.and_then(Result::ok)
     }
 
     pub(super) fn saves_each_call(&self) -> bool {
@@ -119,23 +126,27 @@ impl Checkpoints {
 
     /// Whether the next life begins with a saved state.
     pub(super) fn has_saved(&self) -> bool {
-        self.saved.lock().1.is_some()
+        self.saved_state().is_some()
     }
 
     /// Loads the saved state, if there is one. Runs user code.
     pub(super) fn load(&self) -> Option<Result<Box<dyn Any>, String>> {
-        let saved = self.saved.lock().1.clone()?;
+        let saved = self.saved_state().clone()?;
         Some(saved.and_then(|saved| self.functions.load(&saved)))
     }
 
     /// Runs the logged calls on a new state. Runs user code.
     pub(super) fn replay(&self, state: &Arc<dyn AnyState>) -> Result<(), String> {
-        let calls = self.log.as_ref().map(|log| log.lock().calls().to_vec()).unwrap_or_default();
-        calls.iter().try_for_each(|call| {
+        let Some(log) = &self.log else { return Ok(()) };
+        let calls = log.lock().calls().to_vec();
+        for call in &calls {
             let (method, args) = call_log::decode(call)?;
-            let replayed = panics::catch(|| self.functions.replay(state.clone(), method, args));
-            replayed.unwrap_or_else(|panic| Err(format!("it panicked at {}: {}", panic.location, panic.message)))
-        })
+            match panics::catch(|| self.functions.replay(state.clone(), method, args)) {
+                Ok(replayed) => replayed?,
+                Err(panic) => return Err(format!("it panicked at {}: {}", panic.location, panic.message)),
+            }
+        }
+        Ok(())
     }
 
     /// A replay has ended. Returns whether its calls had run in this process before.
@@ -162,13 +173,19 @@ impl Checkpoints {
     pub(super) fn on_call(&self, call: TaskId) -> (u64, Due) {
         let done = self.calls_done.fetch_add(1, Ordering::Relaxed) + 1;
         let every = self.functions.every();
-        let due = match &self.log {
-            Some(log) if log.lock().on_end(call, every) => Due::Entry,
-            Some(_) => Due::Checkpoint,
-            None if every > 0 && (done.is_multiple_of(every) || self.is_overdue.load(Ordering::Relaxed)) => {
+        let due = if let Some(log) = &self.log {
+            let is_logged = log.lock().on_end(call, every);
+            if is_logged {
+                Due::Entry
+            } else {
                 Due::Checkpoint
             }
-            None => Due::Nothing,
+        } else if every == 0 {
+            Due::Nothing
+        } else if done.is_multiple_of(every) || self.is_overdue.load(Ordering::Relaxed) {
+            Due::Checkpoint
+        } else {
+            Due::Nothing
         };
         (done, due)
     }
@@ -180,7 +197,8 @@ impl Checkpoints {
 
     /// Logs the latest call, and returns its entry.
     pub(super) fn log_call(&self) -> Option<StateUpdate> {
-        self.log.as_ref()?.lock().append_latest()
+        let log = self.log.as_ref()?;
+        log.lock().append_latest()
     }
 
     pub(super) fn keep_prepared(&self, call: TaskId, prepared: Prepared) {
@@ -190,7 +208,8 @@ impl Checkpoints {
     pub(super) fn take_prepared(&self, call: TaskId) -> Option<Prepared> {
         let mut all = self.prepared.lock();
         let at = all.iter().position(|(other, _)| *other == call)?;
-        Some(all.swap_remove(at).1)
+        let (_, prepared) = all.swap_remove(at);
+        Some(prepared)
     }
 
     /// Encodes the state. Runs user code.

@@ -18,9 +18,10 @@ pub(super) struct Constructor {
 
 impl Constructor {
     pub(super) fn new(factory: Factory, dependencies: Vec<Arc<dyn Object>>) -> Self {
-        let dependencies = match dependencies.is_empty() {
-            true => OnceBox::new(),
-            false => OnceBox::with_value(Box::new(Mutex::new(dependencies))),
+        let dependencies = if dependencies.is_empty() {
+            OnceBox::new()
+        } else {
+            OnceBox::with_value(Box::new(Mutex::new(dependencies)))
         };
         Self { factory: Mutex::new(Some(Arc::new(factory))), dependencies }
     }
@@ -28,21 +29,29 @@ impl Constructor {
     /// Runs the constructor, which is user code.
     pub(super) fn run(&self, class: &str) -> Result<Box<dyn Any>, TaskError> {
         let factory = self.factory.lock().clone();
-        let message = "the constructor's arguments were not kept, since the actor has no restarts";
-        factory.ok_or_else(|| TaskErrorKind::codec(class, message.to_owned()))?()
+        let Some(factory) = factory else {
+            let message = "the constructor's arguments were not kept, since the actor has no restarts";
+            return Err(TaskErrorKind::codec(class, message.to_owned()));
+        };
+        factory()
     }
 
     /// Removes the constructor with its arguments. Their drop is user code.
     pub(super) fn take(&self) -> Option<impl Send + use<>> {
         let factory = self.factory.lock().take()?;
-        Some((factory, self.take_dependencies()))
+        let dependencies = self.take_dependencies();
+        Some((factory, dependencies))
     }
 
     pub(super) fn dependencies(&self) -> Vec<Arc<dyn Object>> {
-        self.dependencies.get().map(|all| all.lock().clone()).unwrap_or_default()
+        match self.dependencies.get() {
+            Some(all) => all.lock().clone(),
+            None => Vec::new(),
+        }
     }
 
     pub(super) fn take_dependencies(&self) -> Option<Vec<Arc<dyn Object>>> {
-        self.dependencies.get().map(|all| std::mem::take(&mut *all.lock()))
+        let mut all = self.dependencies.get()?.lock();
+        Some(std::mem::take(&mut *all))
     }
 }

@@ -73,7 +73,10 @@ impl Extras {
         companion: Option<Weak<dyn Companion>>,
     ) -> Option<Box<Self>> {
         let has_hooks = hooks.started.is_some() || hooks.stopping.is_some() || hooks.on_child_death.is_some();
-        let arbiter = has_arbiter.then(Arc::default);
-        (has_hooks || has_arbiter || companion.is_some()).then(|| Box::new(Self { hooks, companion, arbiter }))
+        if !has_hooks && !has_arbiter && companion.is_none() {
+            return None;
+        }
+        let arbiter = if has_arbiter { Some(Arc::default()) } else { None };
+        Some(Box::new(Self { hooks, companion, arbiter }))
     }
 }

@@ -1,6 +1,7 @@
 //! Changes in the life of an actor: creation, crash, restart and death. Every call gets an answer.
 
 use std::{
+    any::Any,
     sync::{atomic::Ordering, Arc, LazyLock},
     time::{Duration, Instant},
 };
@@ -59,7 +60,8 @@ impl ActorCell {
             }
             self.signals.is_restarted.store(false, Ordering::SeqCst);
             // The supervisor may have stopped the actor again.
-            self.signals.set_taken_down(inner.core.phase() != ActorPhase::Creating || inner.core.is_killed());
+            let is_stopped = inner.core.phase() != ActorPhase::Creating || inner.core.is_killed();
+            self.signals.set_taken_down(is_stopped);
         }
         let is_restart = self.signals.has_begun.swap(true, Ordering::Relaxed);
         if is_restart {
@@ -75,11 +77,13 @@ impl ActorCell {
         self.engine.actors.timers.end(TimerOwner::Life(self.address()));
         let built = self.build();
         // Another attempt would load the same checkpoint, or replay the same calls.
-        let mut is_final = has_checkpoint || built.is_ok();
-        let failure = built.and_then(|()| self.replay()).err().or_else(|| {
-            is_final = false;
-            self.run_started().err()
-        });
+        let would_restore_again = has_checkpoint || built.is_ok();
+        let restored = built.and_then(|()| self.replay());
+        let would_fail_again = restored.is_err() && would_restore_again;
+        let failure = match restored {
+            Ok(()) => self.run_started().err(),
+            Err(reason) => Some(reason),
+        };
         let failure = failure.map(|reason| shortened(&reason, REASON_BYTES_MAX));
         if failure.is_some()
             && let Some(arbiter) = self.arbiter()
@@ -87,7 +91,6 @@ impl ActorCell {
             arbiter.end_life();
         }
         let has_companion = self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
-        is_final |= has_companion;
         if self.is_built_once() && !has_companion && self.checkpoints.is_none() {
             panics::contain_drop(self.constructor.take());
         }
@@ -97,36 +100,46 @@ impl ActorCell {
         if failure.is_none() && self.inner.lock().core.awaits_constructor() {
             self.engine.supervisor.alive(self.id(), self.engine.urgency_of(&self.options, is_restart));
         }
-        let counts = {
-            let mut inner = self.inner.lock();
-            inner.on_constructed(failure.as_deref());
-            // Further attempts could delay the end of a stopped actor for ever.
-            is_final |= inner.core.refuses_calls();
-            inner.core.created(failure.is_none())
-        };
-        match failure {
-            // The actor has died during its start. Its death has not ended the timers that were set since.
-            _ if !counts && self.phase() == ActorPhase::Dead => self.end_timers(),
-            _ if !counts => {}
-            None => match self.engine.managing_worker(self.id()) {
-                Some(cluster) => cluster.hosted_up(self.id()),
-                None => self.engine.gcs.actor_built(self.id(), self.engine.urgency_of(&self.options, is_restart)),
-            },
-            Some(reason) => {
-                self.report_constructor_failure();
-                if is_final {
-                    self.engine.supervisor.cannot_start(self.id(), reason);
-                } else {
-                    self.report_exit(reason);
-                }
+        let mut inner = self.inner.lock();
+        inner.on_constructed(failure.as_deref());
+        // Further attempts could delay the end of a stopped actor for ever.
+        let is_stopped = inner.core.refuses_calls();
+        let is_current_life = inner.core.created(failure.is_none());
+        drop(inner);
+        if is_current_life {
+            let is_final = would_fail_again || has_companion || is_stopped;
+            match failure {
+                None => self.report_built(is_restart),
+                Some(reason) => self.report_failed_start(reason, is_final),
             }
+        } else if self.phase() == ActorPhase::Dead {
+            // The actor has died during its start. Its death has not ended the timers that were set since.
+            self.end_timers();
         }
         self.engine.run_queue.announce();
         self.return_resources();
     }
 
+    fn report_built(&self, is_restart: bool) {
+        match self.engine.managing_worker(self.id()) {
+            Some(cluster) => cluster.hosted_up(self.id()),
+            None => self.engine.gcs.actor_built(self.id(), self.engine.urgency_of(&self.options, is_restart)),
+        }
+    }
+
+    /// `is_final`: the actor ends, whatever its restart policy.
+    fn report_failed_start(&self, reason: String, is_final: bool) {
+        self.report_constructor_failure();
+        if is_final {
+            self.engine.supervisor.cannot_start(self.id(), reason);
+        } else {
+            self.report_exit(reason);
+        }
+    }
+
     fn timer_owners(&self) -> [TimerOwner; 3] {
-        [TimerOwner::Local, TimerOwner::Constructor, TimerOwner::Life].map(|owner| owner(self.address()))
+        let address = self.address();
+        [TimerOwner::Local(address), TimerOwner::Constructor(address), TimerOwner::Life(address)]
     }
 
     /// Whether it has timers that the hook `started` would not set again.
@@ -159,32 +172,41 @@ impl ActorCell {
         let task: Arc<dyn Task> = self.clone();
         // Calls wait for the constructor, which may wait for them.
         self.running.set_only(self.head.id);
-        let built = self.framed(&self.head, false, task, || {
-            panics::catch(|| match self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.load()) {
-                Some(loaded) => loaded.map_err(|message| {
-                    TaskErrorKind::Codec { type_name: self.state.class_name().to_owned(), message }.into()
-                }),
-                // A companion may load the state instead, so it ends the timers itself.
-                None if self.companion().is_some() => self.constructor.run(self.state.class_name()),
-                None => {
-                    self.end_constructor_timers();
-                    self.constructor.run(self.state.class_name())
-                }
-            })
-        });
+        let built = self.framed(&self.head, false, task, || panics::catch(|| self.load_or_construct()));
         self.running.clear_only();
-        let state = built
-            .map_err(|panic| {
-                format!("{} panicked at {}: {}", KnownCause::FailedConstructor.mark(), panic.location, panic.message)
-            })?
-            .map_err(|error| KnownCause::failed_constructor(&error))?;
+        let state = match built {
+            Ok(Ok(state)) => state,
+            Ok(Err(error)) => return Err(KnownCause::failed_constructor(&error)),
+            Err(Panic { message, location, .. }) => {
+                return Err(format!("{} panicked at {location}: {message}", KnownCause::FailedConstructor.mark()));
+            }
+        };
         self.state.slot().write().put(state);
         Ok(())
     }
 
+    /// Runs user code.
+    fn load_or_construct(&self) -> Result<Box<dyn Any>, TaskError> {
+        if let Some(checkpoints) = &self.checkpoints
+            && let Some(loaded) = checkpoints.load()
+        {
+            return loaded.map_err(|message| {
+                TaskErrorKind::Codec { type_name: self.state.class_name().to_owned(), message }.into()
+            });
+        }
+        // A companion may load the state instead, so it ends the timers itself.
+        if self.companion().is_none() {
+            self.end_constructor_timers();
+        }
+        self.constructor.run(self.state.class_name())
+    }
+
     /// Runs the calls again that have followed the last checkpoint, if they are logged.
     fn replay(self: &Arc<Self>) -> Result<(), String> {
-        let Some(checkpoints) = self.checkpoints.as_ref().filter(|_| self.options.replay_calls) else { return Ok(()) };
+        let Some(checkpoints) = &self.checkpoints else { return Ok(()) };
+        if !self.options.replay_calls {
+            return Ok(());
+        }
         self.running.set_only(self.head.id);
         // What the calls create must not have the ids of what the constructor has created.
         self.head.set_attempts(self.head.attempts() ^ REPLAY_ATTEMPTS);
@@ -217,17 +239,21 @@ impl ActorCell {
         });
         self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
         self.running.clear_only();
-        ran.map_err(|panic| {
+        if let Err(panic) = ran {
             self.signals.skips_stopping.store(true, Ordering::Relaxed);
             self.drop_state();
-            format!("its hook `started` panicked at {}: {}", panic.location, panic.message)
-        })
+            return Err(format!("its hook `started` panicked at {}: {}", panic.location, panic.message));
+        }
+        Ok(())
     }
 
     /// Reports why the actor does not start. If it restarts without limit, no caller gets an error.
     fn report_constructor_failure(&self) {
         static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(1, FAILURE_LINE_EVERY));
-        let Some(failure) = self.constructor_failure().filter(|_| !self.is_built_once()) else { return };
+        let Some(failure) = self.constructor_failure() else { return };
+        if self.is_built_once() {
+            return;
+        }
         let omitted = LINES.on_event(Instant::now());
         if let Some(omitted) = omitted {
             actinic_actors_base::log!(warn, actor = %self.label(), failure, omitted, "an actor cannot start");
@@ -243,17 +269,17 @@ impl ActorCell {
 
     /// Returns the resources of a dead actor, and drops what only restarts need, once no user code of it runs.
     fn return_resources(&self) {
-        let (on_gone, after_drop) = {
-            let mut inner = self.inner.lock();
-            if !inner.core.is_over() {
-                return;
-            }
-            inner
-                .life_end
-                .as_mut()
-                .map(|life_end| (life_end.on_gone.take(), std::mem::take(&mut life_end.after_drop)))
-                .unwrap_or_default()
-        };
+        let mut inner = self.inner.lock();
+        if !inner.core.is_over() {
+            return;
+        }
+        let mut on_gone = None;
+        let mut after_drop = Vec::new();
+        if let Some(life_end) = &mut inner.life_end {
+            on_gone = life_end.on_gone.take();
+            after_drop = std::mem::take(&mut life_end.after_drop);
+        }
+        drop(inner);
         self.engine.task_done(&self.head);
         if let Some(arbiter) = self.arbiter() {
             arbiter.end();
@@ -261,15 +287,22 @@ impl ActorCell {
         if let Some(companion) = self.companion() {
             companion.on_gone();
         }
-        let saved = self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.clear());
-        if let Some(saved) = saved.filter(|saved| !saved.refs.is_empty()).map(Contained::new) {
+        if let Some(checkpoints) = &self.checkpoints
+            && let Some(saved) = checkpoints.clear()
+            && !saved.refs.is_empty()
+        {
+            let saved = Contained::new(saved);
             self.engine.call_back("the drop of a checkpoint", move |_| drop(saved));
         }
         // This may be the supervisor's thread, and the `Drop` of an argument is user code.
-        if let Some(constructor) = self.constructor.take().map(Contained::new) {
+        if let Some(constructor) = self.constructor.take() {
+            let constructor = Contained::new(constructor);
             self.engine.call_back("the drop of a constructor", move |_| drop(constructor));
         }
-        for callback in on_gone.into_iter().chain(after_drop) {
+        if let Some(on_gone) = on_gone {
+            on_gone();
+        }
+        for callback in after_drop {
             callback();
         }
     }
@@ -277,13 +310,11 @@ impl ActorCell {
     /// Drops the state, if there is one. The caller ensures that no call runs.
     pub(super) fn drop_state(&self) {
         let Some(mut state) = self.state.slot().write().remove() else { return };
-        let mut companion = self.companion().filter(|_| !self.signals.skips_stopping.load(Ordering::Relaxed));
+        let mut companion = self.companion_for_stopping();
         if let Some(companion) = &companion {
             panics::contain("the last snapshot of an actor", || companion.before_stopping(&*state));
         }
-        let stopping = self.extras.as_ref().and_then(|extras| extras.hooks.stopping);
-        let stopping = stopping.filter(|_| !self.signals.skips_stopping.load(Ordering::Relaxed));
-        let stopping = stopping.filter(|_| self.companion().is_none_or(|companion| companion.allows_stopping()));
+        let stopping = self.stopping_hook();
         let has_successor = self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
         let end = || {
             if let Some(stopping) = stopping {
@@ -309,6 +340,30 @@ impl ActorCell {
         self.with_resources(|| names::dropping(self.id(), has_successor, end));
     }
 
+    /// The companion, if it may see the state before its drop.
+    fn companion_for_stopping(&self) -> Option<Arc<dyn Companion>> {
+        let companion = self.companion()?;
+        if self.signals.skips_stopping.load(Ordering::Relaxed) {
+            return None;
+        }
+        Some(companion)
+    }
+
+    /// The hook `stopping`, if it may run now.
+    fn stopping_hook(&self) -> Option<fn(&mut dyn Any)> {
+        let extras = self.extras.as_ref()?;
+        let stopping = extras.hooks.stopping?;
+        if self.signals.skips_stopping.load(Ordering::Relaxed) {
+            return None;
+        }
+        if let Some(companion) = self.companion()
+            && !companion.allows_stopping()
+        {
+            return None;
+        }
+        Some(stopping)
+    }
+
     pub(super) fn discard(&self) {
         self.drop_state();
         self.inner.lock().core.discarded();
@@ -319,24 +374,24 @@ impl ActorCell {
     pub(super) fn on_crash(self: &Arc<Self>, call: &Arc<dyn Call>, panic: &Panic, access: Access, group: usize) {
         let method = call.method().name;
         self.discard_prepared(call.head());
-        let (was_alive, again) = {
-            let mut inner = self.inner.lock();
-            let was_alive = self.end_life(&mut inner);
-            self.end_call(&mut inner, call, access, group);
-            (was_alive, self.try_again(&mut inner, call, group))
-        };
+        let mut inner = self.inner.lock();
+        let was_alive = self.end_life(&mut inner);
+        self.end_call(&mut inner, call, access, group);
+        let is_retried = self.try_again(&mut inner, call, group);
+        drop(inner);
         let Panic { message, location, is_loss } = panic.clone();
         if was_alive && is_loss {
             self.report_crash(&message);
         } else if was_alive {
             self.report_crash(&format!("`{method}` panicked at {location}: {message}"));
         }
-        if !again {
+        if !is_retried {
             let actor = self.label().to_owned();
             let method = method.to_owned();
-            let kind = match is_loss {
-                true => TaskErrorKind::ActorUnavailable { actor, method, reason: message },
-                false => TaskErrorKind::Panicked { task: method, node: self.engine.name.clone(), message, location },
+            let kind = if is_loss {
+                TaskErrorKind::ActorUnavailable { actor, method, reason: message }
+            } else {
+                TaskErrorKind::Panicked { task: method, node: self.engine.name.clone(), message, location }
             };
             call.fail(kind.into());
         }
@@ -402,7 +457,11 @@ impl ActorCell {
 
     /// The reason why a new `async` call must end at once, if there is one.
     pub(super) fn abandons(&self) -> Option<String> {
-        self.signals.is_taken_down().then(|| self.inner.lock().died_of().unwrap_or(RESTARTING).to_owned())
+        if !self.signals.is_taken_down() {
+            return None;
+        }
+        let inner = self.inner.lock();
+        Some(inner.died_of().unwrap_or(RESTARTING).to_owned())
     }
 
     #[inline]
@@ -451,13 +510,16 @@ impl Task for ActorCell {
     fn execute(self: Arc<Self>, _engine: &Arc<Engine>) {
         // In a worker, an argument's error does not end the actor here: a large argument may be missing only in this process.
         let is_own = self.engine.managing_worker(self.id()).is_none();
-        let failed = self.constructor.dependencies().iter().filter(|_| is_own).find_map(|object| object.error());
+        let failed =
+            if is_own { self.constructor.dependencies().iter().find_map(|object| object.error()) } else { None };
         if let Some(error) = failed {
-            return self.engine.supervisor.cannot_start(self.id(), KnownCause::failed_constructor(&error));
+            self.engine.supervisor.cannot_start(self.id(), KnownCause::failed_constructor(&error));
+            return;
         }
         // Arguments and resources are available. The constructor runs in a turn, since it may block.
         self.constructor.take_dependencies();
-        if self.inner.lock().core.allow_creation() {
+        let wake = self.inner.lock().core.allow_creation();
+        if wake {
             self.queue_turn(None);
         }
     }
@@ -485,7 +547,8 @@ impl Task for ActorCell {
     }
 
     fn local_actor(&self) -> Option<Arc<dyn AnyActor>> {
-        Some(self.myself.upgrade()?)
+        let cell = self.myself.upgrade()?;
+        Some(cell)
     }
 
     fn help(self: Arc<Self>, _engine: &Arc<Engine>) -> bool {
@@ -536,8 +599,10 @@ impl AnyActor for ActorCell {
     fn cycle_through_mailbox(&self) -> Option<Vec<String>> {
         let frames = context::frames();
         let own = self.runs_alone_in(&frames)?;
+        let (_, own_name) = frames[own];
         let tasks = frames[own..].iter().map(|(_, name)| (*name).to_owned());
-        Some(tasks.chain([format!("the full mailbox of {}", self.label()), frames[own].1.to_owned()]).collect())
+        let mailbox = format!("the full mailbox of {}", self.label());
+        Some(tasks.chain([mailbox, own_name.to_owned()]).collect())
     }
 
     fn runs_alone_in(&self, frames: &[(TaskId, &'static str)]) -> Option<usize> {
@@ -550,8 +615,12 @@ impl AnyActor for ActorCell {
     }
 
     fn running_start(&self) -> TimerOwner {
-        let is_of_life = self.head.attempts() & (REPLAY_ATTEMPTS | STARTED_ATTEMPTS) != 0 || call_log::is_replaying();
-        (if is_of_life { TimerOwner::Life } else { TimerOwner::Constructor })(self.address())
+        let is_after_constructor = self.head.attempts() & (REPLAY_ATTEMPTS | STARTED_ATTEMPTS) != 0;
+        if is_after_constructor || call_log::is_replaying() {
+            TimerOwner::Life(self.address())
+        } else {
+            TimerOwner::Constructor(self.address())
+        }
     }
 
     fn timers_of_life(&self) -> Vec<TimerHandle> {
@@ -568,7 +637,8 @@ impl AnyActor for ActorCell {
 
     fn constructor_failure(&self) -> Option<String> {
         let inner = self.inner.lock();
-        let (times, reason) = inner.life_end.as_ref()?.constructor_failures.as_ref()?;
+        let life_end = inner.life_end.as_ref()?;
+        let (times, reason) = life_end.constructor_failures.as_ref()?;
         Some(format!("{reason} (failure {times} in a row)"))
     }
 
@@ -588,12 +658,12 @@ impl AnyActor for ActorCell {
     }
 
     fn take_down(self: Arc<Self>) -> bool {
-        let (ended, wake, is_ending) = {
-            let mut inner = self.inner.lock();
-            let ended = inner.core.stop();
-            self.signals.set_taken_down(true);
-            (ended, inner.core.wants_turn(), inner.core.is_ending())
-        };
+        let mut inner = self.inner.lock();
+        let ended = inner.core.stop();
+        self.signals.set_taken_down(true);
+        let wake = inner.core.wants_turn();
+        let is_ending = inner.core.is_ending();
+        drop(inner);
         self.running.abandon(if is_ending { "it is being ended" } else { RESTARTING });
         if wake {
             self.queue_turn(None);
@@ -602,19 +672,18 @@ impl AnyActor for ActorCell {
     }
 
     fn crash(&self, reason: String) {
-        let (was_alive, wake) = {
-            let mut inner = self.inner.lock();
-            // The life that is starting continues, and keeps its hook `stopping`.
-            let is_starting = inner.core.phase() == ActorPhase::Creating;
-            let was_alive = !is_starting && self.end_life(&mut inner);
-            self.signals.is_restarted.fetch_or(was_alive, Ordering::SeqCst);
-            (was_alive, inner.core.wants_turn())
-        };
+        let mut inner = self.inner.lock();
+        // The life that is starting continues, and keeps its hook `stopping`.
+        let is_starting = inner.core.phase() == ActorPhase::Creating;
+        let was_alive = if is_starting { false } else { self.end_life(&mut inner) };
+        self.signals.is_restarted.fetch_or(was_alive, Ordering::SeqCst);
+        let wake = inner.core.wants_turn();
+        drop(inner);
         if was_alive {
             self.report_crash(&reason);
             wait::interrupt(&self.engine, || self.running.ids());
         }
-        if let Some(cell) = self.myself.upgrade().filter(|_| wake) {
+        if wake && let Some(cell) = self.myself.upgrade() {
             cell.queue_turn(None);
         }
     }
@@ -628,19 +697,23 @@ impl AnyActor for ActorCell {
     }
 
     fn die(self: Arc<Self>, reason: &str) {
-        let (mut batch, calls) = {
-            let mut inner = self.inner.lock();
-            self.signals.set_taken_down(true);
-            inner.life_end().died_of.get_or_insert_with(|| reason.into());
-            for call in inner.core.calls() {
-                post::list(call);
-            }
-            (self.batch(&inner), inner.core.die())
-        };
+        let mut inner = self.inner.lock();
+        self.signals.set_taken_down(true);
+        inner.life_end().died_of.get_or_insert_with(|| reason.into());
+        for call in inner.core.calls() {
+            post::list(call);
+        }
+        let mut batch = self.batch(&inner);
+        let calls = inner.core.die();
+        drop(inner);
         // Unstarted calls of the batch fail now, since the running call before them may take any time. For a hosted actor, the core worker
         // answers them.
         let is_own = self.engine.managing_worker(self.id()).is_none();
-        batch.retain(|call| is_own && call.head().end_unstarted());
+        if is_own {
+            batch.retain(|call| call.head().end_unstarted());
+        } else {
+            batch.clear();
+        }
         for call in batch.into_iter().chain(calls) {
             self.fail_dead(call.as_ref(), reason);
         }
@@ -656,12 +729,11 @@ impl AnyActor for ActorCell {
     }
 
     fn clear(self: Arc<Self>, here: bool) {
-        match here {
-            true => self.end_timers(),
-            false => {
-                for owner in self.timer_owners() {
-                    self.engine.actors.timers.end_on_workers(owner, &self.engine);
-                }
+        if here {
+            self.end_timers();
+        } else {
+            for owner in self.timer_owners() {
+                self.engine.actors.timers.end_on_workers(owner, &self.engine);
             }
         }
         if here && self.arbiter().is_none() {
@@ -687,7 +759,8 @@ impl AnyActor for ActorCell {
     fn after_drop(&self, after_drop: OnGone) {
         let mut inner = self.inner.lock();
         if !inner.core.is_over() {
-            return inner.life_end().after_drop.push(after_drop);
+            inner.life_end().after_drop.push(after_drop);
+            return;
         }
         drop(inner);
         after_drop();
@@ -773,12 +846,14 @@ impl AnyActor for ActorCell {
     }
 
     fn child_watcher(self: Arc<Self>) -> Option<OnChildDeath> {
-        let watcher = self.extras.as_ref()?.hooks.on_child_death?;
+        let extras = self.extras.as_ref()?;
+        let watcher = extras.hooks.on_child_death?;
         Some(watcher(self))
     }
 
     fn companion(&self) -> Option<Arc<dyn Companion>> {
-        self.extras.as_ref()?.companion.as_ref()?.upgrade()
+        let extras = self.extras.as_ref()?;
+        extras.companion.as_ref()?.upgrade()
     }
 
     fn start_timer(self: Arc<Self>, period: Duration, repeat: bool, tick: Tick) -> TimerHandle {
@@ -788,7 +863,11 @@ impl AnyActor for ActorCell {
             owner: TimerOwner::Local(self.address()),
             has_id: Box::new(move |other| other == id),
             remote_concurrency: None,
-            crash: Box::new(move |reason| cell.upgrade().map_or((), |cell| cell.crash(reason))),
+            crash: Box::new(move |reason| {
+                if let Some(cell) = cell.upgrade() {
+                    cell.crash(reason);
+                }
+            }),
         };
         let handle = timer::start(&self.engine, target, (period, repeat), tick);
         // Checked after the insertion, since the actor's death ends only the timers that it finds.

@@ -29,7 +29,8 @@ pub struct BlockedWrite {
 
 impl std::fmt::Display for BlockedWrite {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let [write, read] = [&self.write, &self.read].map(|call| call.head().name());
+        let write = self.write.head().name();
+        let read = self.read.head().name();
         write!(
             f,
             "`{write}` takes `&mut self`, so it starts only after the `async` call `{read}` has returned; {ADVICE}"
@@ -39,13 +40,15 @@ impl std::fmt::Display for BlockedWrite {
 
 impl ActorCell {
     pub(super) fn find_blocked_write(&self) -> Option<BlockedWrite> {
-        let write = self.inner.lock().core.blocked_exclusive()?.clone();
-        Some(BlockedWrite { write, read: self.running.oldest_future()? })
+        let write = self.inner.lock().core.blocked_exclusive().cloned()?;
+        let read = self.running.oldest_future()?;
+        Some(BlockedWrite { write, read })
     }
 
     /// An `async` call on `&self` has started.
     pub(super) fn watch_reads(self: &Arc<Self>) {
-        if !self.signals.has_watched_reads.swap(true, Ordering::SeqCst) {
+        let was_watched = self.signals.has_watched_reads.swap(true, Ordering::SeqCst);
+        if !was_watched {
             self.check_reads_later(None, false);
         }
     }
@@ -54,20 +57,30 @@ impl ActorCell {
     fn check_reads_later(self: &Arc<Self>, earlier: Option<[TaskId; 2]>, is_logged: bool) {
         let actor = Arc::downgrade(self);
         self.engine.call_back_after(CHECK_EVERY, "the check for long reads", move |_| {
-            let Some(actor) = actor.upgrade() else { return };
-            let blocked = actor.find_blocked_write();
-            let calls = blocked.as_ref().map(|BlockedWrite { write, read }| [write.head().id, read.head().id]);
-            let lasts = blocked.filter(|_| calls == earlier);
-            if !is_logged && let Some(blocked) = &lasts {
-                actor.log(blocked);
-            }
-            // Reset first, so that a read that starts now is not missed.
-            actor.signals.has_watched_reads.store(false, Ordering::SeqCst);
-            if actor.running.oldest_future().is_some() && !actor.signals.has_watched_reads.swap(true, Ordering::SeqCst)
-            {
-                actor.check_reads_later(calls, lasts.is_some());
+            if let Some(actor) = actor.upgrade() {
+                actor.check_reads(earlier, is_logged);
             }
         });
+    }
+
+    fn check_reads(self: &Arc<Self>, earlier: Option<[TaskId; 2]>, is_logged: bool) {
+        let mut lasting = self.find_blocked_write();
+        let calls = lasting.as_ref().map(|BlockedWrite { write, read }| [write.head().id, read.head().id]);
+        if calls != earlier {
+            lasting = None;
+        }
+        if !is_logged && let Some(blocked) = &lasting {
+            self.log(blocked);
+        }
+        // Reset first, so that a read that starts now is not missed.
+        self.signals.has_watched_reads.store(false, Ordering::SeqCst);
+        if self.running.oldest_future().is_none() {
+            return;
+        }
+        let was_watched = self.signals.has_watched_reads.swap(true, Ordering::SeqCst);
+        if !was_watched {
+            self.check_reads_later(calls, lasting.is_some());
+        }
     }
 
     fn log(&self, blocked: &BlockedWrite) {

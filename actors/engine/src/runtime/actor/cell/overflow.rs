@@ -42,29 +42,37 @@ impl ActorCell {
 
     /// Waits for room in the mailbox, if the actor's options say so.
     pub(super) fn on_full(self: &Arc<Self>, call: Arc<dyn Call>, ready: bool) {
-        let OverflowPolicy::Block(longest) = self.options.overflow else { return self.refuse(call.as_ref()) };
+        let OverflowPolicy::Block(longest) = self.options.overflow else {
+            self.refuse(call.as_ref());
+            return;
+        };
         if let Some(cycle) = self.cycle_through_mailbox() {
             self.engine.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::MailboxFull);
-            return call.fail(TaskErrorKind::Deadlock { cycle }.into());
+            call.fail(TaskErrorKind::Deadlock { cycle }.into());
+            return;
         }
         let excess = self.signals.callers.excess();
-        if excess.admit(&self.engine, self.clone(), &(call.clone() as _), longest) {
-            return self.offer(call, ready, None);
+        let is_excess = excess.admit(&self.engine, self.clone(), &(call.clone() as Arc<dyn Task>), longest);
+        if is_excess {
+            self.offer(call, ready, None);
+            return;
         }
-        let mut is_turn = excess.turn_of_thread();
+        let mut has_turn = excess.turn_of_thread();
         let caller = call.caller();
         let mut refused = Some(call);
+        let offer_again = || {
+            let is_turn = has_turn();
+            if is_turn && let Some(call) = &refused {
+                call.head().mark_essential();
+            }
+            let may_offer = is_turn || self.has_room(caller, ready);
+            if may_offer && let Some(call) = refused.take() {
+                refused = self.offer_unless_full(call, ready, None);
+            }
+            refused.is_none()
+        };
         blocking::blocked(&self.engine, || {
-            self.signals.callers.wait(blocking::deadline_after(longest), || {
-                let is_turn = is_turn();
-                if is_turn && let Some(call) = &refused {
-                    call.head().mark_essential();
-                }
-                if is_turn || self.has_room(caller, ready) {
-                    refused = refused.take().and_then(|call| self.offer_unless_full(call, ready, None));
-                }
-                refused.is_none()
-            });
+            self.signals.callers.wait(blocking::deadline_after(longest), offer_again);
         });
         if let Some(call) = &refused {
             self.refuse(call.as_ref());
@@ -84,7 +92,11 @@ impl ActorCell {
     /// Calls that have started or were cancelled take no place in the mailbox. Returns the cancelled ones.
     pub(super) fn make_room(&self, inner: &mut Inner) -> Vec<Arc<dyn Call>> {
         inner.core.on_begun(self.running.begun());
-        if !inner.core.is_full() || !self.signals.take_cancelled() {
+        if !inner.core.is_full() {
+            return Vec::new();
+        }
+        let has_cancelled = self.signals.take_cancelled();
+        if !has_cancelled {
             return Vec::new();
         }
         let cancelled = inner.core.remove_ended(|call| call.head().state() == TaskState::Done);
@@ -96,21 +108,16 @@ impl ActorCell {
 
     pub(super) fn refuse(&self, call: &dyn Task) {
         self.engine.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::MailboxFull);
-        if call.head().attempts() > 0 {
+        let actor = self.label().to_owned();
+        let method = call.head().function().to_string();
+        let kind = if call.head().attempts() > 0 {
             // A retried call has already run in part.
-            let actor = self.label().to_owned();
-            let method = call.head().function().to_string();
             let reason = "a newer call took its place in the full mailbox".to_owned();
-            return call.fail(TaskErrorKind::ActorUnavailable { actor, method, reason }.into());
-        }
-        call.fail(
-            TaskErrorKind::PendingCallsLimitExceeded {
-                actor: self.label().to_owned(),
-                method: call.head().function().to_string(),
-                limit: self.options.max_pending_calls,
-            }
-            .into(),
-        );
+            TaskErrorKind::ActorUnavailable { actor, method, reason }
+        } else {
+            TaskErrorKind::PendingCallsLimitExceeded { actor, method, limit: self.options.max_pending_calls }
+        };
+        call.fail(kind.into());
     }
 }
 
@@ -122,12 +129,8 @@ impl FullMailbox for ActorCell {
     fn front(&self) -> Option<TaskId> {
         let inner = self.inner.lock();
         let batch = self.batch(&inner);
-        let front = batch
-            .iter()
-            .chain(inner.core.calls())
-            .map(|call| call.head())
-            .find(|call| !call.has_begun())
-            .map(|call| call.id);
+        let front = batch.iter().chain(inner.core.calls()).find(|call| !call.head().has_begun());
+        let front = front.map(|call| call.head().id);
         drop(inner);
         front
     }
@@ -141,7 +144,11 @@ impl FullMailbox for ActorCell {
         let batch = self.batch(&inner);
         let ahead = batch.iter().chain(inner.core.calls()).filter(is_ahead).take(self.limit()).count();
         drop(inner);
-        if ahead == self.limit() && call.head().end_unstarted() {
+        if ahead < self.limit() {
+            return;
+        }
+        let is_ended = call.head().end_unstarted();
+        if is_ended {
             self.refuse(&*call);
         }
     }
