@@ -532,7 +532,7 @@ impl Engine {
             job: self.config.job.origin(),
             parent: if is_of_driver { None } else { Some(head.parent) },
             actor,
-            inputs: head.dependencies().into_iter().flatten().take(RunTask::INPUTS_MAX).copied().collect(),
+            inputs: head.dependencies().unwrap_or_default().iter().take(RunTask::INPUTS_MAX).copied().collect(),
             node: worker.node,
             worker,
             thread,

@@ -79,7 +79,7 @@ impl SchedulerPort {
     pub fn grant_to_helper(&self, task: Arc<dyn Task>, holder: Option<u64>) -> Option<Grant> {
         let (reply, answer) = reply::channel();
         self.events.push(SchedulerEvent::Help(task, holder, reply));
-        answer.recv().ok().flatten()
+        answer.recv().unwrap_or_default()
     }
 
     /// A submitted task has ended before it got its resources.
@@ -119,11 +119,14 @@ impl SchedulerPort {
                 self.0.blocked(Grant::ELSEWHERE);
             }
         }
-        let is_leased = |cpu| matches!(cpu, Cpu::Granted(Grant::ELSEWHERE));
-        let _counted = (is_leased(cpu) && !is_leased(context::cpu())).then(|| {
+        let begins_lease =
+            matches!(cpu, Cpu::Granted(Grant::ELSEWHERE)) && !matches!(context::cpu(), Cpu::Granted(Grant::ELSEWHERE));
+        let _counted = if begins_lease {
             self.unblocked(Grant::ELSEWHERE);
-            Counted(self)
-        });
+            Some(Counted(self))
+        } else {
+            None
+        };
         context::with_cpu(cpu, code)
     }
 
@@ -137,16 +140,20 @@ impl SchedulerPort {
     pub fn refusal(&self, task: &str, options: &TaskOptions) -> Option<TaskError> {
         let TaskOptions { strategy, labels, .. } = options;
         let demand = options.resources();
-        (self.refusal_of(task, &demand, strategy, labels))
-            .or_else(|| self.child_refusal(task, &demand, strategy, labels, false))
+        if let Some(error) = self.refusal_of(task, &demand, strategy, labels) {
+            return Some(error);
+        }
+        self.child_refusal(task, &demand, strategy, labels, false)
     }
 
     /// As [`SchedulerPort::refusal`], for an actor.
     #[must_use]
     pub fn actor_refusal(&self, class: &str, options: &ActorOptions) -> Option<TaskError> {
         let ActorOptions { demand, strategy, labels, .. } = options;
-        (self.refusal_of(class, demand, strategy, labels))
-            .or_else(|| self.child_refusal(class, demand, strategy, labels, true))
+        if let Some(error) = self.refusal_of(class, demand, strategy, labels) {
+            return Some(error);
+        }
+        self.child_refusal(class, demand, strategy, labels, true)
     }
 
     fn child_refusal(
@@ -159,7 +166,10 @@ impl SchedulerPort {
     ) -> Option<TaskError> {
         let SchedulingStrategy::PlacementGroup { group, bundle } = strategy else { return None };
         let settings = RunSettings::of(labels);
-        let reason = settings.group_refusal(self.groups.lock().get(group)?.iter(), *bundle, demand, is_actor)?;
+        let groups = self.groups.lock();
+        let bundles = groups.get(group)?;
+        let reason = settings.group_refusal(bundles.iter(), *bundle, demand, is_actor)?;
+        drop(groups);
         Some(TaskErrorKind::Infeasible { task: task.to_owned(), demand: demand.to_string(), reason }.into())
     }
 
@@ -172,22 +182,34 @@ impl SchedulerPort {
         strategy: &SchedulingStrategy,
         labels: &LabelSelector,
     ) -> Option<TaskError> {
-        // The node of an embedded runtime has no labels.
-        let unlabelled = |wanted: &LabelSelector| {
-            let text = || format!("it needs a node where {wanted}, but the node of an embedded runtime has no labels");
-            (!wanted.fits(&Default::default())).then(text)
-        };
         if let Some(error) = invalid_demand(task, demand) {
             return Some(error);
         }
-        let falls_back = matches!(strategy, SchedulingStrategy::LabelFallback(all) if all.iter().any(|labels| labels.fits(&Default::default())));
-        let reason = match strategy {
-            _ if !labels.fits(&Default::default()) && !falls_back => unlabelled(&RunSettings::conditions(labels))?,
-            SchedulingStrategy::NodeLabel { hard, .. } if !hard.fits(&Default::default()) => unlabelled(hard)?,
-            SchedulingStrategy::PlacementGroup { group, bundle } => self.group_refusal(*group, *bundle, demand)?,
-            _ => self.total.get()?.can_ever_fit(demand).err()?.to_string(),
-        };
+        let reason = self.why_infeasible(demand, strategy, labels)?;
         Some(TaskErrorKind::Infeasible { task: task.to_owned(), demand: demand.to_string(), reason }.into())
+    }
+
+    fn why_infeasible(
+        &self,
+        demand: &ResourceSet,
+        strategy: &SchedulingStrategy,
+        labels: &LabelSelector,
+    ) -> Option<String> {
+        let falls_back = match strategy {
+            SchedulingStrategy::LabelFallback(fallbacks) => fallbacks.iter().any(fits_embedded_node),
+            _ => false,
+        };
+        if !fits_embedded_node(labels) && !falls_back {
+            return label_refusal(&RunSettings::conditions(labels));
+        }
+        match strategy {
+            SchedulingStrategy::NodeLabel { hard, .. } if !fits_embedded_node(hard) => label_refusal(hard),
+            SchedulingStrategy::PlacementGroup { group, bundle } => self.group_refusal(*group, *bundle, demand),
+            _ => {
+                let total = self.total.get()?;
+                total.can_ever_fit(demand).err().map(|why| why.to_string())
+            }
+        }
     }
 
     fn group_refusal(&self, group: PlacementGroupId, bundle: Option<u32>, demand: &ResourceSet) -> Option<String> {
@@ -232,7 +254,7 @@ impl SchedulerPort {
     pub fn explain(&self, task: TaskId) -> Option<String> {
         let (reply, answer) = reply::channel();
         self.events.push(SchedulerEvent::Explain(task, reply));
-        answer.recv().ok().flatten()
+        answer.recv().unwrap_or_default()
     }
 
     /// The free resources. CPUs that are lent to the run queue count as free.
@@ -257,21 +279,40 @@ impl SchedulerPort {
     }
 }
 
+/// The node of an embedded runtime has no labels.
+fn fits_embedded_node(wanted: &LabelSelector) -> bool {
+    wanted.fits(&Default::default())
+}
+
+fn label_refusal(wanted: &LabelSelector) -> Option<String> {
+    if fits_embedded_node(wanted) {
+        return None;
+    }
+    Some(format!("it needs a node where {wanted}, but the node of an embedded runtime has no labels"))
+}
+
 /// The error for a demand that no node can ever meet: an invalid quantity, or more than one GPU but not a whole number.
 #[must_use]
 pub fn invalid_demand(task: &str, demand: &ResourceSet) -> Option<TaskError> {
-    let invalid = demand.check().err().map(|invalid| invalid.to_string());
-    let reason = invalid.or_else(|| Some(check_demand(demand).err()?.to_string()))?;
+    let reason = if let Err(invalid) = demand.check() {
+        invalid.to_string()
+    } else if let Err(invalid) = check_demand(demand) {
+        invalid.to_string()
+    } else {
+        return None;
+    };
     let task = task.to_owned();
     let demand = demand.to_string();
     Some(TaskErrorKind::Infeasible { task, demand, reason }.into())
 }
 
 fn role_of(task: &dyn Task) -> Role {
-    let is_child = |options: &Arc<TaskOptions>| RunSettings::of(&options.labels).ancestors.is_some();
-    match task.head().kind() {
-        TaskKind::Creation(_) => Role::Actor,
-        _ if task.head().options.as_ref().is_some_and(is_child) => Role::Child,
+    let head = task.head();
+    if matches!(head.kind(), TaskKind::Creation(_)) {
+        return Role::Actor;
+    }
+    match &head.options {
+        Some(options) if RunSettings::of(&options.labels).ancestors.is_some() => Role::Child,
         _ => Role::Task,
     }
 }
@@ -383,7 +424,9 @@ impl ResourceScheduler {
             SchedulerEvent::Explain(task, reply) => {
                 let _ = reply.send(self.core.explain(|other| other.head().id == task));
             }
-            SchedulerEvent::Room(reply) => drop(reply.send(self.core.largest_demand())),
+            SchedulerEvent::Room(reply) => {
+                let _ = reply.send(self.core.largest_demand());
+            }
             SchedulerEvent::Free(reply) => {
                 let _ = reply.send(self.core.free());
             }
@@ -393,7 +436,8 @@ impl ResourceScheduler {
     fn pass(&mut self, ctx: &mut Context<Self>) {
         self.core.dispatch(&mut self.effects);
         self.carry_out();
-        if self.core.waits_for_time() && !std::mem::replace(&mut self.is_tick_due, true) {
+        if self.core.waits_for_time() && !self.is_tick_due {
+            self.is_tick_due = true;
             ctx.run_later(TICK, |this, ctx| {
                 this.is_tick_due = false;
                 this.core.on_time(Millis(this.began.elapsed().as_millis() as u64));

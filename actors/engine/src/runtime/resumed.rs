@@ -60,7 +60,10 @@ impl ResumedTasks {
         self.is_polling.store(true, Ordering::Release);
         engine.call_back("an async task", move |engine| {
             let tasks = overdue.into_iter().filter(WakeUp::is_waiting).filter_map(|wake_up| wake_up.task.upgrade());
-            for task in tasks.take_while(|_| !engine.is_down()) {
+            for task in tasks {
+                if engine.is_down() {
+                    break;
+                }
                 task.poll_without_free_cpu();
             }
             engine.threads.resumed.is_polling.store(false, Ordering::Release);
@@ -68,12 +71,14 @@ impl ResumedTasks {
     }
 
     fn take_overdue(&self, now: Instant) -> Vec<WakeUp> {
-        let WakeUps { recent, older, checked } = &mut *self.wake_ups.lock();
+        let mut wake_ups = self.wake_ups.lock();
+        let WakeUps { recent, older, checked } = &mut *wake_ups;
         if self.is_polling.load(Ordering::Acquire) || checked.is_some_and(|checked| now < checked + WAIT_MAX) {
             return Vec::new();
         }
         *checked = Some(now);
-        let mut overdue = std::mem::replace(older, std::mem::take(recent));
+        let mut overdue = std::mem::take(older);
+        *older = std::mem::take(recent);
         overdue.retain(WakeUp::is_waiting);
         overdue
     }

@@ -97,10 +97,15 @@ impl LifoSlot {
         }
     }
 
+    fn has_work(&self) -> bool {
+        self.slot.lock().is_some()
+    }
+
     /// Removes the work if it has been in the slot since the last tick.
     fn take_stale(&self) -> Option<Work> {
         let now = self.submitted.load(Ordering::Relaxed);
-        if self.seen.swap(now, Ordering::Relaxed) == now {
+        let seen = self.seen.swap(now, Ordering::Relaxed);
+        if seen == now {
             self.take()
         } else {
             None
@@ -274,14 +279,15 @@ impl RunQueue {
     /// The next task for a worker: from its local queue, from the shared queue, or stolen from another worker. The last two
     /// transfer a batch.
     pub fn find_task(&self, worker: usize, own: &Deque<Arc<dyn Task>>) -> Option<Arc<dyn Task>> {
-        own.pop().or_else(|| {
-            let task = self.steal_task(worker, own);
-            if !own.is_empty() {
-                // During its transfer the batch was in no queue, and the monitor may have fallen asleep.
-                self.announce();
-            }
-            task
-        })
+        if let Some(task) = own.pop() {
+            return Some(task);
+        }
+        let task = self.steal_task(worker, own);
+        if !own.is_empty() {
+            // During its transfer the batch was in no queue, and the monitor may have fallen asleep.
+            self.announce();
+        }
+        task
     }
 
     fn steal_task(&self, worker: usize, own: &Deque<Arc<dyn Task>>) -> Option<Arc<dyn Task>> {
@@ -368,7 +374,8 @@ impl RunQueue {
     /// Takes a CPU permit if one is free and none is owed. After a loan, one task comes before the debt.
     pub fn take_permit(&self) -> bool {
         let is_deferred = &self.owed.is_deferred;
-        let comes_first = is_deferred.load(Ordering::Relaxed) && is_deferred.swap(false, Ordering::AcqRel);
+        let comes_first =
+            if is_deferred.load(Ordering::Relaxed) { is_deferred.swap(false, Ordering::AcqRel) } else { false };
         if self.owes_permits() && !comes_first {
             return false;
         }
@@ -406,8 +413,16 @@ impl RunQueue {
         self.permits.fetch_add(0, Ordering::AcqRel);
     }
 
-    fn take_one(&self, of: &AtomicI64) -> bool {
-        of.try_update(Ordering::AcqRel, Ordering::Relaxed, |left| (left > 0).then(|| left - 1)).is_ok()
+    /// Decrements `count` if it is positive. Returns whether it was.
+    fn take_one(&self, count: &AtomicI64) -> bool {
+        let taken =
+            count.try_update(Ordering::AcqRel, Ordering::Relaxed, |left| if left > 0 { Some(left - 1) } else { None });
+        taken.is_ok()
+    }
+
+    /// Whether the last free permit is kept for the task that comes before the debt.
+    fn keeps_last_permit(&self) -> bool {
+        self.owed.is_deferred.load(Ordering::Acquire) && self.free_permits() <= 1 && self.has_tasks()
     }
 
     /// Whether a worker should return its permit after the current task.
@@ -419,9 +434,13 @@ impl RunQueue {
     /// Removes free permits that are owed. Returns their number, which the caller passes to the scheduler.
     pub fn settle(&self) -> u32 {
         let mut settled = 0;
-        let is_kept = || self.owed.is_deferred.load(Ordering::Acquire) && self.free_permits() <= 1 && self.has_tasks();
-        while self.owes_permits() && !is_kept() && self.take_one(&self.permits) {
-            if self.take_one(&self.owed.permits) {
+        while self.owes_permits() && !self.keeps_last_permit() {
+            let has_permit = self.take_one(&self.permits);
+            if !has_permit {
+                break;
+            }
+            let was_owed = self.take_one(&self.owed.permits);
+            if was_owed {
                 settled += 1;
             } else {
                 self.put_permit();
@@ -488,18 +507,16 @@ impl RunQueue {
         if self.parked.load(Ordering::SeqCst) == 0 {
             return false;
         }
-        let sleeper = {
-            let mut sleepers = self.sleepers.lock();
-            // Prefers a parked worker: another thread would have to replace one that polls connections.
-            let parked = sleepers.iter().rposition(|sleeper| matches!(sleeper.place, SleepState::Parked(_)));
-            let sleeper = parked.or(sleepers.len().checked_sub(1)).map(|at| sleepers.swap_remove(at));
-            if sleeper.is_some() {
-                self.waking.fetch_add(1, Ordering::Relaxed);
-                self.parked.fetch_sub(1, Ordering::SeqCst);
-            }
-            sleeper
-        };
-        sleeper.inspect(|sleeper| sleeper.place.wake()).is_some()
+        let mut sleepers = self.sleepers.lock();
+        let Some(last) = sleepers.len().checked_sub(1) else { return false };
+        // Prefers a parked worker: another thread would have to replace one that polls connections.
+        let parked = sleepers.iter().rposition(|sleeper| matches!(sleeper.place, SleepState::Parked(_)));
+        let sleeper = sleepers.swap_remove(parked.unwrap_or(last));
+        self.waking.fetch_add(1, Ordering::Relaxed);
+        self.parked.fetch_sub(1, Ordering::SeqCst);
+        drop(sleepers);
+        sleeper.place.wake();
+        true
     }
 
     /// The number of workers that were woken and have not run since.
@@ -526,7 +543,7 @@ impl RunQueue {
         self.monitor_asleep.store(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
         let lifo_slot_used =
-            self.lifo_slots.read().iter().filter_map(std::sync::Weak::upgrade).any(|o| o.slot.lock().is_some());
+            self.lifo_slots.read().iter().filter_map(std::sync::Weak::upgrade).any(|lifo_slot| lifo_slot.has_work());
         // Tasks in the local queue of a worker count, too: it may be busy with a long task.
         if lifo_slot_used || self.has_tasks() || self.has_turns() {
             self.monitor_asleep.store(false, Ordering::SeqCst);

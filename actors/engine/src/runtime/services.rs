@@ -117,7 +117,8 @@ impl ServicePort {
 
     pub fn end_admission(&self, task: tokio::task::Id) {
         let mut admitted = self.admitted.lock();
-        if let Some(count) = admitted.remove(&task).filter(|count| *count > 1) {
+        let count = admitted.remove(&task).unwrap_or(0);
+        if count > 1 {
             admitted.insert(task, count - 1);
         }
     }
@@ -148,7 +149,10 @@ impl ServicePort {
     /// Runs `submit`, unless the shutdown has begun. So its calls never follow calls that the shutdown has dropped.
     pub fn unless_ending<R>(&self, submit: impl FnOnce() -> R) -> Option<R> {
         let _submitting = self.submitting.try_read()?;
-        (!self.is_ending()).then(submit)
+        if self.is_ending() {
+            return None;
+        }
+        Some(submit())
     }
 
     /// Waits for [`ServicePort::unless_ending`], but not after `until`.
@@ -167,7 +171,8 @@ impl ServicePort {
     #[must_use]
     pub fn pause_ends(&self) -> Option<Instant> {
         let began = *self.drain_began.get()?;
-        Some(began + end_of_pause(began.elapsed())?)
+        let since_beginning = end_of_pause(began.elapsed())?;
+        Some(began + since_beginning)
     }
 
     pub fn drain_step(&self) -> Option<DrainStep> {

@@ -53,7 +53,12 @@ fn needless(tasks: &[Unfinished]) -> SortedSet<TaskId> {
     while let Some(task) = needed.pop() {
         let submitted = children.get(&task.id).into_iter().flatten().copied();
         let inputs = task.needs.iter().filter_map(|id| by_id.get(id).copied());
-        needed.extend(submitted.chain(inputs).filter(|task| needless.remove(&task.id)));
+        for other in submitted.chain(inputs) {
+            let was_needless = needless.remove(&other.id);
+            if was_needless {
+                needed.push(other);
+            }
+        }
     }
     needless
 }
@@ -74,14 +79,21 @@ fn look(engine: &Engine, task: &Arc<dyn Task>) -> Unfinished {
     let head = task.head();
     let begun = head.has_begun();
     let mut needs = Vec::new();
-    let mut need = |object: Arc<dyn Object>| needs.extend(object.producer().map(|task| task.head().id));
     if begun {
         let awaited: Vec<_> = engine.waits.lock().waits_for(head.id).collect();
-        awaited.into_iter().for_each(&mut need);
+        needs.extend(awaited.into_iter().filter_map(producer_id));
     } else if head.dependencies().is_some() {
-        task.each_dependency(&mut need);
+        task.each_dependency(&mut |object| {
+            if let Some(producer) = producer_id(object) {
+                needs.push(producer);
+            }
+        });
     }
     Unfinished { id: head.id, parent: head.parent, begun, is_paused: task.is_paused(), needs }
+}
+
+fn producer_id(object: Arc<dyn Object>) -> Option<TaskId> {
+    object.producer().map(|task| task.head().id)
 }
 
 /// Waits until the running tasks have ended, but not after `until`. Tasks that have not started and are not needed fail.
@@ -98,10 +110,15 @@ pub(crate) fn let_running_end(engine: &Engine, until: Instant) {
         let needless = needless(&views);
         // All needless tasks are ended before any of them gets its error. Such an error can fail the argument of a call, which would let
         // later calls start.
-        let (unstarted, others): (Vec<_>, Vec<_>) = tasks
-            .iter()
-            .filter(|task| needless.contains(&task.head().id))
-            .partition(|task| task.head().end_unstarted());
+        let mut unstarted = Vec::new();
+        let mut others = Vec::new();
+        for task in tasks.iter().filter(|task| needless.contains(&task.head().id)) {
+            if task.head().end_unstarted() {
+                unstarted.push(task);
+            } else {
+                others.push(task);
+            }
+        }
         for task in unstarted {
             task.fail(not_run());
         }
@@ -116,7 +133,9 @@ pub(crate) fn let_running_end(engine: &Engine, until: Instant) {
         }
         // A task may have started since the look, so that it could not be ended. It gets its time like the others.
         for (view, task) in views.iter_mut().zip(&tasks) {
-            view.begun |= task.head().has_begun();
+            if task.head().has_begun() {
+                view.begun = true;
+            }
         }
         let now = running_of(&views, &own);
         let running = running.get_or_insert_with(|| now.clone());
@@ -151,7 +170,10 @@ pub fn lacks_resources(head: &TaskHead) -> bool {
 pub fn wait_until(until: Option<Instant>, mut holds: impl FnMut() -> bool) -> bool {
     let mut wait = LOOK_FIRST;
     while !holds() {
-        let left = until.map_or(LOOK_MAX, |until| until.saturating_duration_since(Instant::now()));
+        let left = match until {
+            Some(until) => until.saturating_duration_since(Instant::now()),
+            None => LOOK_MAX,
+        };
         if left.is_zero() {
             return false;
         }
@@ -165,8 +187,9 @@ pub fn wait_until(until: Option<Instant>, mut holds: impl FnMut() -> bool) -> bo
 pub fn end(task: &dyn Task, engine: &Engine, reason: &str, unstarted: &TaskError) {
     let head = task.head();
     // A task that is done has its results, or ended before it started.
-    let never_ran = head.state() == TaskState::Done || head.end_unstarted();
-    task.fail(if never_ran { unstarted.clone() } else { interrupted(head, Some(engine), reason) });
+    let never_ran = if head.state() == TaskState::Done { true } else { head.end_unstarted() };
+    let error = if never_ran { unstarted.clone() } else { interrupted(head, Some(engine), reason) };
+    task.fail(error);
 }
 
 /// Ends the wait for an object because the runtime has ended. `engine` is the engine of its task, if that still exists.
@@ -179,8 +202,11 @@ pub(crate) fn end_wait(
     without_task: TaskError,
 ) -> Result<(), TaskError> {
     // Read first, since an object that becomes ready can release its task.
-    match object.clone().producer() {
-        _ if object.is_ready() => Ok(()),
+    let producer = object.clone().producer();
+    if object.is_ready() {
+        return Ok(());
+    }
+    match producer {
         Some(task) if task.head().has_begun() => Err(interrupted(task.head(), engine, SHUT_DOWN)),
         Some(_) => Err(not_run()),
         None => Err(without_task),
@@ -206,19 +232,23 @@ pub(crate) fn not_run() -> TaskError {
 pub(crate) fn interrupted(head: &TaskHead, engine: Option<&Engine>, reason: &str) -> TaskError {
     let name = head.name().to_owned();
     let reason = reason.to_owned();
-    match head.kind() {
+    let kind = match head.kind() {
         TaskKind::Method(id) => {
-            let actor = engine.and_then(|engine| engine.actors.get(id));
-            let actor = actor.map_or_else(|| id.to_string(), |actor| actor.label().to_owned());
+            let actor = match engine.and_then(|engine| engine.actors.get(id)) {
+                Some(actor) => actor.label().to_owned(),
+                None => id.to_string(),
+            };
             TaskErrorKind::ActorUnavailable { actor, method: name, reason }
         }
-        _ => TaskErrorKind::WorkerLost {
-            task: name,
-            node: engine.map_or_else(|| "(ended)".to_owned(), |engine| engine.name.clone()),
-            reason,
-        },
-    }
-    .into()
+        _ => {
+            let node = match engine {
+                Some(engine) => engine.name.clone(),
+                None => "(ended)".to_owned(),
+            };
+            TaskErrorKind::WorkerLost { task: name, node, reason }
+        }
+    };
+    kind.into()
 }
 
 #[cfg(test)]

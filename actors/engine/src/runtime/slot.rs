@@ -71,6 +71,14 @@ impl Waiter {
             Self::Waker(waker) => panics::contain("a waker", || waker.wake()),
         }
     }
+
+    /// Whether it is a thread or a future.
+    fn is_waiting(&self) -> bool {
+        match self {
+            Self::Dependent(dependent) => dependent.is_waiting(),
+            Self::Latch(_) | Self::UntilFailure(_) | Self::Waker(_) => true,
+        }
+    }
 }
 
 /// The key of a waiter in the slot's list, for removal in constant time.
@@ -86,6 +94,16 @@ struct WaitList {
 
 const FIRST: usize = 4;
 
+impl WaitList {
+    fn remove(&mut self, WaiterKey(key): WaiterKey) -> Option<Waiter> {
+        if key < FIRST {
+            return self.first[key].take();
+        }
+        let others = self.others.as_mut()?;
+        others.try_remove(key - FIRST)
+    }
+}
+
 /// The part of a slot that does not depend on its type. The first waiter allocates the list.
 #[derive(Default)]
 struct Waiters(BriefMutex<Option<Box<WaitList>>>);
@@ -98,17 +116,15 @@ impl Waiters {
         }
         let WaitList { first, others } = &mut **list.get_or_insert_default();
         let Some(free) = first.iter().position(Option::is_none) else {
-            return Some(WaiterKey(FIRST + others.get_or_insert_default().insert(waiter)));
+            let key = others.get_or_insert_default().insert(waiter);
+            return Some(WaiterKey(FIRST + key));
         };
         first[free] = Some(waiter);
         Some(WaiterKey(free))
     }
 
     fn remove(&self, key: WaiterKey) {
-        let waiter = self.0.lock().as_mut().and_then(|list| match key.0.checked_sub(FIRST) {
-            None => list.first[key.0].take(),
-            Some(key) => list.others.as_mut()?.try_remove(key),
-        });
+        let waiter = self.0.lock().as_mut().and_then(|list| list.remove(key));
         // The lock is released before, because dropping a waker runs code of its executor.
         panics::contain_drop(waiter);
     }
@@ -118,23 +134,20 @@ impl Waiters {
         for waiter in list.first.iter_mut().filter_map(Option::take) {
             waiter.wake(error);
         }
-        for (_, waiter) in list.others.into_iter().flat_map(|others| *others) {
+        let Some(others) = list.others else { return };
+        for (_, waiter) in *others {
             waiter.wake(error);
         }
     }
 
     fn is_awaited(&self) -> bool {
-        let waits = |waiter: &Waiter| match waiter {
-            Waiter::Dependent(dependent) => dependent.is_waiting(),
-            Waiter::Latch(_) | Waiter::UntilFailure(_) | Waiter::Waker(_) => true,
-        };
-        self.0.lock().as_ref().is_some_and(|list| {
-            list.first
-                .iter()
-                .flatten()
-                .chain(list.others.as_deref().into_iter().flatten().map(|(_, waiter)| waiter))
-                .any(waits)
-        })
+        let list = self.0.lock();
+        let Some(list) = list.as_ref() else { return false };
+        if list.first.iter().flatten().any(Waiter::is_waiting) {
+            return true;
+        }
+        let Some(others) = &list.others else { return false };
+        others.iter().any(|(_, waiter)| waiter.is_waiting())
     }
 }
 
@@ -165,23 +178,25 @@ impl<T> ResultSlot<T> {
     /// Reads the error, if the slot has one.
     #[must_use]
     pub fn error(&self) -> Option<TaskError> {
-        self.outcome()?.as_ref().err().map(TaskError::read)
+        let outcome = self.outcome()?;
+        outcome.as_ref().err().map(TaskError::read)
     }
 
     /// As [`ResultSlot::error`], but the error does not count as read.
     #[must_use]
     pub fn peek_error(&self) -> Option<TaskError> {
-        self.outcome()?.as_ref().err().cloned()
+        let outcome = self.outcome()?;
+        outcome.as_ref().err().cloned()
     }
 
     /// Fills the slot and wakes all waiters. If it is filled already, drops `outcome` and returns `false`.
     pub fn fill(&self, outcome: Outcome<T>) -> bool {
         let error = if let Err(error) = &outcome { Some(error.clone()) } else { None };
         let is_first = self.value.set(outcome).is_ok();
-        match &error {
-            _ if is_first => self.waiters.wake(error.as_ref()),
-            Some(error) => error.mark_read(),
-            None => {}
+        if is_first {
+            self.waiters.wake(error.as_ref());
+        } else if let Some(error) = &error {
+            error.mark_read();
         }
         is_first
     }

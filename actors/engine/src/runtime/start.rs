@@ -101,7 +101,8 @@ impl RunningEngine {
     /// If its threads cannot be started, or its folder cannot be used.
     pub fn start(mut config: EngineConfig) -> Result<Arc<Self>, StartError> {
         let id = fresh_id();
-        if let Some((shards, folder)) = disk::open(&mut config, id)? {
+        let on_disk = disk::open(&mut config, id)?;
+        if let Some((shards, folder)) = on_disk {
             return Self::start_as(id, config, shards, Some(folder));
         }
         let in_memory = |arbiter: &ArbiterHandle, _| vec![start_on(arbiter, MemoryShard::default).recipient()];
@@ -136,7 +137,8 @@ impl RunningEngine {
         let thread =
             thread::Builder::new().name("actinic-system".into()).spawn(move || run_system(&ours, shards, &ready))?;
         let Ok(Started { system, user_actors, control }) = started.recv() else { return Err(StartError::System) };
-        if let Err(error) = worker::spawn_worker(&engine).and_then(|()| worker::spawn_monitor(&engine, pool)) {
+        let spawned = worker::spawn_worker(&engine).and_then(|()| worker::spawn_monitor(&engine, pool));
+        if let Err(error) = spawned {
             engine.shut_down();
             system.stop();
             return Err(error.into());
@@ -226,7 +228,8 @@ impl RunningEngine {
     pub fn start_actor(&self, cell: Arc<dyn AnyActor>, thread: &context::ThreadState) {
         let due = self.engine.urgency_of(cell.options(), false);
         self.engine.actors.insert(cell.clone(), due);
-        self.engine.supervisor.added(cell.id(), cell.options(), self.engine.managing_worker(cell.id()).is_some(), due);
+        let is_hosted = self.engine.managing_worker(cell.id()).is_some();
+        self.engine.supervisor.added(cell.id(), cell.options(), is_hosted, due);
         self.engine.run_queue.announce();
         let creation = cell.creation();
         self.engine.register(&creation, thread);
@@ -261,15 +264,16 @@ impl RunningEngine {
     /// took less than `timeout`.
     pub fn drain(&self, timeout: Duration) -> bool {
         self.engine.actors.port.begin_drain();
-        let ended = self.engine.is_down() || drain::run(&self.engine, timeout);
+        let has_ended = if self.engine.is_down() { true } else { drain::run(&self.engine, timeout) };
         self.shut_down();
-        ended
+        has_ended
     }
 
     /// Shuts down: tasks that have not started get an error, running ones get a moment to end. Threads end and shared memory is
     /// freed.
     pub fn shut_down(&self) {
-        if self.ends.swap(true, Ordering::SeqCst) {
+        let has_begun = self.ends.swap(true, Ordering::SeqCst);
+        if has_begun {
             return;
         }
         let until = Instant::now() + GRACE;
@@ -351,7 +355,14 @@ fn run_system(engine: &Arc<Engine>, shards: StartShards, ready: &ReplySender<Sta
         // On a cluster, the node has the store.
         if engine.config.cluster.is_none() {
             let engine = engine.clone();
-            let store = move || engine.store_if_open().filter(|_| !engine.is_down()).cloned();
+            let store = move || {
+                let store = engine.store_if_open()?;
+                if engine.is_down() {
+                    None
+                } else {
+                    Some(store.clone())
+                }
+            };
             start_on(&Arbiter::new().handle(), || StoreMaintenance::new(store));
         }
         // A request alternates between the `GcsClient` and a shard, so they share a thread and need no wake-ups.

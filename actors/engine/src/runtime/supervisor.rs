@@ -111,12 +111,16 @@ fn child_of(proxy: MemberId) -> ActorId {
 impl SupervisorPort {
     /// An actor was created. `is_hosted` tells whether a node manages it.
     pub fn added(&self, actor: ActorId, options: &ActorOptions, is_hosted: bool, due: Due) {
-        let (role, supervisor) = match (is_hosted, options.supervisor) {
-            (false, supervisor) => (Role::Alone, supervisor.map(SupervisorId)),
-            (true, None) => (Role::Reporting, None),
-            (true, Some(_)) => (Role::Delegating, None),
+        let role = if !is_hosted {
+            Role::Alone
+        } else if options.supervisor.is_some() {
+            Role::Delegating
+        } else {
+            Role::Reporting
         };
-        self.events.push_due(SupervisorEvent::Added(actor, supervisor, options.restarts.spec(role).into()), due);
+        let supervisor = if is_hosted { None } else { options.supervisor.map(SupervisorId) };
+        let spec = options.restarts.spec(role);
+        self.events.push_due(SupervisorEvent::Added(actor, supervisor, spec.into()), due);
     }
 
     /// A child of a supervisor of this process is created in another process.
@@ -243,8 +247,10 @@ impl SupervisorPort {
     /// The latest dead letters, and the total number.
     #[must_use]
     pub fn dead_letters(&self) -> (Vec<DeadLetter>, u64) {
-        let letters = self.letters.lock();
-        letters.as_ref().map_or((Vec::new(), 0), |letters| (letters.iter().cloned().collect(), letters.total()))
+        match &*self.letters.lock() {
+            Some(letters) => (letters.iter().cloned().collect(), letters.total()),
+            None => (Vec::new(), 0),
+        }
     }
 
     /// The number of restarts so far.
@@ -320,9 +326,8 @@ impl NodeSupervisor {
             SupervisorEvent::CannotStart(actor, reason) => {
                 if self.core.on_cannot_start(now, member_of(actor), reason, effects) {
                     let is_entity = self.engine.actors.get(actor).is_some_and(|cell| cell.companion().is_some());
-                    let why_now =
-                        || if is_entity { "the next call tries again" } else { "it does not start again" }.to_owned();
-                    self.kill_reasons.entry(actor).or_insert_with(why_now);
+                    let why_now = if is_entity { "the next call tries again" } else { "it does not start again" };
+                    self.kill_reasons.entry(actor).or_insert_with(|| why_now.to_owned());
                 }
             }
             SupervisorEvent::Alive(actor) => self.core.on_restarted(member_of(actor)),
@@ -345,19 +350,27 @@ impl NodeSupervisor {
             }
             SupervisorEvent::AddSupervisor(parent, spec, on_failure, reply) => {
                 let added = self.core.add_supervisor(parent, spec).map_err(SupervisionError::from);
-                if let (Ok(supervisor), Some(on_failure)) = (&added, on_failure) {
+                if let Some(on_failure) = on_failure
+                    && let Ok(supervisor) = &added
+                {
                     self.on_failure.insert(*supervisor, on_failure);
                 }
                 let _ = reply.send(added);
             }
-            SupervisorEvent::StopSupervisor(supervisor, reply) => drop(reply.send(self.stop(supervisor))),
-            SupervisorEvent::Sync(reply) => drop(reply.send(())),
+            SupervisorEvent::StopSupervisor(supervisor, reply) => {
+                let stopped = self.stop(supervisor);
+                let _ = reply.send(stopped);
+            }
+            SupervisorEvent::Sync(reply) => {
+                let _ = reply.send(());
+            }
             SupervisorEvent::StartOrder(reply) => {
-                let _ = reply.send(self.core.start_order().into_iter().map(|id| self.actor_or_child(id)).collect());
+                let actors = self.core.start_order().into_iter().map(|id| self.actor_or_child(id)).collect();
+                let _ = reply.send(actors);
             }
             SupervisorEvent::Supervised(reply) => {
-                let _ =
-                    reply.send(self.core.supervised().map(|(id, above)| (self.actor_or_child(id), above)).collect());
+                let supervised = self.core.supervised().map(|(id, above)| (self.actor_or_child(id), above)).collect();
+                let _ = reply.send(supervised);
             }
         }
     }
@@ -374,7 +387,8 @@ impl NodeSupervisor {
         match self.core.link(one, other) {
             Ok(()) => {}
             Err(Refusal::DeadActor(dead)) => {
-                self.core.link_to_dead(if dead == one { other } else { one }, dead, &mut self.effects);
+                let survivor = if dead == one { other } else { one };
+                self.core.link_to_dead(survivor, dead, &mut self.effects);
             }
             Err(refusal) => {
                 actinic_actors_base::log!(warn, error = %SupervisionError::from(refusal), "actors cannot be linked")
@@ -398,7 +412,9 @@ impl NodeSupervisor {
     fn add_proxy(&mut self, actor: ActorId, supervisor: Option<SupervisorId>, spec: Arc<ActorSpec>) {
         let proxy = proxy_of(actor);
         match self.core.add_child(proxy, supervisor, spec).map_err(SupervisionError::from) {
-            Ok(()) => drop(self.proxies.insert(proxy)),
+            Ok(()) => {
+                self.proxies.insert(proxy);
+            }
             Err(error) => {
                 actinic_actors_base::log!(error, %error, "an actor cannot be supervised with these options and ends");
                 let reason = error.to_string();
@@ -411,11 +427,13 @@ impl NodeSupervisor {
         if let Err(error) = self.core.stop_supervisor(supervisor, &mut self.effects).map_err(SupervisionError::from) {
             actinic_actors_base::log!(warn, %error, "a supervisor cannot be stopped");
         }
-        let stopped = |effect: &Effect| match *effect {
-            Effect::Stop { actor } => Some(self.actor_or_child(actor)),
-            _ => None,
-        };
-        self.effects.iter().filter_map(stopped).collect()
+        let mut stopped = Vec::new();
+        for effect in &self.effects {
+            if let Effect::Stop { actor } = effect {
+                stopped.push(self.actor_or_child(*actor));
+            }
+        }
+        stopped
     }
 
     fn on_notice(&mut self, actor: ActorId, notice: ActorNotice) {
@@ -430,7 +448,12 @@ impl NodeSupervisor {
                 }
                 self.core.on_exit(now, proxy_of(actor), exit, effects);
             }
-            ActorNotice::EndsNormally => self.normal_ends.extend(self.engine.actors.get(actor).map(|_| actor)),
+            ActorNotice::EndsNormally => {
+                let is_here = self.engine.actors.get(actor).is_some();
+                if is_here {
+                    self.normal_ends.insert(actor);
+                }
+            }
             ActorNotice::Up => self.core.on_restarted(proxy_of(actor)),
             _ => {}
         }
@@ -446,7 +469,8 @@ impl NodeSupervisor {
         self.next_watcher += 1;
         let watcher = MemberId(self.next_watcher);
         self.watchers.insert(watcher, on_death);
-        if self.core.watch(watcher, member_of(actor), &mut self.effects).is_err() {
+        let watched = self.core.watch(watcher, member_of(actor), &mut self.effects);
+        if watched.is_err() {
             // The actor died so long ago that the core no longer has its record.
             self.notify(watcher, Exit::Normal);
         }
@@ -496,7 +520,8 @@ impl NodeSupervisor {
             }
             Effect::Report { actor, exit, is_requested } => {
                 let actor = actor_of(actor);
-                let has_served = self.served.take() == Some(actor);
+                let served = self.served.take();
+                let has_served = served == Some(actor);
                 if let Some(cluster) = self.engine.managing_worker(actor) {
                     cluster.hosted_exited(actor, ExitReport { exit, has_served, is_requested });
                 }
@@ -514,13 +539,15 @@ impl NodeSupervisor {
             Effect::Restart { actor, .. } => self.restart(actor_of(actor)),
             Effect::Dead { actor: member, cause, exit } => {
                 let actor = actor_of(member);
-                let exit = if self.normal_ends.remove(&actor) { Exit::Normal } else { exit };
+                let ends_normally = self.normal_ends.remove(&actor);
+                let exit = if ends_normally { Exit::Normal } else { exit };
                 let why_now = self.kill_reasons.remove(&actor).unwrap_or_else(|| cause.to_string());
                 let reason = match &exit {
                     Exit::Failed(failure) => format!("{failure}; {why_now}"),
                     Exit::Normal | Exit::Killed => why_now,
                 };
-                if self.proxies.remove(&member) {
+                let was_proxy = self.proxies.remove(&member);
+                if was_proxy {
                     self.command(member, SupervisorCommand::End { reason, exit });
                 } else if let Some(cell) = self.engine.actors.get(actor) {
                     bury(&self.engine, cell, reason, exit);
@@ -568,7 +595,9 @@ fn bury(engine: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exi
         }
     };
     engine.actors.remove(cell.id(), name);
-    if let Some((cluster, _)) = hosted.as_ref().filter(|_| exit == Exit::Killed) {
+    if let Some((cluster, _)) = &hosted
+        && exit == Exit::Killed
+    {
         cluster.end_if_stuck(&cell);
     }
     // Drops the state and the arguments of waiting calls, which is user code.
@@ -576,8 +605,8 @@ fn bury(engine: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exi
         cell.clone().die(&reason);
         let engine = engine.clone();
         let id = cell.id();
-        let state = engine.actors.port.begin_side_work();
-        cell.after_drop(Box::new(move || drop(state)));
+        let side_work = engine.actors.port.begin_side_work();
+        cell.after_drop(Box::new(move || drop(side_work)));
         let waits_for_drop = hosted.is_some() && exit == Exit::Normal;
         let report = Box::new(move || {
             engine.actors.on_dropped(dropping);
@@ -587,9 +616,10 @@ fn bury(engine: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exi
                 cluster.hosted_down(id, lease, &reason, exit);
             }
         });
-        match waits_for_drop {
-            true => cell.after_drop(report),
-            false => cell.when_gone(report),
+        if waits_for_drop {
+            cell.after_drop(report);
+        } else {
+            cell.when_gone(report);
         }
         cell.clear(false);
     });

@@ -29,7 +29,10 @@ pub const ATTEMPTS_OF_HEIR: u32 = 1 << 10;
 /// The number of runs before the attempt with this number. Each range counts as one.
 #[must_use]
 pub fn runs_before(attempt: u32) -> u32 {
-    attempt / ATTEMPTS_OF_RECOVERY + attempt % ATTEMPTS_OF_RECOVERY / ATTEMPTS_OF_HEIR + attempt % ATTEMPTS_OF_HEIR
+    let recoveries = attempt / ATTEMPTS_OF_RECOVERY;
+    let heirs = attempt % ATTEMPTS_OF_RECOVERY / ATTEMPTS_OF_HEIR;
+    let retries = attempt % ATTEMPTS_OF_HEIR;
+    recoveries + heirs + retries
 }
 
 /// Encodes the arguments of a task for another process.

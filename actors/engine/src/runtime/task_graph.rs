@@ -82,8 +82,8 @@ impl Recorder {
             return;
         }
         let takes = head.dependencies().unwrap_or_default().into();
-        let given = head.options.as_ref().is_some_and(|options| options.name.is_some());
-        let name = if given { head.name().to_owned().into() } else { (*head.function()).into() };
+        let has_own_name = head.options.as_ref().is_some_and(|options| options.name.is_some());
+        let name = if has_own_name { Cow::Owned(head.name().to_owned()) } else { Cow::Borrowed(*head.function()) };
         record.tasks.push(Recorded { id: head.id, parent: head.parent, name, kind: head.kind(), takes });
     }
 }
@@ -150,7 +150,7 @@ fn describe(head: &TaskHead) -> TaskNode {
         id: head.id.to_string(),
         name: head.name().to_owned(),
         parent: head.parent.to_string(),
-        takes: head.dependencies().into_iter().flatten().map(ToString::to_string).collect(),
+        takes: head.dependencies().unwrap_or_default().iter().map(ToString::to_string).collect(),
         actor: actor.map(|actor| actor.to_string()),
         sequence,
         state: format!("{state:?}"),
@@ -165,8 +165,14 @@ impl TaskGraph {
     /// Data edges as pairs of task ids, the producer first. The producer of a `put` object is the task that put it.
     #[must_use]
     pub fn data_edges(&self) -> Vec<(String, String)> {
-        let of = |object: &str| object.split(':').next().unwrap_or(object).to_owned();
-        self.tasks.iter().flat_map(|task| task.takes.iter().map(move |object| (of(object), task.id.clone()))).collect()
+        let mut edges = Vec::new();
+        for task in &self.tasks {
+            for object in &task.takes {
+                let producer = object.split(':').next().unwrap_or(object);
+                edges.push((producer.to_owned(), task.id.clone()));
+            }
+        }
+        edges
     }
 
     /// Control edges as pairs of task ids, the parent first.
@@ -178,17 +184,24 @@ impl TaskGraph {
     /// Stateful edges as pairs of task ids: successive calls to the same actor.
     #[must_use]
     pub fn stateful_edges(&self) -> Vec<(String, String)> {
-        let mut calls: Vec<(&str, u64, &str)> = self
-            .tasks
-            .iter()
-            .filter_map(|task| Some((task.actor.as_deref()?, task.sequence?, task.id.as_str())))
-            .collect();
+        let mut calls: Vec<(&str, u64, &str)> = Vec::new();
+        for task in &self.tasks {
+            if let Some(actor) = &task.actor
+                && let Some(sequence) = task.sequence
+            {
+                calls.push((actor, sequence, &task.id));
+            }
+        }
         calls.order();
-        calls
-            .windows(2)
-            .filter(|pair| pair[0].0 == pair[1].0 && pair[0].1 + 1 == pair[1].1)
-            .map(|pair| (pair[0].2.to_owned(), pair[1].2.to_owned()))
-            .collect()
+        let mut edges = Vec::new();
+        for &[earlier, later] in calls.array_windows() {
+            let (actor, sequence, id) = earlier;
+            let (next_actor, next_sequence, next_id) = later;
+            if actor == next_actor && sequence + 1 == next_sequence {
+                edges.push((id.to_owned(), next_id.to_owned()));
+            }
+        }
+        edges
     }
 
     /// The graph in the DOT language. Data edges are solid, control edges dashed and stateful edges bold.

@@ -200,8 +200,8 @@ impl TaskHead {
                 None => OnceBox::new(),
                 trace => OnceBox::with_value(Box::new(RarestTaskFields { trace, ..RarestTaskFields::default() })),
             };
-            let is_first =
-                self.rare.set(Box::new(RareTaskFields { dependencies, rarest, ..RareTaskFields::default() })).is_ok();
+            let rare = Box::new(RareTaskFields { dependencies, rarest, ..RareTaskFields::default() });
+            let is_first = self.rare.set(rare).is_ok();
             assert!(is_first, "invariant: the origins of a task are set first");
         }
     }
@@ -210,23 +210,26 @@ impl TaskHead {
     #[must_use]
     #[inline]
     pub fn trace(&self) -> Option<&TraceParent> {
-        Some(&self.trace_context()?.parent)
+        self.trace_context().map(|context| &context.parent)
     }
 
     /// As [`TaskHead::trace`], with the state and the baggage.
     #[must_use]
     #[inline]
     pub fn trace_context(&self) -> Option<&TraceContext> {
-        self.rare.get()?.rarest.get()?.trace.as_deref()
+        self.rarest()?.trace.as_deref()
     }
 
     #[must_use]
     #[inline]
     pub fn kind(&self) -> TaskKind {
-        match self.flags.load(Ordering::Relaxed) {
-            flags if flags & Flag::Method as u16 != 0 => TaskKind::Method(self.actor),
-            flags if flags & Flag::Creation as u16 != 0 => TaskKind::Creation(self.actor),
-            _ => TaskKind::Function,
+        let flags = self.flags.load(Ordering::Relaxed);
+        if flags & Flag::Method as u16 != 0 {
+            TaskKind::Method(self.actor)
+        } else if flags & Flag::Creation as u16 != 0 {
+            TaskKind::Creation(self.actor)
+        } else {
+            TaskKind::Function
         }
     }
 
@@ -241,7 +244,9 @@ impl TaskHead {
     #[inline]
     pub fn mark_watched(&self) {
         let flags = self.flags.load(Ordering::Relaxed);
-        if flags == Flag::Method as u16 || flags & Flag::Essential as u16 != 0 {
+        let is_unflagged_call = flags == Flag::Method as u16;
+        let is_essential = flags & Flag::Essential as u16 != 0;
+        if is_unflagged_call || is_essential {
             self.set(Flag::Watched);
         }
     }
@@ -258,7 +263,7 @@ impl TaskHead {
 
     #[must_use]
     pub fn take_span(&self) -> Option<tracing::Span> {
-        self.rare.get()?.rarest.get()?.span.lock().take()
+        self.rarest()?.span.lock().take()
     }
 
     /// Whether it is a call without an event, to which nothing but its start has happened.
@@ -278,8 +283,8 @@ impl TaskHead {
     #[must_use]
     #[inline]
     pub fn has_plain_args(&self) -> bool {
-        self.flags.load(Ordering::SeqCst) & (Flag::KeptHere as u16 | Flag::SharesArgs as u16) == 0
-            && self.dependencies().is_none()
+        const NOT_PLAIN: u16 = Flag::KeptHere as u16 | Flag::SharesArgs as u16;
+        self.flags.load(Ordering::SeqCst) & NOT_PLAIN == 0 && self.dependencies().is_none()
     }
 
     #[inline]
@@ -299,6 +304,11 @@ impl TaskHead {
     #[inline]
     pub fn dependencies(&self) -> Option<&[ObjectId]> {
         self.rare.get()?.dependencies.as_deref()
+    }
+
+    #[inline]
+    fn rarest(&self) -> Option<&RarestTaskFields> {
+        self.rare.get()?.rarest.get()
     }
 
     fn rarest_or_default(&self) -> &RarestTaskFields {
@@ -346,7 +356,11 @@ impl TaskHead {
     #[must_use]
     #[inline]
     pub fn grant(&self) -> Option<Arc<Grant>> {
-        self.rare.get().filter(|rare| rare.was_granted.load(Ordering::SeqCst))?.grant.lock().clone()
+        let rare = self.rare.get()?;
+        if !rare.was_granted.load(Ordering::SeqCst) {
+            return None;
+        }
+        rare.grant.lock().clone()
     }
 
     /// No effect if the task has a grant.
@@ -358,7 +372,8 @@ impl TaskHead {
 
     /// Removes the grant, if the scheduler of this process has made it.
     pub(super) fn take_own_grant(&self) -> Option<Arc<Grant>> {
-        self.rare.get()?.grant.lock().take_if(|grant| grant.id != Grant::ELSEWHERE)
+        let rare = self.rare.get()?;
+        rare.grant.lock().take_if(|grant| grant.id != Grant::ELSEWHERE)
     }
 
     #[must_use]
@@ -417,7 +432,11 @@ impl TaskHead {
         // Pairs with the fence in `request_cancel`: either this thread sees the request, or the cancelling thread sees the task in
         // the queue.
         fence(Ordering::SeqCst);
-        !(self.is_cancelled() && self.exchange(state, TaskState::Done))
+        if !self.is_cancelled() {
+            return true;
+        }
+        let has_ended_it = self.exchange(state, TaskState::Done);
+        !has_ended_it
     }
 
     /// The task was lost with its worker, together with others, and may run again. This does not count for `max_retries`, since
@@ -473,7 +492,7 @@ impl TaskHead {
     /// The placement group of a function or constructor.
     #[must_use]
     pub fn group(&self) -> Option<GroupContext> {
-        self.rare.get()?.rarest.get()?.group.get().cloned()
+        self.rarest()?.group.get().cloned()
     }
 
     pub(super) fn set_group(&self, group: GroupContext) {
@@ -520,13 +539,15 @@ impl TaskHead {
     #[inline]
     #[must_use]
     pub fn call_hash(&self) -> Option<NonZeroU64> {
-        NonZeroU64::new(self.rare.get()?.call_hash.load(Ordering::Acquire))
+        let rare = self.rare.get()?;
+        NonZeroU64::new(rare.call_hash.load(Ordering::Acquire))
     }
 
     /// The task that does the work of this one, which ends after it.
     #[must_use]
     pub fn stand_in(&self) -> Option<Arc<dyn Task>> {
-        self.rare.get()?.rarest.get()?.stand_in.lock().as_ref()?.upgrade()
+        let rarest = self.rarest()?;
+        rarest.stand_in.lock().as_ref().and_then(Weak::upgrade)
     }
 
     pub fn set_stand_in(&self, task: Weak<dyn Task>) {
@@ -568,7 +589,8 @@ impl TaskHead {
             RunMark::Untimed => 1,
             RunMark::Elsewhere => 2,
             RunMark::Timed { at_us, thread } => {
-                self.rare_or_default().timed.store(at_us << 12 | u64::from(thread & 0xfff), Ordering::Relaxed);
+                let packed = at_us << 12 | u64::from(thread & 0xfff);
+                self.rare_or_default().timed.store(packed, Ordering::Relaxed);
                 3
             }
         };
@@ -579,7 +601,8 @@ impl TaskHead {
     #[must_use]
     #[inline]
     pub fn mark_counted(&self) -> bool {
-        self.flags.fetch_or(Flag::Counted as u16, Ordering::Relaxed) & Flag::Counted as u16 == 0
+        let former_flags = self.flags.fetch_or(Flag::Counted as u16, Ordering::Relaxed);
+        former_flags & Flag::Counted as u16 == 0
     }
 
     /// The task failed and may run again.
@@ -622,7 +645,8 @@ impl TaskHead {
     /// Ends the task. Returns `true` for the call that does so.
     #[inline]
     pub fn finish(&self) -> bool {
-        self.state.swap(TaskState::Done as u8, Ordering::AcqRel) != TaskState::Done as u8
+        let former = self.state.swap(TaskState::Done as u8, Ordering::AcqRel);
+        former != TaskState::Done as u8
     }
 
     /// Ends the task if it has not started. Returns whether it will never run.
@@ -632,7 +656,15 @@ impl TaskHead {
         if self.is_inflight() {
             return false;
         }
-        self.exchange(TaskState::Waiting, TaskState::Done) || self.exchange(TaskState::Queued, TaskState::Done)
+        self.end_waiting_or_queued()
+    }
+
+    /// Ends the task unless it runs, is suspended or has ended. Returns whether this call has ended it.
+    fn end_waiting_or_queued(&self) -> bool {
+        if self.exchange(TaskState::Waiting, TaskState::Done) {
+            return true;
+        }
+        self.exchange(TaskState::Queued, TaskState::Done)
     }
 
     /// The caller has left. A cancel of this task now spares the changes that it has started.
@@ -663,8 +695,7 @@ impl TaskHead {
         if self.has_begun() {
             return false;
         }
-        let ended =
-            self.exchange(TaskState::Waiting, TaskState::Done) || self.exchange(TaskState::Queued, TaskState::Done);
+        let ended = self.end_waiting_or_queued();
         if ended {
             // Returns a grant that arrives only now.
             self.request_cancel();
@@ -720,7 +751,8 @@ impl TaskHead {
     /// Sets the number of earlier attempts, which other processes have made.
     pub fn set_attempts(&self, attempts: u32) {
         self.attempts.store(attempts, Ordering::Relaxed);
-        if let Some(rare) = if attempts > 0 { Some(self.rare_or_default()) } else { self.rare.get() } {
+        let rare = if attempts > 0 { Some(self.rare_or_default()) } else { self.rare.get() };
+        if let Some(rare) = rare {
             rare.attempts_set.store(attempts, Ordering::Relaxed);
         }
         self.set(Flag::AttemptsSet);
@@ -743,11 +775,14 @@ impl TaskHead {
     #[cold]
     fn seed_of_retry(&self) -> TaskId {
         let attempts = self.attempts();
-        let received = || self.rare.get().map_or(0, |rare| rare.attempts_set.load(Ordering::Relaxed));
-        match (attempts > 0 && self.has(Flag::AttemptsSet)).then(received) {
-            Some(received) if attempts > received => self.id.attempt(received).attempt(1 << 31 | (attempts - received)),
-            _ => self.id.attempt(attempts),
+        if attempts > 0 && self.has(Flag::AttemptsSet) {
+            let received = self.rare.get().map_or(0, |rare| rare.attempts_set.load(Ordering::Relaxed));
+            if attempts > received {
+                let own_attempt = 1 << 31 | (attempts - received);
+                return self.id.attempt(received).attempt(own_attempt);
+            }
         }
+        self.id.attempt(attempts)
     }
 
     /// The number of earlier attempts.
@@ -760,9 +795,10 @@ impl TaskHead {
     /// The number of earlier attempts that count for `max_retries`.
     #[must_use]
     pub fn retries(&self) -> u32 {
-        let rarest = self.rare.get().and_then(|rare| rare.rarest.get());
-        let evictions = rarest.map_or(0, |rarest| rarest.evictions.load(Ordering::Relaxed));
-        self.attempts().saturating_sub(evictions + u32::from(self.is_suspect()))
+        let evictions = self.rarest().map_or(0, |rarest| rarest.evictions.load(Ordering::Relaxed));
+        let attempts = self.attempts();
+        let uncounted = if self.is_suspect() { evictions + 1 } else { evictions };
+        attempts.saturating_sub(uncounted)
     }
 
     /// The key in the registry of living tasks.
@@ -781,7 +817,8 @@ impl TaskHead {
     #[must_use]
     pub fn final_children(&self) -> Option<Arc<Children>> {
         let children = self.children()?;
-        Some(self.rarest_or_default().final_children.get_or_init(|| Box::new(Arc::new(children.clone()))).clone())
+        let kept = self.rarest_or_default().final_children.get_or_init(|| Box::new(Arc::new(children.clone())));
+        Some(kept.clone())
     }
 
     /// Creates the list if there is none. Its lock orders a cancel and a new child.

@@ -92,7 +92,10 @@ fn remove(packed: u64) {
     let is_own = FIRST.with(|first| (*first..first + ROUND).contains(&shard));
     let mut shard = LIVE[shard].lock();
     let entry = shard.entries.remove(key);
-    if let Some(spent) = shard.spent.as_mut().filter(|spent| !is_own && spent.len() < SPENT_MAX) {
+    if let Some(spent) = &mut shard.spent
+        && !is_own
+        && spent.len() < SPENT_MAX
+    {
         spent.push(entry.task);
     }
 }
@@ -112,13 +115,17 @@ impl LiveKey {
     #[inline]
     pub(super) fn is_foreign_to(&self, engine: u32) -> bool {
         let packed = self.0.load(Ordering::Relaxed);
-        packed & !PLACE_MASK != u64::from(engine) << ENGINE_SHIFT && packed != NONE
+        let is_of_engine = packed & !PLACE_MASK == u64::from(engine) << ENGINE_SHIFT;
+        !is_of_engine && packed != NONE
     }
 
     /// The number of the engine with which the task is registered.
     pub(super) fn engine(&self) -> Option<u32> {
         let packed = self.0.load(Ordering::Relaxed);
-        (packed != NONE).then_some((packed >> ENGINE_SHIFT) as u32)
+        if packed == NONE {
+            return None;
+        }
+        Some((packed >> ENGINE_SHIFT) as u32)
     }
 }
 
@@ -138,12 +145,7 @@ impl Clone for Children {
 impl Children {
     /// Adds a child that was just registered.
     pub fn add(&self, child: &LiveKey) {
-        push_pruned(&mut self.0.lock(), child.0.load(Ordering::Relaxed) & PLACE_MASK, |all| {
-            // Several children may have had the same key, one after the other.
-            all.sort_unstable();
-            all.dedup();
-            all.retain(|place| task_at(*place).is_some_and(|task| task.strong_count() > 0));
-        });
+        push_pruned(&mut self.0.lock(), child.0.load(Ordering::Relaxed) & PLACE_MASK, forget_dropped);
     }
 
     /// Whether no task was added.
@@ -160,7 +162,8 @@ impl Children {
 
     /// Adds the children of an earlier attempt.
     pub fn append(&self, earlier: &Self) {
-        let earlier = earlier.take().0.into_inner();
+        let Self(earlier) = earlier.take();
+        let earlier = earlier.into_inner();
         self.0.lock().extend(earlier);
     }
 
@@ -169,7 +172,7 @@ impl Children {
     #[must_use]
     pub fn latest(&self) -> Vec<Arc<dyn Task>> {
         let latest: Vec<u64> = self.0.lock().iter().rev().take(LATEST_CHILDREN).copied().collect();
-        latest.into_iter().filter_map(|place| task_at(place)?.upgrade()).collect()
+        latest.into_iter().filter_map(living_task_at).collect()
     }
 
     /// The living children of the task `parent`.
@@ -178,14 +181,27 @@ impl Children {
         let mut places = self.0.lock().clone();
         places.sort_unstable();
         places.dedup();
-        let alive = places.into_iter().filter_map(|place| task_at(place)?.upgrade());
+        let alive = places.into_iter().filter_map(living_task_at);
         alive.filter(|task| task.head().parent == parent && task.head().id != parent).collect()
     }
 }
 
+/// Removes the places of tasks that were dropped.
+fn forget_dropped(places: &mut Vec<u64>) {
+    // Several children may have had the same key, one after the other.
+    places.sort_unstable();
+    places.dedup();
+    places.retain(|place| task_at(*place).is_some_and(|task| task.strong_count() > 0));
+}
+
+fn living_task_at(place: u64) -> Option<Arc<dyn Task>> {
+    task_at(place)?.upgrade()
+}
+
 fn task_at(place: u64) -> Option<Weak<dyn Task>> {
     let (shard, key) = unpack(place);
-    LIVE.get(shard)?.lock().entries.get(key).map(|entry| entry.task.clone())
+    let shard = LIVE.get(shard)?;
+    shard.lock().entries.get(key).map(|entry| entry.task.clone())
 }
 
 fn pack(engine: u32, shard: usize, key: usize) -> u64 {
@@ -193,7 +209,9 @@ fn pack(engine: u32, shard: usize, key: usize) -> u64 {
 }
 
 fn unpack(place: u64) -> (usize, usize) {
-    (((place & PLACE_MASK) >> SHARD_SHIFT) as usize, (place & ((1 << SHARD_SHIFT) - 1)) as usize)
+    let shard = (place & PLACE_MASK) >> SHARD_SHIFT;
+    let key = place & ((1 << SHARD_SHIFT) - 1);
+    (shard as usize, key as usize)
 }
 
 /// Registers `task`, which belongs to the engine with the number `engine`. `live` is its key.
@@ -218,9 +236,11 @@ pub(super) fn list(live: &LiveKey, call: impl FnOnce() -> Weak<dyn Task>) {
 fn insert(engine: u32, task: Weak<dyn Task>, set_key: impl FnOnce(u64) -> bool) {
     let made = MADE.get();
     MADE.set(made.wrapping_add(1));
-    let index = FIRST.with(|first| (first + made / STAY % ROUND) % SHARDS);
+    let place_in_round = made / STAY % ROUND;
+    let index = FIRST.with(|first| (first + place_in_round) % SHARDS);
     let mut shard = LIVE[index].lock();
-    if set_key(pack(engine, index, shard.entries.vacant_key())) {
+    let is_accepted = set_key(pack(engine, index, shard.entries.vacant_key()));
+    if is_accepted {
         shard.entries.insert(Entry { engine, task });
     }
     let _freed_after_the_lock = shard.spent.get_or_insert_default().pop();
@@ -254,14 +274,13 @@ pub(super) fn listed(engine: u32) -> Vec<Arc<dyn Task>> {
     for shard in LIVE.iter() {
         // Strong references are kept until the lock is free: dropping the last one would lock this shard again.
         let shard = shard.lock();
-        all.extend(
-            shard
-                .entries
-                .iter()
-                .map(|(_, entry)| entry)
-                .filter(|entry| entry.engine == engine)
-                .filter_map(|entry| entry.task.upgrade()),
-        );
+        for (_, entry) in &shard.entries {
+            if entry.engine == engine
+                && let Some(task) = entry.task.upgrade()
+            {
+                all.push(task);
+            }
+        }
     }
     all
 }
@@ -273,8 +292,10 @@ pub fn has_work_beside(engine: u32, tasks: &[Arc<dyn Task>]) -> bool {
     let mut family = SortedSet::new();
     let mut parents = tasks.to_vec();
     while let Some(task) = parents.pop() {
-        if family.insert(task.head().id) {
-            parents.extend(task.head().children().into_iter().flat_map(|children| children.of(task.head().id)));
+        let head = task.head();
+        let is_new = family.insert(head.id);
+        if is_new && let Some(children) = head.children() {
+            parents.extend(children.of(head.id));
         }
     }
     all.iter().any(|task| task.head().state() != TaskState::Done && !family.contains(&task.head().id))

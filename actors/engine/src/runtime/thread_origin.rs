@@ -76,7 +76,8 @@ impl Origin {
 
 /// This thread has started the engine with this tag. The mark of a task stays, and so does a slack that the program has set.
 pub fn mark_program(tag: u32) {
-    if os::slack().is_some_and(|slack| (DEFAULT_NS - ENGINES..=DEFAULT_NS).contains(&slack)) {
+    let replaceable = DEFAULT_NS - ENGINES..=DEFAULT_NS;
+    if os::slack().is_some_and(|slack| replaceable.contains(&slack)) {
         os::set_slack(program_slack_of(tag));
     }
 }

@@ -99,14 +99,22 @@ impl Wait {
     }
 
     fn end_if_interrupted(&self) {
-        let Some(task) = self.task.as_ref().and_then(Weak::upgrade).filter(|task| is_interrupted(&**task)) else {
+        let Some(task) = self.task.as_ref().and_then(Weak::upgrade) else { return };
+        if !is_interrupted(&*task) {
             return;
-        };
-        let is_cleanup = |child: Arc<dyn Task>| child.head().is_cleanup() && child.head().parent == task.head().id;
-        let mut missing = self.objects.iter().filter(|object| !object.is_ready());
-        if has_life_ended(&*task) || !missing.all(|object| object.clone().producer().is_some_and(is_cleanup)) {
+        }
+        if has_life_ended(&*task) || !self.lacks_only_cleanup_of(task.head().id) {
             self.fail(task.head().cancelled_error());
         }
+    }
+
+    /// Whether each missing object comes from a child that `task` has submitted to clean up.
+    fn lacks_only_cleanup_of(&self, task: TaskId) -> bool {
+        let mut missing = self.objects.iter().filter(|object| !object.is_ready());
+        missing.all(|object| {
+            let Some(child) = object.clone().producer() else { return false };
+            child.head().is_cleanup() && child.head().parent == task
+        })
     }
 }
 
@@ -129,7 +137,12 @@ pub fn has_lost_caller(task: &dyn Task) -> bool {
 /// Ends the wait of each interrupted task among `tasks`. That closure is called under the lock of the wait graph.
 pub fn interrupt<T: IntoIterator<Item = TaskId>>(engine: &Engine, tasks: impl FnOnce() -> T) {
     let graph = engine.waits.lock();
-    let waits: Vec<_> = tasks().into_iter().filter_map(|task| Some(graph.of(task).next()?.1.clone())).collect();
+    let mut waits = Vec::new();
+    for task in tasks() {
+        if let Some((_, wait)) = graph.of(task).next() {
+            waits.push(wait.clone());
+        }
+    }
     drop(graph);
     for wait in &waits {
         wait.end_if_interrupted();
@@ -149,7 +162,8 @@ pub fn uninterrupted<R>(f: impl FnOnce() -> R) -> R {
             SHIELDED.set(self.0);
         }
     }
-    let _restore = Restore(SHIELDED.replace(context::depth()));
+    let former_depth = SHIELDED.replace(context::depth());
+    let _restore = Restore(former_depth);
     f()
 }
 
@@ -174,23 +188,29 @@ impl OpenWait {
             frames.drain(..frames.len().saturating_sub(1));
         }
         let mut calls = context::calls();
-        if let Some(ending) = actor::ending_activation().filter(|_| kind == WaitKind::Await) {
+        if kind == WaitKind::Await
+            && let Some(ending) = actor::ending_activation()
+        {
             frames = vec![(wait_chain::id_of_stopping(ending), "the hook `stopping`")];
             calls = vec![(wait_chain::id_of_stopping(ending), ending)];
         }
         // An interrupted future is dropped, and the drop of a state belongs to no task.
         let is_exposed = kind != WaitKind::Await && SHIELDED.get() != frames.len() && actor::dropping_here().is_none();
-        let task = context::current_task().filter(|_| is_exposed).as_ref().map(Arc::downgrade);
+        let task = if is_exposed { context::current_task().as_ref().map(Arc::downgrade) } else { None };
         let holders = if is_endless && engine.config.cluster.is_none() { held_resources::here() } else { Vec::new() };
         let blocks_worker = kind != WaitKind::Await && threads::worker::is_worker_thread();
-        let (age, error) = Default::default();
+        let age = AtomicU32::new(0);
+        let error = OnceLock::new();
         let place = if kind == WaitKind::Await { NEXT_PLACE.fetch_add(1, Ordering::Relaxed) } else { 0 };
         let wait = Arc::new(Wait { kind, place, objects, calls, holders, blocks_worker, age, task, sleeper, error });
         let mut search = Search::default();
         let mut graph = engine.waits.lock();
         graph.enter(&frames, &wait, &mut search).map_err(|cycle| TaskErrorKind::Deadlock { cycle })?;
         let is_watched = !wait.calls.is_empty() || !wait.holders.is_empty();
-        let is_first = is_watched && !std::mem::replace(&mut graph.is_watched, true);
+        let is_first = is_watched && !graph.is_watched;
+        if is_first {
+            graph.is_watched = true;
+        }
         drop(graph);
         if is_first {
             wait_chain::watch(engine);
@@ -206,11 +226,13 @@ impl OpenWait {
             return None;
         }
         let sleeper = Sleeper::Future(waker.clone());
-        context::with_thread(|thread| {
+        let entered = context::with_thread(|thread| {
             Self::enter(thread.engine(), WaitKind::Await, vec![object.clone()], sleeper, false)
-        })
-        .ok()?
-        .ok()
+        });
+        match entered {
+            Ok(Ok(open)) => Some(open),
+            Ok(Err(_)) | Err(_) => None,
+        }
     }
 
     /// The error that has ended the wait.
@@ -245,5 +267,8 @@ pub fn sleep(
     let open = OpenWait::enter(engine, kind, objects(), Sleeper::Thread(latch.clone()), deadline.is_none())?;
     cancel::on_wait(&open.wait.objects);
     let is_reached = blocking::sleep_on(engine, latch, deadline);
-    open.error().map_or(Ok(is_reached), Err)
+    match open.error() {
+        Some(error) => Err(error),
+        None => Ok(is_reached),
+    }
 }

@@ -57,6 +57,16 @@ impl<T> Waiting<T> {
         self.least[0].get(&ticket)
     }
 
+    /// The ticket and the demand of the oldest task of each class, the oldest first.
+    pub(super) fn oldest_of_classes(&self) -> impl Iterator<Item = (u64, &ResourceSet)> {
+        let first = self.first_within(1, None);
+        let tickets = std::iter::successors(first, |ticket| self.first_within(ticket + 1, None));
+        tickets.filter_map(|ticket| {
+            let demand = self.demand(ticket)?;
+            Some((ticket, demand))
+        })
+    }
+
     /// Removes the oldest task of a class.
     pub(super) fn pop(&mut self, ticket: u64) -> Option<T> {
         let demand = self.least[0].remove(&ticket)?;
@@ -79,16 +89,22 @@ impl<T> Waiting<T> {
 
     /// The place in its class and the ticket of the task that `is_it` selects, if it is one of the newest or oldest there.
     pub(super) fn find_near_ends(&self, demand: &ResourceSet, is_it: impl Fn(&T) -> bool) -> Option<(usize, u64)> {
-        let all = self.classes.get(demand)?.iter().enumerate();
-        let mut near = all.clone().rev().take(NEAR_MAX).chain(all.take(NEAR_MAX));
-        near.find(|(_, (_, task))| is_it(task)).map(|(place, (ticket, _))| (place, *ticket))
+        let class = self.classes.get(demand)?;
+        let newest = class.iter().enumerate().rev().take(NEAR_MAX);
+        let oldest = class.iter().enumerate().take(NEAR_MAX);
+        for (place, (ticket, task)) in newest.chain(oldest) {
+            if is_it(task) {
+                return Some((place, *ticket));
+            }
+        }
+        None
     }
 
     /// Removes the task at this place of a class.
     pub(super) fn remove_at(&mut self, demand: &ResourceSet, place: usize) -> Option<T> {
         let class = self.classes.get_mut(demand)?;
         if place == 0 {
-            let ticket = class.front()?.0;
+            let &(ticket, _) = class.front()?;
             return self.pop(ticket);
         }
         let (_, task) = class.remove(place)?;
@@ -98,11 +114,13 @@ impl<T> Waiting<T> {
 
     /// Removes a whole class.
     pub(super) fn pop_class(&mut self, ticket: u64) -> impl Iterator<Item = T> + use<T> {
-        let demand = self.least[0].remove(&ticket);
-        let class = demand.and_then(|demand| self.classes.remove(&demand));
-        self.len -= class.as_ref().map_or(0, VecDeque::len);
+        let class = match self.least[0].remove(&ticket) {
+            Some(demand) => self.classes.remove(&demand).unwrap_or_default(),
+            None => VecDeque::new(),
+        };
+        self.len -= class.len();
         self.update(ticket);
-        class.into_iter().flatten().map(|(_, task)| task)
+        class.into_iter().map(|(_, task)| task)
     }
 
     /// Removes the tasks that `is_over` selects.
@@ -110,9 +128,10 @@ impl<T> Waiting<T> {
         let mut removed = Vec::new();
         for (demand, class) in std::mem::take(self).classes {
             for (ticket, task) in class {
-                match is_over(&task) {
-                    true => removed.push(task),
-                    false => self.push(ticket, demand.clone(), task),
+                if is_over(&task) {
+                    removed.push(task);
+                } else {
+                    self.push(ticket, demand.clone(), task);
                 }
             }
         }
@@ -130,39 +149,55 @@ impl<T> Waiting<T> {
         if first > *nodes.end() {
             return None;
         }
-        let mut fitting = self.least[level]
-            .range(first..=*nodes.end())
-            .filter(|(_, least)| free.is_none_or(|free| free.covers(least)))
-            .map(|(node, _)| *node);
-        match level {
-            0 => fitting.next(),
-            _ => fitting.find_map(|node| self.search(level - 1, children(node), from, free)),
+        for (&node, least) in self.least[level].range(first..=*nodes.end()) {
+            let fits = free.is_none_or(|free| free.covers(least));
+            if !fits {
+                continue;
+            }
+            if level == 0 {
+                return Some(node);
+            }
+            if let Some(ticket) = self.search(level - 1, children(node), from, free) {
+                return Some(ticket);
+            }
         }
+        None
     }
 
     /// Updates the nodes above a ticket.
     fn update(&mut self, ticket: u64) {
         for level in 1..LEVELS {
             let node = ticket >> (BITS * level as u32);
-            let mut below = self.least[level - 1].range(children(node)).map(|(_, least)| least);
-            let least = below.next().cloned().map(|mut least| {
-                for other in below {
-                    least.min_with(other);
-                }
-                least
-            });
-            let unchanged = self.least[level].get(&node) == least.as_ref();
+            let least = self.least_below(level, node);
+            let is_unchanged = self.least[level].get(&node) == least.as_ref();
+            if is_unchanged {
+                return;
+            }
             match least {
-                _ if unchanged => return,
                 Some(least) => self.least[level].insert(node, least),
                 None => self.least[level].remove(&node),
             };
         }
     }
 
+    /// The minimum of each resource over the children of a node. `None` if it has none.
+    fn least_below(&self, level: usize, node: u64) -> Option<ResourceSet> {
+        let mut below = self.least[level - 1].range(children(node)).map(|(_, least)| least);
+        let mut least = below.next()?.clone();
+        for other in below {
+            least.min_with(other);
+        }
+        Some(least)
+    }
+
     /// The demand of the task that `is_it` selects, and the number of tasks with the same demand before it.
     pub(super) fn find(&self, is_it: impl Fn(&T) -> bool) -> Option<(&ResourceSet, usize)> {
-        self.classes.iter().find_map(|(demand, class)| Some((demand, class.iter().position(|(_, task)| is_it(task))?)))
+        for (demand, class) in &self.classes {
+            if let Some(place) = class.iter().position(|(_, task)| is_it(task)) {
+                return Some((demand, place));
+            }
+        }
+        None
     }
 
     /// Checks all invariants.
@@ -187,7 +222,9 @@ impl<T> Waiting<T> {
 }
 
 fn children(node: u64) -> RangeInclusive<u64> {
-    node << BITS..=(node << BITS) | ((1 << BITS) - 1)
+    let first = node << BITS;
+    let last = first | ((1 << BITS) - 1);
+    first..=last
 }
 
 #[cfg(test)]

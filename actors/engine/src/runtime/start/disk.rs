@@ -16,7 +16,7 @@ use actinic_gcs::{
     store::{Durability, RocksOptions, RocksStore, StoreIdentity},
     NodeId,
 };
-use actix::{Arbiter, ArbiterHandle};
+use actix::Arbiter;
 
 use super::{start_on, StartError, StartShards};
 use crate::runtime::engine::{Engine, EngineConfig, GcsStorage};
@@ -56,8 +56,11 @@ impl OnDisk {
 
     /// Waits until the store is closed, after the system was stopped. On the thread of the client itself this is not possible.
     pub(super) fn end(self, engine: &Engine) {
-        if !engine.gcs.is_client_thread() && self.control.join().is_err() {
-            actinic_actors_base::log!(error, "the control store's thread panicked");
+        if !engine.gcs.is_client_thread() {
+            let joined = self.control.join();
+            if joined.is_err() {
+                actinic_actors_base::log!(error, "the control store's thread panicked");
+            }
         }
         if let Folder::Temporary(folder) = self.folder {
             folder.remove();
@@ -87,8 +90,11 @@ pub(super) fn open(config: &mut EngineConfig, id: NodeId) -> Result<Option<(Star
         Folder::Temporary(_) => drop(opened),
     }
     let setup = ShardSetup::alone(ShardStore::Rocks { path, identity, options });
-    let start = |arbiter: &ArbiterHandle, _| vec![start_on(arbiter, || GcsShard::new(setup)).recipient()];
-    Ok(Some((Box::new(start), folder)))
+    let start: StartShards = Box::new(|arbiter, _| {
+        let shard = start_on(arbiter, || GcsShard::new(setup));
+        vec![shard.recipient()]
+    });
+    Ok(Some((start, folder)))
 }
 
 fn temporary() -> Result<OwnFolder, FolderError> {

@@ -60,16 +60,19 @@ impl MessageSystem {
         if engine.is_down() {
             return Err(StartError::System);
         }
-        let running = match &mut *running {
-            Some(system) if !system.thread.is_finished() => running.as_mut().ok_or(StartError::System)?,
-            _ => running.insert(RunningSystem::start(engine)?),
-        };
+        let has_system = running.as_ref().is_some_and(|system| !system.thread.is_finished());
+        if !has_system {
+            let started = RunningSystem::start(engine)?;
+            *running = Some(started);
+        }
+        let running = running.as_mut().ok_or(StartError::System)?;
         if is_own {
             return self.start_arbiter(running.system.clone(), engine);
         }
         let place = running.next % engine.config.arbiters.max(1);
         if place == running.shared.len() {
-            running.shared.push(self.start_arbiter(running.system.clone(), engine)?);
+            let arbiter = self.start_arbiter(running.system.clone(), engine)?;
+            running.shared.push(arbiter);
         }
         running.next += 1;
         Ok(running.shared[place].clone())
@@ -82,7 +85,8 @@ impl MessageSystem {
             Arbiter::try_new().map(|arbiter| arbiter.handle())
         };
         let starter = thread::Builder::new().name("actinic-start".into()).spawn(start)?;
-        let arbiter = starter.join().map_err(|_| StartError::System)??;
+        let started = starter.join().map_err(|_| StartError::System)?;
+        let arbiter = started?;
         let engine = engine.clone();
         let counted = self.threads.clone();
         arbiter.spawn_fn(move || {
@@ -98,12 +102,19 @@ impl MessageSystem {
         let Some(running) = self.running.lock().take() else { return };
         running.system.stop();
         // A handler that shuts down cannot end meanwhile.
-        let is_counted =
-            |own: &RefCell<Option<Arc<()>>>| own.borrow().iter().any(|own| Arc::ptr_eq(own, &self.threads));
-        let left = 1 + usize::from(COUNTED.try_with(is_counted).unwrap_or(false));
+        let lasting_clones = if self.counts_this_thread() { 2 } else { 1 };
         let is_caller = running.thread.thread().id() == thread::current().id();
         shutdown::wait_until(Some(until), || {
-            is_caller || (Arc::strong_count(&self.threads) <= left && running.thread.is_finished())
+            is_caller || (Arc::strong_count(&self.threads) <= lasting_clones && running.thread.is_finished())
         });
+    }
+
+    /// Whether this is the thread of one of the arbiters.
+    fn counts_this_thread(&self) -> bool {
+        let is_counted = COUNTED.try_with(|own| match &*own.borrow() {
+            Some(own) => Arc::ptr_eq(own, &self.threads),
+            None => false,
+        });
+        is_counted.unwrap_or(false)
     }
 }

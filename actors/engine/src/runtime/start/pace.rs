@@ -22,7 +22,9 @@ pub(super) struct CreationPace {
 
 impl CreationPace {
     pub(super) fn on_created(&self, address: impl FnOnce() -> Option<Addr<UserActor>>) {
-        if self.created.fetch_add(1, Ordering::Relaxed) % ROUND != ROUND - 1 {
+        let created_before = self.created.fetch_add(1, Ordering::Relaxed);
+        let ends_round = created_before % ROUND == ROUND - 1;
+        if !ends_round {
             return;
         }
         let Some(address) = address() else { return };
@@ -30,6 +32,8 @@ impl CreationPace {
         address.do_send(Sync(reply));
         drop(address);
         let earlier = self.passed.lock().replace(passed);
-        let _ = earlier.map(|earlier| earlier.recv());
+        if let Some(earlier) = earlier {
+            let _ = earlier.recv();
+        }
     }
 }

@@ -19,7 +19,10 @@ pub(super) struct ComputingWorkers {
 impl ComputingWorkers {
     /// The worker with this id has started or woken.
     pub(super) fn on_woken(&self, thread: Option<i32>) {
-        self.awake.lock().extend(thread);
+        let mut awake = self.awake.lock();
+        if let Some(thread) = thread {
+            awake.push(thread);
+        }
     }
 
     /// The worker with this id sleeps or ends.
@@ -33,7 +36,9 @@ impl ComputingWorkers {
     /// The number of workers that run or wait for a CPU, up to `enough`.
     pub(super) fn count(&self, enough: usize) -> usize {
         let mut counted = self.counted.lock();
-        if let Some((_, count)) = counted.filter(|(at, _)| at.elapsed() < RECOUNT_AFTER) {
+        if let Some((at, count)) = *counted
+            && at.elapsed() < RECOUNT_AFTER
+        {
             return count;
         }
         let latest: Vec<i32> = self.awake.lock().iter().rev().take(2 * enough).copied().collect();
@@ -50,5 +55,7 @@ fn is_computing(thread: i32) -> bool {
 
 /// The id of this thread in `/proc`.
 pub(super) fn thread_id() -> Option<i32> {
-    std::fs::read_link("/proc/thread-self").ok()?.file_name()?.to_str()?.parse().ok()
+    let path = std::fs::read_link("/proc/thread-self").ok()?;
+    let name = path.file_name()?;
+    name.to_str()?.parse().ok()
 }

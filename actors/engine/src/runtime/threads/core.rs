@@ -176,7 +176,8 @@ impl ThreadPoolCore {
     /// Whether the next tick ends a window.
     #[must_use]
     pub fn wants_tally(&self) -> bool {
-        self.window.0 >= WINDOW_TICKS
+        let (ticks, _) = self.window;
+        ticks >= WINDOW_TICKS
     }
 
     /// One tick of the monitor.
@@ -192,13 +193,20 @@ impl ThreadPoolCore {
 
         let has_backlog = self.measure(view, progressed);
         let awake = view.threads.saturating_sub(view.parked + self.occupied);
-        let limit = self.width.limit().filter(|_| self.stalled_ticks < 2 && !view.tasks_waiting);
+        let is_limited = self.stalled_ticks < 2 && !view.tasks_waiting;
+        let lacks_threads = view.parked == 0 && view.threads < view.cpus.min(self.limits.threads_max);
         // A received task is left to the thread that received it, unless that thread is already running something.
-        if limit.is_some_and(|limit| awake >= limit) {
-            effects.extend((view.tally.is_some() && limit < Some(awake)).then_some(ThreadPoolEffect::Rest));
-        } else if has_backlog && view.parked == 0 && view.threads < view.cpus.min(self.limits.threads_max) {
+        let needs_worker = runnable && view.searching == 0 && view.lead != PollerState::Busy;
+        if is_limited
+            && let Some(limit) = self.width.limit()
+            && awake >= limit
+        {
+            if view.tally.is_some() && awake > limit {
+                effects.push(ThreadPoolEffect::Rest);
+            }
+        } else if has_backlog && lacks_threads {
             self.add(view, effects);
-        } else if runnable && view.searching == 0 && view.lead != PollerState::Busy {
+        } else if needs_worker {
             self.add_worker_if_stalled(view, progressed, effects);
         } else if view.lead == PollerState::NeedsLeader {
             self.appoint(view, effects);
@@ -215,7 +223,10 @@ impl ThreadPoolCore {
     fn measure(&mut self, view: ThreadPoolView, progressed: bool) -> bool {
         let (ticks, waits) = self.window;
         if !self.wants_tally() {
-            self.window = (ticks + u32::from(progressed), waits + u32::from(progressed && view.turns_waiting));
+            if progressed {
+                let waits = if view.turns_waiting { waits + 1 } else { waits };
+                self.window = (ticks + 1, waits);
+            }
             return false;
         }
         self.window = (0, 0);
@@ -235,15 +246,17 @@ impl ThreadPoolCore {
     fn add_worker_if_stalled(&mut self, view: ThreadPoolView, progressed: bool, effects: &mut Vec<ThreadPoolEffect>) {
         if view.computing > view.cpus && self.stalled_ticks < CPU_BOUND_TICKS {
             let is_crowded = view.computing >= view.crowd() && view.awaiting_cpu == 0;
-            effects.extend(is_crowded.then_some(ThreadPoolEffect::Rest));
+            if is_crowded {
+                effects.push(ThreadPoolEffect::Rest);
+            }
             return;
         }
+        // The thread that submits the work uses one of the CPUs.
+        let has_unused_cpu = view.threads + 1 < view.cpus.min(self.limits.threads_max);
+        let is_stalled = !progressed && self.stalled_ticks >= 2;
         if view.parked > 0 {
             effects.push(ThreadPoolEffect::Wake);
-        } else if view.threads == 0
-            || view.threads + 1 < view.cpus.min(self.limits.threads_max)
-            || (!progressed && self.stalled_ticks >= 2)
-        {
+        } else if view.threads == 0 || has_unused_cpu || is_stalled {
             self.add(view, effects);
         }
     }

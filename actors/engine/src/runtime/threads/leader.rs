@@ -60,11 +60,13 @@ impl LeaderCore {
 
     /// A thread is idle. Returns whether it becomes the leader.
     pub fn on_idle(&mut self) -> bool {
-        let may = self.connections > 0 && !self.led && (self.idle_ticks >= VACANT_TICKS || self.next == 0);
-        if may {
+        let has_had_no_wait = self.next == 0;
+        let expects_no_wait = self.idle_ticks >= VACANT_TICKS || has_had_no_wait;
+        let may_lead = self.connections > 0 && !self.led && expects_no_wait;
+        if may_lead {
             self.lead();
         }
-        may
+        may_lead
     }
 
     /// A thread waits for a message. It becomes the leader, or a follower.

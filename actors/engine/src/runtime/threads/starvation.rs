@@ -31,7 +31,11 @@ pub(super) fn end_a_wait(engine: &Engine) {
     let mut open: Vec<Arc<dyn Object>> = waits.values().flat_map(|wait| wait.objects.clone()).collect();
     let mut seen = SortedSet::new();
     while let Some(object) = open.pop() {
-        if object.is_ready() || !seen.insert(object.id()) {
+        if object.is_ready() {
+            continue;
+        }
+        let is_new = seen.insert(object.id());
+        if !is_new {
             continue;
         }
         let Some(task) = object.producer() else { return };
@@ -42,15 +46,15 @@ pub(super) fn end_a_wait(engine: &Engine) {
             _ => return,
         }
     }
-    let is_queued = |object: &Arc<dyn Object>| {
-        object
-            .clone()
-            .producer()
-            .is_some_and(|task| matches!(task.head().state(), TaskState::Queued | TaskState::Waiting))
-    };
-    if let Some(wait) = of_workers.into_iter().find(|wait| wait.objects.iter().any(is_queued)) {
+    let starved = of_workers.into_iter().find(|wait| wait.objects.iter().any(has_unstarted_producer));
+    if let Some(wait) = starved {
         let what = "all worker threads wait for tasks that have no thread; raise `worker_threads_max`, or use `get` without a \
                     timeout, which runs the task itself";
         wait.fail(TaskErrorKind::LimitExceeded { what: what.to_owned(), limit: engine.config.pool.threads_max }.into());
     }
+}
+
+fn has_unstarted_producer(object: &Arc<dyn Object>) -> bool {
+    let Some(task) = object.clone().producer() else { return false };
+    matches!(task.head().state(), TaskState::Queued | TaskState::Waiting)
 }

@@ -87,7 +87,8 @@ impl Threads {
 
     /// Makes all threads end. Returns false if they do so already.
     pub(in crate::runtime) fn end(&self) -> bool {
-        !self.down.swap(true, Ordering::SeqCst)
+        let was_down = self.down.swap(true, Ordering::SeqCst);
+        !was_down
     }
 
     #[inline]
@@ -147,7 +148,7 @@ fn work(engine: &Arc<Engine>, worker: usize) {
     state.counters.tallied.get_or_init(Default::default);
     let own = Deque::new_fifo();
     engine.run_queue.add_worker(worker, &own);
-    let mut looking = WorkerLoop {
+    let mut worker_loop = WorkerLoop {
         engine,
         lifo_slot: &state.lifo_slot,
         worker,
@@ -157,10 +158,17 @@ fn work(engine: &Arc<Engine>, worker: usize) {
         ahead_of_tasks: 0,
         spins_to_skip: 0,
     };
-    engine.threads.computing.on_woken(looking.thread);
-    loop {
-        while !engine.is_down() && looking.work_once() {}
-        if engine.is_down() || !looking.sleep() {
+    engine.threads.computing.on_woken(worker_loop.thread);
+    while !engine.is_down() {
+        let has_worked = worker_loop.work_once();
+        if has_worked {
+            continue;
+        }
+        if engine.is_down() {
+            break;
+        }
+        let is_needed = worker_loop.sleep();
+        if !is_needed {
             break;
         }
     }
@@ -239,13 +247,17 @@ impl WorkerLoop<'_> {
             run_queue.push(task);
             return false;
         }
-        self.engine.config.cluster.as_ref().is_some_and(|cluster| cluster.help(self.engine))
+        match &self.engine.config.cluster {
+            Some(cluster) => cluster.help(self.engine),
+            None => false,
+        }
     }
 
     /// The monitor wakes this worker again if work stalls.
     #[cold]
     fn rest(&mut self) {
-        if self.engine.threads.must_rest.swap(false, Ordering::Relaxed) {
+        let must_rest = self.engine.threads.must_rest.swap(false, Ordering::Relaxed);
+        if must_rest {
             context::hand_over();
             self.leave_permit();
             self.engine.run_queue.announce_sleep(self.worker, None);
@@ -271,7 +283,14 @@ impl WorkerLoop<'_> {
         if !self.permit {
             return false;
         }
-        let Some(task) = own.take().inspect(|_| self.wake_another()).or_else(|| self.next_task()) else {
+        let task = match own.take() {
+            Some(task) => {
+                self.wake_another();
+                Some(task)
+            }
+            None => self.next_task(),
+        };
+        let Some(task) = task else {
             self.leave_permit();
             return false;
         };
@@ -308,15 +327,18 @@ impl WorkerLoop<'_> {
         run_queue.start_search();
         let task = run_queue.find_task(self.worker, self.own);
         run_queue.end_search();
-        task.inspect(|_| self.wake_another())
+        if task.is_some() {
+            self.wake_another();
+        }
+        task
     }
 
     /// This worker starts a task, and leaves others behind: the rest of a batch, or those that its last task has made ready. The woken
     /// worker does the same.
     fn wake_another(&self) {
         let run_queue = &self.engine.run_queue;
-        if run_queue.parked() > 0 && run_queue.free_permits() > 0 && run_queue.searching() == 0 && run_queue.has_tasks()
-        {
+        let has_worker_and_permit = run_queue.parked() > 0 && run_queue.free_permits() > 0;
+        if has_worker_and_permit && run_queue.searching() == 0 && run_queue.has_tasks() {
             run_queue.wake_one();
         }
     }
@@ -339,10 +361,14 @@ impl WorkerLoop<'_> {
         let run_queue = &self.engine.run_queue;
         let began = Instant::now();
         run_queue.start_search();
-        let found = (0..SPIN_SEARCHES).any(|_| {
+        let mut found = false;
+        for _ in 0..SPIN_SEARCHES {
             thread::yield_now();
-            run_queue.has_runnable()
-        });
+            if run_queue.has_runnable() {
+                found = true;
+                break;
+            }
+        }
         run_queue.end_search();
         if began.elapsed() > SPIN_ALONE_MAX {
             self.spins_to_skip = SPINS_SKIPPED;
@@ -353,13 +379,17 @@ impl WorkerLoop<'_> {
     /// Sleeps until woken. Returns `false` if this thread is no longer needed.
     fn sleep(&mut self) -> bool {
         // In a cluster, messages wake the polling thread, which needs the CPU.
-        if self.engine.config.cluster.is_none() && self.spin() {
-            return true;
+        if self.engine.config.cluster.is_none() {
+            let has_work = self.spin();
+            if has_work {
+                return true;
+            }
         }
         let run_queue = &self.engine.run_queue;
         let since = Instant::now();
         let mut retracted = false;
-        if !self.poll(&mut retracted) {
+        let has_polled = self.poll(&mut retracted);
+        if !has_polled {
             // Sends waiting messages now, and not at the next tick of the monitor.
             if let Some(cluster) = &self.engine.config.cluster {
                 cluster.flush();
@@ -372,7 +402,9 @@ impl WorkerLoop<'_> {
             self.park();
             retracted = run_queue.retract_sleep(self.worker);
         }
-        !(retracted && since.elapsed() >= IDLE_MAX && self.engine.threads.alive() > self.engine.cpus_whole())
+        let has_timed_out = retracted && since.elapsed() >= IDLE_MAX;
+        let is_surplus = has_timed_out && self.engine.threads.alive() > self.engine.cpus_whole();
+        !is_surplus
     }
 
     /// Polls the connections to other processes while it sleeps, if no other thread does.
@@ -383,7 +415,8 @@ impl WorkerLoop<'_> {
             run_queue.announce_sleep(self.worker, Some(cluster));
             !self.is_wanted()
         };
-        cluster.poll_idle(IDLE_MAX, &mut asleep, &mut || *retracted = run_queue.retract_sleep(self.worker))
+        let mut awake = || *retracted = run_queue.retract_sleep(self.worker);
+        cluster.poll_idle(IDLE_MAX, &mut asleep, &mut awake)
     }
 
     fn is_wanted(&self) -> bool {
@@ -426,6 +459,7 @@ fn tick(
     if engine.threads.take_blocked_note() {
         core.on_blocked();
     }
+    let is_embedded = engine.config.cluster.is_none();
     let mut view = ThreadPoolView {
         tasks_waiting: run_queue.has_tasks(),
         turns_waiting: run_queue.has_turns(),
@@ -439,11 +473,13 @@ fn tick(
         computing: 0,
         lifo_slot_moved,
         has_round: engine.threads.has_round.swap(false, Ordering::Relaxed),
-        lead: engine.config.cluster.as_ref().map(|cluster| cluster.tick()).unwrap_or_default(),
-        tally: (core.wants_tally() && engine.config.cluster.is_none())
-            .then(|| Tally::of(began.elapsed(), &engine.observer.statistics.tally_workers())),
-        is_embedded: engine.config.cluster.is_none(),
+        lead: tick_poller(engine),
+        tally: None,
+        is_embedded,
     };
+    if core.wants_tally() && is_embedded {
+        view.tally = Some(Tally::of(began.elapsed(), &engine.observer.statistics.tally_workers()));
+    }
     if view.turns_waiting && view.threads.saturating_sub(view.parked) > view.cpus {
         view.computing = engine.threads.computing.count(view.crowd());
     }
@@ -484,12 +520,20 @@ fn tick(
                     // Later events wake this thread.
                     engine.announce_new_actors();
                     // A leader that has left since the view was made has not woken this thread.
-                    if engine.config.cluster.as_ref().is_none_or(|cluster| cluster.tick() == PollerState::Led) {
+                    if tick_poller(engine) == PollerState::Led {
                         thread::park_timeout(Duration::from_secs(1));
                     }
                     run_queue.monitor_wakes();
                 }
             }
         }
+    }
+}
+
+/// One tick of the poller of the connections. An embedded runtime has none, so it needs no leader.
+fn tick_poller(engine: &Engine) -> PollerState {
+    match &engine.config.cluster {
+        Some(cluster) => cluster.tick(),
+        None => PollerState::Led,
     }
 }

@@ -13,12 +13,24 @@ impl<T> SchedulerCore<T> {
             Pool::Group(group, bundle, Role::Child) => Some((group, bundle)),
             _ => None,
         };
-        of_children.into_iter().flat_map(move |(group, index)| {
-            let is_idle = move |at: u32| self.computing.range((group, at, 0)..=(group, at, u64::MAX)).next().is_none();
-            let all = (0..).zip(self.placement.bundles(group));
-            let idle = all.filter(move |(at, _)| index.is_none_or(|index| index == *at) && is_idle(*at));
-            idle.map(move |(at, bundle)| (Pool::Group(group, Some(at), Role::Child), bundle))
-        })
+        of_children.into_iter().flat_map(move |(group, index)| self.idle_bundles_of(group, index))
+    }
+
+    /// The idle bundles of a group. With `index`, at most that one.
+    fn idle_bundles_of(
+        &self,
+        group: PlacementGroupId,
+        index: Option<u32>,
+    ) -> impl Iterator<Item = (Pool, &ResourceSet)> {
+        let all = (0..).zip(self.placement.bundles(group));
+        let wanted = all.filter(move |(at, _)| index.is_none() || index == Some(*at));
+        let idle = wanted.filter(move |(at, _)| self.is_idle(group, *at));
+        idle.map(move |(at, bundle)| (Pool::Group(group, Some(at), Role::Child), bundle))
+    }
+
+    /// Whether no task computes in a bundle.
+    fn is_idle(&self, group: PlacementGroupId, bundle: u32) -> bool {
+        self.computing.range((group, bundle, 0)..=(group, bundle, u64::MAX)).next().is_none()
     }
 
     /// Grants all but the CPUs of `demand` in an idle bundle.
@@ -30,17 +42,20 @@ impl<T> SchedulerCore<T> {
         let (grant, gpus) = idle.into_iter().find_map(|pool| self.grant(&rest, pool).ok())?;
         let granted = self.grants.get_mut(&grant)?;
         granted.cpu_demand.set(CPU, demand.of(CPU));
-        self.computing.extend(granted.as_computing(grant));
+        if let Some(entry) = granted.as_computing(grant) {
+            self.computing.insert(entry);
+        }
         self.lacking.insert(grant);
         Some((grant, gpus))
     }
 
     /// A grant has blocked or ended.
     pub(super) fn end_computing(&mut self, grant: u64) {
-        if let Some(entry) = self.grants.get(&grant).and_then(|granted| granted.as_computing(grant)) {
-            self.computing.remove(&entry);
-            self.due.insert(entry.0);
-        }
+        let Some(granted) = self.grants.get(&grant) else { return };
+        let Some(entry) = granted.as_computing(grant) else { return };
+        self.computing.remove(&entry);
+        let (group, _, _) = entry;
+        self.due.insert(group);
     }
 }
 
@@ -48,6 +63,9 @@ impl Granted {
     /// Its entry in [`SchedulerCore::computing`], if it is a task with CPUs in a bundle.
     pub(super) fn as_computing(&self, grant: u64) -> Option<(PlacementGroupId, u32, u64)> {
         let Pool::Group(group, Some(bundle), Role::Task | Role::Child) = self.pool else { return None };
-        (!self.cpu_demand.is_empty()).then_some((group, bundle, grant))
+        if self.cpu_demand.is_empty() {
+            return None;
+        }
+        Some((group, bundle, grant))
     }
 }

@@ -37,14 +37,43 @@ impl Reservations {
     /// Whether a task of a group must leave a bundle to an earlier one.
     pub(super) fn is_bundle_kept(&self, ticket: u64, pool: Pool) -> bool {
         let Pool::Group(group, bundle, _) = pool else { return false };
-        let mut kept = self.bundles.range((group, bundle.unwrap_or(0))..=(group, bundle.unwrap_or(u32::MAX)));
+        let first = bundle.unwrap_or(0);
+        let last = bundle.unwrap_or(u32::MAX);
+        let mut kept = self.bundles.range((group, first)..=(group, last));
         kept.any(|(_, starving)| ticket > *starving)
     }
 
     /// The task or group with this ticket waits no longer.
     pub(super) fn on_served(&mut self, ticket: u64) {
-        self.current.take_if(|(starving, _)| *starving == ticket);
+        if let Some((starving, _)) = self.current
+            && starving == ticket
+        {
+            self.current = None;
+        }
     }
+}
+
+/// The resources of `demand` of which too little is `free`, each with its whole quantity.
+fn lacking_part(demand: &ResourceSet, free: &ResourceSet) -> ResourceSet {
+    let mut lacking = ResourceSet::new();
+    for (name, units) in demand.iter() {
+        if free.of(name) < units {
+            lacking.set(name, units);
+        }
+    }
+    lacking
+}
+
+/// The pools whose tasks can use a bundle.
+fn pools_of(group: PlacementGroupId, bundle: u32) -> [Pool; 6] {
+    [
+        Pool::Group(group, None, Role::Actor),
+        Pool::Group(group, None, Role::Task),
+        Pool::Group(group, None, Role::Child),
+        Pool::Group(group, Some(bundle), Role::Actor),
+        Pool::Group(group, Some(bundle), Role::Task),
+        Pool::Group(group, Some(bundle), Role::Child),
+    ]
 }
 
 impl<T> SchedulerCore<T> {
@@ -58,33 +87,25 @@ impl<T> SchedulerCore<T> {
     pub fn on_time(&mut self, now: Millis) {
         let candidates = self.oldest_demands();
         let free = self.free();
-        let since = &self.reservations.since;
         let overtaken = self.overtaken_in_bundles();
-        let since: SortedMap<u64, Millis> = candidates
-            .keys()
-            .chain(overtaken.keys())
-            .map(|ticket| (*ticket, since.get(ticket).copied().unwrap_or(now)))
-            .collect();
+        let mut since = SortedMap::new();
+        for ticket in candidates.keys().chain(overtaken.keys()) {
+            let observed_since = self.reservations.since.get(ticket).copied().unwrap_or(now);
+            since.insert(*ticket, observed_since);
+        }
         let is_due = |ticket: &u64| starvation::reserved_since(now.since(since[ticket])).is_some();
         let mut due = candidates.into_iter().filter(|(ticket, _)| is_due(ticket));
         let starving = due.find(|(ticket, demand)| self.free_without_later(*ticket, free.clone()).covers(demand));
-        let current = starving.map(|(ticket, demand)| {
-            let mut reserved = ResourceSet::new();
-            let lacking = demand.iter().filter(|(name, units)| free.of(name) < *units);
-            for (name, units) in lacking {
-                reserved.set(name, units);
-            }
-            (ticket, reserved)
-        });
-        // In reverse, so that the oldest task of a bundle remains.
+        let current = starving.map(|(ticket, demand)| (ticket, lacking_part(&demand, &free)));
         let mut bundles = SortedMap::new();
-        bundles.extend(
-            overtaken
-                .into_iter()
-                .rev()
-                .filter(|(ticket, _)| is_due(ticket))
-                .filter_map(|(ticket, bundle)| Some((bundle?, ticket))),
-        );
+        // In reverse, so that the oldest task of a bundle remains.
+        for (ticket, bundle) in overtaken.into_iter().rev() {
+            if is_due(&ticket)
+                && let Some(bundle) = bundle
+            {
+                bundles.insert(bundle, ticket);
+            }
+        }
         self.due.extend(self.reservations.bundles.keys().map(|(group, _)| *group));
         self.reservations = Reservations { since, current, bundles };
     }
@@ -100,34 +121,39 @@ impl<T> SchedulerCore<T> {
         }
         let mut overtaken = SortedMap::new();
         for ((group, bundle), running) in running {
-            let pools = |bundle| [Role::Actor, Role::Task, Role::Child].map(|role| Pool::Group(group, bundle, role));
-            for (ticket, demand) in
-                [None, Some(bundle)].into_iter().flat_map(pools).flat_map(|pool| self.oldest_in(pool))
-            {
-                let fits = || {
-                    let mut smaller =
-                        running.iter().filter(|(number, held)| *number > ticket && !held.covers(demand)).peekable();
-                    smaller.peek()?;
-                    let mut free = self.placement.free_in_group(group, Some(bundle))?;
-                    for (_, held) in smaller {
-                        free.add(held);
-                    }
-                    free.covers(demand).then_some((group, bundle))
-                };
+            for (ticket, demand) in pools_of(group, bundle).into_iter().flat_map(|pool| self.oldest_in(pool)) {
                 let found: &mut Option<_> = overtaken.entry(ticket).or_default();
-                *found = found.or_else(fits);
+                if found.is_none() && self.fits_without_smaller(ticket, demand, (group, bundle), &running) {
+                    *found = Some((group, bundle));
+                }
             }
         }
         overtaken
     }
 
+    /// Whether smaller, later tasks run in a bundle, and `demand` would fit there without them. `running` has the number and the
+    /// resources of each grant.
+    fn fits_without_smaller(
+        &self,
+        ticket: u64,
+        demand: &ResourceSet,
+        (group, bundle): (PlacementGroupId, u32),
+        running: &[(u64, ResourceSet)],
+    ) -> bool {
+        let mut smaller = running.iter().filter(|(number, held)| *number > ticket && !held.covers(demand)).peekable();
+        if smaller.peek().is_none() {
+            return false;
+        }
+        let Some(mut free) = self.placement.free_in_group(group, Some(bundle)) else { return false };
+        for (_, held) in smaller {
+            free.add(held);
+        }
+        free.covers(demand)
+    }
+
     /// The oldest task of each class of a pool, with its demand.
     fn oldest_in(&self, pool: Pool) -> impl Iterator<Item = (u64, &ResourceSet)> {
-        self.waiting.get(&pool).into_iter().flat_map(|waiting| {
-            let next = |ticket: &u64| waiting.first_within(ticket + 1, None);
-            let tickets = std::iter::successors(next(&0), next).take(CANDIDATES_MAX);
-            tickets.filter_map(|ticket| Some((ticket, waiting.demand(ticket)?)))
-        })
+        self.waiting.get(&pool).into_iter().flat_map(|waiting| waiting.oldest_of_classes().take(CANDIDATES_MAX))
     }
 
     /// The oldest groups and the oldest task of each class, by ticket.
@@ -142,9 +168,10 @@ impl<T> SchedulerCore<T> {
     fn free_without_later(&self, ticket: u64, mut free: ResourceSet) -> ResourceSet {
         for (_, granted) in self.grants.range(ticket..).rev().take(GRANTS_MAX) {
             if granted.pool == Pool::Node && granted.waiting == 0 {
-                for lease in granted.cpu.iter().chain([&granted.rest]) {
-                    free.add(lease.demand());
+                if let Some(cpu) = &granted.cpu {
+                    free.add(cpu.demand());
                 }
+                free.add(granted.rest.demand());
             }
         }
         free
@@ -152,8 +179,9 @@ impl<T> SchedulerCore<T> {
 
     /// Whether a new task of the node would take reserved resources. One that can never start is not held back, so that it fails.
     pub(super) fn is_held_back(&self, ticket: u64, demand: &ResourceSet) -> bool {
-        let limit = self.placement.node(self.node).and_then(|node| self.reservations.limit(node.free()));
-        limit.is_some_and(|(starving, left)| ticket > starving && !left.covers(demand))
-            && self.placement.can_ever_fit(demand).is_ok()
+        let Some(node) = self.placement.node(self.node) else { return false };
+        let Some((starving, left)) = self.reservations.limit(node.free()) else { return false };
+        let takes_reserved = ticket > starving && !left.covers(demand);
+        takes_reserved && self.placement.can_ever_fit(demand).is_ok()
     }
 }

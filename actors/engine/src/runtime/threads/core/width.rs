@@ -33,7 +33,8 @@ impl Tally {
     #[must_use]
     pub fn of(at: Duration, ended: &[u64]) -> Self {
         let most = ended.iter().copied().max().unwrap_or(0);
-        Self { at, ended: ended.iter().sum(), busy: ended.iter().filter(|own| **own > most / 8).count() }
+        let busy = ended.iter().filter(|own| **own > most / 8).count();
+        Self { at, ended: ended.iter().sum(), busy }
     }
 }
 
@@ -57,35 +58,43 @@ impl Width {
     /// A window has ended.
     pub(super) fn on_window(&mut self, now: Tally, cpus: usize) {
         let earlier = std::mem::replace(&mut self.latest, now);
-        let rate = now.ended as f64 / now.at.saturating_sub(earlier.at).as_secs_f64().max(1e-6);
+        let seconds = now.at.saturating_sub(earlier.at).as_secs_f64().max(1e-6);
+        let rate = now.ended as f64 / seconds;
         let limit = self.limit.unwrap_or(now.busy).max(1);
-        self.limit = match self.before.take() {
-            Some(before) => Some(self.judge(before, (limit, rate))),
-            None if rate < BRIEF_RATE * limit as f64 => {
-                self.windows_left = 0;
-                self.tries_more = false;
-                None
-            }
-            None if self.windows_left > 0 || limit.max(cpus) == 1 => {
-                self.windows_left = self.windows_left.saturating_sub(1);
-                Some(limit)
-            }
-            None => {
-                self.tries_more = limit == 1 || (self.tries_more && limit < cpus);
-                self.before = Some((limit, rate));
-                Some(if self.tries_more { limit + 1 } else { limit - 1 })
-            }
-        };
+        if let Some(before) = self.before.take() {
+            self.limit = Some(self.judge(before, (limit, rate)));
+            return;
+        }
+        let are_calls_long = rate < BRIEF_RATE * limit as f64;
+        let has_no_choice = limit.max(cpus) == 1;
+        if are_calls_long {
+            self.windows_left = 0;
+            self.tries_more = false;
+            self.limit = None;
+        } else if self.windows_left > 0 || has_no_choice {
+            self.windows_left = self.windows_left.saturating_sub(1);
+            self.limit = Some(limit);
+        } else {
+            self.tries_more = limit == 1 || (self.tries_more && limit < cpus);
+            self.before = Some((limit, rate));
+            self.limit = Some(if self.tries_more { limit + 1 } else { limit - 1 });
+        }
     }
 
     /// Returns the better of two limits, each with its rate.
     fn judge(&mut self, before: (usize, f64), tried: (usize, f64)) -> usize {
         let (fewer, more) = if self.tries_more { (before, tried) } else { (tried, before) };
-        let (best, _) = if more.1 > fewer.1 * (1.0 + GAIN_MIN / fewer.0 as f64) { more } else { fewer };
-        let goes_on = best == tried.0 && best > 1;
+        let (fewer_limit, fewer_rate) = fewer;
+        let (more_limit, more_rate) = more;
+        let rate_to_beat = fewer_rate * (1.0 + GAIN_MIN / fewer_limit as f64);
+        let best = if more_rate > rate_to_beat { more_limit } else { fewer_limit };
+        let (tried_limit, _) = tried;
+        let goes_on = best == tried_limit && best > 1;
         self.pause = if goes_on { 0 } else { (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX) };
         self.windows_left = self.pause;
-        self.tries_more ^= !goes_on;
+        if !goes_on {
+            self.tries_more = !self.tries_more;
+        }
         best
     }
 }
