@@ -44,9 +44,10 @@ impl LogFile {
     /// An I/O error.
     pub fn open(run: &Path) -> io::Result<Self> {
         remove_old(run);
+        let path = path_of(run, std::process::id());
         // The log of a predecessor in this process has the reason for its end.
-        let _ = fs::rename(path_of(run, std::process::id()), old(&path_of(run, std::process::id())));
-        let log = Self::at(path_of(run, std::process::id()), LOG_BYTES_MAX)?;
+        let _ = fs::rename(&path, old(&path));
+        let log = Self::at(path, LOG_BYTES_MAX)?;
         rustix::stdio::dup2_stderr(&log.file)?;
         Ok(Self { is_stderr: true, ..log })
     }
@@ -72,10 +73,14 @@ impl LogFile {
 
 impl Write for LogFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.bytes > 0 && self.bytes + bytes.len() as u64 > self.bytes_max && self.rotate().is_err() {
-            // If no new file can be created, the current one is overwritten.
-            self.file.set_len(0)?;
-            self.bytes = 0;
+        let is_full = self.bytes > 0 && self.bytes + bytes.len() as u64 > self.bytes_max;
+        if is_full {
+            let rotated = self.rotate();
+            if rotated.is_err() {
+                // If no new file can be created, the current one is overwritten.
+                self.file.set_len(0)?;
+                self.bytes = 0;
+            }
         }
         let written = self.file.write(bytes)?;
         self.bytes += written as u64;
@@ -96,17 +101,25 @@ fn old(path: &Path) -> PathBuf {
 /// Removes the logs of ended nodes except the newest.
 fn remove_old(run: &Path) {
     let Ok(entries) = fs::read_dir(run) else { return };
-    let mut ended: Vec<(SystemTime, PathBuf)> = entries
-        .flatten()
-        .map(|entry| entry.path())
-        .filter(|path| path.to_string_lossy().ends_with(SUFFIX))
-        .filter(|path| files::open_own(path).is_ok_and(|file| file.try_lock().is_ok()))
-        .filter_map(|path| Some((fs::symlink_metadata(&path).ok()?.modified().ok()?, path)))
-        .collect();
+    let mut ended: Vec<(SystemTime, PathBuf)> = Vec::new();
+    for entry in entries.flatten() {
+        let path = entry.path();
+        if !path.to_string_lossy().ends_with(SUFFIX) {
+            continue;
+        }
+        let has_ended = files::open_own(&path).is_ok_and(|file| file.try_lock().is_ok());
+        if has_ended
+            && let Ok(metadata) = fs::symlink_metadata(&path)
+            && let Ok(modified) = metadata.modified()
+        {
+            ended.push((modified, path));
+        }
+    }
     ended.order();
     let surplus = ended.len().saturating_sub(ENDED_MAX);
     for (_, path) in &ended[..surplus] {
-        let _ = (fs::remove_file(path), fs::remove_file(old(path)));
+        let _ = fs::remove_file(path);
+        let _ = fs::remove_file(old(path));
     }
 }
 

@@ -109,21 +109,28 @@ pub(super) fn discover(nodes: &str, credentials: &Membership) -> Result<(u128, V
             Err(error) => failed = Some(error),
         }
     }
-    let no_address = || NodeError::NoCluster { address: nodes.to_owned(), why: "no address was given".to_owned() };
-    starting.ok_or_else(|| failed.unwrap_or_else(no_address))
+    if let Some(found) = starting {
+        return Ok(found);
+    }
+    match failed {
+        Some(error) => Err(error),
+        None => Err(NodeError::NoCluster { address: nodes.to_owned(), why: "no address was given".to_owned() }),
+    }
 }
 
 /// The id of a node's cluster. `None` if the node still waits for one.
 pub(super) fn cluster_at(node: &str, credentials: &Membership) -> Result<Option<u128>, NetError> {
     match ask_admin(node, credentials, &AdminRequest::Status) {
         Err(NetError::Refused { refusal: Refusal::Cluster { here, .. }, .. }) => Ok(Some(here)),
-        answer => answer.map(|_| None),
+        Err(error) => Err(error),
+        Ok(_) => Ok(None),
     }
 }
 
 fn discover_at(node: &str, credentials: &Membership) -> Result<(u128, Vec<Vec<String>>), NodeError> {
-    let no_cluster = || NodeError::NoCluster { address: node.to_owned(), why: "it has no cluster id".to_owned() };
-    let cluster = cluster_at(node, credentials)?.ok_or_else(no_cluster)?;
+    let Some(cluster) = cluster_at(node, credentials)? else {
+        return Err(NodeError::NoCluster { address: node.to_owned(), why: "it has no cluster id".to_owned() });
+    };
     let member = Membership { cluster, ..credentials.clone() };
     match ask_admin(node, &member, &AdminRequest::Contacts)? {
         AdminReply::Contacts(shards) => Ok((cluster, shards)),
@@ -138,15 +145,16 @@ pub(super) fn found(
     settings: ClusterSettings,
     voters: Vec<Addresses>,
 ) -> Result<GcsMembers, NodeError> {
-    let begin = || {
-        for info in gcs.nodes()?.into_iter().filter(NodeInfo::is_alive) {
-            gcs.write(NodeWrite::MarkDead { node: info.spec.id, cause: NodeDeath::Left, lease_until: None })?;
-        }
-        let mesh_nodes_max = Some(settings.mesh_nodes_max);
-        let row = GcsMembers { wanted: settings.gcs_replicas.max(1), voters, mesh_nodes_max };
-        row.write(gcs).map(|()| row)
-    };
-    begin().map_err(|error| NodeError::Refused(error.to_string()))
+    let refused = |error: GcsError| NodeError::Refused(error.to_string());
+    let nodes = gcs.nodes().map_err(refused)?;
+    for info in nodes.into_iter().filter(NodeInfo::is_alive) {
+        gcs.write(NodeWrite::MarkDead { node: info.spec.id, cause: NodeDeath::Left, lease_until: None })
+            .map_err(refused)?;
+    }
+    let mesh_nodes_max = Some(settings.mesh_nodes_max);
+    let row = GcsMembers { wanted: settings.gcs_replicas.max(1), voters, mesh_nodes_max };
+    row.write(gcs).map_err(refused)?;
+    Ok(row)
 }
 
 /// Registers the node in the control store and starts the thread.
@@ -178,17 +186,22 @@ pub(super) fn start(shared: Arc<NodeShared>, arbiter: ArbiterHandle) -> Result<M
 /// Waits until this node is connected to all others, for a limited time. A driver that connects earlier might not find the head.
 pub(super) async fn acquainted(shared: &NodeShared) {
     let began = Instant::now();
-    let is_missing = |node: &NodeId| *node != shared.spec.id && !shared.router.has_node(*node);
-    while began.elapsed() < ACQUAINTED_MAX && shared.cluster_view().nodes.iter().any(|info| is_missing(&info.spec.id)) {
+    while began.elapsed() < ACQUAINTED_MAX && lacks_connection(shared) {
         actix_rt::time::sleep(Duration::from_millis(2)).await;
     }
 }
 
+/// Whether this node is not connected to some other living node.
+fn lacks_connection(shared: &NodeShared) -> bool {
+    let view = shared.cluster_view();
+    view.nodes.iter().any(|info| info.spec.id != shared.spec.id && !shared.router.has_node(info.spec.id))
+}
+
 /// Declares this node dead in the control store, unless it holds the only replica.
 pub(super) fn leave(shared: &NodeShared) {
-    let others =
+    let has_other_voters =
         shared.cluster_view().row.voters.iter().flat_map(|voters| voters.values()).any(|at| *at != shared.card.address);
-    if others || !shared.spec.head {
+    if has_other_voters || !shared.spec.head {
         let left = NodeWrite::MarkDead { node: shared.spec.id, cause: NodeDeath::Left, lease_until: None };
         shared.gcs.record(left);
         thread::sleep(Duration::from_millis(20));
@@ -244,20 +257,22 @@ fn learn(shared: &NodeShared, node_list: &mut NodeList, news: &ClusterUpdate) ->
         if matches!(info.state, NodeState::Dead { cause: NodeDeath::Left, .. }) {
             shared.sessions.on_left(info.spec.id);
         }
-        changed |= node_list.on_node(info);
+        let is_news = node_list.on_node(info);
+        changed |= is_news;
     }
     if changed {
         shared.sessions.on_declared_dead(node_list.dead());
         shared.local(LocalSchedulerEvent::DeclaredDead(node_list.dead().clone()));
     }
     let mut row = None;
-    let mut failed = None;
-    if news.row.swap(false, Ordering::AcqRel) || is_due {
+    let mut outcome = Ok(());
+    let may_have_new_row = news.row.swap(false, Ordering::AcqRel);
+    if may_have_new_row || is_due {
         match GcsMembers::read(&shared.gcs) {
             Ok(read) => row = Some(read),
             Err(error) => {
                 news.row.store(true, Ordering::Release);
-                failed = Some(error);
+                outcome = Err(error);
             }
         }
     }
@@ -265,7 +280,7 @@ fn learn(shared: &NodeShared, node_list: &mut NodeList, news: &ClusterUpdate) ->
         let row = row.unwrap_or_else(|| shared.cluster_view().row.clone());
         shared.set_cluster_view(ClusterView::new(node_list.alive(), row));
     }
-    failed.map_or(Ok(()), Err)
+    outcome
 }
 
 fn keep(
@@ -286,7 +301,8 @@ fn keep(
             let renewal = NodeWrite::Heartbeat { node: shared.spec.id, lease_ms: shared.lifecycle.options.lease_ms() };
             match shared.gcs.write(renewal) {
                 Err(GcsError::Refused(TableError::NodeDead(_))) => {
-                    return shared.lifecycle.fence(Fenced::DeclaredDead);
+                    shared.lifecycle.fence(Fenced::DeclaredDead);
+                    return;
                 }
                 Err(error) => {
                     actinic_actors_base::log!(warn, %error, "cannot renew the node's lease in the control store")
@@ -333,14 +349,17 @@ fn look(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, view: &ClusterView, u
         if !is_kept && !shared.sessions.is_lost(node) {
             let shared = shared.clone();
             let spec = info.spec.clone();
-            arbiter.spawn_fn(move || drop(spawn::local(sessions::open_dormant(shared, spec))));
+            arbiter.spawn_fn(move || {
+                spawn::local(sessions::open_dormant(shared, spec));
+            });
             continue;
         }
-        let first = !unconnected.contains_key(&node);
+        let is_first_try = !unconnected.contains_key(&node);
         let since = *unconnected.entry(node).or_insert_with(Instant::now);
         // If two nodes do not stay connected, the node with the larger id connects too: the other end may be dormant, and unaware that the
         // session has ended.
-        if (me < node || !is_kept) && (first || since.elapsed() > LOOK) {
+        let is_caller = me < node || !is_kept;
+        if is_caller && (is_first_try || since.elapsed() > LOOK) {
             call(shared, arbiter, info);
         }
         if since.elapsed() > UNCONNECTED_MAX {
@@ -355,7 +374,10 @@ fn look(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, view: &ClusterView, u
 /// Declares nodes dead if their processes have ended. A machine that does not respond delays this by up to 300 ms.
 fn declare_ended(shared: &NodeShared, silent: Vec<&NodeInfo>, checked: &mut Option<NodeId>) {
     let began = Instant::now();
-    for info in in_turn(silent, *checked).into_iter().take_while(|_| began.elapsed() < CHECKS_MAX) {
+    for info in in_turn(silent, *checked) {
+        if began.elapsed() >= CHECKS_MAX {
+            break;
+        }
         let node = info.spec.id;
         *checked = Some(node);
         if fence::has_ended_now(&info.spec.address) {
@@ -376,5 +398,7 @@ fn leads(shared: &NodeShared) -> bool {
 fn call(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, info: &NodeInfo) {
     let shared = shared.clone();
     let spec = info.spec.clone();
-    arbiter.spawn_fn(move || drop(spawn::local(sessions::open(shared, spec))));
+    arbiter.spawn_fn(move || {
+        spawn::local(sessions::open(shared, spec));
+    });
 }

@@ -45,11 +45,12 @@ pub(super) async fn keep(shared: Arc<NodeShared>, threshold: f64) {
         let mut families: SortedMap<WorkerId, Vec<u32>> =
             processes.into_iter().map(|(worker, pid)| (worker, tree.take_family(pid))).collect();
         let has_ending = killed.iter().any(|pid| is_running(*pid));
-        let bytes = |family: &Vec<u32>| family.iter().map(|pid| resident(*pid)).sum();
-        let candidates = families
-            .iter()
-            .map(|(worker, family)| Candidate { worker: *worker, bytes: bytes(family), serves: serving.remove(worker) })
-            .collect();
+        let mut candidates = Vec::with_capacity(families.len());
+        for (worker, family) in &families {
+            let bytes = family.iter().map(|pid| resident(*pid)).sum();
+            let serves = serving.remove(worker);
+            candidates.push(Candidate { worker: *worker, bytes, serves });
+        }
         if let Some((worker, reason)) = core.on_memory_shortage(shared.now(), memory, candidates, has_ending) {
             killed = families.remove(&worker).unwrap_or_default();
             actinic_actors_base::log!(warn, worker = worker.0, reason, "killing a worker to free memory");

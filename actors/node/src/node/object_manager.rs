@@ -122,9 +122,10 @@ impl ObjectManager {
         let limits = PullLimits { admitted_bytes_max: config.capacity_bytes as u64 / 2, chunks_max: CHUNKS_MAX };
         let table = LocalObjectsCore::new(shared.spec.id);
         let gathers = GatherCore::new(config.capacity_bytes as u64);
+        let store = ObjectStore::open(config)?;
         Ok(Self {
             shared,
-            store: ObjectStore::open(config)?,
+            store,
             table,
             pulls: PullCore::new(limits),
             gathers,
@@ -167,24 +168,32 @@ impl ObjectManager {
             self.loans.process_locks.on_mapping(process, || self.shared.folder.process_socket(process.worker));
         }
         match ask {
-            ObjectRequest::Reserve { ticket, bytes } => return self.reserve(For::Process(process, ticket), bytes, ctx),
+            ObjectRequest::Reserve { ticket, bytes } => {
+                self.reserve(For::Process(process, ticket), bytes, ctx);
+                return;
+            }
             ObjectRequest::Seal(stored) => self.table.on_seal(stored, process, &mut effects),
             ObjectRequest::Abort(stored) => self.table.on_abort(stored, process, &mut effects),
             ObjectRequest::Pin { request, stored, owner, bytes, is_argument } => {
                 let pin = PinRequest { process, request, stored, owner, bytes };
-                if !is_argument || self.gathers.on_pin(pin) {
+                let may_pin_now = if is_argument { self.gathers.on_pin(pin) } else { true };
+                if may_pin_now {
                     self.table.on_pin(stored, process, request, (owner, bytes), &mut effects);
                 }
             }
             ObjectRequest::Unpin(stored) => self.table.on_unpin(stored, process, &mut effects),
-            ObjectRequest::Gather { request, inputs } => return self.gather(process, request, &inputs, ctx),
+            ObjectRequest::Gather { request, inputs } => {
+                self.gather(process, request, &inputs, ctx);
+                return;
+            }
             // No process on a disconnected node could claim the object.
             ObjectRequest::Pass { to, .. } if !self.is_connected(to.node) => {}
             ObjectRequest::Pass { stored, to } => self.table.on_pass(stored, process, to, &mut effects),
             // Only nodes request shared mappings from each other.
             ObjectRequest::ForNode { frame, .. } if frame.is_of_loans() => {}
             ObjectRequest::ForNode { node, frame } if node == self.shared.spec.id => {
-                return self.on_message(None, frame, ctx)
+                self.on_message(None, frame, ctx);
+                return;
             }
             // The owner can receive a result after the notice that its node was lost. It must not wait for that copy.
             ObjectRequest::ForNode { node, frame: ObjectMessage::Claim { stored, by } }
@@ -209,7 +218,8 @@ impl ObjectManager {
             ObjectMessage::Borrow { stored, loan } => self.table.on_borrow(stored, loan, &mut effects),
             ObjectMessage::Return { stored, loan } => self.table.on_return(stored, loan, &mut effects),
             ObjectMessage::Lent { stored, from, number, place } => {
-                return self.lent(stored, MappingSource { node: from, number }, place, ctx);
+                self.lent(stored, MappingSource { node: from, number }, place, ctx);
+                return;
             }
             ObjectMessage::Adopt { stored, owner, bytes } => {
                 let reply = self.table.on_adopt(stored, (owner, bytes), &mut effects);
@@ -225,7 +235,8 @@ impl ObjectManager {
             ObjectMessage::Source { stored, from } => {
                 let mut pulling = Vec::new();
                 self.pulls.on_source(stored, from, &mut pulling);
-                return self.carry_out(pulling, ctx);
+                self.carry_out(pulling, ctx);
+                return;
             }
         }
         self.carry_out(effects, ctx);
@@ -259,17 +270,19 @@ impl ObjectManager {
     // --- reservations ----------------------------------------------------------------------------------------------
 
     fn reserve(&mut self, requester: For, bytes: u64, ctx: &mut Context<Self>) {
-        let store = &self.store;
-        self.upkeep.maintenance.get_or_insert_with(|| {
-            let store = store.clone();
-            StoreMaintenance::new(move || Some(store.clone())).start()
-        });
+        if self.upkeep.maintenance.is_none() {
+            let store = self.store.clone();
+            let maintenance = StoreMaintenance::new(move || Some(store.clone()));
+            self.upkeep.maintenance = Some(maintenance.start());
+        }
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         if let Some(room) = self.store.room_now(bytes) {
-            return self.found(RoomFound { requester, room: Ok(room) }, ctx);
+            self.found(RoomFound { requester, room: Ok(room) }, ctx);
+            return;
         }
         if let Err(busy) = self.reserving.begin(requester) {
-            return self.found(RoomFound { requester, room: Err(busy) }, ctx);
+            self.found(RoomFound { requester, room: Err(busy) }, ctx);
+            return;
         }
         let stats = self.store.stats();
         let is_short = stats.used_bytes.saturating_add(bytes) > stats.capacity_bytes;
@@ -298,9 +311,12 @@ impl ObjectManager {
         match requester {
             For::Process(process, ticket) => {
                 let granted = room.map_err(NoRoom::why).and_then(|room| self.grant(process, room));
-                if let Some(room) = granted.transpose() {
-                    self.notify(process, ObjectUpdate::Reserved { ticket, room });
-                }
+                let room = match granted {
+                    Ok(Some(reservation)) => Ok(reservation),
+                    Ok(None) => return,
+                    Err(why) => Err(why),
+                };
+                self.notify(process, ObjectUpdate::Reserved { ticket, room });
             }
             For::Pull(stored, pull) => self.found_for_pull((stored, pull), room, ctx),
         }
@@ -309,11 +325,9 @@ impl ObjectManager {
     /// Grants a reservation to a process; `None` if the process has ended.
     fn grant(&mut self, process: ProcessId, room: Reservation) -> Result<Option<GrantedReservation>, String> {
         let place = self.place(room.location())?;
-        let granted = self.table.on_reserved(process, room.len() as u64).map(|stored| {
-            self.rooms.insert(stored, room);
-            GrantedReservation { stored, place }
-        });
-        Ok(granted)
+        let Some(stored) = self.table.on_reserved(process, room.len() as u64) else { return Ok(None) };
+        self.rooms.insert(stored, room);
+        Ok(Some(GrantedReservation { stored, place }))
     }
 
     fn place(&self, Location { file, offset }: Location) -> Result<SegmentLocation, String> {
@@ -329,7 +343,8 @@ impl ObjectManager {
     /// Carries out effects, and all that follow from them.
     fn carry_out(&mut self, effects: Vec<impl Into<Effect>>, ctx: &mut Context<Self>) {
         self.hasten_ticks(ctx);
-        if !self.effects.add(effects) {
+        let is_outermost = self.effects.add(effects);
+        if !is_outermost {
             return;
         }
         while let Some(effect) = self.effects.pop() {
@@ -347,7 +362,9 @@ impl ObjectManager {
                     self.served.sealed.write().insert(stored, Arc::new(room.seal()));
                 }
             }
-            LocalObjectsEffect::DropRoom(stored) => drop(self.rooms.remove(&stored)),
+            LocalObjectsEffect::DropRoom(stored) => {
+                self.rooms.remove(&stored);
+            }
             LocalObjectsEffect::Pin { stored, reader, request } => self.pin(stored, reader, request, ctx),
             LocalObjectsEffect::Unpin(stored, reader) => self.unpin(stored, reader),
             LocalObjectsEffect::Refuse { stored, reader, request, why } => {
@@ -357,7 +374,9 @@ impl ObjectManager {
                 self.loans.places.remove(&stored);
                 self.give_back(stored, from);
             }
-            LocalObjectsEffect::Lost(stored) => drop(self.loans.places.remove(&stored)),
+            LocalObjectsEffect::Lost(stored) => {
+                self.loans.places.remove(&stored);
+            }
             LocalObjectsEffect::Pull { stored, owner, bytes } => {
                 let mut pulling = Vec::new();
                 self.pulls.on_wanted(stored, owner, bytes, &mut pulling);
@@ -374,7 +393,9 @@ impl ObjectManager {
                     sealed.keep();
                 }
             }
-            LocalObjectsEffect::Free(stored) => drop(self.served.sealed.write().remove(&stored)),
+            LocalObjectsEffect::Free(stored) => {
+                self.served.sealed.write().remove(&stored);
+            }
             LocalObjectsEffect::Dropped { stored, owner } => {
                 self.notify(owner, ObjectUpdate::Dropped { stored, at: self.shared.spec.id });
             }
@@ -383,15 +404,18 @@ impl ObjectManager {
 
     fn pin(&mut self, stored: StoredId, reader: Reader, request: u64, ctx: &mut Context<Self>) {
         if let Some(place) = self.loans.places.get(&stored).cloned() {
-            return self.answer(stored, reader, request, Ok(place), ctx);
+            self.answer(stored, reader, request, Ok(place), ctx);
+            return;
         }
         let sealed = self.served.sealed.read().get(&stored).cloned();
         let Some(sealed) = sealed else {
             let view = Err("its reservation was lost before it was sealed".to_owned());
-            return self.viewed(ViewFound { stored, reader, request, view }, ctx);
+            self.viewed(ViewFound { stored, reader, request, view }, ctx);
+            return;
         };
         if let Some(view) = sealed.view_now() {
-            return self.viewed(ViewFound { stored, reader, request, view: Ok(view) }, ctx);
+            self.viewed(ViewFound { stored, reader, request, view: Ok(view) }, ctx);
+            return;
         }
         let me = ctx.address();
         spawn::blocking(move || {
@@ -412,12 +436,7 @@ impl ObjectManager {
             // The reader has ended in the meantime.
             return;
         }
-        let place = view.and_then(|view| {
-            let place = self.place(view.location())?;
-            let place = self.for_reader(place, reader)?;
-            self.views.entry((stored, reader)).or_default().push(view);
-            Ok(place)
-        });
+        let place = view.and_then(|view| self.keep_view(stored, reader, view));
         if place.is_err() {
             let mut effects = Vec::new();
             match reader {
@@ -429,6 +448,14 @@ impl ObjectManager {
             self.carry_out(effects, ctx);
         }
         self.answer(stored, reader, request, place, ctx);
+    }
+
+    /// Keeps a view until its reader unpins the object, and returns the location for that reader.
+    fn keep_view(&mut self, stored: StoredId, reader: Reader, view: SharedView) -> Result<SegmentLocation, String> {
+        let place = self.place(view.location())?;
+        let place = self.for_reader(place, reader)?;
+        self.views.entry((stored, reader)).or_default().push(view);
+        Ok(place)
     }
 
     fn answer(
@@ -527,7 +554,8 @@ impl Actor for ObjectManager {
         ctx.set_mailbox_capacity(1_024);
         self.connections.start();
         let me = ctx.address();
-        self.served.on_file_lost.get_or_init(|| Box::new(move |stored| me.do_send(FileLost(stored, None))));
+        let on_file_lost = move |stored| me.do_send(FileLost(stored, None));
+        self.served.on_file_lost.get_or_init(|| Box::new(on_file_lost));
         self.start_ticks(ctx);
         ctx.run_interval(STALL_LOOK, Self::check_stalls);
     }

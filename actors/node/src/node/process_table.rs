@@ -67,19 +67,23 @@ impl ProcessTable {
     /// A driver announces the outcome of its job. Returns that outcome if the job has ended already.
     pub(super) fn announce_outcome(&self, job: JobId, outcome: JobOutcome) -> Option<JobOutcome> {
         let mut outcomes = self.outcomes.lock();
-        if outcomes.get(&job).is_some_and(Option::is_none) {
+        let has_ended = matches!(outcomes.get(&job), Some(None));
+        if has_ended {
             return Some(outcome);
         }
         outcomes.insert(job, Some(outcome));
         None
     }
 
-    /// The connection of a driver has ended. One of release 44262130 or earlier announces nothing.
+    /// The connection of a driver has ended. A driver of release 44262130 or earlier announces no outcome.
     pub(super) fn take_outcome(&self, job: JobId) -> JobOutcome {
         let mut outcomes = self.outcomes.lock();
-        let announced = outcomes.get(&job).cloned().flatten();
+        let outcome = match outcomes.get(&job) {
+            Some(Some(announced)) => announced.clone(),
+            _ => JobOutcome::Succeeded,
+        };
         outcomes.insert(job, None);
-        announced.unwrap_or(JobOutcome::Succeeded)
+        outcome
     }
 
     /// The job that a process belongs to.
@@ -116,8 +120,8 @@ impl ProcessTable {
 
     /// Addresses of a process of this node, as the process `owner` can use them. The sockets are in `folder`.
     pub(super) fn endpoints_of(&self, process: ProcessId, owner: ProcessId, folder: &NodeRunDir) -> Endpoints {
-        let here = process.node == self.node && (owner.node == self.node || !self.is_apart);
-        let socket = here.then(|| folder.process_socket(process.worker).to_string_lossy().into_owned());
+        let may_use_socket = process.node == self.node && (owner.node == self.node || !self.is_apart);
+        let socket = may_use_socket.then(|| folder.process_socket(process.worker).to_string_lossy().into_owned());
         Endpoints { socket, address: self.addresses.read().get(&process.worker).cloned() }
     }
 

@@ -61,8 +61,14 @@ impl Router {
     /// A router without connections.
     #[must_use]
     pub fn new(node: NodeId) -> Arc<Self> {
-        let (processes, nodes, unused, losses, manager) = Default::default();
-        Arc::new(Self { node, processes, nodes, unused, losses, manager })
+        Arc::new(Self {
+            node,
+            processes: RwLock::default(),
+            nodes: RwLock::default(),
+            unused: Mutex::default(),
+            losses: RwLock::default(),
+            manager: OnceLock::new(),
+        })
     }
 
     /// Sets the receiver of messages to this node's actor manager.
@@ -107,8 +113,10 @@ impl Router {
     pub(super) fn use_node(&self, node: NodeId) -> Option<FrameSender> {
         let sender = self.nodes.read().get(&node).cloned()?;
         let mut unused = self.unused.lock();
-        if unused.nodes.remove(&node).is_some() {
-            for message in [&NodeToNode::Uses].into_iter().chain(&unused.ends) {
+        let was_unused = unused.nodes.remove(&node).is_some();
+        if was_unused {
+            let _ = sender.send(&NodeToNode::Uses);
+            for message in &unused.ends {
                 let _ = sender.send(message);
             }
         }
@@ -127,7 +135,10 @@ impl Router {
             return self.use_node(node);
         }
         let sender = self.nodes.read().get(&node).cloned()?;
-        drop(self.unused.lock().nodes.get_mut(&node).and_then(Option::take));
+        if let Some(signal) = self.unused.lock().nodes.get_mut(&node) {
+            // Dropping the signal wakes the session.
+            *signal = None;
+        }
         Some(sender)
     }
 
@@ -161,8 +172,12 @@ impl Router {
     pub fn node_after(&self, node: Option<NodeId>) -> Option<NodeId> {
         use std::ops::Bound::{Excluded, Unbounded};
         let nodes = self.nodes.read();
-        let after = node.and_then(|node| nodes.range((Excluded(node), Unbounded)).next());
-        after.or_else(|| nodes.iter().next()).map(|(node, _)| *node)
+        if let Some(node) = node
+            && let Some((next, _)) = nodes.range((Excluded(node), Unbounded)).next()
+        {
+            return Some(*next);
+        }
+        nodes.keys().next().copied()
     }
 
     /// Sends a message to a process on any node.
@@ -176,7 +191,8 @@ impl Router {
         let bytes_max = frame.queued_bytes_max();
         if to.node == self.node {
             let sender = self.processes.read().get(&to.worker).cloned();
-            match sender.map(|sender| sender.send_within(bytes_max, &frame)) {
+            let sent = sender.map(|sender| sender.send_within(bytes_max, &frame));
+            match sent {
                 Some(Ok(())) => {}
                 Some(Err(error)) => self.on_refused(to, frame, error),
                 None => {
@@ -186,7 +202,8 @@ impl Router {
             }
             return;
         }
-        let mut sender = self.sender_to(to.node, matches!(frame, NodeToWorker::LogsFlushed { .. }));
+        let is_broadcast = matches!(frame, NodeToWorker::LogsFlushed { .. });
+        let mut sender = self.sender_to(to.node, is_broadcast);
         if let NodeToWorker::Relay { from, is_refusable: true, .. } = &frame
             && (sender.is_none() || self.losses.read().blocks(from.worker, to.node))
         {
@@ -234,10 +251,12 @@ impl Router {
 
     /// Sends a message to another node, if it is connected.
     pub fn to_node(&self, to: NodeId, frame: &NodeToNode) {
-        match self.sender_to(to, frame.is_broadcast()).map(|sender| sender.send(frame)) {
-            Some(Ok(())) => {}
-            Some(Err(error)) => actinic_actors_base::log!(warn, %to, %error, "cannot send a message"),
-            None => actinic_actors_base::log!(debug, %to, "dropped a message for a node that is not connected"),
+        let Some(sender) = self.sender_to(to, frame.is_broadcast()) else {
+            actinic_actors_base::log!(debug, %to, "dropped a message for a node that is not connected");
+            return;
+        };
+        if let Err(error) = sender.send(frame) {
+            actinic_actors_base::log!(warn, %to, %error, "cannot send a message");
         }
     }
 

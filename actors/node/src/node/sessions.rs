@@ -125,7 +125,10 @@ impl NodeSessions {
     /// Connects the session with a node if it is dormant.
     pub(super) fn wake(&self, node: NodeId) {
         let mut table = self.0.lock();
-        if table.open.get_mut(&node).is_some_and(|session| std::mem::take(&mut session.is_dormant)) {
+        if let Some(session) = table.open.get_mut(&node)
+            && session.is_dormant
+        {
+            session.is_dormant = false;
             table.send(node, SessionStep::Wake);
         }
     }
@@ -147,7 +150,8 @@ impl NodeSessions {
     pub(super) fn on_ended(&self, node: NodeId) -> Option<String> {
         let mut table = self.0.lock();
         table.core.on_ended(node);
-        table.open.remove(&node)?.end_reason
+        let session = table.open.remove(&node)?;
+        session.end_reason
     }
 }
 
@@ -155,7 +159,11 @@ impl NodeSessions {
 pub(super) async fn open(shared: Arc<NodeShared>, other: NodeSpec) {
     let node = other.id;
     let table = &shared.sessions.0;
-    if shared.router.has_node(node) || !table.lock().connecting.insert(node) {
+    if shared.router.has_node(node) {
+        return;
+    }
+    let is_only_attempt = table.lock().connecting.insert(node);
+    if !is_only_attempt {
         return;
     }
     let number = table.lock().core.number(node);
@@ -170,7 +178,8 @@ pub(super) async fn open(shared: Arc<NodeShared>, other: NodeSpec) {
 pub(super) async fn open_dormant(shared: Arc<NodeShared>, other: NodeSpec) {
     let mut steps = {
         let mut table = shared.sessions.0.lock();
-        if table.core.on_connection(other.id, 0) != ConnectionUse::Open {
+        let connection_use = table.core.on_connection(other.id, 0);
+        if connection_use != ConnectionUse::Open {
             return;
         }
         table.insert(other.id, false)
@@ -274,7 +283,8 @@ impl NodeSession {
                 SessionStep::Suspend(reason) => self.suspend(&reason).await,
                 SessionStep::End(reason) => break reason,
             };
-            if self.received.write_all(self.core.unread()).await.is_ok() {
+            let passed = self.received.write_all(self.core.unread()).await;
+            if passed.is_ok() {
                 self.core.on_read(self.core.unread().len());
             }
         };
@@ -284,7 +294,7 @@ impl NodeSession {
     fn update(&self, change: impl FnOnce(&mut OpenSession)) {
         let mut table = self.shared.sessions.0.lock();
         let is_current = table.core.number(self.other.id) == self.number;
-        if let Some(session) = table.open.get_mut(&self.other.id).filter(|_| is_current) {
+        if is_current && let Some(session) = table.open.get_mut(&self.other.id) {
             change(session);
         }
     }
@@ -303,12 +313,15 @@ impl NodeSession {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         core.on_new_path();
         loop {
-            is_sending = is_sending || core.next_segment(&mut outgoing);
+            if !is_sending {
+                is_sending = core.next_segment(&mut outgoing);
+            }
             incoming.reserve(PAYLOAD_BYTES_MAX);
             let room = core.room_bytes().min(payload.len());
             tokio::select! {
                 read = reading.read_buf(&mut incoming) => {
-                    if read? == 0 {
+                    let count = read?;
+                    if count == 0 {
                         return Err(io::Error::other("its connection was closed"));
                     }
                     has_received = true;
@@ -322,7 +335,9 @@ impl NodeSession {
                     can_send = sent.is_ok();
                 }
                 read = written.read(&mut payload[..room]), if room > 0 => match read {
-                    Ok(count @ 1..) => _ = core.write(&payload[..count]),
+                    Ok(count) if count > 0 => {
+                        core.write(&payload[..count]);
+                    }
                     _ => return Ok(closed_here()),
                 },
                 passed = received.write(core.unread()), if !core.unread().is_empty() => match passed {
@@ -330,7 +345,9 @@ impl NodeSession {
                     Err(_) => return Ok(closed_here()),
                 },
                 _ = ticks.tick() => {
-                    if core.on_tick(std::mem::take(&mut has_received)) == PathHealth::Silent {
+                    let health = core.on_tick(has_received);
+                    has_received = false;
+                    if health == PathHealth::Silent {
                         return Err(io::Error::other("its connection is silent"));
                     }
                     if core.is_idle() && may_sleep(shared, other) {
@@ -348,10 +365,13 @@ impl NodeSession {
             return SessionStep::Wake;
         }
         tokio::select! {
-            first = self.written.read_u8() => first.map_or_else(|_| closed_here(), |first| {
-                self.core.write(&[first]);
-                SessionStep::Wake
-            }),
+            first = self.written.read_u8() => match first {
+                Ok(first) => {
+                    self.core.write(&[first]);
+                    SessionStep::Wake
+                }
+                Err(_) => closed_here(),
+            },
             step = self.steps.recv() => step.unwrap_or_else(closed_here),
         }
     }
@@ -360,9 +380,10 @@ impl NodeSession {
     async fn wake(&mut self) -> SessionStep {
         self.core.on_new_path();
         tokio::select! {
-            stream = connect(&self.shared, &self.other, self.number) => {
-                stream.map_or_else(|error| SessionStep::Suspend(error.to_string()), SessionStep::Use)
-            }
+            stream = connect(&self.shared, &self.other, self.number) => match stream {
+                Ok(stream) => SessionStep::Use(stream),
+                Err(error) => SessionStep::Suspend(error.to_string()),
+            },
             step = self.steps.recv() => step.unwrap_or_else(closed_here),
         }
     }
@@ -377,7 +398,9 @@ impl NodeSession {
                 // Before the attempt: a node that is starting accepts connections and closes them.
                 sleep(pause).await;
                 pause = (pause * 2).min(PAUSE_MAX);
-                if shared.spec.id < other.id || (began.elapsed() > BOTH_CONNECT_AFTER && may_sleep(shared, other)) {
+                let is_caller =
+                    shared.spec.id < other.id || (began.elapsed() > BOTH_CONNECT_AFTER && may_sleep(shared, other));
+                if is_caller {
                     match connect(shared, other, *number).await {
                         Ok(stream) => return SessionStep::Use(stream),
                         Err(error) => actinic_actors_base::log!(debug, %error, "cannot resume the session with a node"),

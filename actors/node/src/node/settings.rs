@@ -99,24 +99,29 @@ impl NodeOptions {
     /// How long the node waits for a majority of the control store. The default is longer with folders, since their replicas can return
     /// after a reboot.
     pub(super) fn gcs_wait(&self, has_folders: bool) -> Duration {
-        self.gcs_wait.unwrap_or(if has_folders { super::restart::MAJORITY_WAIT_MAX } else { Duration::from_secs(60) })
+        let default = if has_folders { super::restart::MAJORITY_WAIT_MAX } else { Duration::from_secs(60) };
+        self.gcs_wait.unwrap_or(default)
     }
 
     /// # Errors
     /// The name of the invalid setting, and its range.
     pub fn check(&self) -> Result<(), String> {
-        let within = |name: &str, value: Duration, min: Duration, max: Duration| match (min..=max).contains(&value) {
-            true => Ok(()),
-            false => Err(format!("{name} cannot be {value:?}: give a time from {min:?} to {max:?}")),
-        };
         if !(1..=SHARDS_MAX).contains(&self.gcs_shards) {
             return Err(format!("--gcs-shards cannot be {}: give a number from 1 to {SHARDS_MAX}", self.gcs_shards));
         }
-        within("--lease", self.lease, Duration::from_secs(4), Duration::from_secs(3_600))?;
-        within("--grace", self.grace, Duration::ZERO, Duration::from_secs(7 * 86_400))?;
-        within("--gcs-wait", self.gcs_wait(true), Duration::from_secs(1), Duration::from_secs(7 * 86_400))?;
-        within("--election-timeout", self.election_timeout, Duration::from_millis(100), self.lease / 4)
+        check_time("--lease", self.lease, Duration::from_secs(4), Duration::from_secs(3_600))?;
+        check_time("--grace", self.grace, Duration::ZERO, Duration::from_secs(7 * 86_400))?;
+        check_time("--gcs-wait", self.gcs_wait(true), Duration::from_secs(1), Duration::from_secs(7 * 86_400))?;
+        check_time("--election-timeout", self.election_timeout, Duration::from_millis(100), self.lease / 4)
     }
+}
+
+/// Checks that the setting `name` is from `min` to `max`.
+fn check_time(name: &str, value: Duration, min: Duration, max: Duration) -> Result<(), String> {
+    if !(min..=max).contains(&value) {
+        return Err(format!("{name} cannot be {value:?}: give a time from {min:?} to {max:?}"));
+    }
+    Ok(())
 }
 
 /// The settings of a whole cluster. By default it has one replica.
@@ -183,10 +188,10 @@ pub fn check_name(name: &str) -> Result<(), String> {
 /// # Errors
 /// The text contains control characters.
 pub fn check_text(text: &str) -> Result<(), String> {
-    match text.chars().any(char::is_control) {
-        true => Err(format!("{text:?} has control characters")),
-        false => Ok(()),
+    if text.chars().any(char::is_control) {
+        return Err(format!("{text:?} has control characters"));
     }
+    Ok(())
 }
 
 impl NodeSettings {

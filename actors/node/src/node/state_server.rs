@@ -171,20 +171,17 @@ pub(super) struct StateServer(Rc<ServerState>);
 
 impl StateServer {
     pub(super) fn new(shared: Arc<NodeShared>, archive: Option<ArchiveWriter>) -> Self {
-        let (open, requests, drivers, last_line, saving, has_saved_last) = Default::default();
-        let history = RefCell::new(History::new(NODE_TASKS_MAX));
-        let archive = RefCell::new(archive);
         Self(Rc::new(ServerState {
             shared,
-            history,
+            history: RefCell::new(History::new(NODE_TASKS_MAX)),
             inherited: RefCell::new(History::new(NODE_TASKS_MAX)),
-            archive,
-            open,
-            requests,
-            drivers,
-            last_line,
-            saving,
-            has_saved_last,
+            archive: RefCell::new(archive),
+            open: RefCell::default(),
+            requests: Cell::default(),
+            drivers: RefCell::default(),
+            last_line: Cell::default(),
+            saving: Cell::default(),
+            has_saved_last: Cell::default(),
         }))
     }
 }
@@ -208,7 +205,9 @@ impl Handler<StateEvent> for StateServer {
                 state.add(msgpack::from_message(&bytes).unwrap_or_default())
             }
             StateEvent::Received(from, StateMessage::Report { number, report }) => {
-                state.open.borrow().get(&number).map(|answers| answers.send((from, Some(report))));
+                if let Some(answers) = state.open.borrow().get(&number) {
+                    let _ = answers.send((from, Some(report)));
+                }
             }
             StateEvent::Received(Reporter::Node(node), StateMessage::Request { number, want }) => {
                 spawn::local(async move {
@@ -227,8 +226,9 @@ impl Handler<StateEvent> for StateServer {
                 for answers in state.open.borrow().values() {
                     let _ = answers.send((reporter, None));
                 }
-                if matches!(reporter, Reporter::Process(process) if state.drivers.borrow_mut().remove(&process.worker).is_some())
-                {
+                let Reporter::Process(process) = reporter else { return };
+                let was_driver = state.drivers.borrow_mut().remove(&process.worker).is_some();
+                if was_driver {
                     spawn::local(state.save_soon());
                 }
             }
@@ -272,8 +272,8 @@ impl Handler<SaveTables> for StateServer {
         Box::pin(async move {
             if state.archive.borrow().is_some() {
                 let flushes = state.shared.processes.jobs().into_iter().map(Want::Flush).collect::<Vec<_>>();
-                let _ =
-                    timeout(LAST_FLUSH_MAX, join_all(flushes.iter().map(|flush| state.cluster_report(flush)))).await;
+                let reports = flushes.iter().map(|flush| state.cluster_report(flush));
+                let _ = timeout(LAST_FLUSH_MAX, join_all(reports)).await;
                 state.save(true).await;
             }
         })
@@ -285,13 +285,16 @@ impl Handler<HandOver> for StateServer {
 
     fn handle(&mut self, HandOver(heir): HandOver, _: &mut Context<Self>) -> Self::Result {
         let state = self.0.clone();
-        let histories = [&state.inherited, &state.history].map(|history| history.replace(History::new(NODE_TASKS_MAX)));
-        for batch in histories.into_iter().flat_map(History::into_batches) {
+        let inherited = state.inherited.replace(History::new(NODE_TASKS_MAX));
+        let own = state.history.replace(History::new(NODE_TASKS_MAX));
+        for batch in [inherited, own].into_iter().flat_map(History::into_batches) {
             let batch = StateMessage::Batch(msgpack::to_vec(&batch).unwrap_or_default().into());
             state.shared.router.to_node(heir, &NodeToNode::State(batch));
         }
         // The answer to any request shows that the batches have arrived.
-        Box::pin(async move { drop(state.gather([Reporter::Node(heir)].into(), &Want::Demand, NODES_WAIT_MAX).await) })
+        Box::pin(async move {
+            state.gather([Reporter::Node(heir)].into(), &Want::Demand, NODES_WAIT_MAX).await;
+        })
     }
 }
 
@@ -299,7 +302,9 @@ impl ServerState {
     fn add(&self, batch: Batch) {
         let mut history = self.history.borrow_mut();
         let mut archive = self.archive.borrow_mut();
-        if let Some(Err(error)) = archive.as_mut().map(|archive| archive.append(&batch, &history)) {
+        if let Some(writer) = archive.as_mut()
+            && let Err(error) = writer.append(&batch, &history)
+        {
             actinic_actors_base::log!(warn, %error, "cannot write the history; it is kept in memory from now on");
             *archive = None;
         }
@@ -309,31 +314,37 @@ impl ServerState {
     fn add_output(&self, job: JobId, output: &WorkerOutput) {
         let WorkerOutput { worker, name, stderr, text } = output;
         let now = now_us();
-        let row = |text: &str| {
-            let (line, written_at_us) = self.last_line.get();
-            let line = line + 1;
-            let written_at_us = now.max(written_at_us + 1);
-            self.last_line.set((line, written_at_us));
+        let dropped_logs = self.shared.addresses.backlog.dropped_lines.swap(0, Relaxed);
+        let (mut line, mut written_at_us) = self.last_line.get();
+        line += dropped_logs;
+        let mut logs = Vec::new();
+        for text in text.split('\n') {
+            line += 1;
+            written_at_us = now.max(written_at_us + 1);
             let node = worker.node;
             let name = name.clone();
             let text = shortened(text, LINE_BYTES_MAX);
-            LogRow { written_at_us, node, line, worker: *worker, job, name, is_stderr: *stderr, text }
-        };
-        let dropped_logs = self.shared.addresses.backlog.dropped_lines.swap(0, Relaxed);
-        self.last_line.update(|(line, time)| (line + dropped_logs, time));
-        self.add(Batch { logs: text.split('\n').map(row).collect(), dropped_logs, ..Batch::default() });
+            logs.push(LogRow { written_at_us, node, line, worker: *worker, job, name, is_stderr: *stderr, text });
+        }
+        self.last_line.set((line, written_at_us));
+        self.add(Batch { logs, dropped_logs, ..Batch::default() });
     }
 
     async fn save_soon(self: Rc<Self>) {
-        if self.saving.replace((true, true)).0 {
+        let (was_saving, _) = self.saving.replace((true, true));
+        if was_saving {
             return;
         }
-        while self.saving.replace((true, false)).1 {
+        loop {
+            let (_, must_save) = self.saving.replace((true, false));
+            if !must_save {
+                break;
+            }
             // The actors of a job that has ended are dead by then.
             sleep(Duration::from_millis(250)).await;
             self.save(false).await;
         }
-        self.saving.take();
+        self.saving.set((false, false));
     }
 
     /// With `is_last`, the rows show this node and the jobs of its drivers as ended. The control store learns that later.
@@ -346,17 +357,21 @@ impl ServerState {
             return;
         }
         self.has_saved_last.set(is_last);
-        let own = is_last.then_some(self.shared.spec.id);
-        let at = Millis(now_us() / 1_000);
-        for node in rows.nodes.iter_mut().filter(|node| Some(node.spec.id) == own) {
-            node.state = NodeState::Dead { at, cause: NodeDeath::Left };
+        if is_last {
+            let me = self.shared.spec.id;
+            let at = Millis(now_us() / 1_000);
+            for node in rows.nodes.iter_mut().filter(|node| node.spec.id == me) {
+                node.state = NodeState::Dead { at, cause: NodeDeath::Left };
+            }
+            for job in &mut rows.jobs {
+                if job.spec.driver_node == me && job.state == JobState::Running {
+                    job.state = JobState::Finished { at, outcome: JobOutcome::DriverLost };
+                }
+            }
         }
-        for job in
-            rows.jobs.iter_mut().filter(|job| Some(job.spec.driver_node) == own && job.state == JobState::Running)
+        if let Some(archive) = self.archive.borrow().as_ref()
+            && let Err(error) = archive.save(&rows)
         {
-            job.state = JobState::Finished { at, outcome: JobOutcome::DriverLost };
-        }
-        if let Some(Err(error)) = self.archive.borrow().as_ref().map(|archive| archive.save(&rows)) {
             actinic_actors_base::log!(warn, %error, "cannot write the history");
         }
     }
@@ -383,7 +398,8 @@ impl ServerState {
                 SortedSet::new(),
             );
         }
-        let number = self.requests.replace(self.requests.get() + 1);
+        let number = self.requests.get();
+        self.requests.set(number + 1);
         let (answers, mut received) = mpsc::unbounded_channel();
         self.open.borrow_mut().insert(number, answers);
         let request = StateMessage::Request { number, want: want.encode() };
@@ -399,7 +415,8 @@ impl ServerState {
         let until = Instant::now() + within;
         while !missing.is_empty() {
             let Ok(Some((from, answer))) = timeout_at(until, received.recv()).await else { break };
-            if let (true, Some(answer)) = (missing.remove(&from), answer) {
+            let was_missing = missing.remove(&from);
+            if was_missing && let Some(answer) = answer {
                 report.merge(Report::decode(&answer), want);
             }
         }
@@ -411,21 +428,29 @@ impl ServerState {
     async fn cluster_report(self: &Rc<Self>, want: &Want) -> Report {
         let nodes = self.shared.router.nodes().into_iter().map(Reporter::Node).collect();
         let gcs = async {
-            match want.has_usage() {
-                true => self.read_gcs(*want == Want::Actors).await,
-                false => Ok(GcsRows::default()),
+            if want.has_usage() {
+                self.read_gcs(*want == Want::Actors).await
+            } else {
+                Ok(GcsRows::default())
             }
         };
         let ((mut report, _), own, gcs) =
             tokio::join!(self.gather(nodes, want, NODES_WAIT_MAX), self.node_report(want), gcs);
         report.merge(own, want);
         let view = self.shared.cluster_view();
-        report.gcs = gcs.unwrap_or_else(|why| {
-            report.warnings.push(format!("{}: {why}", KnownCause::SilentControlStore.mark()));
-            GcsRows { nodes: view.nodes.clone(), ..GcsRows::default() }
-        });
+        report.gcs = match gcs {
+            Ok(rows) => rows,
+            Err(why) => {
+                report.warnings.push(format!("{}: {why}", KnownCause::SilentControlStore.mark()));
+                GcsRows { nodes: view.nodes.clone(), ..GcsRows::default() }
+            }
+        };
         report.gcs.replicas = self.shared.gcs_status();
-        report.warnings.extend(self.shared.cluster.misplacement().filter(|_| want.has_usage()));
+        if want.has_usage()
+            && let Some(warning) = self.shared.cluster.misplacement()
+        {
+            report.warnings.push(warning);
+        }
         report
     }
 
@@ -436,9 +461,9 @@ impl ServerState {
         let processes = match want {
             Want::Logs(..) | Want::StopJob(_) | Want::StopNode(_) | Want::Demand => Vec::new(),
             Want::Flush(job) => {
-                let is_of_job =
-                    |worker: &WorkerId| shared.processes.code_of(*worker).is_some_and(|code| code.job == *job);
-                shared.router.processes().into_iter().filter(is_of_job).collect()
+                let mut processes = shared.router.processes();
+                processes.retain(|worker| shared.processes.code_of(*worker).is_some_and(|code| code.job == *job));
+                processes
             }
             _ => shared.router.processes(),
         };
@@ -448,12 +473,20 @@ impl ServerState {
         report.merge(self.history.borrow().report(want), want);
         report.merge(self.inherited.borrow().report(want), want);
         if *want == Want::Demand {
-            let (free, store, is_draining, waiting) = Default::default();
-            report.nodes.push(NodeUsage { node, free, store, is_draining, waiting, demand: self.demand().await });
+            let demand = self.demand().await;
+            report.nodes.push(NodeUsage {
+                node,
+                free: Default::default(),
+                store: Default::default(),
+                is_draining: false,
+                waiting: Vec::new(),
+                demand,
+            });
         }
         report.logs.dropped += shared.addresses.backlog.dropped_lines.load(Relaxed);
         report.is_found |= is_found;
-        if let lost @ 1.. = shared.addresses.backlog.dropped_batches.load(Relaxed) {
+        let lost = shared.addresses.backlog.dropped_batches.load(Relaxed);
+        if lost > 0 {
             report
                 .warnings
                 .push(format!("node {} has dropped {lost} batches of events and counts under load", node.short()));
@@ -470,7 +503,8 @@ impl ServerState {
                 ));
             }
             report.metrics.extend(self.history.borrow().counters(node));
-            for (resource, waiting) in self.demand().await.map(|demand| demand.total()).unwrap_or_default().iter() {
+            let demanded = self.demand().await.map(|demand| demand.total()).unwrap_or_default();
+            for (resource, waiting) in demanded.iter() {
                 let help = "Resources that tasks, actors and placement groups wait for.";
                 let labels = [("node", &*node.short()), ("resource", resource)];
                 report.metrics.push(Series::of_runtime("resources_demanded", help, &labels, waiting.units()));
@@ -485,7 +519,8 @@ impl ServerState {
     async fn demand(&self) -> Option<NodeDemand> {
         let shared = &self.shared;
         let mut demand = shared.addresses.demand().await?;
-        demand.is_busy |= !shared.processes.jobs().is_empty() || !shared.submissions.running().is_empty();
+        let has_programs = !shared.processes.jobs().is_empty() || !shared.submissions.running().is_empty();
+        demand.is_busy |= has_programs;
         demand.waiting.extend(shared.submissions.waiting());
         Some(demand)
     }
@@ -530,9 +565,15 @@ impl ServerState {
     async fn add_usage(&self, report: &mut Report, missing: SortedSet<Reporter>) {
         let shared = self.shared.clone();
         let node = self.shared.spec.id;
-        let mut pids: SortedMap<WorkerId, u32> =
-            shared.addresses.workers().await.into_iter().flat_map(|(_, pids)| pids).collect();
-        pids.extend(self.drivers.borrow().iter().filter_map(|(driver, pid)| Some((*driver, (*pid)? as u32))));
+        let mut pids: SortedMap<WorkerId, u32> = match shared.addresses.workers().await {
+            Some((_, pids)) => pids.into_iter().collect(),
+            None => SortedMap::new(),
+        };
+        for (driver, pid) in self.drivers.borrow().iter() {
+            if let Some(pid) = pid {
+                pids.insert(*driver, *pid as u32);
+            }
+        }
         for reporter in missing {
             let Reporter::Process(process) = reporter else { continue };
             let job = shared.processes.code_of(process.worker).map(|code| code.job);
@@ -548,7 +589,8 @@ impl ServerState {
             .map(|status| status.load)
             .unwrap_or_default();
         let is_draining = load.draining.is_some();
-        let waiting = load.draining.into_iter().flatten().chain(status.waiting);
+        let obstacles = load.draining.unwrap_or_default();
+        let waiting = obstacles.into_iter().chain(status.waiting);
         report.nodes.push(NodeUsage {
             node,
             free: load.free,
@@ -557,25 +599,40 @@ impl ServerState {
             waiting: waiting.take(20).collect(),
             demand: None,
         });
-        let replicas = spawn::blocking(move || {
-            let server = shared.replicas.server()?;
-            let shards = shared.gcs_addresses().len();
-            Some((0..shards).filter_map(|shard| shard_row(&shared, shard, &server.replica(shard)?)).collect())
-        });
-        report.shards =
-            timeout(Duration::from_secs(1), replicas).await.ok().and_then(Result::ok).flatten().unwrap_or_default();
+        let reading = spawn::blocking(move || shard_rows(&shared));
+        report.shards = match timeout(Duration::from_secs(1), reading).await {
+            Ok(Ok(rows)) => rows,
+            _ => Vec::new(),
+        };
     }
+}
+
+/// The rows of this node's replicas. It blocks.
+fn shard_rows(shared: &NodeShared) -> Vec<ShardRow> {
+    let Some(server) = shared.replicas.server() else { return Vec::new() };
+    let mut rows = Vec::new();
+    for shard in 0..shared.gcs_addresses().len() {
+        if let Some(status) = server.replica(shard)
+            && let Some(row) = shard_row(shared, shard, &status)
+        {
+            rows.push(row);
+        }
+    }
+    rows
 }
 
 /// `None` for a replica that its group has removed. It gets no further entry, so its own list of voters can be outdated.
 fn shard_row(shared: &NodeShared, shard: usize, status: &ReplicaStatus) -> Option<ShardRow> {
-    let role = match shared.cluster_view().row.voters.get(shard).is_some_and(|voters| voters.contains_key(&status.id)) {
-        _ if status.leads => "LEADER",
-        true => "FOLLOWER",
-        false if (status.voters.is_empty() && status.leader.is_some()) || status.learners.contains(&status.id) => {
-            "LEARNER"
-        }
-        false => return None,
+    let is_voter = shared.cluster_view().row.voters.get(shard).is_some_and(|voters| voters.contains_key(&status.id));
+    let is_joining = status.voters.is_empty() && status.leader.is_some();
+    let role = if status.leads {
+        "LEADER"
+    } else if is_voter {
+        "FOLLOWER"
+    } else if is_joining || status.learners.contains(&status.id) {
+        "LEARNER"
+    } else {
+        return None;
     };
     Some(ShardRow {
         shard: shard as u64,

@@ -90,7 +90,11 @@ impl Submissions {
 
     /// Requests a pass.
     pub(super) fn wake(&self) {
-        if self.runner.get().is_some() && !self.is_pass_due.swap(true, SeqCst) {
+        if self.runner.get().is_none() {
+            return;
+        }
+        let was_due = self.is_pass_due.swap(true, SeqCst);
+        if !was_due {
             self.send(RunnerEvent::Pass);
         }
     }
@@ -142,7 +146,9 @@ impl Submissions {
     pub(super) fn fail_runs_of(&self, package: ExecutableHash, why: &str) {
         for run in self.runs.lock().values().filter(|run| run.package == package) {
             run.failure.get_or_init(|| why.to_owned());
-            let _ = run.group.get().map(|group| kill_process_group(*group, Signal::KILL));
+            if let Some(group) = run.group.get() {
+                let _ = kill_process_group(*group, Signal::KILL);
+            }
         }
     }
 
@@ -176,14 +182,16 @@ struct SubmissionRunner {
 
 /// The packages of the unfinished submissions. It blocks.
 pub(super) fn open_packages(shared: &NodeShared) -> io::Result<Vec<ExecutableHash>> {
-    Ok(table::open(&shared.gcs)?.into_iter().map(|record| record.spec.package).collect())
+    let open = table::open(&shared.gcs)?;
+    Ok(open.into_iter().map(|record| record.spec.package).collect())
 }
 
 /// Starts the runner, and returns its thread.
 pub(super) fn start(shared: &Arc<NodeShared>) -> Arbiter {
     let arbiter = Arbiter::new();
     let runner = SubmissionRunner { shared: shared.clone(), kept: SortedSet::new() };
-    let _ = shared.submissions.runner.set(SubmissionRunner::start_in_arbiter(&arbiter.handle(), |_| runner));
+    let address = SubmissionRunner::start_in_arbiter(&arbiter.handle(), |_| runner);
+    let _ = shared.submissions.runner.set(address);
     let weak = Arc::downgrade(shared);
     shared.gcs.subscribe(table::changes(), move |_| {
         if let Some(shared) = &weak.upgrade() {
@@ -212,7 +220,7 @@ impl SubmissionRunner {
             self.keep(package, source);
         }
         for (before, after) in plan.changes {
-            table::change(&shared.gcs, before.id, |stored| (*stored == before).then(|| after.clone()))?;
+            table::change(&shared.gcs, before.id, |stored| if *stored == before { Some(after.clone()) } else { None })?;
         }
         // A claim causes the next pass, which starts the program. So a claim with an unknown outcome is started, too.
         shared.submissions.runs.lock().retain(|id, _| open.iter().any(|record| record.id == *id));
@@ -237,9 +245,14 @@ impl SubmissionRunner {
             if living.nodes.binary_search_by_key(&node, |info| info.spec.id).is_ok() {
                 continue;
             }
-            let state = shared.gcs.node_info(node).map_err(io::Error::other)?.map(|info| info.state);
-            dead.extend((state != Some(NodeState::Alive)).then_some(node));
-            left.extend(matches!(state, Some(NodeState::Dead { cause: NodeDeath::Left, .. })).then_some(node));
+            let info = shared.gcs.node_info(node).map_err(io::Error::other)?;
+            let state = info.map(|info| info.state);
+            if state != Some(NodeState::Alive) {
+                dead.insert(node);
+            }
+            if matches!(state, Some(NodeState::Dead { cause: NodeDeath::Left, .. })) {
+                left.insert(node);
+            }
         }
         Ok(RunnerView {
             me: shared.spec.id,
@@ -262,14 +275,23 @@ impl SubmissionRunner {
     fn unplaceable(&self, open: &[Submission]) -> Vec<ClassSpec> {
         let nodes = self.shared.cluster_view();
         let is_first_voter = self.shared.voters().first() == Some(&self.shared.spec.id);
-        let queued = open.iter().filter(|record| is_first_voter && record.state == SubmissionState::Queued);
-        let unmet = queued.filter(|record| !nodes.nodes.iter().any(|node| record.spec.labels.fits(&node.spec.labels)));
-        unmet.map(|record| ClassSpec { labels: record.spec.labels.clone(), ..ClassSpec::default() }).collect()
+        if !is_first_voter {
+            return Vec::new();
+        }
+        let mut unmet = Vec::new();
+        for record in open.iter().filter(|record| record.state == SubmissionState::Queued) {
+            let fits_somewhere = nodes.nodes.iter().any(|node| record.spec.labels.fits(&node.spec.labels));
+            if !fits_somewhere {
+                unmet.push(ClassSpec { labels: record.spec.labels.clone(), ..ClassSpec::default() });
+            }
+        }
+        unmet
     }
 
     /// Lets the worker pool fetch and keep a package, like the executable of a detached actor.
     fn keep(&mut self, package: ExecutableHash, source: NodeId) {
-        if self.kept.insert(package) {
+        let is_new = self.kept.insert(package);
+        if is_new {
             self.shared.pool(WorkerPoolEvent::Keep(Box::new(JobCode {
                 job: JobId(0),
                 exe: package,
@@ -289,14 +311,23 @@ impl SubmissionRunner {
         if submissions.is_closed() || submissions.runs.lock().contains_key(&record.id) {
             return Ok(());
         }
-        let (group, must_stop, has_ended, failure) = Default::default();
-        let run = Arc::new(Run { package: record.spec.package, group, must_stop, has_ended, failure });
+        let run = Arc::new(Run {
+            package: record.spec.package,
+            group: OnceLock::new(),
+            must_stop: AtomicBool::new(false),
+            has_ended: AtomicBool::new(false),
+            failure: OnceLock::new(),
+        });
         submissions.runs.lock().insert(record.id, run.clone());
         let shared = self.shared.clone();
         let own = record.clone();
         let thread = std::thread::Builder::new().name("actinic-attempt".to_owned());
         let started = thread.spawn(move || attempt::run(&shared, &own, &run));
-        started.map(drop).inspect_err(|_| _ = submissions.runs.lock().remove(&record.id))
+        if let Err(error) = started {
+            submissions.runs.lock().remove(&record.id);
+            return Err(error);
+        }
+        Ok(())
     }
 }
 
@@ -312,7 +343,8 @@ impl Handler<RunnerEvent> for SubmissionRunner {
         if let RunnerEvent::Received(package) = event {
             // The next pass releases it, unless a record needs it.
             self.keep(package, shared.spec.id);
-            return shared.submissions.wake();
+            shared.submissions.wake();
+            return;
         }
         shared.submissions.is_pass_due.store(false, SeqCst);
         if shared.submissions.is_closed() {

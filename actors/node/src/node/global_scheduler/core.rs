@@ -295,13 +295,15 @@ impl GlobalSchedulerCore {
     #[must_use]
     pub fn unschedulable(&self) -> Vec<String> {
         let waiting = self.asked.values().filter(|asked| is_unschedulable(asked, &self.nodes));
-        let waits = waiting
-            .map(|asked| format!("{}: {} {}", asked.last.owner, asked.last.spec, KnownCause::FitsNowhere.mark()));
-        let start_failures = self.nodes.values().flat_map(|known| {
-            let of_node = known.load.start_failures.iter();
-            of_node.map(|(job, why)| format!("node {} starts no workers of job {job}: {why}", known.id()))
-        });
-        waits.chain(start_failures).collect()
+        let mut texts: Vec<String> = waiting
+            .map(|asked| format!("{}: {} {}", asked.last.owner, asked.last.spec, KnownCause::FitsNowhere.mark()))
+            .collect();
+        for known in self.nodes.values() {
+            for (job, why) in &known.load.start_failures {
+                texts.push(format!("node {} starts no workers of job {job}: {why}", known.id()));
+            }
+        }
+        texts
     }
 }
 

@@ -23,7 +23,8 @@ pub(crate) struct NodeList {
 impl NodeList {
     /// Whether to list all nodes; `missed` is the total number of missed changes.
     pub(crate) fn is_list_due(&self, now: Millis, missed: u64) -> bool {
-        self.listed.is_none_or(|(at, known)| known != missed || now.0 >= at.0 + list_interval_ms(self.alive.len()))
+        let Some((listed_at, missed_before)) = self.listed else { return true };
+        missed != missed_before || now.0 >= listed_at.0 + list_interval_ms(self.alive.len())
     }
 
     /// Applies a listing that was requested at `asked`. Returns whether anything has changed.
@@ -31,7 +32,8 @@ impl NodeList {
         self.listed = Some((asked, missed));
         let mut changed = false;
         for info in nodes {
-            changed |= self.on_node(info);
+            let is_news = self.on_node(info);
+            changed |= is_news;
         }
         changed
     }
@@ -40,9 +42,15 @@ impl NodeList {
     pub(crate) fn on_node(&mut self, info: NodeInfo) -> bool {
         let node = info.spec.id;
         if !info.is_alive() {
-            return self.alive.remove(&node).is_some() | self.dead.insert(node);
+            let was_alive = self.alive.remove(&node).is_some();
+            let is_newly_dead = self.dead.insert(node);
+            return was_alive || is_newly_dead;
         }
-        !self.dead.contains(&node) && self.alive.insert(node, info).is_none()
+        if self.dead.contains(&node) {
+            return false;
+        }
+        let previous = self.alive.insert(node, info);
+        previous.is_none()
     }
 
     /// Nodes that were declared dead.

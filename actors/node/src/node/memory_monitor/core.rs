@@ -26,6 +26,13 @@ pub(crate) struct Candidate {
     pub(crate) serves: Option<Served>,
 }
 
+/// The order in which workers are ended; the greatest is the first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Expendability {
+    Leased { is_retriable: bool, workers_of_owner: usize, lease: u64 },
+    Idle { bytes: u64 },
+}
+
 pub(crate) struct MemoryCore {
     threshold: f64,
     killed_at: Option<Millis>,
@@ -59,12 +66,15 @@ impl MemoryCore {
         for served in candidates.iter().filter_map(|candidate| candidate.serves) {
             *of_owner.entry(served.owner).or_default() += 1;
         }
-        let blame = |candidate: &Candidate| match candidate.serves {
-            None => (2, 0, candidate.bytes),
-            Some(served) => (u8::from(served.retriable), of_owner[&served.owner], served.lease),
-        };
         let large = candidates.iter().filter(|candidate| candidate.bytes >= largest / 2);
-        let chosen = large.max_by_key(|candidate| blame(candidate))?;
+        let chosen = large.max_by_key(|candidate| match candidate.serves {
+            None => Expendability::Idle { bytes: candidate.bytes },
+            Some(served) => Expendability::Leased {
+                is_retriable: served.retriable,
+                workers_of_owner: of_owner[&served.owner],
+                lease: served.lease,
+            },
+        })?;
         self.killed_at = Some(now);
         Some((chosen.worker, self.reason(memory, chosen.bytes)))
     }

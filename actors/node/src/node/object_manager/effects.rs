@@ -44,7 +44,8 @@ impl<E> EffectQueue<E> {
     #[must_use]
     pub(super) fn add(&mut self, effects: impl IntoIterator<Item = impl Into<E>>) -> bool {
         self.waiting.extend(effects.into_iter().map(Into::into));
-        !std::mem::replace(&mut self.is_draining, true)
+        let was_draining = std::mem::replace(&mut self.is_draining, true);
+        !was_draining
     }
 
     /// The next effect to carry out. The call that gets `None` is done.

@@ -157,10 +157,11 @@ impl Handler<FileLost> for ObjectManager {
     fn handle(&mut self, FileLost(stored, read): FileLost, ctx: &mut Context<Self>) {
         let mut effects = Vec::new();
         self.table.on_file_lost(stored, &mut effects);
-        self.carry_out(std::mem::take(&mut effects), ctx);
+        self.carry_out(effects, ctx);
         if let Some(read) = read {
             self.viewed(read, ctx);
         }
+        let mut effects = Vec::new();
         self.table.forget_lost(stored, &mut effects);
         self.carry_out(effects, ctx);
     }
@@ -182,10 +183,17 @@ impl Handler<ObjectEvent> for ObjectManager {
         let now = self.now();
         let mut effects = Vec::new();
         match event {
-            ObjectEvent::Ask(process, ask) => return self.on_request(process, ask, ctx),
-            ObjectEvent::Frame(from, frame) => return self.on_message(Some(from), frame, ctx),
+            ObjectEvent::Ask(process, ask) => {
+                self.on_request(process, ask, ctx);
+                return;
+            }
+            ObjectEvent::Frame(from, frame) => {
+                self.on_message(Some(from), frame, ctx);
+                return;
+            }
             ObjectEvent::ProcessDied(process) => {
-                if self.loans.process_locks.on_disconnected(process) {
+                let still_maps = self.loans.process_locks.on_disconnected(process);
+                if still_maps {
                     self.table.on_process_left(now, process, &mut effects);
                 } else {
                     self.table.on_process_died(now, process, &mut effects);

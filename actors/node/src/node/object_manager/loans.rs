@@ -73,9 +73,15 @@ impl ObjectManager {
         self.loans.proven.clear();
         self.loans.failures.remove(&node);
         let Some(mapping_lock) = self.loans.mapping_locks.remove(&node) else { return };
-        let is_its = |reader: &Reader| matches!(reader, Reader::Loan(loan) if loan.to == node);
-        let lent: Vec<_> = self.views.keys().filter(|(_, reader)| is_its(reader)).copied().collect();
-        let views = lent.into_iter().filter_map(|key| self.views.remove(&key)).flatten().collect();
+        let is_lent_to_node =
+            |(_, reader): &(StoredId, Reader)| matches!(reader, Reader::Loan(loan) if loan.to == node);
+        let lent: Vec<_> = self.views.keys().copied().filter(is_lent_to_node).collect();
+        let mut views = Vec::new();
+        for key in lent {
+            if let Some(of_object) = self.views.remove(&key) {
+                views.extend(of_object);
+            }
+        }
         self.loans.leaving.push((mapping_lock, views));
         self.loans.let_go();
     }
@@ -96,27 +102,35 @@ impl ObjectManager {
         ctx: &mut Context<Self>,
     ) {
         if !self.pulls.awaits_mapping(stored, from) {
-            return if place.is_ok() {
-                self.give_back(stored, from)
-            };
-        }
-        let proven = place.as_ref().map_or(Ok(()), |place| self.prove(place));
-        match (&place, &proven) {
-            (_, Err(why)) => {
-                actinic_actors_base::log!(warn, node = %from.node, why, "cannot map the memory of another node; fetching the object instead");
+            if place.is_ok() {
                 self.give_back(stored, from);
-                self.doubt(from.node);
             }
-            (Err(why), _) => {
-                actinic_actors_base::log!(debug, node = %from.node, serial = stored.serial, why, "shared mapping refused")
-            }
-            _ => drop(self.loans.failures.remove(&from.node)),
+            return;
         }
-        let place = place.ok().filter(|_| proven.is_ok());
+        let place = match place {
+            Ok(place) => match self.prove(&place) {
+                Ok(()) => {
+                    self.loans.failures.remove(&from.node);
+                    Some(place)
+                }
+                Err(why) => {
+                    actinic_actors_base::log!(warn, node = %from.node, why, "cannot map the memory of another node; fetching the object instead");
+                    self.give_back(stored, from);
+                    self.doubt(from.node);
+                    None
+                }
+            },
+            Err(why) => {
+                actinic_actors_base::log!(debug, node = %from.node, serial = stored.serial, why, "shared mapping refused");
+                None
+            }
+        };
         let mut pulling = Vec::new();
         self.pulls.on_lent(stored, from, place.is_some(), &mut pulling);
-        if pulling.contains(&PullEffect::Borrowed(stored, from)) {
-            self.loans.places.extend(place.map(|place| (stored, place)));
+        if pulling.contains(&PullEffect::Borrowed(stored, from))
+            && let Some(place) = place
+        {
+            self.loans.places.insert(stored, place);
         }
         self.carry_out(pulling, ctx);
     }

@@ -25,7 +25,9 @@ impl ProcessLocks {
             return;
         }
         match MappingLock::beside(&socket()) {
-            Ok(lock) => drop(self.locks.insert(process, lock)),
+            Ok(lock) => {
+                self.locks.insert(process, lock);
+            }
             Err(error) => {
                 actinic_actors_base::log!(error, %process, %error, "cannot create the lock file of a process for shared memory")
             }
@@ -47,8 +49,12 @@ impl ProcessLocks {
 
     /// The disconnected processes that have ceased to map memory since the last call.
     pub(super) fn take_unmapped(&mut self) -> Vec<ProcessId> {
-        let left: Vec<ProcessId> = self.left.iter().copied().collect();
-        left.into_iter().filter(|process| !self.on_disconnected(*process)).collect()
+        let mut left: Vec<ProcessId> = self.left.iter().copied().collect();
+        left.retain(|process| {
+            let still_maps = self.on_disconnected(*process);
+            !still_maps
+        });
+        left
     }
 }
 

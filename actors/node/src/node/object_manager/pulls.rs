@@ -34,7 +34,9 @@ impl ObjectManager {
             PullEffect::Borrow(stored, from) => self.borrow(stored, from),
             PullEffect::Borrowed(stored, from) => self.borrowed(stored, from, ctx),
             PullEffect::Return(stored, from) => self.give_back(stored, from),
-            PullEffect::GiveBack(stored) => drop(self.fillings.remove(&stored)),
+            PullEffect::GiveBack(stored) => {
+                self.fillings.remove(&stored);
+            }
             PullEffect::Reserve { stored, pull, bytes } => self.reserve(For::Pull(stored, pull), bytes, ctx),
             PullEffect::Fetch(chunk, source) => self.fetch(chunk, source, ctx),
             PullEffect::Complete(stored, owner) => self.complete(stored, owner, ctx),
@@ -59,7 +61,8 @@ impl ObjectManager {
     ) {
         let me = self.shared.spec.id;
         if self.is_connected(owner.node) {
-            return self.notify(owner, ObjectUpdate::Locate { stored, to: me, failed, near });
+            self.notify(owner, ObjectUpdate::Locate { stored, to: me, failed, near });
+            return;
         }
         let mut pulling = Vec::new();
         let why = "the node of its owner, which knows its locations, is not connected".to_owned();
@@ -77,7 +80,10 @@ impl ObjectManager {
         let Some(bytes) = self.pulls.awaits_room(stored, pull) else { return };
         let pause = match &room {
             Err(NoRoom::Busy(_)) => Some(BUSY_PAUSE),
-            Err(NoRoom::Full(_)) if self.pulls.waits_on(stored, pull) => Some(Duration::ZERO),
+            Err(NoRoom::Full(_)) => {
+                let tries_again = self.pulls.waits_on(stored, pull);
+                tries_again.then_some(Duration::ZERO)
+            }
             _ => None,
         };
         if let Some(pause) = pause {
@@ -85,7 +91,13 @@ impl ObjectManager {
             return;
         }
         let filling = room.and_then(|room| room.fill().map_err(|error| NoRoom::of(&error)));
-        let found = filling.map_err(NoRoom::why).map(|filling| drop(self.fillings.insert(stored, filling)));
+        let found = match filling {
+            Ok(filling) => {
+                self.fillings.insert(stored, filling);
+                Ok(())
+            }
+            Err(no_room) => Err(no_room.why()),
+        };
         let mut pulling = Vec::new();
         self.pulls.on_room(stored, pull, found, &mut pulling);
         self.carry_out(pulling, ctx);
@@ -96,12 +108,14 @@ impl ObjectManager {
         self.intake.on_asked(self.shared.now_us());
         let range = chunk.offset as usize..(chunk.offset + chunk.bytes) as usize;
         let part = self.fillings.get(&chunk.stored).and_then(|filling| filling.part(range));
-        match (part, self.source(from)) {
-            (Some(part), Some(source)) => {
-                let then = Box::new(move |chunk, came| me.do_send(ChunkDone { chunk, from, came }));
-                source.fetch(Job { chunk, part, then });
-            }
-            _ => me.do_send(ChunkDone { chunk, from, came: false }),
+        let source = self.source(from);
+        if let Some(source) = source
+            && let Some(part) = part
+        {
+            let then = Box::new(move |chunk, came| me.do_send(ChunkDone { chunk, from, came }));
+            source.fetch(Job { chunk, part, then });
+        } else {
+            me.do_send(ChunkDone { chunk, from, came: false });
         }
     }
 
@@ -120,8 +134,11 @@ impl ObjectManager {
             Ok(room) if room.is_file() => {
                 let checked = spawn::blocking(move || room.write_checksum().map(|()| room));
                 ctx.spawn(checked.into_actor(self).map(move |checked, this, ctx| {
-                    let room = checked.map_err(|error| error.to_string());
-                    this.on_checksum(stored, owner, room.and_then(|room| room.map_err(|error| sentence(&error))), ctx);
+                    let room = match checked {
+                        Ok(written) => written.map_err(|error| sentence(&error)),
+                        Err(error) => Err(error.to_string()),
+                    };
+                    this.on_checksum(stored, owner, room, ctx);
                 }));
             }
             room => self.seal_copy(stored, owner, room, ctx),

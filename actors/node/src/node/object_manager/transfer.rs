@@ -27,7 +27,7 @@ use std::{
 use actinic_actors_base::{
     sorted::{Entry, SortedMap},
     spawn,
-    store::{Part, SealedObject, SharedView, StoreError},
+    store::{Part, SealedObject, SharedView},
 };
 use actinic_actors_wire::{
     net::{frame::Purpose, handshake, stream::Stream, Membership},
@@ -114,7 +114,9 @@ impl TransferConnections {
         let turn = Arc::strong_count(&served) % self.threads.len().max(1);
         let Some(thread) = self.threads.get(turn) else { return };
         thread.spawn_fn(move || match stream.arrive() {
-            Ok(stream) => drop(spawn::local(serve(stream, served))),
+            Ok(stream) => {
+                spawn::local(serve(stream, served));
+            }
             Err(error) => actinic_actors_base::log!(error, %error, "cannot move a connection to its thread"),
         });
     }
@@ -127,7 +129,8 @@ impl TransferConnections {
     ) -> Option<&TransferClient> {
         if let Entry::Vacant(vacant) = self.clients.entry(node) {
             let threads: Vec<ArbiterHandle> = self.threads.iter().map(Arbiter::handle).collect();
-            vacant.insert(start(&threads)?);
+            let client = start(&threads)?;
+            vacant.insert(client);
         }
         self.clients.get(&node)
     }
@@ -163,7 +166,9 @@ impl TransferClient {
             let asked = asked.clone();
             let served = served.clone();
             let is_open = is_open.clone();
-            arbiter.spawn_fn(move || drop(spawn::local(stream.run(asked, served, is_open))));
+            arbiter.spawn_fn(move || {
+                spawn::local(stream.run(asked, served, is_open));
+            });
         }
         Self { jobs, _open: open }
     }
@@ -206,7 +211,9 @@ impl TransferStream {
                 came = self.fetch(&mut job) => came,
             };
             match &came {
-                Ok(()) => drop(served.fetched_bytes.fetch_add(job.chunk.bytes, Ordering::Relaxed)),
+                Ok(()) => {
+                    served.fetched_bytes.fetch_add(job.chunk.bytes, Ordering::Relaxed);
+                }
                 Err(error) => {
                     actinic_actors_base::log!(info, source = self.address, %error, "cannot fetch a chunk of an object");
                     // The source may be busy or may have ended, and the number of attempts is limited.
@@ -234,7 +241,8 @@ impl TransferStream {
             None => {
                 let purpose = Purpose::Objects(self.me);
                 let called = handshake::call(&self.address, &self.membership, purpose, CALL_MAX).await;
-                called.map_err(io::Error::other)?.0
+                let (stream, _) = called.map_err(io::Error::other)?;
+                stream
             }
         };
         fetch_by(&mut stream, &job.chunk, job.part.bytes_mut()).await?;
@@ -274,7 +282,9 @@ impl ChunkRequest {
     /// The range, unless it overflows.
     pub fn range(self) -> Option<Range<usize>> {
         let end = self.offset.checked_add(self.bytes)?;
-        Some(usize::try_from(self.offset).ok()?..usize::try_from(end).ok()?)
+        let start = usize::try_from(self.offset).ok()?;
+        let end = usize::try_from(end).ok()?;
+        Some(start..end)
     }
 }
 
@@ -335,7 +345,13 @@ async fn answer(
         Some(sealed) => view_of(sealed, ask, served).await,
         None => None,
     };
-    let part = view.as_ref().zip(ask.range()).and_then(|(view, range)| view.as_ref().get(range));
+    let part = if let Some(view) = &view
+        && let Some(range) = ask.range()
+    {
+        view.as_ref().get(range)
+    } else {
+        None
+    };
     let Some(part) = part else {
         in_time(stream.write_all(&[NOT_HERE])).await?;
         return in_time(stream.flush()).await;
@@ -355,15 +371,26 @@ async fn view_of(sealed: Arc<SealedObject>, ask: ChunkRequest, served: &Served) 
         return Some(view);
     }
     let range = ask.range().unwrap_or_default();
-    let viewed = spawn::blocking(move || sealed.view_in_place().inspect(|view| view.load(range))).await.ok()?;
-    if let Some(report) = served.on_file_lost.get().filter(|_| viewed.as_ref().is_err_and(StoreError::is_lost_file)) {
-        report(ask.stored);
+    let loading = spawn::blocking(move || {
+        let viewed = sealed.view_in_place();
+        if let Ok(view) = &viewed {
+            view.load(range);
+        }
+        viewed
+    });
+    let viewed = loading.await.ok()?;
+    match viewed {
+        Ok(view) => Some(view),
+        Err(error) => {
+            if error.is_lost_file()
+                && let Some(report) = served.on_file_lost.get()
+            {
+                report(ask.stored);
+            }
+            actinic_actors_base::log!(warn, %error, "cannot read an object that another node requested");
+            None
+        }
     }
-    viewed
-        .inspect_err(
-            |error| actinic_actors_base::log!(warn, %error, "cannot read an object that another node requested"),
-        )
-        .ok()
 }
 
 async fn in_time<T>(what: impl std::future::Future<Output = io::Result<T>>) -> io::Result<T> {

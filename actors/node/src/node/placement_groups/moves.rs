@@ -13,9 +13,10 @@ use super::{abort, release, Group, PlacementGroupCore, PlacementGroupEffect};
 impl Group {
     /// The indices of the bundles that need a node.
     pub(super) fn missing(&self) -> SortedSet<usize> {
-        match self.is_placed() {
-            true => self.leaving.clone(),
-            false => (0..self.at.len()).filter(|index| self.at[*index].is_none()).collect(),
+        if self.is_placed() {
+            self.leaving.clone()
+        } else {
+            (0..self.at.len()).filter(|index| self.at[*index].is_none()).collect()
         }
     }
 
@@ -33,20 +34,24 @@ impl Group {
     /// Updates which bundles are on drained nodes. Returns whether that has changed.
     pub(super) fn find_leaving(&mut self, draining: &SortedSet<NodeId>) -> bool {
         let is_leaving = |index: &usize| self.at[*index].is_some_and(|node| draining.contains(&node));
-        let leaving = (0..self.at.len()).filter(is_leaving).collect();
-        std::mem::replace(&mut self.leaving, leaving) != self.leaving
+        let leaving: SortedSet<usize> = (0..self.at.len()).filter(is_leaving).collect();
+        let has_changed = leaving != self.leaving;
+        self.leaving = leaving;
+        has_changed
     }
 }
 
 impl PlacementGroupCore {
     /// The drain of a node begins or is cancelled. It may be this one.
     pub fn on_draining(&mut self, node: NodeId, is_draining: bool, effects: &mut Vec<PlacementGroupEffect>) {
-        match is_draining {
-            true => self.draining.insert(node),
-            false => self.draining.remove(&node),
-        };
+        if is_draining {
+            self.draining.insert(node);
+        } else {
+            self.draining.remove(&node);
+        }
         for (id, group) in &mut self.groups {
-            if group.find_leaving(&self.draining) && group.is_placed() {
+            let has_changed = group.find_leaving(&self.draining);
+            if has_changed && group.is_placed() {
                 abort(*id, group, effects);
                 group.next = Millis(0);
                 group.refusals = 0;
@@ -58,10 +63,12 @@ impl PlacementGroupCore {
     /// The groups that would end with this node, as texts for users.
     #[must_use]
     pub fn managed(&self) -> Vec<String> {
-        let text = |(id, group): (&PlacementGroupId, &Group)| {
-            format!("placement group {id} would end with its creator, process {}", group.asker.process)
-        };
-        self.groups.iter().filter(|(_, group)| !group.is_detached).map(text).collect()
+        let attached = self.groups.iter().filter(|(_, group)| !group.is_detached);
+        attached
+            .map(|(id, group)| {
+                format!("placement group {id} would end with its creator, process {}", group.asker.process)
+            })
+            .collect()
     }
 }
 
@@ -73,6 +80,8 @@ pub(super) fn leave(
     effects: &mut Vec<PlacementGroupEffect>,
 ) {
     // Its creator may have ended, so this node writes the row.
-    effects.extend(former.first().map(|(_, from)| PlacementGroupEffect::RecordMove { group: id, from: *from, nodes }));
+    if let Some(&(_, from)) = former.first() {
+        effects.push(PlacementGroupEffect::RecordMove { group: id, from, nodes });
+    }
     release(id, former.into_iter(), effects);
 }

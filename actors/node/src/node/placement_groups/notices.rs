@@ -67,12 +67,14 @@ impl Notices {
         self.tries += 1;
         let needs = match &self.remaining {
             Some(nodes) if nodes.is_empty() || self.tries > NOTICE_TRIES_MAX => None,
-            nodes => needs(nodes.as_ref().unwrap_or(all)),
+            Some(nodes) => needs(nodes),
+            None => needs(all),
         };
         let Some(needs) = needs else { return Needs::new() };
         let contested =
             all.iter().filter(|(_, known)| known.is_contested_by(job)).map(|(node, known)| (*node, known.clone()));
-        self.remaining.get_or_insert_with(|| contested.collect()).retain(|node, _| !needs.contains_key(node));
+        let remaining = self.remaining.get_or_insert_with(|| contested.collect());
+        remaining.retain(|node, _| !needs.contains_key(node));
         needs
     }
 }
@@ -81,52 +83,90 @@ impl Group {
     /// `None` unless the group would fit after recalls.
     fn needs_of_tasks(&self, nodes: &Reports) -> Option<Needs> {
         let has_tasks = nodes.values().any(|known| known.after_recalls != known.free);
-        has_tasks.then(|| self.needs(nodes, &[&|_| false]))?
+        if !has_tasks {
+            return None;
+        }
+        let no_job = |_: JobId| false;
+        self.needs(nodes, &[&no_job])
     }
 
     /// `None` unless the group would fit after the end of all work without a higher priority.
     fn needs_of_any_work(&self, nodes: &Reports) -> Option<Needs> {
         // Nodes with tasks come first, then those with actors and bundles of other jobs, then those with the job's own.
-        self.needs(nodes, &[&|_| false, &|other| other != self.asker.job.id, &|_| true])
+        let no_job = |_: JobId| false;
+        let other_jobs = |job: JobId| job != self.asker.job.id;
+        let all_jobs = |_: JobId| true;
+        self.needs(nodes, &[&no_job, &other_jobs, &all_jobs])
     }
 
     /// The resources that the missing bundles would take on each node. `may_end` has the choices of jobs with ending actors and
     /// bundles, best first.
     fn needs(&self, nodes: &Reports, may_end: &[&dyn Fn(JobId) -> bool]) -> Option<Needs> {
-        let priority = self.asker.job.share.priority;
-        let plan_within = |limit: &dyn Fn(&ReportedResources) -> ResourceSet| {
-            may_end.iter().find_map(|may_end| {
-                let usable = |known: &ReportedResources| {
-                    let mut usable = known.claimable(priority);
-                    let ending =
-                        known.pinned.iter().filter(|(job, share, _)| may_end(*job) && share.priority <= priority);
-                    for (.., held) in ending {
-                        usable.add(held);
-                    }
-                    usable.min_with(&limit(known));
-                    NodeResources::new(usable)
-                };
-                self.plan(&mut nodes.iter().map(|(node, known)| (*node, usable(known))).collect())
-            })
-        };
-        let has_lasting = || nodes.values().any(|known| !known.lasting.is_empty());
-        let plan = plan_within(&ReportedResources::attainable)
-            .or_else(|| has_lasting().then(|| plan_within(&|known| known.total.clone()))?)?;
-        let mut needs = Needs::new();
-        for (index, node) in plan {
-            needs.entry(node).or_default().add(&self.bundles[index]);
+        if let Some(needs) = self.needs_within(nodes, may_end, ReportedResources::attainable) {
+            return Some(needs);
         }
-        Some(needs)
+        let has_lasting = nodes.values().any(|known| !known.lasting.is_empty());
+        if !has_lasting {
+            return None;
+        }
+        self.needs_within(nodes, may_end, |known| known.total.clone())
+    }
+
+    /// As [`Group::needs`], with at most `limit` of each node.
+    fn needs_within(
+        &self,
+        nodes: &Reports,
+        may_end: &[&dyn Fn(JobId) -> bool],
+        limit: fn(&ReportedResources) -> ResourceSet,
+    ) -> Option<Needs> {
+        for may_end in may_end {
+            let usable = nodes.iter().map(|(node, known)| {
+                let mut usable = self.usable_on(known, *may_end);
+                usable.min_with(&limit(known));
+                (*node, NodeResources::new(usable))
+            });
+            let Some(plan) = self.plan(&mut usable.collect()) else { continue };
+            let mut needs = Needs::new();
+            for (index, node) in plan {
+                needs.entry(node).or_default().add(&self.bundles[index]);
+            }
+            return Some(needs);
+        }
+        None
+    }
+
+    /// The resources of a node that the group can claim, if the actors and bundles of the jobs that `may_end` have ended.
+    fn usable_on(&self, known: &ReportedResources, may_end: &dyn Fn(JobId) -> bool) -> ResourceSet {
+        let priority = self.asker.job.share.priority;
+        let mut usable = known.claimable(priority);
+        for (job, share, held) in &known.pinned {
+            if may_end(*job) && share.priority <= priority {
+                usable.add(held);
+            }
+        }
+        usable
     }
 }
 
 /// Adds the outlook to each need.
 fn with_outlooks(needs: &Needs, nodes: &Reports) -> Vec<(NodeId, ResourceSet, Outlook)> {
-    let is_attainable =
-        |(node, need): (&NodeId, &ResourceSet)| nodes.get(node).is_some_and(|known| known.attainable().covers(need));
-    let is_blocked = !needs.iter().all(is_attainable);
-    let patience_ms = needs.keys().filter_map(|node| Some(nodes.get(node)?.patience_ms)).max().unwrap_or(0);
-    let side = |need| if is_attainable(need) { Obstacle::Elsewhere } else { Obstacle::Here };
-    let outlook = |need| Outlook { obstacle: is_blocked.then(|| side(need)), patience_ms };
-    needs.iter().map(|(node, need)| (*node, need.clone(), outlook((node, need)))).collect()
+    let is_blocked = !needs.iter().all(|(node, need)| is_attainable(*node, need, nodes));
+    let patience_ms = needs.keys().filter_map(|node| nodes.get(node)).map(|known| known.patience_ms).max().unwrap_or(0);
+    let mut outlooks = Vec::with_capacity(needs.len());
+    for (node, need) in needs {
+        let obstacle = if !is_blocked {
+            None
+        } else if is_attainable(*node, need, nodes) {
+            Some(Obstacle::Elsewhere)
+        } else {
+            Some(Obstacle::Here)
+        };
+        outlooks.push((*node, need.clone(), Outlook { obstacle, patience_ms }));
+    }
+    outlooks
+}
+
+/// Whether a node can meet a need without the end of lasting work.
+fn is_attainable(node: NodeId, need: &ResourceSet, nodes: &Reports) -> bool {
+    nodes.get(&node).is_some_and(|known| known.attainable().covers(need))
 }

@@ -8,8 +8,6 @@
 //! - Two nodes have at most one session. The next one opens after the end of the former was handled.
 //! - A session that has ended is never resumed, and a dead node gets no further one.
 
-use std::cmp::Ordering;
-
 use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::NodeId;
 
@@ -40,17 +38,15 @@ impl NodeSessionsCore {
     /// The handshake of a connection has succeeded, in either direction.
     pub(super) fn on_connection(&mut self, node: NodeId, number: u64) -> ConnectionUse {
         let count = self.nodes.entry(node).or_default();
-        match (number.cmp(&count.ended), count.is_open) {
-            _ if count.is_dead => ConnectionUse::Reset,
-            (Ordering::Less, _) => ConnectionUse::Reset,
-            (Ordering::Equal, true) => ConnectionUse::Resume,
-            (Ordering::Greater, true) => ConnectionUse::EndFormer,
-            (_, false) => {
-                count.ended = number;
-                count.is_open = true;
-                ConnectionUse::Open
-            }
+        if count.is_dead || number < count.ended {
+            return ConnectionUse::Reset;
         }
+        if count.is_open {
+            return if number == count.ended { ConnectionUse::Resume } else { ConnectionUse::EndFormer };
+        }
+        count.ended = number;
+        count.is_open = true;
+        ConnectionUse::Open
     }
 
     pub(super) fn on_ended(&mut self, node: NodeId) {

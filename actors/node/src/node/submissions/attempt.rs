@@ -73,11 +73,14 @@ impl LogTail {
 pub(super) fn run(shared: &NodeShared, record: &Submission, run: &Run) {
     let mut tail = LogTail::default();
     let code = attend(shared, record, run, &mut tail).map_err(|error| error.to_string());
-    let code = run.failure.get().cloned().map_or(code, Err);
-    // First, so that the history has each submission that a tool has seen end.
+    let code = match run.failure.get() {
+        Some(why) => Err(why.clone()),
+        None => code,
+    };
+    // The history is written first, so that it has each submission that a tool has seen end.
     if let Some(history) = shared.submissions.history.get() {
-        let stored = (!shared.submissions.is_closed()).then(|| table::list(&shared.gcs, Some(record.id)).ok()?.pop());
-        let ended = match stored.flatten() {
+        let stored = if shared.submissions.is_closed() { None } else { stored_record(shared, record.id) };
+        let ended = match stored {
             Some(stored) => stored.exited(code.clone(), now_us()),
             None if shared.submissions.is_closed() => {
                 record.ended(SubmissionState::Stopped, Some("its node has ended".to_owned()), now_us())
@@ -94,11 +97,26 @@ pub(super) fn run(shared: &NodeShared, record: &Submission, run: &Run) {
     run.has_ended.store(true, Release);
 }
 
+/// The record of a submission in the control store. `None` also if the control store does not answer.
+fn stored_record(shared: &NodeShared, id: u64) -> Option<Submission> {
+    let mut records = table::list(&shared.gcs, Some(id)).ok()?;
+    records.pop()
+}
+
 fn record_end(shared: &NodeShared, record: &Submission, code: &Result<u8, String>) {
-    let exited = |stored: &Submission| (stored.node == record.node).then(|| stored.exited(code.clone(), now_us()));
-    // First, so that a tool finds the job failed once the submission is.
-    let stored = table::list(&shared.gcs, Some(record.id)).ok().and_then(|mut all| exited(&all.pop()?));
-    if let Some((job, message)) = stored.and_then(|ended| Some((*ended.jobs.last()?, ended.detail?))) {
+    let exited = |stored: &Submission| {
+        if stored.node == record.node {
+            Some(stored.exited(code.clone(), now_us()))
+        } else {
+            None
+        }
+    };
+    // The job is finished first, so that a tool finds it failed once the submission is.
+    if let Some(stored) = stored_record(shared, record.id)
+        && let Some(ended) = exited(&stored)
+        && let Some(&job) = ended.jobs.last()
+        && let Some(message) = ended.detail
+    {
         shared.gcs.job_finished(job, JobOutcome::Failed { message });
     }
     let _ = until_answered(shared, || table::change(&shared.gcs, record.id, exited));
@@ -123,12 +141,15 @@ fn command_of(shared: &NodeShared, record: &Submission) -> io::Result<Command> {
     let (program, arguments) = launch.command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let mut command = Command::new(program);
     match launch.place {
-        Some((cwd, variables)) => command.current_dir(cwd).env_clear().envs(variables).envs(launch.env),
-        None => {
-            let libraries = library_path(command.envs(launch.env), Some(&folder), None);
-            command.current_dir(&folder).envs(libraries).env(actinic_actors_base::environment::UPLOAD_FOLDER, &folder)
+        Some((cwd, variables)) => {
+            command.current_dir(cwd).env_clear().envs(variables).envs(launch.env);
         }
-    };
+        None => {
+            command.envs(launch.env);
+            let libraries = library_path(&command, Some(&folder), None);
+            command.current_dir(&folder).envs(libraries).env(actinic_actors_base::environment::UPLOAD_FOLDER, &folder);
+        }
+    }
     command.args(arguments).process_group(0).stdin(Stdio::null());
     command.env("ACTINIC_ADDRESS", &shared.card.address).env(ID_VARIABLE, format!("s{}", record.id));
     command.env("ACTINIC_ATTEMPT", record.attempt.to_string());
@@ -138,10 +159,12 @@ fn command_of(shared: &NodeShared, record: &Submission) -> io::Result<Command> {
 fn not_started(command: &Command, error: &io::Error) -> io::Error {
     let program = Path::new(command.get_program());
     let is_in_folder = command.get_current_dir().is_some_and(|folder| folder.join(program).is_file());
-    let hint = match program.components().count() {
-        _ if !is_in_folder || error.kind() != io::ErrorKind::NotFound => "",
-        1 => "; write ./ before a program of the working folder",
-        _ => "; its interpreter is missing, or its first line ends with CRLF",
+    let hint = if !is_in_folder || error.kind() != io::ErrorKind::NotFound {
+        ""
+    } else if program.components().count() == 1 {
+        "; write ./ before a program of the working folder"
+    } else {
+        "; its interpreter is missing, or its first line ends with CRLF"
     };
     io::Error::other(format!("cannot start {}: {error}{hint}", program.display()))
 }
@@ -156,20 +179,24 @@ fn attend(shared: &NodeShared, record: &Submission, run: &Run, tail: &mut LogTai
     let (output, input) = io::pipe()?;
     let output = read_in_thread(output)?;
     let mut command = command_of(shared, record)?;
-    command.stdout(input.try_clone()?).stderr(input);
+    let stdout = input.try_clone()?;
+    command.stdout(stdout).stderr(input);
     let mut child = when_not_busy(|| command.spawn()).map_err(|error| not_started(&command, &error))?;
     drop(command);
     let group = Pid::from_child(&child);
     let _guard = GroupGuard::start(group);
     let _ = run.group.set(group);
     let with_pid = |stored: &Submission| {
-        (stored.node == record.node).then(|| Submission { pid: Some(child.id()), ..stored.clone() })
+        if stored.node == record.node {
+            Some(Submission { pid: Some(child.id()), ..stored.clone() })
+        } else {
+            None
+        }
     };
     until_answered(shared, || table::change(&shared.gcs, record.id, with_pid))?;
-    let mut copy = || copy_output(shared, &output, &mut log, tail);
     let mut stopped_at = None;
     let status = loop {
-        copy();
+        copy_output(shared, &output, &mut log, tail);
         if stopped_at.is_none() && run.must_stop.load(Acquire) {
             if !shared.submissions.is_closed() {
                 stop_jobs(shared, record.id);
@@ -177,23 +204,41 @@ fn attend(shared: &NodeShared, record: &Submission, run: &Run, tail: &mut LogTai
             let _ = kill_process_group(group, Signal::TERM);
             stopped_at = Some(Instant::now());
         }
-        let has_time = stopped_at.map(|at| at.elapsed() < STOP_GRACE);
-        match child.try_wait()? {
+        let is_in_grace = stopped_at.is_some_and(|at| at.elapsed() < STOP_GRACE);
+        let exit = child.try_wait()?;
+        if let Some(status) = exit {
             // A shell ends at once on SIGTERM, while its children may still save their work.
-            Some(_) if has_time == Some(true) && test_kill_process_group(group).is_ok() => {}
-            Some(status) => break status,
-            None if has_time == Some(false) => drop(kill_process_group(group, Signal::KILL)),
-            None => {}
+            let waits_for_children = is_in_grace && test_kill_process_group(group).is_ok();
+            if !waits_for_children {
+                break status;
+            }
+        } else if stopped_at.is_some() && !is_in_grace {
+            let _ = kill_process_group(group, Signal::KILL);
         }
         thread::sleep(POLL);
     };
     let _ = kill_process_group(group, Signal::KILL);
     let ended_at = Instant::now();
-    // The buffers on the way hold less than two writes.
-    while [copy(), copy(), copy()] == [true; 3] && ended_at.elapsed() < OUTPUT_GRACE {
+    loop {
+        // Three copies empty the buffers on the way, which hold less than two writes.
+        let mut is_open = true;
+        for _ in 0..3 {
+            let may_have_more = copy_output(shared, &output, &mut log, tail);
+            is_open &= may_have_more;
+        }
+        if !is_open || ended_at.elapsed() >= OUTPUT_GRACE {
+            break;
+        }
         thread::sleep(POLL / 10);
     }
-    Ok(status.code().or(status.signal().map(|signal| 128 + signal)).unwrap_or(1) as u8)
+    let code = if let Some(code) = status.code() {
+        code
+    } else if let Some(signal) = status.signal() {
+        128 + signal
+    } else {
+        1
+    };
+    Ok(code as u8)
 }
 
 fn read_in_thread(mut output: PipeReader) -> io::Result<Receiver<Vec<u8>>> {
@@ -201,7 +246,14 @@ fn read_in_thread(mut output: PipeReader) -> io::Result<Receiver<Vec<u8>>> {
     let (parts, received) = mpsc::sync_channel(WRITE_BYTES_MAX / PART_BYTES);
     thread::Builder::new().name("actinic-output".to_owned()).spawn(move || {
         let mut part = vec![0; PART_BYTES];
-        while output.read(&mut part).is_ok_and(|read| read > 0 && parts.send(part[..read].to_vec()).is_ok()) {}
+        while let Ok(count) = output.read(&mut part)
+            && count > 0
+        {
+            let sent = parts.send(part[..count].to_vec());
+            if sent.is_err() {
+                break;
+            }
+        }
     })?;
     Ok(received)
 }
@@ -227,7 +279,8 @@ fn copy_output(shared: &NodeShared, output: &Receiver<Vec<u8>>, log: &mut LogWri
 
 /// Records the running jobs of a submission and their unfinished tasks as stopped.
 fn stop_jobs(shared: &NodeShared, id: u64) {
-    let jobs = table::list(&shared.gcs, Some(id)).into_iter().flatten().flat_map(|record| record.jobs);
+    let Ok(records) = table::list(&shared.gcs, Some(id)) else { return };
+    let jobs = records.into_iter().flat_map(|record| record.jobs);
     for job in jobs.filter(|job| shared.processes.jobs().contains(job)) {
         futures::executor::block_on(shared.addresses.report(Want::Flush(job).encode()));
         shared.gcs.job_finished(job, JobOutcome::Stopped);
@@ -241,13 +294,17 @@ impl GroupGuard {
     fn start(group: Pid) -> Self {
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", GUARD, &group.as_raw_nonzero().to_string()]).process_group(0);
-        Self(group, shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok())
+        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        Self(group, shell.spawn().ok())
     }
 }
 
 impl Drop for GroupGuard {
     fn drop(&mut self) {
-        let _ = kill_process_group(self.0, Signal::KILL);
-        let _ = self.1.as_mut().map(Child::wait);
+        let Self(group, shell) = self;
+        let _ = kill_process_group(*group, Signal::KILL);
+        if let Some(shell) = shell {
+            let _ = shell.wait();
+        }
     }
 }

@@ -90,8 +90,11 @@ impl SpillRecord {
 
     /// The time of the next request, if other nodes are involved.
     fn next_update(&self) -> Option<Millis> {
+        if self.is_empty() {
+            return None;
+        }
         let wait = if self.owed { TELL_EVERY_MS } else { REFRESH_MS };
-        (!self.is_empty()).then(|| Millis(self.at.0 + wait))
+        Some(Millis(self.at.0 + wait))
     }
 }
 
@@ -111,10 +114,10 @@ impl LocalSchedulerCore {
         if group_of(wanted).is_some() || self.bound_to(wanted).is_some() || self.waits_for_lost(spec) {
             return false;
         }
-        let may = wanted.spec.strategy != SchedulingStrategy::Spread && wanted.spec.admits(&self.labels);
+        let is_allowed = wanted.spec.strategy != SchedulingStrategy::Spread && wanted.spec.admits(&self.labels);
         let waited =
             wanted.unmet_since.is_some_and(|since| now.0 >= since.0 + LOCALITY_MS) || self.is_bound_here(wanted);
-        may && (waited || !self.would_rather_be_elsewhere(wanted))
+        is_allowed && (waited || !self.would_rather_be_elsewhere(wanted))
     }
 
     /// Whether the demand has most of its inputs on another connected node, prefers labels that this node does not have, or would
@@ -125,21 +128,29 @@ impl LocalSchedulerCore {
         }
         let inputs = &wanted.work.inputs;
         let in_place = |node: NodeId| node == self.node || self.peers.is_neighbour(node);
-        let home = inputs.home().filter(|home| self.peers.is_connected(*home) && !in_place(*home));
-        let saved = home.map_or(0, |home| inputs.at(home).saturating_sub(inputs.at_any(in_place)));
-        let nearer = fetch_us(saved, self.peers.bandwidth()) >= FETCH_US_MIN;
-        nearer || (wanted.spec.has_preference() && !wanted.spec.prefers(&self.labels)) || self.spares_gpus(wanted)
+        let saved_bytes = match inputs.home() {
+            Some(home) if self.peers.is_connected(home) && !in_place(home) => {
+                inputs.at(home).saturating_sub(inputs.at_any(in_place))
+            }
+            _ => 0,
+        };
+        let has_inputs_elsewhere = fetch_us(saved_bytes, self.peers.bandwidth()) >= FETCH_US_MIN;
+        if has_inputs_elsewhere {
+            return true;
+        }
+        let prefers_other_labels = wanted.spec.has_preference() && !wanted.spec.prefers(&self.labels);
+        prefers_other_labels || self.spares_gpus(wanted)
     }
 
     /// Whether a node without GPUs could serve the demand in place of this one. Inputs on this node and affinity come first.
     fn spares_gpus(&self, wanted: &ClassDemand) -> bool {
         let ClassSpec { demand, strategy, .. } = &wanted.spec;
         let blocks = self.placement.node(self.node).is_some_and(|node| blocks_gpus(node.total(), demand));
-        let has_inputs_here = || fetch_us(wanted.work.inputs.at(self.node), self.peers.bandwidth()) >= FETCH_US_MIN;
-        blocks
-            && *strategy == SchedulingStrategy::Default
-            && !has_inputs_here()
-            && self.peers.has_room_beside_gpus(demand)
+        if !blocks || *strategy != SchedulingStrategy::Default {
+            return false;
+        }
+        let has_inputs_here = fetch_us(wanted.work.inputs.at(self.node), self.peers.bandwidth()) >= FETCH_US_MIN;
+        !has_inputs_here && self.peers.has_room_beside_gpus(demand)
     }
 
     /// Whether the demand spills without a delay.
@@ -162,7 +173,10 @@ impl LocalSchedulerCore {
         let spec = &wanted.spec;
         let SchedulingStrategy::NodeAffinity { node, soft } = spec.strategy else { return None };
         let has = self.peers.resources(node)?;
-        (!soft || self.takes(node, wanted.code.job, has, spec)).then_some(node)
+        if soft && !self.takes(node, wanted.code.job, has, spec) {
+            return None;
+        }
+        Some(node)
     }
 
     /// Whether a demand is bound to a node that is not connected.
@@ -185,20 +199,24 @@ impl LocalSchedulerCore {
             wanted.is_unserved =
                 wanted.held == 0 && wanted.unmet_since.is_some_and(|since| now.since(since) >= patience_ms);
         }
-        let due: Vec<(DemandKey, u32)> =
-            self.wanted.active().filter_map(|(key, wanted)| Some((*key, self.abroad(now, key, wanted)?))).collect();
+        let mut due = Vec::new();
+        for (key, wanted) in self.wanted.active() {
+            if let Some(abroad) = self.abroad(now, key, wanted) {
+                due.push((*key, abroad));
+            }
+        }
         let received = self.wanted.inherited_priorities(now);
-        let inherited_by = |job| {
-            let passed_on = received.get(&job).and_then(|inherited| inherited.passed_on());
-            shares.priority_from_holders(job).map(InheritedPriority::new).max(passed_on)
-        };
         for (key, abroad) in due {
             let bound = self.wanted.get(&key).and_then(|wanted| self.bound_to(wanted));
             let Some(wanted) = self.wanted.change(&key) else { continue };
-            if !wanted.spilled.set_leases(now, abroad) {
+            let may_request = wanted.spilled.set_leases(now, abroad);
+            if !may_request {
                 continue;
             }
             self.revision += 1;
+            let job = wanted.code.job;
+            let passed_on = received.get(&job).and_then(|inherited| inherited.passed_on());
+            let from_holders = shares.priority_from_holders(job).map(InheritedPriority::new);
             let demand = Box::new(SpilledDemand {
                 owner: key.owner,
                 code: wanted.code.clone(),
@@ -207,7 +225,7 @@ impl LocalSchedulerCore {
                 want: abroad,
                 work: wanted.work.share(abroad, wanted.want),
                 revision: self.revision,
-                inherited_priority: inherited_by(wanted.code.job),
+                inherited_priority: from_holders.max(passed_on),
             });
             effects.push(match bound {
                 Some(node) => LocalSchedulerEffect::Place(node, demand),
@@ -229,7 +247,12 @@ impl LocalSchedulerCore {
         let keeps = wanted.spilled.leases() > 0 && wanted.elsewhere > 0;
         let abroad = if asks || keeps { wanted.want.saturating_sub(wanted.held) } else { 0 };
         let pointless = self.peers.is_empty() && !at_once && wanted.spilled.leases() == 0;
-        ((abroad != wanted.spilled.leases() || wanted.spilled.is_stale(now)) && !pointless).then_some(abroad)
+        let is_due = abroad != wanted.spilled.leases() || wanted.spilled.is_stale(now);
+        if is_due && !pointless {
+            Some(abroad)
+        } else {
+            None
+        }
     }
 
     /// When the next pass is due, as of the last one.
@@ -241,13 +264,16 @@ impl LocalSchedulerCore {
     /// The next deadline after this pass. Overdue demands have none: only an event can change their situation.
     pub(super) fn next_due(&self, now: Millis) -> Option<Millis> {
         let room_expires = self.groups.room.as_ref().map(|request| request.expires);
-        let mut due = self.next_revoked().into_iter().chain(self.next_unbound(now)).chain(room_expires).min();
-        due = due
-            .into_iter()
-            .chain(self.loans.next_overdue())
-            .chain(self.groups.waiting.values().map(|group| group.expires))
-            .chain(self.groups.kept.values().map(|(_, until)| *until))
-            .min();
+        let deadlines = [self.next_revoked(), self.next_unbound(now), room_expires, self.loans.next_overdue()];
+        let groups_expire = self.groups.waiting.values().map(|group| group.expires);
+        let bundles_open = self.groups.kept.values().map(|(_, until)| *until);
+        let mut due = deadlines.into_iter().flatten().chain(groups_expire).chain(bundles_open).min();
+        let mut wake_at = |millis: u64| {
+            let time = Millis(millis);
+            if time > now && due.is_none_or(|due| time < due) {
+                due = Some(time);
+            }
+        };
         let next_grant = self.loans.next_grant();
         let next_recall = self.recalls.next_overdue(now);
         let next_turn = LazyCell::new(|| {
@@ -255,44 +281,45 @@ impl LocalSchedulerCore {
         });
         for (key, wanted) in self.wanted.active() {
             let served_elsewhere = !key.placed && group_of(wanted).is_some();
-            let mut at = |millis: u64| {
-                if millis > now.0 {
-                    due = Some(due.map_or(Millis(millis), |due| due.min(Millis(millis))));
-                }
-            };
             if wanted.unmet() > 0 {
-                at(next_grant.0);
-                at(self.loans.next_blocking_grant().0);
+                wake_at(next_grant.0);
+                wake_at(self.loans.next_blocking_grant().0);
             }
-            if let Some(since) = wanted.unmet_since {
-                if !served_elsewhere && wanted.spilled.leases() == 0 && !key.placed && !self.peers.is_empty() {
-                    at(since.0 + SPILL_AFTER_MS);
+            if !served_elsewhere && let Some(since) = wanted.unmet_since {
+                let may_spill = wanted.spilled.leases() == 0 && !key.placed && !self.peers.is_empty();
+                if may_spill {
+                    wake_at(since.0 + SPILL_AFTER_MS);
                 }
-                if !served_elsewhere && self.wanted.has_several_jobs() {
-                    at(since.0 + RECALL_AFTER_MS);
+                if self.wanted.has_several_jobs() {
+                    wake_at(since.0 + RECALL_AFTER_MS);
                     if let Some(next) = next_recall {
-                        at(next.0);
+                        wake_at(next.0);
                     }
-                    for next in self.recalls.next_expired(now).into_iter().chain(*next_turn) {
-                        at(next.0);
+                    if let Some(next) = self.recalls.next_expired(now) {
+                        wake_at(next.0);
+                    }
+                    if let Some(next) = *next_turn {
+                        wake_at(next.0);
                     }
                 }
-                if !served_elsewhere && wanted.held == 0 {
+                if wanted.held == 0 {
                     // Also the time after which this node serves a demand that prefers another one.
-                    at(since.0 + RECALL_AFTER_MS.min(LOCALITY_MS));
+                    wake_at(since.0 + RECALL_AFTER_MS.min(LOCALITY_MS));
                     if let Some(next) = next_recall {
-                        at(next.0);
+                        wake_at(next.0);
                     }
                     if !self.recalls.candidates().is_empty() {
-                        at(since.0 + starvation::next_change(now.since(since)));
+                        wake_at(since.0 + starvation::next_change(now.since(since)));
                     }
                 }
             }
             if let Some(update) = wanted.spilled.next_update() {
-                at(update.0);
+                wake_at(update.0);
             }
-            if let Some(until) = wanted.until.filter(|_| wanted.want > 0) {
-                at(until.0);
+            if wanted.want > 0
+                && let Some(until) = wanted.until
+            {
+                wake_at(until.0);
             }
         }
         due

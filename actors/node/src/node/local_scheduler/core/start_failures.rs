@@ -14,9 +14,10 @@ use super::{bundles::group_of, ClassDemand, DemandKey, LocalSchedulerCore, Local
 impl LocalSchedulerCore {
     /// Workers of a job fail to start on this node, for this reason; or they start again (`None`).
     pub fn on_start_failure(&mut self, job: JobId, why: Option<String>) {
-        match why {
-            Some(why) => drop(self.start_failures.insert(job, why)),
-            None => drop(self.start_failures.remove(&job)),
+        if let Some(why) = why {
+            self.start_failures.insert(job, why);
+        } else {
+            self.start_failures.remove(&job);
         }
     }
 
@@ -67,9 +68,16 @@ impl LocalSchedulerCore {
     pub(super) fn nowhere(&self, now: Millis, job: &JobId, spec: &ClassSpec) -> Option<String> {
         let SchedulingStrategy::NodeAffinity { node, soft: false } = spec.strategy else { return None };
         if node == self.node {
-            let labels = || (!spec.admits(&self.labels)).then(|| "the node's labels do not fit".to_owned());
-            let never = || self.placement.can_ever_fit(&spec.demand).err().map(|never| never.to_string());
-            return self.start_failures.get(job).cloned().or_else(never).or_else(labels);
+            if let Some(why) = self.start_failures.get(job) {
+                return Some(why.clone());
+            }
+            if let Err(never) = self.placement.can_ever_fit(&spec.demand) {
+                return Some(never.to_string());
+            }
+            if !spec.admits(&self.labels) {
+                return Some("the node's labels do not fit".to_owned());
+            }
+            return None;
         }
         match self.peers.resources(node) {
             Some(has) if has.covers(&spec.demand) => None,
@@ -87,7 +95,9 @@ impl LocalSchedulerCore {
         let mut elsewhere = Vec::new();
         for (key, wanted) in self.wanted.active().filter(|(_, wanted)| wanted.unmet() > 0) {
             if !key.placed {
-                infeasible.extend(self.nowhere(now, &wanted.code.job, &wanted.spec).map(|why| (*key, why)));
+                if let Some(why) = self.nowhere(now, &wanted.code.job, &wanted.spec) {
+                    infeasible.push((*key, why));
+                }
                 continue;
             }
             let Some(why) = self.start_failures.get(&wanted.code.job) else { continue };
@@ -113,11 +123,11 @@ impl LocalSchedulerCore {
 
     /// The next time at which a disconnected node is given up, if a demand is bound to it.
     pub(super) fn next_unbound(&self, now: Millis) -> Option<Millis> {
-        let until = |wanted: &ClassDemand| match wanted.spec.strategy {
+        let waiting = self.wanted.active().filter(|(key, wanted)| !key.placed && wanted.unmet() > 0);
+        let deadlines = waiting.filter_map(|(_, wanted)| match wanted.spec.strategy {
             SchedulingStrategy::NodeAffinity { node, soft: false } => self.peers.lost_until(node),
             _ => None,
-        };
-        let waits = self.wanted.active().filter(|(key, wanted)| !key.placed && wanted.unmet() > 0);
-        waits.filter_map(|(_, wanted)| until(wanted)).filter(|until| *until > now).min()
+        });
+        deadlines.filter(|until| *until > now).min()
     }
 }

@@ -6,7 +6,7 @@ use actinic_actors_base::{
     sorted::SortedSet,
 };
 use actinic_actors_wire::protocol::{node::Contention, ClassSpec, LeaseFor};
-use actinic_gcs::{resources::GPU, JobId, Millis, ResourceSet};
+use actinic_gcs::{resources::GPU, Millis, ResourceSet};
 
 use super::{bundles::group_of, ClassDemand, DemandKey, GrantedLease, LeaseId, LocalSchedulerCore, NodeLoad, Served};
 use crate::node::worker_pool::core::Need;
@@ -25,7 +25,7 @@ impl LocalSchedulerCore {
         let RunSettings { mut variables, max_calls, shares_process, .. } = RunSettings::of(&wanted.spec.labels);
         let indices: Vec<u32> = granted.rest.devices(GPU).iter().map(|share| share.index).collect();
         let is_set_by_job = wanted.code.env.iter().any(|(name, _)| name == gpus::VISIBLE_DEVICES);
-        if let Some(visible) = gpus::visible(&indices, devices).filter(|_| !is_set_by_job) {
+        if !is_set_by_job && let Some(visible) = gpus::visible(&indices, devices) {
             variables.entry(gpus::VISIBLE_DEVICES.to_owned()).or_insert(visible);
         }
         // As for an actor with resources, the worker is new and ends with the lease.
@@ -53,20 +53,20 @@ impl LocalSchedulerCore {
             known_us = known_us.saturating_add(work.tasks.max(1).saturating_mul(work.task_us));
         }
         let task_us = known_us / known.max(1);
-        let reason = |(n, (job, why)): (usize, (&JobId, &String))| {
-            (*job, if n < UNFIT_TOLD_MAX { why.clone() } else { String::new() })
-        };
-        let start_failures = self.start_failures.iter().enumerate().map(reason).collect();
+        let start_failures = self.start_failures.iter().enumerate().map(|(index, (job, why))| {
+            let reason = if index < UNFIT_TOLD_MAX { why.clone() } else { String::new() };
+            (*job, reason)
+        });
         let recallable = self.recallable();
         let bandwidth = self.peers.bandwidth();
         let draining = self.is_draining().then(Vec::new);
-        let unserved = self.wanted.active().filter(|(key, wanted)| match key.owner.is_manager() {
-            true => key.placed && self.groups.choices.has_no_room(now, wanted),
-            false => key.placed && wanted.is_unserved && group_of(wanted).is_none(),
-        });
-        let unserved = unserved.take(UNSERVED_MAX).map(|(key, _)| (key.owner, key.class));
+        let unserved = self.wanted.active().filter(|(key, wanted)| key.placed && self.is_unserved(now, key, wanted));
+        let mut unserved: Vec<_> = unserved.take(UNSERVED_MAX).map(|(key, _)| (key.owner, key.class)).collect();
+        if let Some(undecided) = self.groups.choices.mark(now, self.node) {
+            unserved.push(undecided);
+        }
         NodeLoad {
-            unserved: unserved.chain(self.groups.choices.mark(now, self.node)).collect(),
+            unserved,
             gpus_max: self.placement.node(self.node).and_then(|node| node.largest_free(GPU)),
             holders: self.holders(),
             pinned: self.pinned_by_job(),
@@ -83,23 +83,35 @@ impl LocalSchedulerCore {
             task_us,
             bandwidth,
             workers,
-            start_failures,
+            start_failures: start_failures.collect(),
             revision,
+        }
+    }
+
+    /// Whether a load report lists a placed demand as one for which this node has no room.
+    fn is_unserved(&self, now: Millis, key: &DemandKey, wanted: &ClassDemand) -> bool {
+        if key.owner.is_manager() {
+            self.groups.choices.has_no_room(now, wanted)
+        } else {
+            wanted.is_unserved && group_of(wanted).is_none()
         }
     }
 
     /// The resources of a lease.
     #[must_use]
     pub fn demand_of(&self, lease: LeaseId) -> Option<&ResourceSet> {
-        Some(&self.wanted.get(&self.leases.get(&lease.number)?.key)?.spec.demand)
+        let granted = self.leases.get(&lease.number)?;
+        let wanted = self.wanted.get(&granted.key)?;
+        Some(&wanted.spec.demand)
     }
 
     /// The workers that serve a lease.
     #[must_use]
     pub fn served(&self) -> Vec<Served> {
         let served = self.leases.iter().filter_map(|(lease, granted)| {
+            let worker = granted.worker?;
             let retriable = self.wanted.get(&granted.key).is_none_or(|wanted| wanted.spec.retriable);
-            Some(Served { worker: granted.worker?, owner: granted.key.owner, retriable, lease: *lease })
+            Some(Served { worker, owner: granted.key.owner, retriable, lease: *lease })
         });
         served.collect()
     }
@@ -159,8 +171,10 @@ impl LocalSchedulerCore {
         const SHOWN_MAX: usize = 256;
         let shown = self.leases.iter().take(SHOWN_MAX).map(|(number, granted)| {
             let demand = self.wanted.get(&granted.key).map(|wanted| format!(" of {}", wanted.spec.demand));
-            let place =
-                granted.worker.map_or(", which waits for a worker".to_owned(), |worker| format!(" at {worker}"));
+            let place = match granted.worker {
+                Some(worker) => format!(" at {worker}"),
+                None => ", which waits for a worker".to_owned(),
+            };
             let loan = if granted.lends { ", which lends its CPUs" } else { "" };
             format!("{}: lease {number}{}{place}{loan}", granted.key.owner, demand.unwrap_or_default())
         });
@@ -187,16 +201,25 @@ impl LocalSchedulerCore {
     }
     /// Asserts that the indices over the leases are consistent with them.
     fn check_leases(&self) {
-        let numbers = |which: fn(&GrantedLease) -> bool| -> Vec<u64> {
-            self.leases.iter().filter(|(_, granted)| which(granted)).map(|(number, _)| *number).collect()
-        };
-        let owed = numbers(|granted| granted.cpus.is_none() && !granted.lends && !granted.cpu_demand.is_empty());
-        self.loans.sanity_check(&owed, &numbers(|granted| granted.lends));
-        let may = numbers(|lease| lease.worker.is_some() && lease.recalled.is_none() && !lease.key.owner.is_manager());
-        self.recalls.sanity_check(&may, &numbers(|granted| granted.recalled.is_some() && !granted.lends));
-        let processes = self.leases.iter().flat_map(|(number, granted)| {
-            [Some(granted.key.owner), granted.worker].into_iter().flatten().map(|process| (process, *number))
-        });
-        assert_eq!(processes.collect::<SortedSet<_>>(), self.of_process, "`of_process` lists all leases");
+        let owed = self.lease_numbers(|lease| lease.cpus.is_none() && !lease.lends && !lease.cpu_demand.is_empty());
+        let lending = self.lease_numbers(|lease| lease.lends);
+        self.loans.sanity_check(&owed, &lending);
+        let candidates = self
+            .lease_numbers(|lease| lease.worker.is_some() && lease.recalled.is_none() && !lease.key.owner.is_manager());
+        let pending = self.lease_numbers(|lease| lease.recalled.is_some() && !lease.lends);
+        self.recalls.sanity_check(&candidates, &pending);
+        let mut of_process = SortedSet::new();
+        for (number, granted) in &self.leases {
+            of_process.insert((granted.key.owner, *number));
+            if let Some(worker) = granted.worker {
+                of_process.insert((worker, *number));
+            }
+        }
+        assert_eq!(of_process, self.of_process, "`of_process` lists all leases");
+    }
+
+    /// The numbers of the leases that pass `test`.
+    fn lease_numbers(&self, test: fn(&GrantedLease) -> bool) -> Vec<u64> {
+        self.leases.iter().filter(|(_, granted)| test(granted)).map(|(number, _)| *number).collect()
     }
 }

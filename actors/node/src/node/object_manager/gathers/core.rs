@@ -150,11 +150,14 @@ impl GatherCore {
 
     /// Time has passed: arguments for which no pin was requested in time are not waited for.
     pub fn on_time(&mut self, now: Millis, released: &mut Vec<PinRequest>) {
-        let is_late = |gather: &Gather| gather.admitted.is_some_and(|admitted| now.0 >= admitted.0 + REQUEST_MS_MAX);
-        let late = self.gathers.range(..self.first_waiting).filter(|(_, gather)| is_late(gather));
-        let late: Vec<(u64, StoredId)> = late
-            .flat_map(|(number, gather)| gather.missing.difference(&gather.requested).map(|stored| (*number, *stored)))
-            .collect();
+        let mut late = Vec::new();
+        for (number, gather) in self.gathers.range(..self.first_waiting) {
+            let is_late = gather.admitted.is_some_and(|admitted| now.0 >= admitted.0 + REQUEST_MS_MAX);
+            if is_late {
+                let unrequested = gather.missing.difference(&gather.requested);
+                late.extend(unrequested.map(|stored| (*number, *stored)));
+            }
+        }
         if late.is_empty() {
             return;
         }
@@ -199,7 +202,9 @@ impl GatherCore {
             self.first_waiting = number + 1;
             gather.admitted = Some(now);
             for stored in &gather.missing {
-                released.extend(self.deferred.remove(&(gather.process, *stored)).into_iter().flatten());
+                if let Some(pins) = self.deferred.remove(&(gather.process, *stored)) {
+                    released.extend(pins);
+                }
             }
         }
     }

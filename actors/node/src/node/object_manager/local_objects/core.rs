@@ -154,6 +154,11 @@ impl Entry {
             last_used: 0,
         }
     }
+
+    /// Whether it is sealed, and no reader pins it.
+    fn is_unread(&self) -> bool {
+        self.phase == LocalObjectPhase::Sealed && self.pins.is_empty()
+    }
 }
 
 pub struct LocalObjectsCore {
@@ -226,28 +231,31 @@ impl LocalObjectsCore {
 
     /// A holder passes the object to another process.
     pub fn on_pass(&mut self, stored: StoredId, by: ProcessId, to: ProcessId, effects: &mut Vec<LocalObjectsEffect>) {
-        let gone = self.gone.contains(&to);
-        let Some(entry) = self.entries.get_mut(&stored).filter(|_| !gone) else { return };
-        match entry.early.get_mut(&to) {
-            Some(1) => drop(entry.early.remove(&to)),
-            Some(more) => *more -= 1,
-            None => {
-                entry.passed.push(Passed { to, by, ends: None });
-                self.indices.on_process(stored, entry, to);
-                self.indices.on_process(stored, entry, by);
-            }
+        if self.gone.contains(&to) {
+            return;
+        }
+        let Some(entry) = self.entries.get_mut(&stored) else { return };
+        let was_claimed = one_less(&mut entry.early, to);
+        if !was_claimed {
+            entry.passed.push(Passed { to, by, ends: None });
+            self.indices.on_process(stored, entry, to);
+            self.indices.on_process(stored, entry, by);
         }
         self.free_if_done(stored, effects);
     }
 
     /// A process claims an object that was passed to it.
     pub fn on_claim(&mut self, stored: StoredId, by: ProcessId, effects: &mut Vec<LocalObjectsEffect>) {
-        let gone = self.gone.contains(&by);
-        let Some(entry) = self.entries.get_mut(&stored).filter(|_| !gone) else { return };
+        if self.gone.contains(&by) {
+            return;
+        }
+        let Some(entry) = self.entries.get_mut(&stored) else { return };
         *entry.holds.entry(by).or_insert(0) += 1;
         self.indices.on_process(stored, entry, by);
         match entry.passed.iter().position(|passed| passed.to == by) {
-            Some(at) => drop(entry.passed.remove(at)),
+            Some(at) => {
+                entry.passed.remove(at);
+            }
             None => *entry.early.entry(by).or_insert(0) += 1,
         }
         self.free_if_done(stored, effects);
@@ -262,10 +270,13 @@ impl LocalObjectsCore {
 
     /// The owner frees a copy.
     pub fn on_free(&mut self, stored: StoredId, effects: &mut Vec<LocalObjectsEffect>) {
-        let is_copy = !self.is_primary(stored);
-        let Some(entry) = self.entries.get_mut(&stored).filter(|_| is_copy) else { return };
+        if self.is_primary(stored) {
+            return;
+        }
+        let Some(entry) = self.entries.get_mut(&stored) else { return };
         if entry.phase == LocalObjectPhase::Pulling {
-            return self.on_pull_failed(stored, "its owner has freed it", effects);
+            self.on_pull_failed(stored, "its owner has freed it", effects);
+            return;
         }
         entry.unneeded = true;
         self.free_if_done(stored, effects);
@@ -273,9 +284,10 @@ impl LocalObjectsCore {
 
     /// The file of a spilled object is missing or damaged. Its holders learn that this node has no copy.
     pub fn on_file_lost(&mut self, stored: StoredId, effects: &mut Vec<LocalObjectsEffect>) {
-        let Some(entry) = self.entries.get(&stored).filter(|entry| entry.phase == LocalObjectPhase::Sealed) else {
+        let Some(entry) = self.entries.get(&stored) else { return };
+        if entry.phase != LocalObjectPhase::Sealed {
             return;
-        };
+        }
         let receivers = entry.passed.iter().map(|passed| passed.to);
         let owners: SortedSet<ProcessId> = entry.holds.keys().copied().chain(receivers).chain([entry.owner]).collect();
         effects.extend(owners.into_iter().map(|owner| LocalObjectsEffect::Dropped { stored, owner }));
@@ -283,14 +295,12 @@ impl LocalObjectsCore {
 
     /// A read of an object with a lost file has ended. The last one frees the object, so that no drain waits for it.
     pub fn forget_lost(&mut self, stored: StoredId, effects: &mut Vec<LocalObjectsEffect>) {
-        let is_unread = |entry: &Entry| entry.phase == LocalObjectPhase::Sealed && entry.pins.is_empty();
-        match self.entries.get(&stored) {
-            Some(entry) if !is_unread(entry) => return,
-            Some(_) => {
-                self.remove(stored);
-                effects.push(LocalObjectsEffect::Free(stored));
+        if let Some(entry) = self.entries.get(&stored) {
+            if !entry.is_unread() {
+                return;
             }
-            None => {}
+            self.remove(stored);
+            effects.push(LocalObjectsEffect::Free(stored));
         }
         if stored.node == self.me {
             self.lost.insert(stored);
@@ -317,40 +327,46 @@ impl LocalObjectsCore {
         let Some(entry) = self.entries.get_mut(&stored) else {
             if is_primary {
                 let why = FREED.to_owned();
-                return effects.push(LocalObjectsEffect::Refuse { stored, reader, request, why });
+                effects.push(LocalObjectsEffect::Refuse { stored, reader, request, why });
+                return;
             }
             if self.gone.contains(&owner) {
                 let why = "its owner has ended, so its locations are unknown".to_owned();
-                return effects.push(LocalObjectsEffect::Refuse { stored, reader, request, why });
+                effects.push(LocalObjectsEffect::Refuse { stored, reader, request, why });
+                return;
             }
             let mut entry = Entry::new(LocalObjectPhase::Pulling, owner, bytes);
             entry.waiting.push((reader, request));
             self.indices.on_process(stored, &mut entry, owner);
             self.indices.on_process(stored, &mut entry, process);
             self.entries.insert(stored, entry);
-            return effects.push(LocalObjectsEffect::Pull { stored, owner, bytes });
+            effects.push(LocalObjectsEffect::Pull { stored, owner, bytes });
+            return;
         };
         self.indices.on_pin(entry);
         self.indices.on_process(stored, entry, process);
         entry.last_used = self.uses;
         if entry.phase == LocalObjectPhase::Sealed {
-            return pinned(stored, entry, reader, request, effects);
+            pinned(stored, entry, reader, request, effects);
+        } else {
+            entry.waiting.push((reader, request));
         }
-        entry.waiting.push((reader, request));
     }
 
     /// A process releases a pin.
     pub fn on_unpin(&mut self, stored: StoredId, process: ProcessId, effects: &mut Vec<LocalObjectsEffect>) {
         // Views of the same object in a lost node's memory and in a new copy cannot be distinguished. Releasing the copy later than
         // necessary does no harm.
-        if !one_less(&mut self.orphans, (stored, process)) {
+        let was_orphan = one_less(&mut self.orphans, (stored, process));
+        if !was_orphan {
             self.unpin(stored, Reader::Process(process), effects);
         }
     }
 
     fn unpin(&mut self, stored: StoredId, reader: Reader, effects: &mut Vec<LocalObjectsEffect>) {
         let Some(entry) = self.entries.get_mut(&stored) else { return };
-        if one_less(&mut entry.pins, reader) {
+        let was_pinned = one_less(&mut entry.pins, reader);
+        if was_pinned {
             effects.push(LocalObjectsEffect::Unpin(stored, reader));
         }
         self.free_if_done(stored, effects);
@@ -360,9 +376,10 @@ impl LocalObjectsCore {
 
     /// A pull is complete. `has_original` is false if the node where the object was created is not connected.
     pub fn on_pulled(&mut self, stored: StoredId, has_original: bool, effects: &mut Vec<LocalObjectsEffect>) {
-        let Some(entry) = self.entries.get_mut(&stored).filter(|entry| entry.phase == LocalObjectPhase::Pulling) else {
+        let Some(entry) = self.entries.get_mut(&stored) else { return };
+        if entry.phase != LocalObjectPhase::Pulling {
             return;
-        };
+        }
         entry.phase = LocalObjectPhase::Sealed;
         self.uses += 1;
         entry.last_used = self.uses;
@@ -425,7 +442,8 @@ impl LocalObjectsCore {
         self.source_died(node, effects);
         let objects = self.entries.keys().copied().collect();
         self.forget(objects, |process| process.node == node, Some(node), now, effects);
-        let [first, last] = [0, u64::MAX].map(|serial| StoredId { node, serial });
+        let first = StoredId { node, serial: 0 };
+        let last = StoredId { node, serial: u64::MAX };
         let copies: Vec<StoredId> = self.entries.range(first..=last).map(|(stored, _)| *stored).collect();
         for stored in copies {
             self.keep(stored, effects);
@@ -462,19 +480,21 @@ impl LocalObjectsCore {
                 let pins = entry.pins.remove(&reader).unwrap_or(0);
                 effects.extend((0..pins).map(|_| LocalObjectsEffect::Unpin(stored, reader)));
             }
-            let of_the_gone = gone(entry.owner);
+            let is_owner_gone = gone(entry.owner);
             let is_written = maps(entry.owner);
             match entry.phase {
-                LocalObjectPhase::Reserved if of_the_gone && !is_written => {
+                LocalObjectPhase::Reserved if is_owner_gone && !is_written => {
                     self.drop_unsealed(stored, "the process that computed it has ended", effects);
                     effects.push(LocalObjectsEffect::DropRoom(stored));
                 }
-                LocalObjectPhase::Pulling if of_the_gone => self.on_pull_failed(stored, "its owner has ended", effects),
+                LocalObjectPhase::Pulling if is_owner_gone => {
+                    self.on_pull_failed(stored, "its owner has ended", effects)
+                }
                 LocalObjectPhase::Pulling if entry.waiting.is_empty() && !entry.is_adopted => {
                     self.on_pull_failed(stored, "no process needs it", effects)
                 }
                 LocalObjectPhase::Sealed => {
-                    entry.unneeded |= of_the_gone;
+                    entry.unneeded |= is_owner_gone;
                     self.free_if_done(stored, effects);
                 }
                 _ => {}
@@ -504,9 +524,9 @@ impl LocalObjectsCore {
 
     /// The original of a copy is lost.
     fn keep(&mut self, stored: StoredId, effects: &mut Vec<LocalObjectsEffect>) {
-        let is_copy = |entry: &&mut Entry| entry.phase == LocalObjectPhase::Sealed && entry.borrowed.is_none();
-        let Some(entry) = self.entries.get_mut(&stored).filter(is_copy) else { return };
-        if !entry.is_kept {
+        let Some(entry) = self.entries.get_mut(&stored) else { return };
+        let is_copy = entry.phase == LocalObjectPhase::Sealed && entry.borrowed.is_none();
+        if is_copy && !entry.is_kept {
             entry.is_kept = true;
             self.indices.on_kept(entry);
             effects.push(LocalObjectsEffect::Keep(stored));
@@ -522,12 +542,18 @@ impl LocalObjectsCore {
 
     /// Frees an object if it has no readers and is not needed. Other objects without readers can be freed when memory is short.
     fn free_if_done(&mut self, stored: StoredId, effects: &mut Vec<LocalObjectsEffect>) {
-        let is_unread = |entry: &&Entry| entry.phase == LocalObjectPhase::Sealed && entry.pins.is_empty();
-        let Some(entry) = self.entries.get(&stored).filter(is_unread) else { return };
-        match self.is_primary(stored) {
-            true if !entry.holds.is_empty() || !entry.passed.is_empty() => return,
-            false if !entry.unneeded => return self.indices.on_idle(stored, entry),
-            _ => {}
+        let Some(entry) = self.entries.get(&stored) else { return };
+        if !entry.is_unread() {
+            return;
+        }
+        if self.is_primary(stored) {
+            let is_held = !entry.holds.is_empty() || !entry.passed.is_empty();
+            if is_held {
+                return;
+            }
+        } else if !entry.unneeded {
+            self.indices.on_idle(stored, entry);
+            return;
         }
         let borrowed = self.remove(stored).and_then(|entry| entry.borrowed);
         effects.push(match borrowed {
@@ -554,7 +580,9 @@ fn pinned(stored: StoredId, entry: &mut Entry, reader: Reader, request: u64, eff
 fn one_less<K: Ord>(counts: &mut SortedMap<K, u32>, key: K) -> bool {
     match counts.get_mut(&key) {
         None => return false,
-        Some(1) => drop(counts.remove(&key)),
+        Some(1) => {
+            counts.remove(&key);
+        }
         Some(more) => *more -= 1,
     }
     true

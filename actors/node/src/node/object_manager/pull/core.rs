@@ -139,7 +139,12 @@ impl Pull {
     }
 
     fn is_begun(&self) -> bool {
-        !self.under_way.is_empty() || (self.missing.len() as u64) < self.bytes.max(1).div_ceil(CHUNK_BYTES)
+        let all_chunks = self.bytes.max(1).div_ceil(CHUNK_BYTES);
+        !self.under_way.is_empty() || (self.missing.len() as u64) < all_chunks
+    }
+
+    fn is_complete(&self) -> bool {
+        self.missing.is_empty() && self.under_way.is_empty()
     }
 }
 
@@ -217,7 +222,8 @@ impl PullCore {
         };
         self.pulls.insert(stored, pull);
         if !far && self.neighbours.contains(&stored.node) {
-            return self.borrow(stored, stored.node, effects);
+            self.borrow(stored, stored.node, effects);
+            return;
         }
         self.queue.insert(number, stored);
         self.admit(effects);
@@ -226,8 +232,8 @@ impl PullCore {
     /// Whether a pull waits for this neighbour's answer.
     #[must_use]
     pub fn awaits_mapping(&self, stored: StoredId, from: MappingSource) -> bool {
-        let of = self.pulls.get(&stored);
-        of.is_some_and(|pull| pull.number == from.number && pull.borrowing == Some(from.node))
+        let Some(pull) = self.pulls.get(&stored) else { return false };
+        pull.number == from.number && pull.borrowing == Some(from.node)
     }
 
     /// A neighbour granted or refused a shared mapping.
@@ -240,7 +246,8 @@ impl PullCore {
         }
         if lends {
             self.pulls.remove(&stored);
-            return effects.push(PullEffect::Borrowed(stored, from));
+            effects.push(PullEffect::Borrowed(stored, from));
+            return;
         }
         self.fetch_after_all(stored, effects);
     }
@@ -248,7 +255,8 @@ impl PullCore {
     /// No process needs the object any more.
     pub fn on_unwanted(&mut self, stored: StoredId, effects: &mut Vec<PullEffect>) {
         let asked_owner = self.pulls.get(&stored).is_some_and(|pull| pull.borrowing.is_none());
-        if let Some(owner) = self.remove(stored).filter(|_| asked_owner) {
+        let owner = self.remove(stored);
+        if asked_owner && let Some(owner) = owner {
             effects.push(PullEffect::GaveUp(stored, owner));
         }
         self.admit(effects);
@@ -257,8 +265,11 @@ impl PullCore {
 
     /// The owner answered with a source, or with the reason why there is none.
     pub fn on_source(&mut self, stored: StoredId, from: Result<NodeId, String>, effects: &mut Vec<PullEffect>) {
+        let Some(pull) = self.pulls.get_mut(&stored) else { return };
         // A late answer belongs to an earlier pull or to a repeated question.
-        let Some(pull) = self.pulls.get_mut(&stored).filter(|pull| pull.awaits_source()) else { return };
+        if !pull.awaits_source() {
+            return;
+        }
         let was_silent = std::mem::take(&mut pull.is_silent);
         match from {
             Ok(node) if self.neighbours.contains(&node) && !pull.far && !pull.is_begun() => {
@@ -278,7 +289,8 @@ impl PullCore {
                 pull.asked = None;
                 if was_silent {
                     self.queue.insert(pull.number, stored);
-                    return self.admit(effects);
+                    self.admit(effects);
+                    return;
                 }
                 self.update_ready(stored);
                 self.pump(effects);
@@ -290,16 +302,19 @@ impl PullCore {
     /// The bytes for which a pull waits; `None` if it does not wait for this reservation.
     #[must_use]
     pub fn awaits_room(&self, stored: StoredId, pull: u64) -> Option<u64> {
-        let waits = |of: &&Pull| of.number == pull && of.admitted && !of.has_room;
-        self.pulls.get(&stored).filter(waits).map(|of| of.bytes)
+        let current = self.pulls.get(&stored)?;
+        let waits = current.number == pull && current.admitted && !current.has_room;
+        waits.then_some(current.bytes)
     }
 
     /// The store is full of objects in use. Returns whether the pull tries again. It does not wait forever, because the tasks that
     /// use these objects may wait for this pull.
     #[must_use]
     pub fn waits_on(&mut self, stored: StoredId, pull: u64) -> bool {
-        let waits = self.awaits_room(stored, pull).is_some();
-        let Some(pull) = self.pulls.get_mut(&stored).filter(|_| waits) else { return false };
+        if self.awaits_room(stored, pull).is_none() {
+            return false;
+        }
+        let Some(pull) = self.pulls.get_mut(&stored) else { return false };
         pull.found_full += 1;
         pull.found_full < FULL_MAX
     }
@@ -324,20 +339,19 @@ impl PullCore {
     /// A chunk arrived or failed.
     pub fn on_chunk(&mut self, chunk: Chunk, from: NodeId, came: bool, effects: &mut Vec<PullEffect>) {
         self.chunks = self.chunks.saturating_sub(1);
-        let same = |pull: &&mut Pull| pull.number == chunk.pull;
-        if let Some(pull) = self.pulls.get_mut(&chunk.stored).filter(same) {
-            match pull.under_way.remove(&chunk.offset) {
-                Some(_) if came => pull.failures = 0,
-                Some(_) => {
-                    pull.missing.insert(chunk.offset);
-                    self.update_ready(chunk.stored);
-                    self.lost(chunk.stored, from, effects);
-                }
-                None => {}
+        if let Some(pull) = self.pulls.get_mut(&chunk.stored)
+            && pull.number == chunk.pull
+        {
+            let was_under_way = pull.under_way.remove(&chunk.offset).is_some();
+            if was_under_way && came {
+                pull.failures = 0;
+            } else if was_under_way {
+                pull.missing.insert(chunk.offset);
+                self.update_ready(chunk.stored);
+                self.lost(chunk.stored, from, effects);
             }
         }
-        let complete = |pull: &&Pull| pull.missing.is_empty() && pull.under_way.is_empty();
-        if self.pulls.get(&chunk.stored).filter(complete).is_some() {
+        if self.pulls.get(&chunk.stored).is_some_and(Pull::is_complete) {
             let Some(owner) = self.remove(chunk.stored) else { return };
             effects.push(PullEffect::Complete(chunk.stored, owner));
             self.admit(effects);
@@ -353,9 +367,8 @@ impl PullCore {
             self.lost(stored, node, effects);
         }
         self.neighbours.remove(&node);
-        let lends = |pull: &Pull| pull.borrowing == Some(node);
         let lent: Vec<StoredId> =
-            self.pulls.iter().filter(|(_, pull)| lends(pull)).map(|(stored, _)| *stored).collect();
+            self.pulls.iter().filter(|(_, pull)| pull.borrowing == Some(node)).map(|(stored, _)| *stored).collect();
         for stored in lent {
             self.fetch_after_all(stored, effects);
         }
@@ -379,15 +392,20 @@ impl PullCore {
         }
         for (stored, pull) in &mut self.pulls {
             let waits = pull.has_room && pull.source.is_none() && pull.under_way.is_empty();
-            if waits && now.0 >= pull.asked.get_or_insert(now).0 + SILENCE_MS_MAX {
-                pull.is_silent = true;
-                pull.admitted = false;
-                pull.has_room = false;
-                pull.missing = chunks_of(pull.bytes);
-                self.admitted_bytes -= pull.bytes;
-                effects.push(PullEffect::GiveBack(*stored));
+            if waits {
+                let asked = *pull.asked.get_or_insert(now);
+                if now.0 >= asked.0 + SILENCE_MS_MAX {
+                    pull.is_silent = true;
+                    pull.admitted = false;
+                    pull.has_room = false;
+                    pull.missing = chunks_of(pull.bytes);
+                    self.admitted_bytes -= pull.bytes;
+                    effects.push(PullEffect::GiveBack(*stored));
+                }
             }
-            silent.extend(pull.is_silent.then_some(*stored));
+            if pull.is_silent {
+                silent.push(*stored);
+            }
         }
         self.admit(effects);
         silent
@@ -412,7 +430,10 @@ impl PullCore {
 
     /// Asks the owner for a source, unless the pull has one.
     fn locate(&mut self, stored: StoredId, effects: &mut Vec<PullEffect>) {
-        let Some(pull) = self.pulls.get_mut(&stored).filter(|pull| pull.awaits_source()) else { return };
+        let Some(pull) = self.pulls.get_mut(&stored) else { return };
+        if !pull.awaits_source() {
+            return;
+        }
         pull.asked = None;
         let owner = pull.owner;
         let failed = pull.failed;
@@ -432,13 +453,15 @@ impl PullCore {
         pull.failures += 1;
         if pull.failures > FAILURES_MAX {
             let why = format!("it could not be fetched in {FAILURES_MAX} attempts; check the network");
-            return self.fail(stored, why, effects);
+            self.fail(stored, why, effects);
+            return;
         }
         let number = pull.number;
         match pull.failures {
             1 => self.locate(stored, effects),
             failures => {
-                let pause_ms = PAUSE_MS_MAX.min(PAUSE_MS_MIN << (failures - 2).min(16));
+                let doublings = (failures - 2).min(16);
+                let pause_ms = PAUSE_MS_MAX.min(PAUSE_MS_MIN << doublings);
                 effects.push(PullEffect::Pause { stored, pull: number, pause_ms });
             }
         }
@@ -467,7 +490,7 @@ impl PullCore {
 
     /// Admits waiting pulls in their order, as far as the limit allows.
     fn admit(&mut self, effects: &mut Vec<PullEffect>) {
-        while let Some((number, stored)) = self.queue.first_key_value().map(|(number, stored)| (*number, *stored)) {
+        while let Some((&number, &stored)) = self.queue.first_key_value() {
             let Some(pull) = self.pulls.get_mut(&stored) else { return };
             let all = self.admitted_bytes.saturating_add(pull.bytes);
             if self.admitted_bytes > 0 && all > self.limits.admitted_bytes_max {
@@ -482,8 +505,9 @@ impl PullCore {
 
     /// A pull has memory, a new source or a further missing chunk.
     fn update_ready(&mut self, stored: StoredId) {
-        let is_ready = |pull: &&Pull| pull.is_ready();
-        if let Some(pull) = self.pulls.get(&stored).filter(is_ready) {
+        if let Some(pull) = self.pulls.get(&stored)
+            && pull.is_ready()
+        {
             self.ready.insert(pull.number, stored);
         }
     }
@@ -492,7 +516,7 @@ impl PullCore {
     fn pump(&mut self, effects: &mut Vec<PullEffect>) {
         while self.chunks < self.limits.chunks_max {
             let next = self.ready.range(self.last + 1..).next().or_else(|| self.ready.first_key_value());
-            let Some((number, stored)) = next.map(|(number, stored)| (*number, *stored)) else { return };
+            let Some((&number, &stored)) = next else { return };
             let Some(pull) = self.pulls.get_mut(&stored) else { return };
             let Some(source) = pull.source else { return };
             let Some(offset) = pull.missing.pop_first() else { return };
@@ -520,14 +544,14 @@ impl PullCore {
         inputs: &[(StoredId, u64)],
         capacity_of: impl Fn(NodeId) -> u64,
     ) -> Result<u64, String> {
-        let sum = |all: u64, bytes: u64| all.saturating_add(bytes);
-        let total = inputs.iter().map(|(_, bytes)| *bytes).fold(0, sum);
+        let total = inputs.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
         let mut beside: SortedMap<NodeId, u64> = SortedMap::new();
         for (stored, bytes) in inputs.iter().filter(|(stored, _)| self.neighbours.contains(&stored.node)) {
             let of_node = beside.entry(stored.node).or_insert(0);
             *of_node = of_node.saturating_add(*bytes);
         }
-        let in_place = beside.into_iter().map(|(node, bytes)| bytes.min(capacity_of(node))).fold(0, sum);
+        let in_place =
+            beside.into_iter().map(|(node, bytes)| bytes.min(capacity_of(node))).fold(0, u64::saturating_add);
         let capacity = capacity_of(here);
         if total - in_place <= capacity {
             return Ok(total - in_place);
@@ -561,16 +585,9 @@ impl PullCore {
         let bound = self.admitted_bytes <= self.limits.admitted_bytes_max || admitted.len() == 1;
         assert!(bound, "admitted pulls are bounded");
         assert!(self.chunks <= self.limits.chunks_max, "chunks under way are bounded");
-        let listed = |is_listed: fn(&Pull) -> bool| -> SortedMap<u64, StoredId> {
-            let all = self.pulls.iter().filter(|(_, pull)| is_listed(pull));
-            all.map(|(stored, pull)| (pull.number, *stored)).collect()
-        };
-        assert_eq!(
-            self.queue,
-            listed(|pull| !pull.admitted && !pull.is_silent && pull.borrowing.is_none()),
-            "`queue` lists waiting pulls"
-        );
-        assert_eq!(self.ready, listed(Pull::is_ready), "`ready` lists the pulls that can fetch a chunk");
+        let waiting = self.by_number(|pull| !pull.admitted && !pull.is_silent && pull.borrowing.is_none());
+        assert_eq!(self.queue, waiting, "`queue` lists waiting pulls");
+        assert_eq!(self.ready, self.by_number(Pull::is_ready), "`ready` lists the pulls that can fetch a chunk");
         for pull in self.pulls.values() {
             assert!(pull.under_way.keys().all(|chunk| !pull.missing.contains(chunk)), "no chunk is fetched twice");
             assert!(
@@ -584,12 +601,19 @@ impl PullCore {
             );
         }
     }
+
+    /// The objects of the pulls that pass `test`, by the number of the pull.
+    fn by_number(&self, test: fn(&Pull) -> bool) -> SortedMap<u64, StoredId> {
+        self.pulls.iter().filter(|(_, pull)| test(pull)).map(|(stored, pull)| (pull.number, *stored)).collect()
+    }
 }
 
 /// Neighbours with copies that the pull would read through a shared mapping.
 fn near(neighbours: &SortedSet<NodeId>, pull: &Pull) -> Vec<NodeId> {
-    let wanted = !pull.far && !pull.is_begun();
-    neighbours.iter().filter(|_| wanted).take(NEAR_MAX).copied().collect()
+    if pull.far || pull.is_begun() {
+        return Vec::new();
+    }
+    neighbours.iter().take(NEAR_MAX).copied().collect()
 }
 
 #[cfg(test)]

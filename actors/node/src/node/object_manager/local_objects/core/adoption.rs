@@ -8,16 +8,29 @@ impl LocalObjectsCore {
     /// The objects that processes of other nodes need, and of which this node may have the last copy: with owner and size in bytes.
     #[must_use]
     pub fn last_copies(&self) -> Vec<(StoredId, ProcessId, u64)> {
-        let needed = |(stored, entry): (&StoredId, &Entry)| {
-            // The earliest first: an owner precedes its heirs.
-            let holds = |process: &ProcessId| {
-                entry.holds.contains_key(process) || entry.passed.iter().any(|passed| passed.to == *process)
-            };
-            let holders = entry.processes.iter().copied().filter(holds);
-            let mut owners = holders.chain((entry.is_kept && !entry.unneeded).then_some(entry.owner));
-            Some((*stored, owners.find(|owner| owner.node != self.me)?, entry.bytes))
-        };
-        self.entries.iter().filter_map(needed).collect()
+        let mut copies = Vec::new();
+        for (stored, entry) in &self.entries {
+            if let Some(owner) = self.remote_owner(entry) {
+                copies.push((*stored, owner, entry.bytes));
+            }
+        }
+        copies
+    }
+
+    /// The process of another node that needs an object. Of several holders it is the earliest, since an owner precedes its heirs.
+    fn remote_owner(&self, entry: &Entry) -> Option<ProcessId> {
+        for process in &entry.processes {
+            let holds = entry.holds.contains_key(process) || entry.passed.iter().any(|passed| passed.to == *process);
+            if holds && process.node != self.me {
+                return Some(*process);
+            }
+        }
+        let is_kept_for_owner = entry.is_kept && !entry.unneeded;
+        if is_kept_for_owner && entry.owner.node != self.me {
+            Some(entry.owner)
+        } else {
+            None
+        }
     }
 
     /// Another node requests this one to keep a copy. After [`Adoption::Started`], the caller starts a pull that uses no shared mapping.
@@ -27,9 +40,10 @@ impl LocalObjectsCore {
         (owner, bytes): (ProcessId, u64),
         effects: &mut Vec<LocalObjectsEffect>,
     ) -> Adoption {
-        let is_primary = self.is_primary(stored);
+        if self.is_primary(stored) || self.gone.contains(&owner) {
+            return Adoption::Done;
+        }
         match self.entries.get_mut(&stored) {
-            _ if is_primary || self.gone.contains(&owner) => Adoption::Done,
             Some(Entry { borrowed: Some(_), .. }) => Adoption::Mapped,
             Some(Entry { phase: LocalObjectPhase::Sealed, .. }) => {
                 self.keep(stored, effects);

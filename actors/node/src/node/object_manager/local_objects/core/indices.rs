@@ -4,7 +4,7 @@ use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_actors_wire::protocol::ProcessId;
 use actinic_gcs::{Millis, NodeId};
 
-use super::{Entry, LocalObjectPhase, StoredId};
+use super::{Entry, StoredId};
 
 #[derive(Debug, Default)]
 pub(super) struct Indices {
@@ -62,10 +62,10 @@ impl Indices {
 
     /// A sealed object of another node has no readers.
     pub(super) fn on_idle(&mut self, stored: StoredId, entry: &Entry) {
-        match entry.borrowed {
-            Some(_) => drop(self.unread.insert(stored)),
-            None if entry.is_kept => {}
-            None => drop(self.idle.insert(entry.last_used, stored)),
+        if entry.borrowed.is_some() {
+            self.unread.insert(stored);
+        } else if !entry.is_kept {
+            self.idle.insert(entry.last_used, stored);
         }
     }
 
@@ -90,7 +90,10 @@ impl Indices {
 
     /// Removes an object with passes that have expired.
     pub(super) fn pop_expired(&mut self, now: Millis) -> Option<StoredId> {
-        self.expiring.first().filter(|(ends, _)| now >= *ends)?;
+        let (ends, _) = self.expiring.first()?;
+        if now < *ends {
+            return None;
+        }
         self.expiring.pop_first().map(|(_, stored)| stored)
     }
 
@@ -105,24 +108,21 @@ impl Indices {
 
     /// Asserts that the indices match the objects. `is_primary` tells whether an object belongs to this node.
     pub(super) fn sanity_check(&self, entries: &SortedMap<StoredId, Entry>, is_primary: impl Fn(StoredId) -> bool) {
-        let by_process: SortedSet<(ProcessId, StoredId)> = entries
-            .iter()
-            .flat_map(|(stored, entry)| entry.processes.iter().map(|process| (*process, *stored)))
-            .collect();
+        let mut by_process = SortedSet::new();
+        for (stored, entry) in entries {
+            by_process.extend(entry.processes.iter().map(|process| (*process, *stored)));
+        }
         assert_eq!(self.by_process, by_process, "`by_process` lists the processes of all objects");
-        let is_idle = |entry: &Entry| entry.phase == LocalObjectPhase::Sealed && entry.pins.is_empty();
-        let without_readers = || entries.iter().filter(|(stored, entry)| !is_primary(**stored) && is_idle(entry));
-        let idle = without_readers().filter(|(_, entry)| entry.borrowed.is_none() && !entry.is_kept);
+        let without_readers = entries.iter().filter(|(stored, entry)| !is_primary(**stored) && entry.is_unread());
+        let idle = without_readers.clone().filter(|(_, entry)| entry.borrowed.is_none() && !entry.is_kept);
         let idle: SortedMap<u64, StoredId> = idle.map(|(stored, entry)| (entry.last_used, *stored)).collect();
         assert_eq!(self.idle, idle, "`idle` lists the copies that a shortage of memory frees");
-        let mut mapped = without_readers().filter(|(_, entry)| entry.borrowed.is_some());
+        let mut mapped = without_readers.filter(|(_, entry)| entry.borrowed.is_some());
         assert!(mapped.all(|(stored, _)| self.unread.contains(stored)), "`unread` lists all mappings without readers");
         for (stored, entry) in entries {
-            let expires = |ends: &Millis| self.expiring.contains(&(*ends, *stored));
-            assert!(
-                entry.passed.iter().filter_map(|passed| passed.ends.as_ref()).all(expires),
-                "a pass expires in time"
-            );
+            for ends in entry.passed.iter().filter_map(|passed| passed.ends) {
+                assert!(self.expiring.contains(&(ends, *stored)), "a pass expires in time");
+            }
             assert!(entry.related().all(|process| entry.processes.contains(&process)), "an object lists its processes");
         }
     }
@@ -132,10 +132,9 @@ impl Entry {
     /// The living processes that read or hold the object, or pass or receive it.
     fn related(&self) -> impl Iterator<Item = ProcessId> + '_ {
         let readers = self.pins.keys().chain(self.waiting.iter().map(|(reader, _)| reader));
-        let passed = self.passed.iter().flat_map(|passed| {
-            let is_from_a_dead_process = passed.ends.is_some();
-            [Some(passed.to), (!is_from_a_dead_process).then_some(passed.by)]
-        });
-        readers.map(|reader| reader.process()).chain(passed).flatten().chain(self.holds.keys().copied())
+        let readers = readers.filter_map(|reader| reader.process());
+        let receivers = self.passed.iter().map(|passed| passed.to);
+        let living_senders = self.passed.iter().filter(|passed| passed.ends.is_none()).map(|passed| passed.by);
+        readers.chain(receivers).chain(living_senders).chain(self.holds.keys().copied())
     }
 }

@@ -38,9 +38,11 @@ impl LocalObjectsCore {
                 self.indices.on_pin(entry);
                 entry.last_used = self.uses;
                 if entry.phase == LocalObjectPhase::Sealed {
-                    return pinned(stored, entry, reader, request, effects);
+                    pinned(stored, entry, reader, request, effects);
+                } else {
+                    entry.waiting.push((reader, request));
                 }
-                return entry.waiting.push((reader, request));
+                return;
             }
         };
         effects.push(LocalObjectsEffect::Refuse { stored, reader, request, why: why.to_owned() });
@@ -56,9 +58,10 @@ impl LocalObjectsCore {
 
     /// Another node granted a shared mapping.
     pub fn on_lent(&mut self, stored: StoredId, from: MappingSource, effects: &mut Vec<LocalObjectsEffect>) {
-        let Some(entry) = self.entries.get_mut(&stored).filter(|entry| entry.phase == LocalObjectPhase::Pulling) else {
+        let Some(entry) = self.entries.get_mut(&stored) else { return };
+        if entry.phase != LocalObjectPhase::Pulling {
             return;
-        };
+        }
         entry.phase = LocalObjectPhase::Sealed;
         entry.borrowed = Some(MappedObject { from, idle_since: None });
         self.answer_waiting(stored, effects);
@@ -66,9 +69,12 @@ impl LocalObjectsCore {
 
     /// A node disconnected. Its memory may be mapped here.
     pub(super) fn source_died(&mut self, node: NodeId, effects: &mut Vec<LocalObjectsEffect>) {
-        let lent = |entry: &Entry| entry.borrowed.is_some_and(|borrowed| borrowed.from.node == node);
-        let lost: Vec<StoredId> =
-            self.entries.iter().filter(|(_, entry)| lent(entry)).map(|(stored, _)| *stored).collect();
+        let mut lost = Vec::new();
+        for (stored, entry) in &self.entries {
+            if entry.borrowed.is_some_and(|borrowed| borrowed.from.node == node) {
+                lost.push(*stored);
+            }
+        }
         for stored in lost {
             let Some(entry) = self.remove(stored) else { continue };
             for (reader, pins) in entry.pins {
