@@ -59,7 +59,8 @@ impl DashboardAccess {
     /// The dashboard that a node of this machine serves, if it does.
     #[must_use]
     pub fn of_node(node: &Found) -> Option<Self> {
-        serde_json::from_slice(&std::fs::read(node.path.join("dashboard.json")).ok()?).ok()
+        let json = std::fs::read(node.path.join("dashboard.json")).ok()?;
+        serde_json::from_slice(&json).ok()
     }
 
     /// The address of the listener.
@@ -73,7 +74,8 @@ impl DashboardAccess {
     pub fn login_link(&self, permission: Permission) -> String {
         let mut address = self.address;
         if address.ip().is_unspecified() {
-            address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+            let localhost = if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
+            address.set_ip(localhost);
         }
         format!("http://{address}/#login={}", Keys::new(&self.instance).login_code(permission))
     }
@@ -128,13 +130,23 @@ impl Dashboard {
     pub fn start(state: State, address: impl ToSocketAddrs) -> io::Result<Self> {
         let listener = TcpListener::bind(address)?;
         let text = |name| variable(name).map(|text| text.to_string_lossy().into_owned());
-        let given = state.local_nodes().into_iter().map(|node| node.card.token).chain(text("ACTINIC_TOKEN"));
-        let secret = given.into_iter().find(|secret| !secret.is_empty()).map_or_else(random_text, Ok)?;
-        let access = DashboardAccess { address: listener.local_addr()?, secret, instance: random_text()? };
-        let site = Arc::new(Site::new(state, &access, &text("ACTINIC_DASHBOARD_HOSTS").unwrap_or_default())?);
+        let node_tokens = state.local_nodes().into_iter().map(|node| node.card.token);
+        let mut given = node_tokens.chain(text("ACTINIC_TOKEN"));
+        let secret = match given.find(|secret| !secret.is_empty()) {
+            Some(secret) => secret,
+            None => random_text()?,
+        };
+        let address = listener.local_addr()?;
+        let instance = random_text()?;
+        let access = DashboardAccess { address, secret, instance };
+        let hosts = text("ACTINIC_DASHBOARD_HOSTS").unwrap_or_default();
+        let site = Site::new(state, &access, &hosts)?;
+        let site = Arc::new(site);
         // A connection takes two descriptors. Most are left to the program.
-        let connections =
-            getrlimit(Resource::Nofile).current.map_or(CONNECTIONS_MAX, |max| (max / 8).min(CONNECTIONS_MAX));
+        let connections = match getrlimit(Resource::Nofile).current {
+            Some(descriptors_max) => (descriptors_max / 8).min(CONNECTIONS_MAX),
+            None => CONNECTIONS_MAX,
+        };
         let (started, starting) = mpsc::channel();
         let serve = async move {
             let app = move || {
@@ -152,19 +164,24 @@ impl Dashboard {
                     let _ = started.send(Ok(server.handle()));
                     let _ = server.await;
                 }
-                Err(error) => _ = started.send(Err(error)),
+                Err(error) => {
+                    let _ = started.send(Err(error));
+                }
             }
         };
-        let thread = thread::Builder::new().name("actinic-http".to_owned());
-        let thread = Some(thread.spawn(move || actix_rt::System::new().block_on(serve))?);
-        Ok(Self { access, server: starting.recv().map_err(io::Error::other)??, thread })
+        let builder = thread::Builder::new().name("actinic-http".to_owned());
+        let thread = builder.spawn(move || actix_rt::System::new().block_on(serve))?;
+        let listening = starting.recv().map_err(io::Error::other)?;
+        let server = listening?;
+        Ok(Self { access, server, thread: Some(thread) })
     }
 
     /// Serves the cluster of a node, and tells other processes of this user where.
     pub(crate) fn start_in_node(node: &Found, address: SocketAddr) -> io::Result<Self> {
         let dashboard = Self::start(State::of_node(node), address)?;
+        let json = serde_json::to_vec(&dashboard.access)?;
         // Only this user can enter the folder.
-        std::fs::write(node.path.join("dashboard.json"), serde_json::to_vec(&dashboard.access)?)?;
+        std::fs::write(node.path.join("dashboard.json"), json)?;
         Ok(dashboard)
     }
 }
@@ -181,7 +198,9 @@ impl Drop for Dashboard {
     fn drop(&mut self) {
         // The call sends the command. Its future only waits for the end.
         drop(self.server.stop(false));
-        let _ = self.thread.take().map(JoinHandle::join);
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
     }
 }
 
@@ -192,13 +211,16 @@ impl Runtime {
             Error::Setting { name: "dashboard", value: address.to_owned(), hint }
         })?;
         eprintln!("actinic: dashboard at {}", dashboard.login_link(Permission::Full));
-        let _ = self.server().map(|server| server.set(Box::new(dashboard)));
+        if let Some(server) = self.server() {
+            let _ = server.set(Box::new(dashboard));
+        }
         Ok(())
     }
 
     /// The server that [`RuntimeBuilder::dashboard`](crate::RuntimeBuilder::dashboard) has started. `None` also for a value from [`Runtime::current`].
     #[must_use]
     pub fn dashboard(&self) -> Option<&Dashboard> {
-        self.server()?.get()?.downcast_ref()
+        let server = self.server()?;
+        server.get()?.downcast_ref()
     }
 }

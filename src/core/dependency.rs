@@ -47,7 +47,8 @@ use crate::{runtime::services::Services, Error, Result, Runtime};
 /// If no runtime is running, or it has no value of this type. The workers of a cluster do not run `main`, so they need
 /// [`dependency_or_else`].
 pub fn dependency<T: ?Sized + Send + Sync + 'static>() -> Result<Arc<T>> {
-    find(&Runtime::current()?).ok_or_else(|| {
+    let rt = Runtime::current()?;
+    find(&rt).ok_or_else(|| {
         Error::Unsupported(format!(
             "this process has no dependency of the type `{}`; give it to `RuntimeBuilder::provide`, \
              or use `dependency_or_else` in the workers of a cluster",
@@ -82,15 +83,13 @@ pub fn dependency<T: ?Sized + Send + Sync + 'static>() -> Result<Arc<T>> {
 /// If no runtime is running.
 pub fn dependency_or_else<T: ?Sized + Send + Sync + 'static>(create: impl FnOnce() -> Arc<T>) -> Result<Arc<T>> {
     let rt = Runtime::current()?;
-    Ok(find(&rt).unwrap_or_else(|| {
-        let own = create();
-        Services::of(&rt.engine)
-            .dependencies
-            .lock()
-            .entry(TypeId::of::<Arc<T>>())
-            .or_insert_with(|| Arc::new(own.clone()));
-        find(&rt).unwrap_or(own)
-    }))
+    if let Some(existing) = find(&rt) {
+        return Ok(existing);
+    }
+    let own = create();
+    let key = TypeId::of::<Arc<T>>();
+    Services::of(&rt.engine).dependencies.lock().entry(key).or_insert_with(|| Arc::new(own.clone()));
+    Ok(find(&rt).unwrap_or(own))
 }
 
 fn find<T: ?Sized + 'static>(rt: &Runtime) -> Option<Arc<T>> {

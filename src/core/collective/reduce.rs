@@ -26,10 +26,11 @@ impl ReduceOp {
         let size = all.len();
         for owner in 0..size.min(result.len()) {
             let range = super::segment(result.len(), size, owner);
-            let of = |rank: usize| &all[rank % size][range.clone()];
+            let segment_of = |rank: usize| &all[rank % size][range.clone()];
             let result = &mut result[range.clone()];
-            result.copy_from_slice(of(owner));
-            self.fold(&(owner + 1..owner + size).map(of).collect::<Vec<_>>(), result);
+            result.copy_from_slice(segment_of(owner));
+            let others: Vec<_> = (owner + 1..owner + size).map(segment_of).collect();
+            self.fold(&others, result);
         }
     }
 
@@ -57,7 +58,8 @@ fn fold<T: Element>(earlier: &[&[T]], own: &mut [T], combine: impl Fn(T, T) -> T
         [first, others @ ..] => {
             let mut partial = Vec::with_capacity(BLOCK.min(own.len()));
             for (block, own) in own.chunks_mut(BLOCK).enumerate() {
-                let range = block * BLOCK..block * BLOCK + own.len();
+                let start = block * BLOCK;
+                let range = start..start + own.len();
                 partial.clear();
                 partial.extend_from_slice(&first[range.clone()]);
                 for other in others {

@@ -37,13 +37,16 @@ impl Member {
     }
 
     pub(super) fn gather<T: Element>(&mut self, operation: &str, tensor: &Tensor<T>) -> Outcome<Vec<Tensor<T>>> {
-        let mut all = self.relay(operation, vec![(Target::Others, self.whole(tensor)?)])?;
+        let part = self.whole(tensor)?;
+        let mut all = self.relay(operation, vec![(Target::Others, part)])?;
         all.insert(self.rank, tensor.clone());
         Ok(all)
     }
 
     pub(super) fn whole<T: Element>(&self, tensor: &Tensor<T>) -> Outcome<Part> {
-        Ok(Part { shape: tensor.shape().to_vec(), elements: self.copy(tensor.to_bytes())? })
+        let shape = tensor.shape().to_vec();
+        let elements = self.copy(tensor.to_bytes())?;
+        Ok(Part { shape, elements })
     }
 
     /// Copies elements. The result keeps no reference to the tensor, since the next write would then copy all of it.
@@ -54,7 +57,8 @@ impl Member {
         // A value below the limit of the object store is kept as it is.
         let is_kept = bytes.len() <= actinic_actors::runtime::engine::INLINE_BYTES_MAX;
         let bytes = if is_kept { Bytes::copy_from_slice(&bytes) } else { bytes.into() };
-        Ok(Elements::Stored(crate::put(bytes).map_err(|error| self.lost(error))?))
+        let object = crate::put(bytes).map_err(|error| self.lost(error))?;
+        Ok(Elements::Stored(object))
     }
 }
 
@@ -82,8 +86,10 @@ impl<T: Element> Round<'_, T> {
         let mut parts = Vec::new();
         for (target, piece) in pieces {
             let range = &self.pieces[piece];
-            let bytes = self.tensor.to_bytes().slice(range.start * size_of::<T>()..range.end * size_of::<T>());
-            parts.push((target, Part { shape: vec![range.len()], elements: self.member.copy(bytes)? }));
+            let byte_range = range.start * size_of::<T>()..range.end * size_of::<T>();
+            let bytes = self.tensor.to_bytes().slice(byte_range);
+            let elements = self.member.copy(bytes)?;
+            parts.push((target, Part { shape: vec![range.len()], elements }));
         }
         self.member.relay(self.operation, parts)
     }
@@ -98,9 +104,11 @@ impl<T: Element> Round<'_, T> {
         let others = (0..size).filter(|other| *other != rank);
         let mut received = self.send(others.clone().map(|other| (Target::Rank(other), other)))?;
         received.rotate_left(rank);
-        op.fold(&received.iter().map(Tensor::as_slice).collect::<Vec<_>>(), self.piece(rank));
+        let slices: Vec<_> = received.iter().map(Tensor::as_slice).collect();
+        op.fold(&slices, self.piece(rank));
         if is_shared {
-            for (other, result) in others.zip(self.send([(Target::Others, rank)])?) {
+            let results = self.send([(Target::Others, rank)])?;
+            for (other, result) in others.zip(results) {
                 self.piece(other).copy_from_slice(result.as_slice());
             }
         }
@@ -113,8 +121,11 @@ impl<T: Element> Round<'_, T> {
         let rank = self.member.rank;
         let size = self.pieces.len();
         let behind = |steps: usize| (rank + 2 * size - steps) % size;
-        for step in 0..(size - 1) * if is_shared { 2 } else { 1 } {
-            for received in self.send([(Target::Rank((rank + 1) % size), behind(step + 1))])? {
+        let laps = if is_shared { 2 } else { 1 };
+        let next_rank = (rank + 1) % size;
+        for step in 0..(size - 1) * laps {
+            let arrivals = self.send([(Target::Rank(next_rank), behind(step + 1))])?;
+            for received in arrivals {
                 let piece = self.piece(behind(step + 2));
                 if step < size - 1 {
                     op.fold(&[received.as_slice()], piece);

@@ -40,18 +40,21 @@ impl Ring<'_> {
     fn transfer(&mut self, outgoing: &[u8], incoming: &mut [u8]) -> Outcome<(usize, usize)> {
         let previous = self.behind(1);
         let Self { neighbours, member, operation } = self;
-        let mut moved = (0, 0);
+        let mut sent = 0;
+        let mut received = 0;
         let mut is_sending = true;
         loop {
             let broken = |error| member.on_broken(previous, format_args!("the connection to it has ended ({error})"));
             let has_moved = spin(&mut || {
-                moved.0 = neighbours.send(outgoing);
-                is_sending = !neighbours.flush() || !outgoing.is_empty();
-                moved.1 = neighbours.receive(incoming).map_err(broken)?;
-                Ok(moved != (0, 0) || (!is_sending && incoming.is_empty()))
+                sent = neighbours.send(outgoing);
+                let is_flushed = neighbours.flush();
+                is_sending = !is_flushed || !outgoing.is_empty();
+                received = neighbours.receive(incoming).map_err(broken)?;
+                let is_finished = !is_sending && incoming.is_empty();
+                Ok(sent > 0 || received > 0 || is_finished)
             })?;
             if has_moved {
-                return Ok(moved);
+                return Ok((sent, received));
             }
             let signal = Presence::<()>::new();
             let ready = signal.object();
@@ -101,11 +104,14 @@ impl Ring<'_> {
         let longest = segment(len, size, 0).len().max(1);
         let piece_len = longest.min(PIECE_BYTES / size_of::<T>());
         let lanes = LANES.min(longest.div_ceil(piece_len));
-        let hops = (size - 1) * if is_shared { 2 } else { 1 };
+        let laps = if is_shared { 2 } else { 1 };
+        let hops = (size - 1) * laps;
         let moves = longest.div_ceil(piece_len * lanes) * hops * lanes;
         let hop_of = |number: usize| number / lanes % hops;
         let piece = |number: usize, owner: usize| -> Range<usize> {
-            piece_of(segment(len, size, owner), number / (lanes * hops) * lanes + number % lanes, piece_len)
+            let round = number / (lanes * hops);
+            let lane = number % lanes;
+            piece_of(segment(len, size, owner), round * lanes + lane, piece_len)
         };
         let mut partial = vec![<T as bytemuck::Zeroable>::zeroed(); piece_len];
         let mut sending = Cursor::default();
@@ -113,29 +119,40 @@ impl Ring<'_> {
         while sending.number.min(receiving.number) < moves {
             let may_send = sending.number < moves.min(receiving.number + lanes);
             let may_receive = receiving.number < moves.min(sending.number + 1);
-            let ranges =
-                [(may_send, sending.number, 1), (may_receive, receiving.number, 2)].map(|(may, number, places)| {
-                    match may {
-                        true => piece(number, self.behind(hop_of(number) + places)),
-                        false => 0..0,
-                    }
-                });
-            let [outgoing, own] =
-                values.get_disjoint_mut(ranges).expect("invariant: lanes and segments do not overlap");
+            let outgoing_range = if may_send {
+                let owner = self.behind(hop_of(sending.number) + 1);
+                piece(sending.number, owner)
+            } else {
+                0..0
+            };
+            let own_range = if may_receive {
+                let owner = self.behind(hop_of(receiving.number) + 2);
+                piece(receiving.number, owner)
+            } else {
+                0..0
+            };
+            let [outgoing, own] = values
+                .get_disjoint_mut([outgoing_range, own_range])
+                .expect("invariant: lanes and segments do not overlap");
             let is_partial = hop_of(receiving.number) < size - 1;
             let incoming = if is_partial { &mut partial[..own.len()] } else { &mut *own };
-            let (sent, received) = match (may_send && outgoing.is_empty()) || (may_receive && incoming.is_empty()) {
-                true => (0, 0),
-                false => self.transfer(
-                    &cast_slice(outgoing)[sending.bytes..],
-                    &mut cast_slice_mut(incoming)[receiving.bytes..],
-                )?,
+            let sends_empty_piece = may_send && outgoing.is_empty();
+            let receives_empty_piece = may_receive && incoming.is_empty();
+            let (sent, received) = if sends_empty_piece || receives_empty_piece {
+                (0, 0)
+            } else {
+                let unsent = &cast_slice(outgoing)[sending.bytes..];
+                let unfilled = &mut cast_slice_mut(incoming)[receiving.bytes..];
+                self.transfer(unsent, unfilled)?
             };
             if may_send {
                 sending.advance(sent, size_of_val(outgoing));
             }
-            if may_receive && receiving.advance(received, size_of_val(own)) && is_partial {
-                op.fold(&[&partial[..own.len()]], own);
+            if may_receive {
+                let is_complete = receiving.advance(received, size_of_val(own));
+                if is_complete && is_partial {
+                    op.fold(&[&partial[..own.len()]], own);
+                }
             }
         }
         self.shift(&[], &mut [])

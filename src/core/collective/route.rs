@@ -30,8 +30,10 @@ pub(super) enum Route {
 impl Route {
     pub(super) fn choose(member: &mut Member, operation: &str) -> Outcome<Self> {
         let chosen = member.group.algorithm;
-        let operation =
-            &chosen.map_or(operation.to_owned(), |chosen| format!("{operation}, with the algorithm {chosen:?}"));
+        let operation = &match chosen {
+            Some(chosen) => format!("{operation}, with the algorithm {chosen:?}"),
+            None => operation.to_owned(),
+        };
         if chosen != Some(Algorithm::Ring)
             && let Some(window) = map_window(member, operation)?
         {
@@ -48,16 +50,22 @@ impl Route {
 }
 
 fn if_on_all<T>(member: &mut Member, operation: &str, own: Option<T>) -> Outcome<Option<T>> {
-    let all = member.gather(operation, &Tensor::from(vec![u8::from(own.is_some())]))?;
-    Ok(own.filter(|_| all.iter().all(|has_it| has_it.item() == Some(1))))
+    let has_own = Tensor::from(vec![u8::from(own.is_some())]);
+    let all = member.gather(operation, &has_own)?;
+    let is_on_all = all.iter().all(|has_it| has_it.item() == Some(1));
+    Ok(if is_on_all { own } else { None })
 }
 
 fn map_window(member: &mut Member, operation: &str) -> Outcome<Option<Window>> {
     let size = member.group.size;
-    let created = (member.rank == 0).then(|| window::create(size).ok()).flatten();
+    let created = if member.rank == 0 { window::create(size).ok() } else { None };
     let own_memory = shared_memory_id()?;
-    let offer = created.iter().flat_map(|(_, address)| [own_memory].into_iter().chain(*address)).collect();
-    let window = match *member.gather::<u64>(operation, &offer)?[0].as_slice() {
+    let offer = match &created {
+        Some((_, [process, descriptor, token])) => vec![own_memory, *process, *descriptor, *token],
+        None => Vec::new(),
+    };
+    let offers = member.gather::<u64>(operation, &Tensor::from(offer))?;
+    let window = match *offers[0].as_slice() {
         [memory, process, descriptor, token] if memory == own_memory => {
             Window::open([process, descriptor, token], member.rank, size).ok()
         }
@@ -67,13 +75,20 @@ fn map_window(member: &mut Member, operation: &str) -> Outcome<Option<Window>> {
 }
 
 fn connect(member: &mut Member, operation: &str) -> Outcome<Option<Neighbours>> {
-    let listener = context::with_thread(|thread| CoreWorker::of(thread.engine()))?
-        .and_then(|core| RingListener::bind(&core.link, &core.peers));
-    let addresses =
-        member.gather::<u8>(operation, &listener.iter().flat_map(|listener| listener.address.bytes()).collect())?;
-    let Some(listener) = listener.filter(|_| !addresses.iter().any(Tensor::is_empty)) else { return Ok(None) };
+    let core = context::with_thread(|thread| CoreWorker::of(thread.engine()))?;
+    let listener = core.and_then(|core| RingListener::bind(&core.link, &core.peers));
+    let own_address = match &listener {
+        Some(listener) => listener.address.bytes().collect(),
+        None => Vec::new(),
+    };
+    let addresses = member.gather::<u8>(operation, &Tensor::from(own_address))?;
+    let Some(listener) = listener else { return Ok(None) };
+    if addresses.iter().any(Tensor::is_empty) {
+        return Ok(None);
+    }
     let size = addresses.len();
-    let previous = String::from_utf8_lossy(addresses[(member.rank + size - 1) % size].as_slice()).into_owned();
+    let previous_rank = (member.rank + size - 1) % size;
+    let previous = String::from_utf8_lossy(addresses[previous_rank].as_slice()).into_owned();
     let signal = Presence::<()>::new();
     let ready = signal.object();
     let neighbours = Arc::new(Mutex::new(None));
@@ -91,7 +106,9 @@ fn connect(member: &mut Member, operation: &str) -> Outcome<Option<Neighbours>> 
             drop(signal);
         }),
     );
-    ready.map(|ready| ready.get()).transpose()?;
+    if let Some(ready) = ready {
+        ready.get()?;
+    }
     let neighbours = neighbours.lock().take();
     if_on_all(member, operation, neighbours)
 }
@@ -101,5 +118,7 @@ fn shared_memory_id() -> Result<u64, TaskError> {
     let runtime = Runtime::current()?;
     let node = runtime.node_id();
     let nodes = runtime.ask(|| runtime.engine.gcs.nodes()).unwrap_or_default();
-    Ok(nodes.iter().find(|info| info.spec.id == node).and_then(|info| info.spec.shared_memory).unwrap_or(node.0 as u64))
+    let own_node = nodes.iter().find(|info| info.spec.id == node);
+    let shared_memory = own_node.and_then(|info| info.spec.shared_memory);
+    Ok(shared_memory.unwrap_or(node.0 as u64))
 }

@@ -49,7 +49,8 @@ fn name(token: u64) -> String {
 
 #[cfg(target_os = "linux")]
 fn anonymous_file(name: &str) -> io::Result<File> {
-    Ok(rustix::fs::memfd_create(name, rustix::fs::MemfdFlags::CLOEXEC)?.into())
+    let descriptor = rustix::fs::memfd_create(name, rustix::fs::MemfdFlags::CLOEXEC)?;
+    Ok(descriptor.into())
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -64,7 +65,8 @@ pub(super) fn piece_bytes(size: usize) -> usize {
 
 /// The file has the counters of each rank, those of the group, and then the slots.
 fn slot_offset(size: usize, slot: usize) -> usize {
-    (size + 1) * size_of::<Counters>() + slot * size * piece_bytes(size)
+    let counters_bytes = (size + 1) * size_of::<Counters>();
+    counters_bytes + slot * size * piece_bytes(size)
 }
 
 /// Creates the file of a window. It must stay open until all ranks have mapped it.
@@ -87,11 +89,13 @@ pub(super) struct Window {
 impl Window {
     pub(super) fn open([process, descriptor, token]: WindowAddress, rank: usize, size: usize) -> io::Result<Self> {
         let path = format!("/proc/{process}/fd/{descriptor}");
+        let target = fs::read_link(&path)?;
         // On another host or in another namespace, the numbers mean another file.
-        if !fs::read_link(&path)?.to_string_lossy().starts_with(&format!("/memfd:{}", name(token))) {
+        if !target.to_string_lossy().starts_with(&format!("/memfd:{}", name(token))) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let memory = MmapRaw::map_raw(&File::options().read(true).write(true).open(path)?)?;
+        let file = File::options().read(true).write(true).open(path)?;
+        let memory = MmapRaw::map_raw(&file)?;
         if memory.len() != slot_offset(size, 2 * size) || rank >= size {
             return Err(io::ErrorKind::InvalidData.into());
         }
@@ -140,19 +144,27 @@ impl Window {
         let has_arrived =
             |rank: &Counters| rank.step.load(SeqCst) >= step && rank.operations[parity].load(SeqCst) == operation.hash;
         let is_complete = || ranks.iter().all(has_arrived);
-        if !spin(&mut || Ok(is_complete()))? {
+        let completed_while_spinning = spin(&mut || Ok(is_complete()))?;
+        if !completed_while_spinning {
             // Either this rank sees the last arrival, or the first rank that sees it finds this mark.
             slept_in.fetch_max(step, SeqCst);
             while !is_complete() {
-                if let (Err(failure), false) = (member.sleep(operation, None), is_complete()) {
+                let slept = member.sleep(operation, None);
+                let have_all_arrived = is_complete();
+                if let Err(failure) = slept
+                    && !have_all_arrived
+                {
                     // A late rank must fail, too.
                     ranks[self.rank].step.store(step - 1, SeqCst);
                     return Err(failure);
                 }
             }
         }
-        if slept_in.load(SeqCst) == step && slept_in.compare_exchange(step, 0, SeqCst, SeqCst).is_ok() {
-            member.wake_others()?;
+        if slept_in.load(SeqCst) == step {
+            let has_cleared_mark = slept_in.compare_exchange(step, 0, SeqCst, SeqCst).is_ok();
+            if has_cleared_mark {
+                member.wake_others()?;
+            }
         }
         Ok(())
     }
@@ -173,12 +185,14 @@ impl Window {
         }
         self.step(member, operation)?;
         let own = &mut values[pieces[rank].clone()];
-        op.fold(&others().map(|other| self.read(other, rank, own.len())).collect::<Vec<_>>(), own);
+        let received: Vec<_> = others().map(|other| self.read(other, rank, own.len())).collect();
+        op.fold(&received, own);
         if is_shared {
             self.write(0, own);
             self.step(member, operation)?;
             for other in others() {
-                values[pieces[other].clone()].copy_from_slice(self.read(other, 0, pieces[other].len()))
+                let result = self.read(other, 0, pieces[other].len());
+                values[pieces[other].clone()].copy_from_slice(result);
             }
         }
         Ok(())

@@ -24,21 +24,18 @@ struct ConnectionDeadline {
 
 /// A connection was accepted.
 pub(super) fn watch(connection: &dyn Any, data: &mut Extensions) {
-    let stream = connection.downcast_ref::<actix_rt::net::TcpStream>();
-    let Some(Ok(socket)) = stream.map(|stream| stream.as_fd().try_clone_to_owned()) else { return };
+    let Some(stream) = connection.downcast_ref::<actix_rt::net::TcpStream>() else { return };
+    let Ok(socket) = stream.as_fd().try_clone_to_owned() else { return };
     let deadline = Rc::new(ConnectionDeadline { socket: socket.into(), until: Cell::new(Instant::now()) });
     let weak = Rc::downgrade(&deadline);
     data.insert(deadline);
     actix_rt::spawn(async move {
         loop {
             tokio::time::sleep(FIRST).await;
-            match weak.upgrade() {
-                Some(deadline) if deadline.until.get() > Instant::now() => {}
-                Some(late) => {
-                    let _ = late.socket.shutdown(Shutdown::Both);
-                    return;
-                }
-                None => return,
+            let Some(deadline) = weak.upgrade() else { return };
+            if deadline.until.get() <= Instant::now() {
+                let _ = deadline.socket.shutdown(Shutdown::Both);
+                return;
             }
         }
     });

@@ -66,23 +66,28 @@ struct TimeSeries(Vec<Figures>);
 
 impl TimeSeries {
     fn add(&mut self, sample: Figures) {
-        let now = sample[0];
-        let step = |[at, ..]: &Figures| {
-            let (_, step) = STEPS.iter().find(|(age, _)| now.saturating_sub(*at) / 1_000_000 < *age)?;
-            Some((*step, at / 1_000_000 / step))
-        };
+        let [now_us, ..] = sample;
         // The clock can be set back.
-        self.0.retain(|old| old[0] < now && step(old).is_some());
+        self.0.retain(|old| old[0] < now_us && step_of(old, now_us).is_some());
         self.0.push(sample);
         self.0.dedup_by(|later, earlier| {
-            let is_same_step = step(later) == step(earlier);
+            let is_same_step = step_of(later, now_us) == step_of(earlier, now_us);
             if is_same_step {
-                *earlier =
-                    std::array::from_fn(|at| if at < FIRST_LEVEL { later[at] } else { later[at].max(earlier[at]) });
+                earlier[..FIRST_LEVEL].copy_from_slice(&later[..FIRST_LEVEL]);
+                for level in FIRST_LEVEL..FIGURES.len() {
+                    earlier[level] = earlier[level].max(later[level]);
+                }
             }
             is_same_step
         });
     }
+}
+
+/// The length in seconds and the number of the step that a sample is in. `None` if the sample is a day old.
+fn step_of([at_us, ..]: &Figures, now_us: u64) -> Option<(u64, u64)> {
+    let age = now_us.saturating_sub(*at_us) / 1_000_000;
+    let (_, length) = STEPS.iter().find(|(age_limit, _)| age < *age_limit)?;
+    Some((*length, at_us / 1_000_000 / length))
 }
 
 pub(super) struct Sampler {
@@ -94,7 +99,8 @@ pub(super) struct Sampler {
 
 impl Sampler {
     pub(super) fn start(state: State) -> io::Result<Self> {
-        let latest = Arc::new(watch::channel(Bytes::new()).0);
+        let (latest, _) = watch::channel(Bytes::new());
+        let latest = Arc::new(latest);
         let (wake, woken) = mpsc::sync_channel(1);
         let sampler = Self { latest, series: Arc::default(), wake };
         let latest = sampler.latest.clone();
@@ -111,15 +117,20 @@ impl Sampler {
         time: Duration,
     ) -> Option<impl Stream<Item = Result<Bytes, Infallible>> + use<>> {
         let streams_max = if is_operator { STREAMS_MAX } else { READ_STREAMS_MAX };
-        let mut receiver = (self.latest.receiver_count() < streams_max).then(|| self.latest.subscribe())?;
+        if self.latest.receiver_count() >= streams_max {
+            return None;
+        }
+        let mut receiver = self.latest.subscribe();
         receiver.mark_changed();
         let _ = self.wake.try_send(());
         let series = json!({ "figures": FIGURES, "samples": self.series.lock().0 });
-        let series = stream::once(ready(Ok(format!("event: series\ndata: {series}\n\n").into())));
+        let first_event = Bytes::from(format!("event: series\ndata: {series}\n\n"));
+        let series = stream::once(ready(Ok(first_event)));
         let events = stream::unfold(receiver, |mut receiver| async {
             receiver.changed().await.ok()?;
             let event = receiver.borrow_and_update().clone();
-            Some((Ok(if event.is_empty() { Bytes::from_static(b":\n\n") } else { event }), receiver))
+            let event = if event.is_empty() { Bytes::from_static(b":\n\n") } else { event };
+            Some((Ok(event), receiver))
         });
         Some(series.chain(events).take_until(tokio::time::sleep(time)))
     }
@@ -131,8 +142,11 @@ fn sample(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<TimeSerie
         let began = Instant::now();
         let is_watched = latest.receiver_count() > 0;
         let all = state.measured(if is_watched { &Want::Actors } else { &Want::Usage });
-        let all = all.map(|all| (figures(&all), all)).inspect(|(figures, _)| series.lock().add(*figures));
-        let event = is_watched.then(|| {
+        let all = all.map(|all| (figures(&all), all));
+        if let Ok((figures, _)) = &all {
+            series.lock().add(*figures);
+        }
+        let event = if is_watched {
             let mut overview = match all {
                 Ok((figures, all)) => overview(state, &all, figures),
                 Err(error) => json!({ "error": error.to_string() }),
@@ -141,16 +155,22 @@ fn sample(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<TimeSerie
             overview["mode"] = state.mode().into();
             overview["now_us"] = now_us().into();
             format!("data: {overview}\n\n")
-        });
-        latest.send_replace(event.unwrap_or_default().into());
-        watched = if is_watched { Instant::now() } else { watched };
-        let pause = match is_watched {
-            true => (4 * began.elapsed()).clamp(SAMPLE_EVERY, 10 * SAMPLE_EVERY),
-            false if state.mode() == "history" => Duration::MAX,
-            false => {
-                let pause_min = if watched.elapsed() < IDLE_AFTER { SAMPLE_EVERY } else { IDLE_SAMPLE_EVERY };
-                (30 * began.elapsed()).clamp(pause_min, 2 * IDLE_SAMPLE_EVERY)
-            }
+        } else {
+            // The snapshot must not stay in memory during the pause.
+            drop(all);
+            String::new()
+        };
+        latest.send_replace(event.into());
+        if is_watched {
+            watched = Instant::now();
+        }
+        let pause = if is_watched {
+            (4 * began.elapsed()).clamp(SAMPLE_EVERY, 10 * SAMPLE_EVERY)
+        } else if state.mode() == "history" {
+            Duration::MAX
+        } else {
+            let pause_min = if watched.elapsed() < IDLE_AFTER { SAMPLE_EVERY } else { IDLE_SAMPLE_EVERY };
+            (30 * began.elapsed()).clamp(pause_min, 2 * IDLE_SAMPLE_EVERY)
         };
         if woken.recv_timeout(pause) == Err(mpsc::RecvTimeoutError::Disconnected) {
             return;
@@ -167,6 +187,7 @@ fn figures(all: &StateSnapshot) -> Figures {
     let machines = all.machines();
     let of_nodes = |figure: fn(&NodeRow) -> u64| living_nodes(all).map(figure).sum::<u64>();
     let millicpus = of_nodes(|node| (node.resources.of(CPU).units() * 1e3) as u64);
+    let millicpus_free = of_nodes(|node| (node.free.of(CPU).units() * 1e3) as u64);
     // Nodes with the same host name and limits measure the same machine.
     let machines: SortedMap<_, _> =
         machines.iter().map(|row| ((&row.hostname, row.millicpus, row.memory_bytes), row)).collect();
@@ -178,7 +199,7 @@ fn figures(all: &StateSnapshot) -> Figures {
         tasks.running,
         tasks.waiting + tasks.queued,
         millicpus,
-        millicpus.saturating_sub(of_nodes(|node| (node.free.of(CPU).units() * 1e3) as u64)),
+        millicpus.saturating_sub(millicpus_free),
         of_machines(|row| row.millicpus_used),
         of_nodes(|node| node.store_used_bytes),
         all.workers.iter().map(|worker| worker.resident_bytes).sum(),
@@ -189,8 +210,10 @@ fn figures(all: &StateSnapshot) -> Figures {
 
 /// A job, with the submission that has started it.
 fn job_json(job: &JobRow, submissions: &[Value]) -> Value {
-    let has_job =
-        |submission: &&Value| submission["jobs"].as_array().is_some_and(|jobs| jobs.contains(&job.id.0.into()));
+    let has_job = |submission: &&Value| match submission["jobs"].as_array() {
+        Some(jobs) => jobs.contains(&job.id.0.into()),
+        None => false,
+    };
     let mut row = job.to_json();
     row["submission"] = submissions.iter().find(has_job).cloned().unwrap_or_default();
     row
@@ -203,9 +226,12 @@ fn failures(all: &StateSnapshot, submissions: &[Value]) -> Vec<Value> {
     let jobs = jobs.map(|job| job_json(job, submissions));
     let jobs = jobs.filter(|job| job["submission"].is_null() || job["state"] == "RUNNING");
     let number = |row: &Value, name: &str| row[name].as_u64().unwrap_or(0);
-    let end =
-        |row: &Value| number(row, "started_at_us").max(number(row, "submitted_at_us")) + number(row, "duration_us");
-    let mut rows: Vec<Value> = submissions.iter().filter(|row| has_failed(row)).cloned().chain(jobs).collect();
+    let end = |row: &Value| {
+        let start_us = number(row, "started_at_us").max(number(row, "submitted_at_us"));
+        start_us + number(row, "duration_us")
+    };
+    let failed_submissions = submissions.iter().filter(|row| has_failed(row)).cloned();
+    let mut rows: Vec<Value> = failed_submissions.chain(jobs).collect();
     let since = now_us().saturating_sub(FAILURES_FOR_US);
     rows.retain(|row| end(row) >= since);
     rows.order_by_key(|row| (!has_failed(row), Reverse(end(row))));
@@ -219,11 +245,15 @@ fn notices(all: &StateSnapshot) -> Vec<String> {
     let since = now_us().saturating_sub(FAILURES_FOR_US);
     let ends = all.events.iter().filter(|event| event.label == "NODE_ENDED" && event.occurred_at_us >= since);
     let lost: Vec<_> = ends.filter(|event| event.severity == "ERROR").collect();
-    let missing = lost.first().map(|latest| {
+    let mut notices: Vec<_> = impossible.map(|wait| format!("work waits in {wait}")).collect();
+    if let Some(latest) = lost.first() {
         let others = if lost.len() > 1 { format!(" and {} more", lost.len() - 1) } else { String::new() };
-        format!("lists and counts lack the tasks and the output of the lost node {:.8}{others}", latest.subject)
-    });
-    impossible.map(|wait| format!("work waits in {wait}")).chain(missing).collect()
+        notices.push(format!(
+            "lists and counts lack the tasks and the output of the lost node {:.8}{others}",
+            latest.subject
+        ));
+    }
+    notices
 }
 
 fn overview(state: &State, all: &StateSnapshot, sample: Figures) -> Value {
@@ -233,7 +263,8 @@ fn overview(state: &State, all: &StateSnapshot, sample: Figures) -> Value {
     }
     let mut jobs: Vec<_> = all.jobs.iter().collect();
     jobs.order_by_key(|job| (job.state != "RUNNING", Reverse(job.id)));
-    let submissions: Vec<Value> = state.submissions_beside(all).iter().flatten().map(Row::to_json).collect();
+    let submissions = state.submissions_beside(all).unwrap_or_default();
+    let submissions: Vec<Value> = submissions.iter().map(Row::to_json).collect();
     let failures = failures(all, &submissions);
     json!({
         "nodes": living_nodes(all).count(),

@@ -18,14 +18,14 @@ fn schema<T: JsonSchema>() -> Value {
 }
 
 fn schema_of(column: &Column) -> Value {
-    let of = match column.of {
+    let json_type = match column.of {
         ColumnType::Text | ColumnType::Id => "string",
         ColumnType::Integer => "integer",
         ColumnType::Boolean => "boolean",
         ColumnType::List => "array",
         ColumnType::Map => "object",
     };
-    json!({ "type": [of, "null"], "description": column.doc })
+    json!({ "type": [json_type, "null"], "description": column.doc })
 }
 
 fn page_of(kind: &RowKind) -> Value {
@@ -57,9 +57,9 @@ fn operation(id: &str, summary: &str, parameters: &[Value], media: &str, answer:
 
 fn describe_submissions(paths: &mut Value) {
     let json = "application/json";
-    let row = paths["/api/v1/submissions"]["get"]["responses"]["200"]["content"][json]["schema"]["properties"]["rows"]
-        ["items"]
-        .clone();
+    let answer = &paths["/api/v1/submissions"]["get"]["responses"]["200"];
+    let page = &answer["content"][json]["schema"];
+    let row = page["properties"]["rows"]["items"].clone();
     let words = |name, description| parameter("query", name, description, schema::<Vec<String>>());
     let number = |name, description| parameter("query", name, description, schema::<u64>());
     let options = [
@@ -73,11 +73,14 @@ fn describe_submissions(paths: &mut Value) {
     submit["requestBody"] = json!({ "content": { "application/x-tar": {} } });
     paths["/api/v1/submissions"]["post"] = submit;
     let id = parameter("path", "id", "The id, such as s1.", schema::<String>());
-    let part = [id, number("from", "`end` of the previous part."), number("tail", "So many bytes before the end.")];
-    paths["/api/v1/submissions/{id}"]["get"] = operation("get_submission", "One submission.", &part[..1], json, row);
-    let log = json!({ "type": "object", "properties": { "start": schema::<u64>(), "end": schema::<u64>(), "text": schema::<String>() } });
+    let log_parameters =
+        [id, number("from", "`end` of the previous part."), number("tail", "So many bytes before the end.")];
+    let only_id = &log_parameters[..1];
+    paths["/api/v1/submissions/{id}"]["get"] = operation("get_submission", "One submission.", only_id, json, row);
+    let properties = json!({ "start": schema::<u64>(), "end": schema::<u64>(), "text": schema::<String>() });
+    let log = json!({ "type": "object", "properties": properties });
     paths["/api/v1/submissions/{id}/log"]["get"] =
-        operation("submission_log", "Up to 1 MiB of its output.", &part, json, log);
+        operation("submission_log", "Up to 1 MiB of its output.", &log_parameters, json, log);
 }
 
 pub(super) fn description() -> Value {
@@ -107,7 +110,8 @@ pub(super) fn description() -> Value {
     }
     let explain = "What a task, object, actor or placement group waits for.";
     get("/api/v1/explain/{id}", "explain", explain, &id, json, schema::<Vec<String>>());
-    get("/api/v1/timeline", "timeline", "Task events as a Chrome trace.", &list[..1], json, object());
+    let only_filter = &list[..1];
+    get("/api/v1/timeline", "timeline", "Task events as a Chrome trace.", only_filter, json, object());
     get("/api/v1/kinds", "list_kinds", "The kinds of rows, with their columns.", &[], json, schema::<Vec<RowKind>>());
     get("/api/v1/live", "live", "An overview, about every second.", &[], "text/event-stream", text());
     get("/metrics", "metrics", "Metrics for Prometheus.", &[], "text/plain", text());
@@ -116,8 +120,8 @@ pub(super) fn description() -> Value {
     paths["/healthz"]["get"]["security"] = json!([]);
     for kind in ["tasks", "actors", "jobs", "submissions", "nodes"] {
         let summary = format!("Ends one of the {kind}. This needs full access.");
-        paths[format!("/api/v1/{kind}/{{id}}/kill")]["post"] =
-            operation(&format!("kill_{}", kind.trim_end_matches('s')), &summary, &id, json, object());
+        let name = format!("kill_{}", kind.trim_end_matches('s'));
+        paths[format!("/api/v1/{kind}/{{id}}/kill")]["post"] = operation(&name, &summary, &id, json, object());
     }
     let drain = "Begins the drain of a node. This needs full access.";
     paths["/api/v1/nodes/{id}/drain"]["post"] = operation("drain_node", drain, &id, json, object());

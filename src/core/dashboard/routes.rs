@@ -108,8 +108,9 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn new(state: State, access: &DashboardAccess, hosts: &str) -> io::Result<Self> {
+        let sampler = Sampler::start(state.clone())?;
         Ok(Self {
-            sampler: Sampler::start(state.clone())?,
+            sampler,
             state,
             authenticator: Authenticator::new(&access.secret, &access.instance),
             hosts: hosts.split(',').map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect(),
@@ -137,13 +138,14 @@ impl Site {
 
     fn check_head(&self, request: &HttpRequest) -> Result<(), Rejection> {
         let text = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or("?"));
-        let headers: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
-        if headers + request.path().len() + request.query_string().len() > HEAD_BYTES_MAX {
+        let header_bytes: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+        if header_bytes + request.path().len() + request.query_string().len() > HEAD_BYTES_MAX {
             return reject(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "address and headers exceed 32 KiB");
         }
         let has_body =
             text(header::CONTENT_LENGTH).is_some_and(|bytes| bytes != "0") || text(header::TRANSFER_ENCODING).is_some();
-        if has_body && (request.method(), request.path()) != (&Method::POST, SUBMISSIONS) {
+        let is_submission = request.method() == Method::POST && request.path() == SUBMISSIONS;
+        if has_body && !is_submission {
             return reject(StatusCode::PAYLOAD_TOO_LARGE, "this request has no body");
         }
         let host = text(header::HOST).unwrap_or_default();
@@ -153,9 +155,11 @@ impl Site {
                 "unknown host name; use an IP address, or add it to ACTINIC_DASHBOARD_HOSTS",
             );
         }
-        let is_own = |origin: &str| origin.strip_prefix("http://").or(origin.strip_prefix("https://")) == Some(host);
-        if !text(header::ORIGIN).is_none_or(is_own) {
-            return reject(StatusCode::FORBIDDEN, "requests from other sites are not allowed");
+        if let Some(origin) = text(header::ORIGIN) {
+            let origin_host = origin.strip_prefix("http://").or(origin.strip_prefix("https://"));
+            if origin_host != Some(host) {
+                return reject(StatusCode::FORBIDDEN, "requests from other sites are not allowed");
+            }
         }
         Ok(())
     }
@@ -165,44 +169,48 @@ impl Site {
         let method = request.method().clone();
         let path = request.path().to_owned();
         let ok = |media: &str, body: String| Ok(HttpResponse::Ok().content_type(media).body(body));
-        if let Some((_, media, body)) = FILES.iter().find(|(name, ..)| *name == path && method == Method::GET) {
+        if method == Method::GET
+            && let Some((_, media, body)) = FILES.iter().find(|(name, ..)| *name == path)
+        {
             return Ok(HttpResponse::Ok().content_type(*media).body(*body));
         }
-        let credential = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-        let credential = credential.and_then(|value| value.strip_prefix("Bearer ")).unwrap_or_default().trim();
-        if (&method, path.as_str()) == (&Method::POST, "/api/v1/login") {
+        let authorization = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+        let credential = authorization.and_then(|value| value.strip_prefix("Bearer ")).unwrap_or_default().trim();
+        if method == Method::POST && path == "/api/v1/login" {
             return match self.authenticator.log_in(credential, now_us()) {
                 Some(session) => ok(JSON, json!({ "session": session }).to_string()),
                 None => reject(StatusCode::UNAUTHORIZED, "this login link was used or has expired"),
             };
         }
-        if (&method, path.as_str()) == (&Method::POST, "/api/v1/logout") {
+        if method == Method::POST && path == "/api/v1/logout" {
             self.authenticator.log_out(credential, now_us());
             return ok(JSON, "{}".to_owned());
         }
         let permission = self.authenticator.permission(credential, now_us());
         if path == "/healthz" {
-            return self.check_health().await.and_then(|()| ok(JSON, "{}".to_owned()));
+            self.check_health().await?;
+            return ok(JSON, "{}".to_owned());
         }
-        if !(if permission.is_some() { &self.users } else { &self.strangers }).admits() {
+        let rate_limit = if permission.is_some() { &self.users } else { &self.strangers };
+        if !rate_limit.admits() {
             return too_many();
         }
-        match (permission, &method) {
-            (None, _) => {
-                return reject(
-                    StatusCode::UNAUTHORIZED,
-                    "send `Authorization: Bearer TOKEN`; `actinic token --http read` prints one",
-                )
-            }
-            (Some(Permission::Read), &Method::POST) => {
-                return reject(StatusCode::FORBIDDEN, "this credential allows only reading")
-            }
-            (_, &Method::GET | &Method::POST) => {}
-            _ => return reject(StatusCode::METHOD_NOT_ALLOWED, "use GET or POST"),
+        let Some(permission) = permission else {
+            return reject(
+                StatusCode::UNAUTHORIZED,
+                "send `Authorization: Bearer TOKEN`; `actinic token --http read` prints one",
+            );
+        };
+        if permission == Permission::Read && method == Method::POST {
+            return reject(StatusCode::FORBIDDEN, "this credential allows only reading");
+        }
+        if method != Method::GET && method != Method::POST {
+            return reject(StatusCode::METHOD_NOT_ALLOWED, "use GET or POST");
         }
         deadline::extend(request, ANSWER_MAX);
         if path == "/api/v1/live" {
-            let Some(events) = self.sampler.stream(permission == Some(Permission::Full), ANSWER_MAX / 2) else {
+            let is_operator = permission == Permission::Full;
+            let Some(events) = self.sampler.stream(is_operator, ANSWER_MAX / 2) else {
                 return too_many();
             };
             let credential = credential.to_owned();
@@ -224,12 +232,13 @@ impl Site {
         let path = request.path().to_owned();
         let state = self.state.clone();
         let Ok(_open) = self.open.try_acquire() else { return too_many() };
-        if (&method, path.as_str()) == (&Method::POST, SUBMISSIONS) {
+        if method == Method::POST && path == SUBMISSIONS {
             if !self.authenticator.may_submit(credential, now_us()) {
                 return reject(StatusCode::FORBIDDEN, "this needs the token of `actinic token --http submit`");
             }
             let Ok(_upload) = self.uploads.try_acquire() else { return too_many() };
-            return ok(JSON, submissions::submit(state, request, body).await?.to_string());
+            let submission = submissions::submit(state, request, body).await?;
+            return ok(JSON, submission.to_string());
         }
         let query = request.query_string().to_owned();
         match web::block(move || call(&state, &method, &path, &query)).await {
@@ -246,10 +255,12 @@ impl Site {
         let mut latest = self.majority.lock().await;
         if latest.is_none_or(|(at, _)| at.elapsed().as_secs() >= 1) {
             let node = self.state.local_nodes().into_iter().next();
-            let has_majority = |node| {
-                actinic_actors::core_worker::ask(&node, Caller::Status).is_ok_and(|status| status.gcs.has_majority())
+            let has_majority = move || {
+                let Some(node) = node else { return true };
+                let status = actinic_actors::core_worker::ask(&node, Caller::Status);
+                status.is_ok_and(|status| status.gcs.has_majority())
             };
-            let answer = web::block(move || node.is_none_or(has_majority)).await;
+            let answer = web::block(has_majority).await;
             *latest = Some((Instant::now(), answer.unwrap_or(false)));
         }
         match *latest {
@@ -261,44 +272,65 @@ impl Site {
 
 fn query_of(text: &str) -> Result<StateQuery, Rejection> {
     let invalid = |why: String| Rejection(StatusCode::BAD_REQUEST, why);
-    let pairs = web::Query::<Vec<(String, String)>>::from_query(text).map_err(|error| invalid(error.to_string()))?.0;
+    let parsed = web::Query::<Vec<(String, String)>>::from_query(text);
+    let web::Query(pairs) = parsed.map_err(|error| invalid(error.to_string()))?;
     if pairs.len() > FILTERS_MAX {
         return Err(invalid(format!("a request has at most {FILTERS_MAX} parameters")));
     }
-    pairs.into_iter().try_fold(StateQuery::new(), |query, (name, value)| match name.as_str() {
-        "filter" => Ok(query.filter(value)),
-        "sort" => Ok(query.sort(value)),
-        "cursor" => Ok(query.after(value)),
-        "limit" => {
-            value.parse().map(|rows| query.limit(rows)).map_err(|_| invalid("limit must be a number".to_owned()))
-        }
-        _ => Err(invalid(format!("unknown parameter '{name}'; use filter, sort, limit and cursor"))),
-    })
+    let mut query = StateQuery::new();
+    for (name, value) in pairs {
+        query = match name.as_str() {
+            "filter" => query.filter(value),
+            "sort" => query.sort(value),
+            "cursor" => query.after(value),
+            "limit" => {
+                let rows = value.parse().map_err(|_| invalid("limit must be a number".to_owned()))?;
+                query.limit(rows)
+            }
+            _ => return Err(invalid(format!("unknown parameter '{name}'; use filter, sort, limit and cursor"))),
+        };
+    }
+    Ok(query)
 }
 
 /// Returns the media type and the body. This blocks.
 fn call(state: &State, method: &Method, path: &str, query: &str) -> Result<(&'static str, String), Rejection> {
     let not_found = || reject(StatusCode::NOT_FOUND, "there is no such path; /api/v1/openapi.json lists them");
     let parts: Vec<&str> = path.strip_prefix("/api/v1/").unwrap_or_default().split('/').collect();
-    let value = match (method == Method::GET, &parts[..]) {
-        (true, _) if path == "/metrics" => {
-            return Ok(("text/plain; version=0.0.4; charset=utf-8", state.prometheus()?))
+    let value = match (method, &parts[..]) {
+        (&Method::GET, _) if path == "/metrics" => {
+            let metrics = state.prometheus()?;
+            return Ok(("text/plain; version=0.0.4; charset=utf-8", metrics));
         }
-        (true, ["timeline"]) => return Ok((JSON, state.timeline(&query_of(query)?)?)),
-        (true, ["openapi.json"]) => openapi::description(),
-        (true, ["kinds"]) => json!(KINDS),
-        (true, ["explain", id]) => json!(state.explain(id)?),
-        (true, [kind]) => match RowKind::named(kind) {
-            Some(kind) => {
-                return Ok((JSON, serde_json::to_string(&kind.list(state, &query_of(query)?)?).unwrap_or_default()))
-            }
-            None => return not_found(),
-        },
-        (true, ["submissions", id]) => state.submission(id)?.to_json(),
-        (true, ["submissions", id, "log"]) => submissions::log(state, id, query)?,
-        (false, ["nodes", id, "drain"]) => state.drain_node(state.living_node(id)?, true).map(|()| json!({}))?,
+        (&Method::GET, ["timeline"]) => {
+            let query = query_of(query)?;
+            let timeline = state.timeline(&query)?;
+            return Ok((JSON, timeline));
+        }
+        (&Method::GET, ["openapi.json"]) => openapi::description(),
+        (&Method::GET, ["kinds"]) => json!(KINDS),
+        (&Method::GET, ["explain", id]) => {
+            let explanation = state.explain(id)?;
+            json!(explanation)
+        }
+        (&Method::GET, [kind]) => {
+            let Some(kind) = RowKind::named(kind) else { return not_found() };
+            let query = query_of(query)?;
+            let page = kind.list(state, &query)?;
+            return Ok((JSON, serde_json::to_string(&page).unwrap_or_default()));
+        }
+        (&Method::GET, ["submissions", id]) => state.submission(id)?.to_json(),
+        (&Method::GET, ["submissions", id, "log"]) => submissions::log(state, id, query)?,
+        (&Method::POST, ["nodes", id, "drain"]) => {
+            let node = state.living_node(id)?;
+            state.drain_node(node, true)?;
+            json!({})
+        }
         #[allow(deprecated, reason = "the route has the kind as a text")]
-        (false, [kind, id, "kill"]) => state.kill(kind, id).map(|()| json!({}))?,
+        (&Method::POST, [kind, id, "kill"]) => {
+            state.kill(kind, id)?;
+            json!({})
+        }
         _ => return not_found(),
     };
     Ok((JSON, value.to_string()))

@@ -23,20 +23,21 @@ const PART_MAX: Duration = Duration::from_secs(120);
 
 fn pairs_of(query: &str) -> Result<Vec<(String, String)>, Rejection> {
     match web::Query::<Vec<(String, String)>>::from_query(query) {
-        Ok(pairs) => Ok(pairs.0),
+        Ok(web::Query(pairs)) => Ok(pairs),
         Err(error) => reject(StatusCode::BAD_REQUEST, &error.to_string()),
     }
 }
 
 fn submission_of(query: &str) -> Result<NewSubmission, Rejection> {
     let pairs = pairs_of(query)?;
-    let mut new = NewSubmission::new(pairs.iter().filter(|(name, _)| name == "arg").map(|(_, word)| word));
+    let words = pairs.iter().filter(|(name, _)| name == "arg").map(|(_, word)| word);
+    let mut new = NewSubmission::new(words);
     for (name, value) in &pairs {
-        new = match (name.as_str(), value.split_once('='), value.parse()) {
-            ("arg", ..) => new,
-            ("env", Some((name, value)), _) => new.env(name, value),
-            ("label", Some((key, condition)), _) => new.label_selector(key, condition),
-            ("retries", _, Ok(retries)) => new.retries(retries),
+        new = match name.as_str() {
+            "arg" => new,
+            "env" if let Some((name, value)) = value.split_once('=') => new.env(name, value),
+            "label" if let Some((key, condition)) = value.split_once('=') => new.label_selector(key, condition),
+            "retries" if let Ok(retries) = value.parse() => new.retries(retries),
             _ => {
                 let why =
                     format!("invalid parameter '{name}'; use arg=WORD, env=NAME=VALUE, label=KEY=VALUE and retries=N");
@@ -50,24 +51,29 @@ fn submission_of(query: &str) -> Result<NewSubmission, Rejection> {
 /// The body is the working folder as a tar archive.
 pub(super) async fn submit(state: State, request: &HttpRequest, mut body: web::Payload) -> Result<Value, Rejection> {
     let new = submission_of(request.query_string())?;
-    let announced = request.headers().get(header::CONTENT_LENGTH).and_then(|bytes| bytes.to_str().ok()?.parse().ok());
-    if announced.is_some_and(|bytes: u64| bytes > UPLOAD_BYTES_MAX) {
+    if let Some(length) = request.headers().get(header::CONTENT_LENGTH)
+        && let Ok(length) = length.to_str()
+        && let Ok(announced_bytes) = length.parse::<u64>()
+        && announced_bytes > UPLOAD_BYTES_MAX
+    {
         return reject(StatusCode::PAYLOAD_TOO_LARGE, &format!("an upload has at most {} GiB", UPLOAD_BYTES_MAX >> 30));
     }
     // `None` marks the end, so that a body that was cut starts nothing.
     let (parts, mut received) = mpsc::channel::<Option<Bytes>>(4);
     let submitted = web::block(move || {
         state.submit_archive(new, &mut |to| {
-            while let Some(part) = received.blocking_recv().ok_or(std::io::ErrorKind::UnexpectedEof)? {
-                to.write_all(&part)?;
+            while let Some(part) = received.blocking_recv() {
+                let Some(bytes) = part else { return Ok(()) };
+                to.write_all(&bytes)?;
             }
-            Ok(())
+            Err(std::io::ErrorKind::UnexpectedEof.into())
         })
     });
     while let Ok(part) = body.next().await.transpose() {
         deadline::extend(request, PART_MAX);
         let is_last = part.is_none();
-        if parts.send(part).await.is_err() || is_last {
+        let sent = parts.send(part).await;
+        if sent.is_err() || is_last {
             break;
         }
     }
@@ -81,17 +87,22 @@ pub(super) async fn submit(state: State, request: &HttpRequest, mut body: web::P
 /// This blocks.
 pub(super) fn log(state: &State, id: &str, query: &str) -> Result<Value, Rejection> {
     let pairs = pairs_of(query)?;
-    let from = match &pairs.iter().map(|(name, value)| (name.as_str(), value.parse())).collect::<Vec<_>>()[..] {
+    let parameters: Vec<_> = pairs.iter().map(|(name, value)| (name.as_str(), value.parse())).collect();
+    let from = match parameters[..] {
         [] => LogStart::Offset(0),
-        [("from", Ok(offset))] => LogStart::Offset(*offset),
-        [("tail", Ok(bytes))] => LogStart::Tail(*bytes),
+        [("from", Ok(offset))] => LogStart::Offset(offset),
+        [("tail", Ok(bytes))] => LogStart::Tail(bytes),
         _ => return reject(StatusCode::BAD_REQUEST, "give from=OFFSET or tail=BYTES"),
     };
     state.submission(id)?;
     let log = state.log_part(id, from)?;
     // The rest of a character that is cut comes with the next part.
-    let last = log.bytes.utf8_chunks().last().map_or(&[][..], |chunk| chunk.invalid());
-    let is_cut = std::str::from_utf8(last).is_err_and(|error| error.error_len().is_none());
-    let bytes = &log.bytes[..log.bytes.len() - if is_cut { last.len() } else { 0 }];
+    let invalid_end = match log.bytes.utf8_chunks().last() {
+        Some(chunk) => chunk.invalid(),
+        None => &[],
+    };
+    let is_cut = std::str::from_utf8(invalid_end).is_err_and(|error| error.error_len().is_none());
+    let held_back = if is_cut { invalid_end.len() } else { 0 };
+    let bytes = &log.bytes[..log.bytes.len() - held_back];
     Ok(json!({ "start": log.start, "end": log.start + bytes.len() as u64, "text": String::from_utf8_lossy(bytes) }))
 }

@@ -84,17 +84,23 @@ impl<T: ?Sized> fmt::Debug for Local<T> {
 impl<T: ?Sized + Send + Sync + 'static> Serialize for Local<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let type_name = std::any::type_name::<Self>();
-        let index = codec::encode_ref(Arc::new(LocalValue { type_name, value: Arc::new(self.clone()) }));
-        let cannot =
-            || ser::Error::custom(format_args!("a {type_name} exists only in its process, and cannot be stored"));
-        codec::RefIndex(index.ok_or_else(cannot)?).serialize(serializer)
+        let local = LocalValue { type_name, value: Arc::new(self.clone()) };
+        let Some(index) = codec::encode_ref(Arc::new(local)) else {
+            return Err(ser::Error::custom(format_args!(
+                "a {type_name} exists only in its process, and cannot be stored"
+            )));
+        };
+        codec::RefIndex(index).serialize(serializer)
     }
 }
 
 impl<'de, T: ?Sized + Send + Sync + 'static> Deserialize<'de> for Local<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let codec::RefIndex(index) = Deserialize::deserialize(deserializer)?;
-        let typed = |any: Arc<dyn Any + Send + Sync>| any.downcast_ref::<LocalValue>()?.value.downcast_ref().cloned();
+        let typed = |any: Arc<dyn Any + Send + Sync>| {
+            let local = any.downcast_ref::<LocalValue>()?;
+            local.value.downcast_ref().cloned()
+        };
         codec::decode_ref(index).and_then(typed).ok_or_else(|| de::Error::custom("a Local value has left its process"))
     }
 }

@@ -186,7 +186,13 @@ impl EntitySettings {
 
     /// Lets a move carry the state if it has a codec, no `Drop` and no skipped fields. Those two may rely on a newly constructed state.
     pub fn carried_if_safe(self, (carried, has_drop, has_skipped_fields): (Option<CarriedCodec>, bool, bool)) -> Self {
-        let obstacle = has_drop.then_some("a `Drop`").or(has_skipped_fields.then_some("fields that serde skips"));
+        let obstacle = if has_drop {
+            Some("a `Drop`")
+        } else if has_skipped_fields {
+            Some("fields that serde skips")
+        } else {
+            None
+        };
         Self { carried, obstacle, ..self }
     }
 
@@ -226,7 +232,10 @@ impl EntitySettings {
     /// Converts a snapshot of an earlier version.
     pub fn upcast<A: 'static>(mut self, upcast: fn(Stored<'_>) -> Given<A>) -> Self {
         if let Some(durability) = &mut self.durability {
-            durability.upcast = Some(Box::new(move |stored| Ok(Box::new(upcast(stored)?))));
+            durability.upcast = Some(Box::new(move |stored| {
+                let state = upcast(stored)?;
+                Ok(Box::new(state))
+            }));
         }
         self
     }
@@ -234,8 +243,10 @@ impl EntitySettings {
     /// Applies an event of an earlier version.
     pub fn upcast_event<A: 'static>(mut self, upcast: fn(&mut A, Stored<'_>) -> Given<bool>) -> Self {
         if let Some(durability) = &mut self.durability {
-            durability.upcast_event =
-                Some(Box::new(move |state, stored| upcast(state.downcast_mut().expect(OWN_STATE), stored)));
+            durability.upcast_event = Some(Box::new(move |state, stored| {
+                let state = state.downcast_mut().expect(OWN_STATE);
+                upcast(state, stored)
+            }));
         }
         self
     }
@@ -311,7 +322,8 @@ impl EntityType {
 
     /// See [`key_text`]. `None` if the key does not fit its type. Runs user code.
     pub(super) fn readable_key(&self, stored: &[u8]) -> Option<String> {
-        panics::catch(|| (self.key_as_json)(stored)).ok()?.map(key_text::of_json)
+        let json = panics::catch(|| (self.key_as_json)(stored)).ok()?;
+        json.map(key_text::of_json)
     }
 
     /// Whether the key is a `String` or a common integer. All releases write such keys into SQL tables in the same readable form.
@@ -327,16 +339,14 @@ impl EntityType {
 
     /// `None` if it is not durable. Runs user code.
     pub(super) fn schema(&self) -> Option<ClassSchema> {
-        let fields = (self.settings().durability.as_ref()?.fields)().iter().copied().map(str::to_owned).collect();
+        let durability = self.settings().durability.as_ref()?;
+        let fields = (durability.fields)().iter().copied().map(str::to_owned).collect();
         let methods = (self.actor.methods)().by_name.iter().filter_map(|(name, method)| {
-            let EntityMethod { is_event, source: (params, code), .. } = *method.entity.as_ref()?;
-            Some((
-                (*name).to_owned(),
-                MethodSchema {
-                    params: params.split_whitespace().map(str::to_owned).collect(),
-                    event_code: is_event.then_some(code),
-                },
-            ))
+            let entity_method = method.entity.as_ref()?;
+            let EntityMethod { is_event, source: (params, code), .. } = *entity_method;
+            let params = params.split_whitespace().map(str::to_owned).collect();
+            let event_code = if is_event { Some(code) } else { None };
+            Some(((*name).to_owned(), MethodSchema { params, event_code }))
         });
         Some(ClassSchema { version: self.version(), fields, methods: methods.collect() })
     }
@@ -359,61 +369,69 @@ impl EntityType {
         let has_upcast =
             self.settings().durability.as_ref().is_some_and(|durability| durability.upcast_event.is_some());
         let found = self.method(method);
-        let is_earlier = (1..self.version()).contains(&version);
-        match input {
-            _ if version > self.version() => {
-                let reason = format!("its sender has the later version {version} of the class; run the newer program");
-                Err(match input {
-                    // The entity is available, so the message must not delay later ones for ever.
-                    Input::Stored(_) => TaskErrorKind::codec(&format!("{to}.{method}"), reason),
-                    _ => to.not_run(method, reason),
-                })
-            }
-            Input::Stored(args) if has_upcast && is_earlier && found.is_none_or(|found| !found.info.is_async) => {
-                Ok((self.upcast, Input::Stored(stored_record(&((version, method, args),))?)))
-            }
-            input => {
-                let unknown = || {
-                    TaskErrorKind::codec(
-                        &format!("{to}.{method}"),
-                        "the program of its host has no such method".to_owned(),
-                    )
-                };
-                let input = match input {
-                    Input::Live(args) if has_upcast && is_earlier => Input::Earlier(version, args),
-                    input => input,
-                };
-                Ok((found.ok_or_else(unknown)?, input))
-            }
+        if version > self.version() {
+            let reason = format!("its sender has the later version {version} of the class; run the newer program");
+            return Err(match input {
+                // The entity is available, so the message must not delay later ones for ever.
+                Input::Stored(_) => TaskErrorKind::codec(&format!("{to}.{method}"), reason),
+                _ => to.not_run(method, reason),
+            });
         }
+        let is_earlier = (1..self.version()).contains(&version);
+        let needs_upcast = has_upcast && is_earlier;
+        let input = match input {
+            Input::Stored(args) if needs_upcast && found.is_none_or(|found| !found.info.is_async) => {
+                let old_message = (version, method, args);
+                let upcast_args = stored_record(&(old_message,))?;
+                return Ok((self.upcast, Input::Stored(upcast_args)));
+            }
+            Input::Live(args) if needs_upcast => Input::Earlier(version, args),
+            input => input,
+        };
+        let Some(found) = found else {
+            let reason = "the program of its host has no such method".to_owned();
+            return Err(TaskErrorKind::codec(&format!("{to}.{method}"), reason));
+        };
+        Ok((found, input))
     }
 
     /// The number of calls that can run at once, outside of groups.
     pub(super) fn concurrency(&self) -> usize {
-        self.settings().options.concurrency_limits((self.actor.methods)().has_async_readers)[0]
+        let has_async_readers = (self.actor.methods)().has_async_readers;
+        let limits = self.settings().options.concurrency_limits(has_async_readers);
+        limits[0]
     }
 
     /// `None` if the class has no such method.
     pub(super) fn lane(&self, method: &str) -> Option<Lane> {
         let info = self.method(method)?.info;
         let ActorOptions { concurrency_groups: groups, max_concurrency, .. } = &self.settings().options;
-        let group = groups.iter().zip(1..).find(|((name, _), _)| Some(&name[..]) == info.group);
-        Some(match (group, max_concurrency) {
-            _ if info.exclusive => Lane::Exclusive,
-            (Some(((_, 1), number)), _) => Lane::Serial(number),
-            (None, Some(1)) => Lane::Serial(0),
-            (None, None) if groups.is_empty() || !info.is_async => Lane::Serial(0),
-            _ => Lane::Parallel,
-        })
+        if info.exclusive {
+            return Some(Lane::Exclusive);
+        }
+        for ((name, limit), number) in groups.iter().zip(1..) {
+            if info.group == Some(&name[..]) {
+                return Some(if *limit == 1 { Lane::Serial(number) } else { Lane::Parallel });
+            }
+        }
+        let is_serial = match max_concurrency {
+            Some(limit) => *limit == 1,
+            None => groups.is_empty() || !info.is_async,
+        };
+        Some(if is_serial { Lane::Serial(0) } else { Lane::Parallel })
     }
 
     pub(super) fn policy(&self, method: &str) -> CallPolicy {
-        self.method(method).map(|method| (method.of_entity().policy)()).unwrap_or_default()
+        match self.method(method) {
+            Some(method) => (method.of_entity().policy)(),
+            None => CallPolicy::default(),
+        }
     }
 
     /// `None` if the method takes no direct calls.
     pub(super) fn direct_method(&self, name: &[u8]) -> Option<&'static MethodEntry> {
-        self.method(std::str::from_utf8(name).ok()?).filter(|method| !method.has_reply)
+        let name = std::str::from_utf8(name).ok()?;
+        self.method(name).filter(|method| !method.has_reply)
     }
 
     pub(super) fn method(&self, name: &str) -> Option<&'static MethodEntry> {
@@ -421,7 +439,8 @@ impl EntityType {
     }
 
     pub(super) fn new_state(&self, key: &[u8]) -> Result<AnyState, TaskError> {
-        self.actor.build(self.params_of(key)?)
+        let params = self.params_of(key)?;
+        self.actor.build(params)
     }
 
     pub(super) fn params_of(&self, key: &[u8]) -> Result<AnyValue, TaskError> {
@@ -433,13 +452,15 @@ impl EntityType {
     /// Splits a stored value into its version and the rest.
     fn versioned<'a>(&self, durability: &Durability, value: &'a [u8]) -> Result<(u32, &'a [u8]), String> {
         let (version, rest) = value.split_first_chunk().ok_or("a row is damaged")?;
-        match (u32::from_be_bytes(*version), durability.version) {
-            (stored, own) if stored > own => Err(format!(
+        let stored = u32::from_be_bytes(*version);
+        let own = durability.version;
+        if stored > own {
+            return Err(format!(
                 "it was stored by version {stored} of {}, and this is version {own}; run the newer program",
                 self.name
-            )),
-            (stored, _) => Ok((stored, rest)),
+            ));
         }
+        Ok((stored, rest))
     }
 
     /// Decodes a snapshot. Also returns whether it has the current version. Only then does it keep its unknown fields.
@@ -449,25 +470,26 @@ impl EntityType {
         value: &[u8],
     ) -> Result<(AnyState, bool, Unknown), String> {
         let (version, bytes) = self.versioned(durability, value)?;
-        let state = match durability.upcast.as_ref().filter(|_| version < durability.version) {
-            Some(upcast) => upcast(Stored { version, method: "", bytes })
-                .map(|state| (state, None))
-                .map_err(|error| format!("`upcast` has failed for version {version}: {}", sentence(&*error))),
-            None => (durability.load)(bytes).map_err(|error| {
-                format!("{error}; give a new field `#[serde(default)]`, or raise `version` and give `upcast`")
-            }),
-        };
         let is_current = version == durability.version;
-        state.map(|(state, unknown)| (state, is_current, unknown.filter(|_| is_current)))
+        if !is_current && let Some(upcast) = &durability.upcast {
+            let state = upcast(Stored { version, method: "", bytes })
+                .map_err(|error| format!("`upcast` has failed for version {version}: {}", sentence(&*error)))?;
+            return Ok((state, is_current, None));
+        }
+        let (state, unknown) = (durability.load)(bytes).map_err(|error| {
+            format!("{error}; give a new field `#[serde(default)]`, or raise `version` and give `upcast`")
+        })?;
+        let unknown = if is_current { unknown } else { None };
+        Ok((state, is_current, unknown))
     }
 
     /// Applies a stored event to a state. Runs within the constructor's task, or [offline](offline).
     pub(super) fn replay(&self, durability: &Durability, state: &mut dyn Any, value: &[u8]) -> Result<(), String> {
+        const DAMAGED: &str = "an event is damaged";
         let (version, rest) = self.versioned(durability, value)?;
-        let named = rest.split_first().and_then(|(len, rest)| rest.split_at_checked(usize::from(*len)));
-        let (method, bytes) = named
-            .and_then(|(name, bytes)| Some((std::str::from_utf8(name).ok()?, bytes)))
-            .ok_or("an event is damaged")?;
+        let (name_len, rest) = rest.split_first().ok_or(DAMAGED)?;
+        let (name, bytes) = rest.split_at_checked(usize::from(*name_len)).ok_or(DAMAGED)?;
+        let method = std::str::from_utf8(name).map_err(|_| DAMAGED)?;
         if offline::is_active() {
             return self.apply(state, Stored { version, method, bytes });
         }
@@ -478,25 +500,31 @@ impl EntityType {
     /// Offers an event, a message or a call to `upcast_event`, if it has an earlier version. Returns whether that has applied it.
     pub(super) fn upcast_event(&self, state: &mut dyn Any, event: Stored<'_>) -> Result<bool, String> {
         let upcast = self.settings().durability.as_ref().and_then(|durability| durability.upcast_event.as_ref());
-        let Some(upcast) = upcast.filter(|_| event.version < self.version()) else { return Ok(false) };
+        let Some(upcast) = upcast else { return Ok(false) };
+        if event.version >= self.version() {
+            return Ok(false);
+        }
         upcast(state, event)
             .map_err(|error| format!("`upcast_event` has failed for `{}`: {}", event.method, sentence(&*error)))
     }
 
     /// Applies an event or a message to a state: by `upcast_event` if it has an earlier version, or else by its method.
     pub(super) fn apply(&self, state: &mut dyn Any, event: Stored<'_>) -> Result<(), String> {
-        if self.upcast_event(state, event)? {
+        let is_applied = self.upcast_event(state, event)?;
+        if is_applied {
             return Ok(());
         }
         let Stored { version, method, bytes } = event;
         const HINT: &str = "raise `version` and give `upcast_event`, or run the newer build that has stored it";
         let applied = match self.method(method) {
             Some(found) if found.info.is_async => Err("an `async` method cannot apply a stored event".to_owned()),
-            Some(found) => found
-                .codec()
-                .load(bytes)
-                .map(|params| drop(found.run(StateRef::Exclusive(state), Params::Resolved(params))))
-                .map_err(|error| error.to_string()),
+            Some(found) => match found.codec().load(bytes) {
+                Ok(params) => {
+                    drop(found.run(StateRef::Exclusive(state), Params::Resolved(params)));
+                    Ok(())
+                }
+                Err(error) => Err(error.to_string()),
+            },
             None => Err("the class has no such method".to_owned()),
         };
         applied.map_err(|why| format!("`{method}` of version {version}: {why}; {HINT}"))
@@ -504,7 +532,8 @@ impl EntityType {
 }
 
 fn load<A: Serialize + DeserializeOwned + 'static>(bytes: &[u8]) -> Result<(AnyState, Unknown), TaskError> {
-    let (state, unknown) = UnknownFields::read::<A>(bytes, fields_of::<A>().is_empty()).map_err(|error| {
+    let has_no_fields = fields_of::<A>().is_empty();
+    let (state, unknown) = UnknownFields::read::<A>(bytes, has_no_fields).map_err(|error| {
         TaskErrorKind::codec(std::any::type_name::<A>(), format!("the stored value does not fit: {error}"))
     })?;
     Ok((Box::new(state), unknown))
@@ -515,13 +544,16 @@ static CLASSES: LazyLock<SortedMap<&'static str, &'static EntityType>> =
     LazyLock::new(|| all().map(|class| (class.name, class)).collect());
 
 fn all() -> impl Iterator<Item = &'static EntityType> {
-    inventory::iter::<RegisteredEntity>.into_iter().map(|class| class.0())
+    inventory::iter::<RegisteredEntity>.into_iter().map(|RegisteredEntity(class)| class())
 }
 
 /// The classes that the program defines.
 pub(super) fn of_program() -> impl Iterator<Item = &'static EntityType> {
-    let is_used = |class: &EntityType| inventory::iter::<UsedClass>.into_iter().any(|used| used.0().name == class.name);
-    all().filter(move |class| !class.is_built_in() || is_used(class))
+    all().filter(|class| !class.is_built_in() || is_used(class))
+}
+
+fn is_used(class: &EntityType) -> bool {
+    inventory::iter::<UsedClass>.into_iter().any(|UsedClass(used)| used().name == class.name)
 }
 
 #[cfg(feature = "web")]

@@ -150,7 +150,8 @@ impl Partition {
     ) -> (Option<Arc<Activation>>, Option<Arc<ObjectCell<()>>>) {
         let activations = self.activations.write();
         let earlier = self.erasures.lock().insert(entity.clone(), end);
-        (activations.get(entity).map(|listed| listed.activation.clone()), earlier)
+        let latest = activations.get(entity).map(|listed| listed.activation.clone());
+        (latest, earlier)
     }
 
     pub(super) fn end_erasure(&self, entity: &Address, end: &Arc<ObjectCell<()>>) {
@@ -205,7 +206,9 @@ impl Lease {
     /// Whether it is valid, or has been within `grace`.
     #[inline]
     pub(super) fn is_valid(&self, grace: Duration) -> bool {
-        pace::lease_time() < Duration::from_millis(self.until_ms.load(Ordering::Acquire)) + grace
+        let now = pace::lease_time();
+        let until = Duration::from_millis(self.until_ms.load(Ordering::Acquire));
+        now < until + grace
     }
 }
 
@@ -287,12 +290,8 @@ impl Host {
             directory: Mutex::default(),
             is_closed: AtomicBool::new(false),
         });
-        pace::start(
-            engine,
-            "clock",
-            &host.clock.bell,
-            Ticks { host: host.clone(), latest: pace::instant(), latest_ms: now_ms() },
-        )?;
+        let ticks = Ticks { host: host.clone(), latest: pace::instant(), latest_ms: now_ms() };
+        pace::start(engine, "clock", &host.clock.bell, ticks)?;
         Ok(host)
     }
 
@@ -336,8 +335,14 @@ impl Host {
         if self.has_lease() {
             return !self.is_closed();
         }
-        let is_late = || !self.is_on_cluster() && self.routed.iter().any(|(_, lease)| !lease.is_valid(PATIENCE));
-        self.wait_for_lease_or(|| self.is_closed() || is_late()) && !self.is_closed()
+        let has_lease = self.wait_for_lease_or(|| self.is_closed() || self.is_replica_out_of_patience());
+        has_lease && !self.is_closed()
+    }
+
+    /// Whether it is a replica of which the lease has been expired for `PATIENCE`.
+    fn is_replica_out_of_patience(&self) -> bool {
+        let Some((peers, lease)) = &self.routed else { return false };
+        !peers.is_cluster() && !lease.is_valid(PATIENCE)
     }
 
     /// Returns whether the host has its lease.
@@ -354,7 +359,12 @@ impl Host {
 
     /// As [`Host::wait_for_lease`], for the hook `stopping`. That also runs while the host ends, unless its entities may have successors.
     pub(super) fn has_lease_for_hook(&self) -> bool {
-        let is_ending = || self.is_closed() || self.engine().is_none_or(|engine| engine.actors.port.is_ending());
+        let is_ending = || {
+            if self.is_closed() {
+                return true;
+            }
+            self.engine().is_none_or(|engine| engine.actors.port.is_ending())
+        };
         self.has_lease() || self.wait_for_lease_or(is_ending)
     }
 
@@ -362,8 +372,13 @@ impl Host {
     #[inline]
     pub(super) fn wait_for_room(&self) {
         if self.journal.is_full() {
-            let wait = || _ = self.engine().map(|engine| blocking::blocked(&engine, || self.journal.wait_for_room()));
-            pace::block(|| !self.journal.is_full() || self.is_closed(), wait);
+            let is_over = || !self.journal.is_full() || self.is_closed();
+            let wait = || {
+                if let Some(engine) = self.engine() {
+                    blocking::blocked(&engine, || self.journal.wait_for_room());
+                }
+            };
+            pace::block(is_over, wait);
         }
     }
 
@@ -383,7 +398,8 @@ impl Host {
 
     /// The actor of the latest activation, which may be closed.
     pub(super) fn find_actor(&self, address: &Address) -> Option<Arc<ActorCell>> {
-        Some(self.partitions[usize::from(address.partition())].activations.read().get(address)?.actor.clone())
+        let partition = &self.partitions[usize::from(address.partition())];
+        partition.activations.read().get(address).map(|listed| listed.actor.clone())
     }
 
     /// Whether `actor` is an activation of this entity that is not gone.
@@ -406,26 +422,35 @@ impl Host {
         let partition = &self.partitions[usize::from(address.partition())];
         loop {
             let found = partition.find(address.as_bytes());
-            if let Some((activation, _entered)) = found.as_ref().and_then(|found| Some((found, found.enter()?))) {
+            if let Some(activation) = &found
+                && let Some(_entered) = activation.enter()
+            {
                 return Ok(add_call(activation));
             }
             let ended = || TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() };
-            let running = running(thread.engine()).filter(|_| !self.is_closed()).ok_or_else(ended)?;
+            let running = running(thread.engine()).ok_or_else(ended)?;
+            if self.is_closed() {
+                return Err(ended().into());
+            }
             let mut all = partition.activations.write();
             let former = all.get(address).map(|listed| &listed.activation);
             if former.is_some_and(|former| !former.is_closed()) {
                 continue;
             }
             let erasure = partition.erasures.lock().get(address).cloned();
-            let is_dropped = |receipt| partition.tenure().is_some_and(|tenure| tenure.is_dropped(receipt));
-            if receipt.is_some_and(|receipt| erasure.is_some() || is_dropped(receipt)) {
-                return Err(address.not_run("a message", "its entity is being erased"));
+            if let Some(receipt) = receipt {
+                let would_undo_erasure =
+                    erasure.is_some() || partition.tenure().is_some_and(|tenure| tenure.is_dropped(receipt));
+                if would_undo_erasure {
+                    return Err(address.not_run("a message", "its entity is being erased"));
+                }
             }
             let activation = Activation::new(thread, self, (class, address.clone()), former, erasure);
             // Entered first, so that the call reaches this activation even if its start fails at once.
             let entered = activation.enter();
             let former = all.insert(address.clone(), Listed::new(activation.clone()));
-            drop((all, former));
+            drop(all);
+            drop(former);
             thread.counters.add(Count::ActorsCreated, 1);
             let added = add_call(&activation);
             running.start_actor(activation.cell.clone(), thread);
@@ -439,8 +464,9 @@ impl Host {
     pub(super) fn remove(&self, activation: &Arc<Activation>) {
         let mut all = self.partitions[usize::from(activation.address.partition())].activations.write();
         let is_latest = all.get(&activation.address).is_some_and(|latest| Arc::ptr_eq(&latest.activation, activation));
-        let removed = is_latest.then(|| all.remove(&activation.address));
-        drop((all, removed));
+        let removed = if is_latest { all.remove(&activation.address) } else { None };
+        drop(all);
+        drop(removed);
     }
 
     // --- messages --------------------------------------------------------------------------------------------------
@@ -464,7 +490,11 @@ impl Host {
         let accepted = context::with_thread(|thread| match message.action {
             Action::Call { method, .. } if method == WATCH => {
                 let gone = self.find(&message.to).map(|activation| ObjectRef::<()>::of(activation.gone.clone()));
-                delivery.end(Outcome::Done(gone.iter().map(Opaque::of).collect()));
+                let results = match &gone {
+                    Some(gone) => Opaque::of(gone).map(|gone| vec![gone]),
+                    None => Ok(Vec::new()),
+                };
+                delivery.end(Outcome::Done(results));
                 Ok(())
             }
             Action::Call { method, input, .. } if erasure::is_request(&method) => {
@@ -473,16 +503,24 @@ impl Host {
             Action::Call { method, input, version, trace, key, request, first_key, rules, .. } => {
                 let key = key.map(|hash| CallKey { hash, request, first: first_key, rules });
                 let is_failure = method == STORE_FAILURE;
-                let method = if is_failure { input.decode::<(String, Bytes)>()?.0 } else { method };
-                let unknown = || {
-                    TaskErrorKind::codec(
-                        &format!("{}.{method}", message.to),
-                        "the program of its host has no such class".to_owned(),
-                    )
+                let method = if is_failure {
+                    let (failed_method, _answer) = input.decode::<(String, Bytes)>()?;
+                    failed_method
+                } else {
+                    method
                 };
-                let class = class::named(message.to.class_name()).ok_or_else(unknown)?;
-                let of_receipt = || Some(CallId::of_receipt(&message.to, &method, &input, delivery.receipt.as_ref()?));
-                if let Some(id) = key.map(|key| CallId::of_key(&message.to, &method, key)).or_else(of_receipt) {
+                let Some(class) = class::named(message.to.class_name()) else {
+                    let reason = "the program of its host has no such class".to_owned();
+                    return Err(TaskErrorKind::codec(&format!("{}.{method}", message.to), reason));
+                };
+                let id = match key {
+                    Some(key) => Some(CallId::of_key(&message.to, &method, key)),
+                    None => delivery
+                        .receipt
+                        .as_ref()
+                        .map(|receipt| CallId::of_receipt(&message.to, &method, &input, receipt)),
+                };
+                if let Some(id) = id {
                     delivery.id.get_or_init(|| if is_failure { id.of_failure() } else { id });
                 }
                 let (method, input) = class.delivery_of(&message.to, &method, input, version)?;
@@ -494,25 +532,7 @@ impl Host {
                 })
             }
             Action::Passivate => {
-                let activation = self.find(&message.to);
-                let waiter = Arc::new(Passivation(delivery.clone()));
-                // A new activation still needs the state for the calls before this stop.
-                if activation.as_ref().is_none_or(|activation| activation.is_closed() && activation.is_idle()) {
-                    if let Some(closed) = &activation {
-                        closed.must_stop.store(true, Ordering::Release);
-                    }
-                    self.partitions[usize::from(message.to.partition())].carried.take(self, &message.to);
-                }
-                let cause = if delivery.urgency.is_essential { Cause::Forced } else { Cause::Stop };
-                if let Some(activation) = &activation {
-                    self.clock.stop_when_idle(activation, cause);
-                }
-                if activation
-                    .and_then(|activation| activation.gone.register(Waiter::Dependent(waiter.clone())))
-                    .is_none()
-                {
-                    waiter.dependency_ready();
-                }
+                self.passivate(&message.to, &delivery);
                 Ok(())
             }
             Action::Resolve { number, retries } => {
@@ -522,9 +542,11 @@ impl Host {
                 let delivery = delivery.clone();
                 let answer = Opaque::of(&is_found)?;
                 self.when_stored(thread.engine(), Some(Written::of_ledger(tenure, ticket)), move |_, stored| {
-                    delivery.end(Outcome::Done(
-                        stored.map(|()| vec![answer]).map_err(|why| why.into_error(&message.to, "a message")),
-                    ));
+                    let results = match stored {
+                        Ok(()) => Ok(vec![answer]),
+                        Err(why) => Err(why.into_error(&message.to, "a message")),
+                    };
+                    delivery.end(Outcome::Done(results));
                 });
                 Ok(())
             }
@@ -534,9 +556,31 @@ impl Host {
                 self.store_message(thread.engine(), tenure, message, delivery.clone())
             }
         });
-        if let Err(error) = accepted.and_then(|accepted| accepted) {
+        if let Err(error) = accepted.flatten() {
             delivery.end(Outcome::Failed(error));
         }
+    }
+
+    /// Stops the activation of an entity, and ends `delivery` when it is gone.
+    fn passivate(self: &Arc<Self>, entity: &Address, delivery: &Arc<Delivery>) {
+        let activation = self.find(entity);
+        let waiter = Arc::new(Passivation(delivery.clone()));
+        // A new activation still needs the state for the calls before this stop.
+        if activation.as_ref().is_none_or(|activation| activation.is_closed() && activation.is_idle()) {
+            if let Some(closed) = &activation {
+                closed.must_stop.store(true, Ordering::Release);
+            }
+            self.partitions[usize::from(entity.partition())].carried.take(self, entity);
+        }
+        if let Some(activation) = activation {
+            let cause = if delivery.urgency.is_essential { Cause::Forced } else { Cause::Stop };
+            self.clock.stop_when_idle(&activation, cause);
+            let is_registered = activation.gone.register(Waiter::Dependent(waiter.clone())).is_some();
+            if is_registered {
+                return;
+            }
+        }
+        waiter.dependency_ready();
     }
 
     /// Carries out a message that changes only the ledger of `tenure`.
@@ -548,7 +592,10 @@ impl Host {
         delivery: Arc<Delivery>,
     ) -> Result<(), TaskError> {
         let to = message.to.clone();
-        let seen = delivery.receipt.as_ref().map_or(Seen::Never, |receipt| tenure.begin(receipt));
+        let seen = match &delivery.receipt {
+            Some(receipt) => tenure.begin(receipt),
+            None => Seen::Never,
+        };
         if seen == Seen::Early {
             return Err(to.not_run("a message", EARLY));
         }
@@ -558,17 +605,19 @@ impl Host {
             let receipt = delivery.receipt.clone().map(|receipt| (receipt, Bytes::new()));
             let committed =
                 tenure.commit(self, Transaction { messages: vec![message], receipt, ..Transaction::default() });
-            committed.inspect_err(|_| {
-                if let Some(receipt) = &delivery.receipt {
-                    tenure.forget(receipt, Failure::OfMessage);
-                }
-            })?
+            if committed.is_err()
+                && let Some(receipt) = &delivery.receipt
+            {
+                tenure.forget(receipt, Failure::OfMessage);
+            }
+            committed?
         };
         self.when_stored(engine, Some(Written::of_ledger(tenure, ticket)), move |_, stored| {
-            delivery.end(stored.map_or_else(
-                |why| Outcome::Failed(why.into_error(&to, "a message")),
-                |()| Outcome::Done(Ok(Vec::new())),
-            ));
+            let outcome = match stored {
+                Ok(()) => Outcome::Done(Ok(Vec::new())),
+                Err(why) => Outcome::Failed(why.into_error(&to, "a message")),
+            };
+            delivery.end(outcome);
         });
         Ok(())
     }
@@ -602,12 +651,18 @@ impl Host {
     ) -> Result<Result<T, StorageError>, Duration> {
         let result =
             panics::catch(request).unwrap_or_else(|panic| Err(StorageError::new("of the program", panic.message)));
-        let Some(error) = result.as_ref().err().filter(|_| !self.is_closed()) else { return Ok(result) };
+        let Err(error) = &result else { return Ok(result) };
+        if self.is_closed() {
+            return Ok(result);
+        }
         gauges::count_storage_error();
         if !patience.has_failed() {
             log!(warn, %error, "a request to the storage has failed and is repeated");
         }
-        patience.on_failure(pace::lease_time()).map_or(Ok(result), Err)
+        match patience.on_failure(pace::lease_time()) {
+            Some(pause) => Err(pause),
+            None => Ok(result),
+        }
     }
 
     /// Repeats a request to the storage while it fails, for a limited time.
@@ -616,8 +671,12 @@ impl Host {
         loop {
             match self.read(|| self.attempt(&mut patience, &request)) {
                 Ok(result) => return result,
-                Err(pause) if pace::pause(pause) => {}
-                Err(_) => return request(),
+                Err(pause) => {
+                    let has_paused = pace::pause(pause);
+                    if !has_paused {
+                        return request();
+                    }
+                }
             }
         }
     }
@@ -637,13 +696,20 @@ impl Host {
     /// Opens the storage, and claims and loads the owned partitions without a tenure.
     pub(super) fn open(self: &Arc<Self>) -> Result<(), StorageError> {
         let mut store = self.store.lock();
-        if let Some((_, error)) = store.failure.as_ref().filter(|(at, _)| pace::instant() < *at + REOPEN_AFTER) {
+        if let Some((failed_at, error)) = &store.failure
+            && pace::instant() < *failed_at + REOPEN_AFTER
+        {
             return Err(error.clone());
         }
         let opened = panics::catch(|| self.open_tenures(&mut store));
         let opened = opened.unwrap_or_else(|panic| Err(StorageError::new(&store.url, panic.message)));
-        let opened = opened.inspect_err(|_| gauges::count_storage_error());
-        store.failure = opened.as_ref().err().map(|error| (pace::instant(), error.clone()));
+        store.failure = match &opened {
+            Ok(()) => None,
+            Err(error) => {
+                gauges::count_storage_error();
+                Some((pace::instant(), error.clone()))
+            }
+        };
         drop(store);
         // The clock sends the loaded messages.
         self.clock.wake_at(0);
@@ -652,25 +718,28 @@ impl Host {
 
     fn open_tenures(self: &Arc<Self>, store: &mut Store) -> Result<(), StorageError> {
         let ended = || StorageError::new(&store.url, "the runtime was shut down");
-        let engine = self.engine().filter(|_| !self.is_closed()).ok_or_else(ended)?;
+        let engine = self.engine().ok_or_else(ended)?;
+        if self.is_closed() {
+            return Err(ended());
+        }
         let storage = match &store.storage {
             Some(storage) => storage.clone(),
             None => {
-                let storage: Arc<dyn Storage> =
-                    store.url.open(&engine, if self.is_routed() { Role::Host } else { Role::Embedded })?.into();
+                let role = if self.is_routed() { Role::Host } else { Role::Embedded };
+                let storage: Arc<dyn Storage> = store.url.open(&engine, role)?.into();
                 self.start_components(&engine, &storage).map_err(|error| StorageError::new(&store.url, error))?;
                 self.is_stored.store(true, Ordering::Release);
-                store.storage.insert(storage).clone()
+                store.storage = Some(storage.clone());
+                storage
             }
         };
         let missing = self.without_tenure();
         if missing.is_empty() {
             // Before the first move, so that no call waits for it.
-            return if self.tables.are_prepared.load(Ordering::Acquire) {
-                Ok(())
-            } else {
-                self.prepare(&*storage, &store.url)
-            };
+            if !self.tables.are_prepared.load(Ordering::Acquire) {
+                self.prepare(&*storage, &store.url)?;
+            }
+            return Ok(());
         }
         if !self.has_lease() {
             let source = if self.is_on_cluster() { " from the control store" } else { "" };
@@ -692,14 +761,17 @@ impl Host {
         if storage.inbox().is_some() && !self.orders.is_served() {
             pace::start(engine, "orders", &self.orders, Orders::new(self.clone()))?;
         }
-        if let Some(sweeper) = Sweeper::new(self.clone()).filter(|_| !self.sweeper.is_served()) {
+        if let Some(sweeper) = Sweeper::new(self.clone())
+            && !self.sweeper.is_served()
+        {
             pace::start(engine, "retention", &self.sweeper, sweeper)?;
         }
         pace::start(engine, "journal", &self.journal.bell, Writer::new(self.clone(), storage.clone()))
     }
 
     fn prepare(&self, storage: &dyn Storage, url: &StorageUrl) -> Result<(), StorageError> {
-        self.tables.exist.store(table::prepare(storage, url)?, Ordering::Release);
+        let has_tables = table::prepare(storage, url)?;
+        self.tables.exist.store(has_tables, Ordering::Release);
         self.tables.are_prepared.store(true, Ordering::Release);
         Ok(())
     }
@@ -707,8 +779,9 @@ impl Host {
     /// Claims and loads partitions. They share each request, so a slow storage delays all of them once.
     fn load(&self, storage: &Arc<dyn Storage>, url: &StorageUrl, missing: &[u16]) -> Result<(), StorageError> {
         const LEDGER_PAGE_LEN: usize = 512;
-        let claims: Vec<(u16, u64)> = missing.iter().copied().zip(storage.claim(missing)?).collect();
-        self.slowness.writes_since.lock().take();
+        let epochs = storage.claim(missing)?;
+        let claims: Vec<(u16, u64)> = missing.iter().copied().zip(epochs).collect();
+        *self.slowness.writes_since.lock() = None;
         let partition = |number: u16| &self.partitions[usize::from(number)];
         for (number, epoch) in &claims {
             partition(*number).carried.on_claimed(*epoch);
@@ -716,26 +789,28 @@ impl Host {
         if let Some((0, epoch)) = claims.first() {
             schema::record(&**storage, url, *epoch)?;
         }
-        let ranges = [
-            (rows::ledger(), LEDGER_PAGE_LEN),
-            (answers::expiring(), 1),
-            (rows::starting_with(rows::CARRIED), 2),
-            (rows::starting_with(rows::TABLES_MARK), 1),
-        ];
         let has_tables = self.tables.exist.load(Ordering::Acquire);
-        let needed = ranges.iter().zip([true, true, self.is_routed(), has_tables]).filter(|(_, is_needed)| *is_needed);
-        let scans: Vec<_> = needed
-            .flat_map(|((keys, limit), _)| {
-                missing.iter().map(|&partition| Scan { partition, keys: keys.clone(), limit: *limit })
-            })
-            .collect();
+        let ranges = [
+            (rows::ledger(), LEDGER_PAGE_LEN, true),
+            (answers::expiring(), 1, true),
+            (rows::starting_with(rows::CARRIED), 2, self.is_routed()),
+            (rows::starting_with(rows::TABLES_MARK), 1, has_tables),
+        ];
+        let mut scans = Vec::new();
+        for (keys, limit, is_needed) in ranges {
+            if is_needed {
+                scans.extend(missing.iter().map(|&partition| Scan { partition, keys: keys.clone(), limit }));
+            }
+        }
         let mut pages = storage.scan_many(&scans)?;
         if has_tables {
-            store::fill(storage, url, &claims, pages.split_off(scans.len() - missing.len()))?;
+            let marks = pages.split_off(scans.len() - missing.len());
+            store::fill(storage, url, &claims, marks)?;
         }
         let mut carried = pages.split_off(2 * missing.len()).into_iter();
         let answers = pages.split_off(missing.len());
-        for (((number, epoch), ledger), answers) in claims.into_iter().zip(pages).zip(answers) {
+        let first_pages = pages.into_iter().zip(answers);
+        for ((number, epoch), (ledger, answers)) in claims.into_iter().zip(first_pages) {
             let tenure = Tenure::load(storage, number, epoch, ledger, answers)?;
             if let Some(first) = carried.next() {
                 partition(number).carried.load(self, &tenure, first)?;
@@ -747,9 +822,11 @@ impl Host {
     }
 
     fn without_tenure(&self) -> Vec<u16> {
-        let lacks =
-            |partition: &Partition| partition.is_owned.load(Ordering::Acquire) && partition.tenure.read().is_none();
-        (0..PARTITIONS).filter(|at| lacks(&self.partitions[usize::from(*at)])).collect()
+        let lacks_tenure = |number: &u16| {
+            let partition = &self.partitions[usize::from(*number)];
+            partition.is_owned.load(Ordering::Acquire) && partition.tenure.read().is_none()
+        };
+        (0..PARTITIONS).filter(lacks_tenure).collect()
     }
 
     /// Whether a tenure was lost, or could not be opened.
@@ -759,7 +836,8 @@ impl Host {
 
     /// The changes of a tenure could not be written. Its entities load their rows again, in a new one.
     pub(super) fn lose(&self, tenure: &Arc<Tenure>, reason: &str) {
-        if !tenure.end(reason) {
+        let has_ended_now = tenure.end(reason);
+        if !has_ended_now {
             return;
         }
         if !self.is_closed() {
@@ -791,7 +869,9 @@ impl Host {
         let partition = &self.partitions[usize::from(partition)];
         partition.is_owned.store(false, Ordering::Release);
         partition.carried.on_disowned();
-        partition.tenure.write().take().map(|tenure| tenure.end("its partition has moved"));
+        if let Some(tenure) = partition.tenure.write().take() {
+            tenure.end("its partition has moved");
+        }
     }
 
     // --- the end ---------------------------------------------------------------------------------------------------
@@ -799,8 +879,12 @@ impl Host {
     /// A step of a drain. Returns whether changes or messages are under way.
     pub(super) fn drain_outboxes(&self) -> bool {
         // Each partition is visited, so that their retries overlap.
-        let sending = self.partitions.iter().filter_map(Partition::tenure).filter(|tenure| tenure.drain_outbox(self));
-        sending.count() > 0 || !self.journal.is_idle()
+        let mut is_any_sending = false;
+        for tenure in self.partitions.iter().filter_map(Partition::tenure) {
+            let is_sending = tenure.drain_outbox(self);
+            is_any_sending |= is_sending;
+        }
+        is_any_sending || !self.journal.is_idle()
     }
 
     /// Passivates the idle entities, unless messages are under way. Returns whether nothing is left.
@@ -808,10 +892,16 @@ impl Host {
         if self.drain_outboxes() {
             return false;
         }
-        // Stops when no further hook `stopping` may start, so that the cost does not grow with the number of entities.
-        let with_room = self.partitions.iter().take_while(|_| self.passivations.lock().has_room(Cause::Release));
-        for activation in with_room.flat_map(Partition::activations) {
-            let _ = activation.has_room(Cause::Release) && activation.close_if_idle(Cause::Release);
+        for partition in &self.partitions {
+            // Stops when no further hook `stopping` may start, so that the cost does not grow with the number of entities.
+            if !self.passivations.lock().has_room(Cause::Release) {
+                break;
+            }
+            for activation in partition.activations() {
+                if activation.has_room(Cause::Release) {
+                    activation.close_if_idle(Cause::Release);
+                }
+            }
         }
         self.partitions.iter().all(Partition::is_empty) && !self.drain_outboxes()
     }
@@ -842,9 +932,12 @@ impl Host {
                 activation.cell.kill(reason);
             }
         }
-        wait_until(Some(until), || !bells.iter().any(|bell| bell.is_served()) && !self.journal.bell.is_served());
+        let have_components_ended = || !bells.iter().any(|bell| bell.is_served()) && !self.journal.bell.is_served();
+        wait_until(Some(until), have_components_ended);
         for partition in &self.partitions {
-            partition.tenure.write().take().map(|tenure| tenure.end(reason));
+            if let Some(tenure) = partition.tenure.write().take() {
+                tenure.end(reason);
+            }
         }
         let storage = self.store.try_lock_until(until).and_then(|mut store| store.storage.take());
         panics::contain_drop(storage);

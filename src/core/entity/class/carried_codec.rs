@@ -21,7 +21,10 @@ impl CarriedCodec {
     pub(crate) const fn of<A: Serialize + DeserializeOwned + 'static>() -> Self {
         Self {
             save: |state, into| to_stored(state.downcast_ref::<A>().expect(OWN_STATE), into),
-            load: |bytes| Ok(Box::new(from_stored::<A>(bytes)?)),
+            load: |bytes| {
+                let state = from_stored::<A>(bytes)?;
+                Ok(Box::new(state))
+            },
         }
     }
 

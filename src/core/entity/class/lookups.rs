@@ -29,10 +29,15 @@ impl Address {
 
     /// The [readable form](key_text) of the key. Runs user code.
     pub(crate) fn key_text(&self) -> String {
-        let typed = class::named(self.class_name()).and_then(|class| class.readable_key(self.key()));
-        typed
-            .or_else(|| key_text::without_type(self.key()).map(key_text::unquoted))
-            .unwrap_or_else(|| key_text::of_releases(self.key()))
+        if let Some(class) = class::named(self.class_name())
+            && let Some(text) = class.readable_key(self.key())
+        {
+            return text;
+        }
+        match key_text::without_type(self.key()) {
+            Some(text) => key_text::unquoted(text),
+            None => key_text::of_releases(self.key()),
+        }
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn refusal() -> TaskError {
 
 /// The entity of which the state is being built on this thread.
 pub(crate) fn entity() -> Option<Address> {
-    ENTITY.try_with(|entity| entity.borrow().clone()).ok()?
+    ENTITY.try_with(|entity| entity.borrow().clone()).unwrap_or(None)
 }
 
 impl EntityRows {
@@ -48,7 +48,9 @@ impl EntityRows {
         let durability = class.settings().durability.as_ref().ok_or("its class is not durable")?;
         self.run(|| {
             let (mut state, ..) = class.load_snapshot(durability, &self.snapshot)?;
-            self.events.iter().try_for_each(|event| class.replay(durability, &mut *state, event))?;
+            for event in &self.events {
+                class.replay(durability, &mut *state, event)?;
+            }
             Ok(state)
         })
     }

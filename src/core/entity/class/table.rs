@@ -66,7 +66,10 @@ impl<T: SqlValue> SqlValue for Option<T> {
     const TYPE: SqlType = T::TYPE;
 
     fn cell(self) -> Option<Value> {
-        self.map_or(Some(Value::Null), T::cell)
+        match self {
+            Some(value) => value.cell(),
+            None => Some(Value::Null),
+        }
     }
 }
 
@@ -76,11 +79,19 @@ pub(crate) fn without_nul(text: &str) -> String {
 
 /// `None` outside of the years 1 to 9999.
 fn signed_ms(time: SystemTime) -> Option<i64> {
+    const YEARS_1_TO_9999_MS: std::ops::Range<i64> = -62_135_596_800_000..253_402_300_800_000;
     let ms = match time.duration_since(SystemTime::UNIX_EPOCH) {
         Ok(since) => i64::try_from(since.as_millis()).ok()?,
-        Err(before) => -i64::try_from(before.duration().as_millis()).ok()?,
+        Err(before) => {
+            let before_ms = i64::try_from(before.duration().as_millis()).ok()?;
+            -before_ms
+        }
     };
-    (-62_135_596_800_000..253_402_300_800_000).contains(&ms).then_some(ms)
+    if YEARS_1_TO_9999_MS.contains(&ms) {
+        Some(ms)
+    } else {
+        None
+    }
 }
 
 type CellOf = Box<dyn Fn(&dyn Any) -> Option<Value> + Send + Sync>;
@@ -177,8 +188,12 @@ impl<A: 'static> Table<A> {
 
     /// Adds a column that `value` computes from the state. `value` must depend only on the stored fields. A table has up to 256 columns.
     pub fn column<T: SqlValue + 'static>(mut self, name: &'static str, value: fn(&A) -> T) -> Self {
-        self.0.shape.columns.push((name, T::TYPE));
-        self.0.cells.push(Box::new(move |state| value(state.downcast_ref()?).cell()));
+        let Self(table, _) = &mut self;
+        table.shape.columns.push((name, T::TYPE));
+        table.cells.push(Box::new(move |state| {
+            let state = state.downcast_ref()?;
+            value(state).cell()
+        }));
         self
     }
 
@@ -200,36 +215,49 @@ impl ClassTable {
     ) -> Result<Change, String> {
         let key = without_nul(&entity.key_text());
         let Some(state) = state else { return Ok(self.shape.change(RowAction::Delete, claim, &key, Vec::new())) };
-        let cells = self.cells.iter().zip(&self.shape.columns).map(|(cell, (name, _))| {
-            cell(state)
-                .ok_or_else(|| format!("its value is out of the range of the column `{}.{name}`", self.shape.name))
-        });
-        Ok(self.shape.change(put, claim, &key, cells.collect::<Result<_, _>>()?))
+        let mut cells = Vec::with_capacity(self.cells.len());
+        for (cell_of, (name, _)) in self.cells.iter().zip(&self.shape.columns) {
+            let Some(cell) = cell_of(state) else {
+                return Err(format!("its value is out of the range of the column `{}.{name}`", self.shape.name));
+            };
+            cells.push(cell);
+        }
+        Ok(self.shape.change(put, claim, &key, cells))
     }
 }
 
 pub(crate) fn all() -> impl Iterator<Item = (&'static EntityType, &'static ClassTable)> {
-    class::of_program().filter_map(|class| Some((class, class.settings().table.as_ref()?)))
+    class::of_program().filter_map(|class| {
+        let table = class.settings().table.as_ref()?;
+        Some((class, table))
+    })
 }
 
 /// Why the table of a class is invalid.
 pub(super) fn fault_of(class: &EntityType) -> Option<String> {
-    let TableShape { name, columns, .. } = &class.settings().table.as_ref()?.shape;
+    let table = class.settings().table.as_ref()?;
+    let TableShape { name, columns, .. } = &table.shape;
     let columns: Vec<&str> = OWN_COLUMNS.into_iter().chain(columns.iter().map(|(name, _)| *name)).collect();
     let is_plain = |name: &str| {
-        (1..=63).contains(&name.len()) && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+        let has_plain_bytes = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
+        (1..=63).contains(&name.len()) && has_plain_bytes
     };
     if let Some(invalid) = columns.iter().chain([name]).find(|name| !is_plain(name)) {
         return Some(format!("the name {invalid:?} must have 1 to 63 small letters, digits and underscores"));
     }
-    if let Some(at) = (0..columns.len()).find(|at| columns[..*at].contains(&columns[*at])) {
-        return Some(format!("the table already has a column `{}`", columns[at]));
+    for (at, column) in columns.iter().enumerate() {
+        if columns[..at].contains(column) {
+            return Some(format!("the table already has a column `{column}`"));
+        }
     }
     if columns.len() > COLUMNS_MAX + OWN_COLUMNS.len() {
         return Some(format!("a table has at most {COLUMNS_MAX} columns"));
     }
-    (all().filter(|(_, table)| table.shape.name == *name).count() > 1)
-        .then(|| format!("another class has the table `{name}`"))
+    let classes_with_table = all().filter(|(_, table)| table.shape.name == *name).count();
+    if classes_with_table > 1 {
+        return Some(format!("another class has the table `{name}`"));
+    }
+    None
 }
 
 /// Creates the tables and their new columns. Returns whether the storage has any.

@@ -35,22 +35,28 @@ impl EntityRef {
         if draft.method().entity.is_none() {
             return Err(self.unsupported("a method of another class"));
         }
-        if self.actor.get(&mut None).is_some_and(|actor| call_if_open(thread, actor, draft)) {
-            return Ok(());
+        if let Some(actor) = self.actor.get(&mut None) {
+            let is_called = call_if_open(thread, actor, draft);
+            if is_called {
+                return Ok(());
+            }
         }
         if offline::is_active() {
             return Err(offline::refusal());
         }
         if self.class.is_durable() && !self.class.is_built_in() {
-            match self.request().filter(|request| request.covers(draft.method())) {
-                Some(request) => return request.call(thread, self, draft),
-                None => self.warn_if_repeated(draft.method()),
-            }
-            let key = self.call_key().filter(|key| !key.rules.is_lasting);
-            if let Some(key) =
-                key.and_then(|key| super::step_answers::lasting_key(&self.address, draft.method(), key, true))
+            if let Some(request) = self.request()
+                && request.covers(draft.method())
             {
-                return self.with_idempotency_key(super::request_key::HandleKey::Call(key))?.submit(thread, draft);
+                return request.call(thread, self, draft);
+            }
+            self.warn_if_repeated(draft.method());
+            if let Some(key) = self.call_key()
+                && !key.rules.is_lasting
+                && let Some(lasting) = super::step_answers::lasting_key(&self.address, draft.method(), key, true)
+            {
+                let keyed = self.with_idempotency_key(super::request_key::HandleKey::Call(lasting))?;
+                return keyed.submit(thread, draft);
             }
         }
         let Some(to) = self.target.get().filter(|to| to.client.calls_from_outside(thread.engine())) else {
@@ -66,9 +72,10 @@ impl EntityRef {
             return Err(refusal_of(draft.method().info.name));
         }
         let name = draft.method().info.name;
-        let is_own =
-            |actor| system::local_host(thread.engine()).is_some_and(|host| host.has_activation(&self.address, actor));
-        if dropping_here().is_some_and(is_own) {
+        if let Some(dropping) = dropping_here()
+            && let Some(host) = system::local_host(thread.engine())
+            && host.has_activation(&self.address, dropping)
+        {
             // The next activation starts only after the hook.
             return Err(self.address.not_run(name, "its own hook `stopping` or its `Drop` cannot call it; use `tell`"));
         }
@@ -80,39 +87,53 @@ impl EntityRef {
             return Ok(());
         }
         // A change through `&self` goes to the activation that calls it, even if the entity already has a newer activation.
-        let caller = draft.method().is_shared_change().then(Activation::current).flatten();
-        if let Some((own, _)) = caller.filter(|(own, _)| own.address == self.address) {
+        if draft.method().is_shared_change()
+            && let Some((own, _)) = Activation::current()
+            && own.address == self.address
+        {
             let _entered =
                 own.enter_unless_closed().ok_or_else(|| self.address.not_run(name, "its activation has ended"))?;
             self.call_activation(thread, &own, draft);
             return Ok(());
         }
-        match system::access(thread.engine())? {
+        let access = system::access(thread.engine())?;
+        match access {
             Access::Routed(client) => self.call_host(thread, client, draft),
             Access::Embedded(host) => {
-                match (!self.class.is_durable()).then(|| host.find_actor(&self.address)).flatten() {
-                    Some(actor) if call_if_open(thread, &actor, draft) => self.actor.set(actor),
-                    _ => host.with_activation(thread, self.class, &self.address, None, |found| {
-                        self.call_activation(thread, found, draft)
-                    })?,
+                if !self.class.is_durable()
+                    && let Some(actor) = host.find_actor(&self.address)
+                {
+                    let is_called = call_if_open(thread, &actor, draft);
+                    if is_called {
+                        self.actor.set(actor);
+                        return Ok(());
+                    }
                 }
+                host.with_activation(thread, self.class, &self.address, None, |found| {
+                    self.call_activation(thread, found, draft)
+                })?;
             }
         }
         Ok(())
     }
 
     fn call_host(&self, thread: &ThreadState, client: &Arc<Client>, draft: &mut dyn Draft) {
-        let origin = (!client.calls_from_outside(thread.engine())).then(|| Origin::current(thread, &self.address));
+        let origin = if client.calls_from_outside(thread.engine()) {
+            Origin::default()
+        } else {
+            Origin::current(thread, &self.address)
+        };
         let new_target = || Target::new(client.clone(), self.address.clone(), self.class.is_durable(), self.call_key());
         let kept = self.target.get_or_init(new_target);
         let target = if Arc::ptr_eq(&kept.client, client) { kept.clone() } else { new_target() };
-        remote_call::submit(thread, target, origin.unwrap_or_default(), draft);
+        remote_call::submit(thread, target, origin, draft);
     }
 
     fn call_activation(&self, thread: &ThreadState, activation: &Arc<Activation>, draft: &mut dyn Draft) {
         // Among several hosts, an attempt checks the lease of the host.
         if !self.class.is_durable() && !activation.host.is_routed() {
-            return submit::to_mailbox(thread, &activation.cell, draft);
+            submit::to_mailbox(thread, &activation.cell, draft);
+            return;
         }
         let id = self.call_key().map(|key| CallId::of_key(&self.address, draft.method().own_name(), key));
         hosted_call::call(thread, activation, id, draft);
@@ -127,8 +148,8 @@ fn call_if_open(thread: &ThreadState, actor: &Arc<ActorCell>, draft: &mut dyn Dr
         return false;
     }
     let Err(call) = submit::post(thread, actor, draft) else { return true };
-    if let Some(_entered) =
-        Activation::of_cell(&**actor).as_deref().and_then(|own| own.enter().or_else(|| own.enter_unless_closed()))
+    if let Some(own) = Activation::of_cell(&**actor)
+        && let Some(_entered) = own.enter().or_else(|| own.enter_unless_closed())
     {
         submit::offer(thread, actor, call);
         return true;

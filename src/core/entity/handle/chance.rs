@@ -55,7 +55,9 @@ impl Script {
             }
             Chance::Secret(seed) => {
                 let digest = Sha256::new().chain_update(seed.to_be_bytes()).chain_update(self.draws.to_be_bytes());
-                digest.finalize()[..16].iter().fold(0, |bits, byte| bits << 8 | u128::from(*byte))
+                let mut bits = [0; 16];
+                bits.copy_from_slice(&digest.finalize()[..16]);
+                u128::from_be_bytes(bits)
             }
         }
     }
@@ -67,8 +69,11 @@ thread_local! {
 
 /// The script of the running code. Without one, a replay would get other values, so an `event` method stores its whole state.
 fn script() -> Option<Script> {
-    let script = SCRIPT.get().filter(|script| script.task == context::current_task().map(|task| task.head().id));
-    if let Some((activation, call)) = Activation::current().filter(|_| script.is_none()) {
+    let running_task = || context::current_task().map(|task| task.head().id);
+    let script = SCRIPT.get().filter(|script| script.task == running_task());
+    if let Some((activation, call)) = Activation::current()
+        && script.is_none()
+    {
         activation.with_effects(call, |effects| effects.write = Some(StateWrite::Snapshot));
     }
     script
@@ -102,8 +107,10 @@ pub(crate) fn bits() -> u128 {
 /// - With `Requests::first_responses`, a handler gets the time at which its request first came.
 #[must_use]
 pub fn now() -> SystemTime {
-    let script = script().filter(|script| script.time_ms > 0);
-    script.map_or_else(pace::wall, |script| SystemTime::UNIX_EPOCH + Duration::from_millis(script.time_ms))
+    match script() {
+        Some(script) if script.time_ms > 0 => SystemTime::UNIX_EPOCH + Duration::from_millis(script.time_ms),
+        _ => pace::wall(),
+    }
 }
 
 /// A random number within `range`, from the operating system or from the seed of a simulation.
@@ -126,7 +133,8 @@ pub fn now() -> SystemTime {
 #[must_use]
 pub fn random(range: Range<u64>) -> u64 {
     assert!(!range.is_empty(), "the range {range:?} has no number");
-    range.start + (bits() % u128::from(range.end - range.start)) as u64
+    let offset = bits() % u128::from(range.end - range.start);
+    range.start + offset as u64
 }
 
 /// A new UUID of version 4 as text, such as for the key of a new entity. It has the same source and rules as [`random`].
@@ -140,7 +148,11 @@ pub fn random(range: Range<u64>) -> u64 {
 #[must_use]
 pub fn new_id() -> String {
     // Version and variant, as in RFC 9562, section 5.4.
-    let digits = format!("{:032x}", bits() & !(0xf << 76 | 3 << 62) | 4 << 76 | 2 << 62);
+    const FIXED_BITS: u128 = 0xf << 76 | 3 << 62;
+    const VERSION: u128 = 4 << 76;
+    const VARIANT: u128 = 2 << 62;
+    let random_bits = bits() & !FIXED_BITS;
+    let digits = format!("{:032x}", random_bits | VERSION | VARIANT);
     [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-")
 }
 
@@ -199,7 +211,9 @@ pub fn call_id() -> Option<String> {
     let (activation, call) = Activation::current()?;
     let id = activation.with_effects(call, |effects| effects.id)?;
     let engine = activation.host.engine()?;
-    let local = || hash(&[&PROCESS.to_be_bytes(), &engine.tag.to_be_bytes(), &call.0.to_be_bytes()]);
-    let id = id.map_or_else(local, |id| hash(&[engine.config.kv_namespace.as_bytes(), &id.shown.to_be_bytes()]));
+    let id = match id {
+        Some(id) => hash(&[engine.config.kv_namespace.as_bytes(), &id.shown.to_be_bytes()]),
+        None => hash(&[&PROCESS.to_be_bytes(), &engine.tag.to_be_bytes(), &call.0.to_be_bytes()]),
+    };
     Some(format!("{id:032x}"))
 }

@@ -81,7 +81,11 @@ impl FailedCall {
         let stored = |error: &TaskError| stored_record(&Answer::Err(error.clone()));
         let answer = match stored(&self.error) {
             Ok(answer) if answer.len() <= ANSWER_BYTES_MAX => answer,
-            _ => stored(&self.to.unavailable(self.method, "it has failed with an error that could not be stored"))?,
+            _ => {
+                let substitute =
+                    self.to.unavailable(self.method, "it has failed with an error that could not be stored");
+                stored(&substitute)?
+            }
         };
         let input = Opaque::of(&(self.method, answer))?;
         Ok(Message { to: self.to.clone(), action: Action::live(&self.to, STORE_FAILURE, input, None, Some(self.key)) })
@@ -101,7 +105,8 @@ impl HeldCalls {
     pub(crate) fn add_call(self: &Arc<Self>, thread: &ThreadState, to: &Address, key: CallKey, draft: &mut dyn Draft) {
         let route = Route::Host(Box::new(HeldRoute { held: self.clone(), to: to.clone(), key }));
         let (call, _) = submit::create(thread, to.id(), route, draft);
-        if submit::register(thread, thread.engine(), &call) {
+        let is_registered = submit::register(thread, thread.engine(), &call);
+        if is_registered {
             self.queue.lock().waiting.push_back(Held::Call(call.clone()));
             submit::arm(&call);
         }
@@ -110,11 +115,14 @@ impl HeldCalls {
     /// The object is ready when the message is stored.
     pub(crate) fn add_message(self: &Arc<Self>, message: Message) -> ObjectRef<()> {
         let added = context::with_thread(|thread| {
-            let object = ObjectCell::pending(context::next_put(thread.engine()).1);
+            let (_, id) = context::next_put(thread.engine());
+            let object = ObjectCell::pending(id);
             let to = message.to.clone();
             let filled = object.clone();
-            let on_outcome =
-                move |outcome: Outcome| filled.fill(outcome.into_answer(&to, "a message").map(|_| Stored::Live(())));
+            let on_outcome = move |outcome: Outcome| {
+                let answer = outcome.into_answer(&to, "a message");
+                filled.fill(answer.map(|_| Stored::Live(())))
+            };
             self.add(Held::Message(message, Delivery::of_call(None, self.urgency, Box::new(on_outcome))));
             ObjectRef::of(object)
         });
@@ -127,7 +135,8 @@ impl HeldCalls {
     }
 
     fn send_soon(self: &Arc<Self>) {
-        let (Some(engine), this) = (self.engine.upgrade(), self.clone()) else { return };
+        let Some(engine) = self.engine.upgrade() else { return };
+        let this = self.clone();
         engine.call_back("the held calls of a request", move |engine| {
             this.send_ready(engine);
             if let Some(cluster) = &engine.config.cluster {
@@ -139,26 +148,33 @@ impl HeldCalls {
     /// Takes the first entry if it can be sent now. Also returns the reason to refuse it, if there is one.
     fn claim_next(&self) -> Option<(Held, Option<String>)> {
         let mut queue = self.queue.lock();
-        let lacks_arguments =
-            matches!(queue.waiting.front()?, Held::Call(call) if call.head().state() == TaskState::Waiting);
+        let first = queue.waiting.front()?;
+        let lacks_arguments = matches!(first, Held::Call(call) if call.head().state() == TaskState::Waiting);
         if queue.is_busy || lacks_arguments {
             return None;
         }
         queue.is_busy = true;
-        Some((queue.waiting.pop_front()?, queue.refusal.clone()))
+        let next = queue.waiting.pop_front()?;
+        Some((next, queue.refusal.clone()))
     }
 
     /// Runs user code.
     fn send_ready(self: &Arc<Self>, engine: &Arc<Engine>) {
-        while let Some(next) = self.claim_next() {
-            match next {
-                (Held::Failure(failed), None) => return self.store(engine, failed),
-                (Held::Failure(_), Some(_)) => {}
-                (Held::Call(call), refusal) => HeldRoute::of(&*call).send(&call, engine, refusal),
-                (Held::Message(message, delivery), None) => system::send(engine, message, delivery),
-                (Held::Message(message, delivery), Some(refusal)) => {
-                    delivery.end(Outcome::Failed(message.to.not_run("a message", refusal)));
+        while let Some((held, refusal)) = self.claim_next() {
+            match held {
+                Held::Failure(failed) => {
+                    if refusal.is_none() {
+                        self.store(engine, failed);
+                        return;
+                    }
                 }
+                Held::Call(call) => HeldRoute::of(&*call).send(&call, engine, refusal),
+                Held::Message(message, delivery) => match refusal {
+                    None => system::send(engine, message, delivery),
+                    Some(refusal) => {
+                        delivery.end(Outcome::Failed(message.to.not_run("a message", refusal)));
+                    }
+                },
             }
             self.queue.lock().is_busy = false;
         }
@@ -170,7 +186,10 @@ impl HeldCalls {
         let message = failed.message();
         let on_outcome = move |outcome: Outcome| {
             let FailedCall { to, method, .. } = failed;
-            let has_failed = |results: Vec<Opaque>| results.first().map_or(Ok(false), Opaque::decode);
+            let has_failed = |results: Vec<Opaque>| match results.first() {
+                Some(result) => result.decode(),
+                None => Ok(false),
+            };
             let cause = match outcome.into_answer(&to, method).and_then(has_failed) {
                 Ok(true) => None,
                 Ok(false) => Some("that call has taken effect after all".to_owned()),
@@ -210,7 +229,11 @@ impl HeldRoute {
     fn send(&self, call: &Arc<dyn AnyCall>, engine: &Arc<Engine>, refusal: Option<String>) {
         let head = call.head();
         let method = call.envelope().method.own_name();
-        let Some(args) = head.claim().then(|| encode_args(&**call)).flatten() else { return };
+        let is_claimed = head.claim();
+        if !is_claimed {
+            return;
+        }
+        let Some(args) = encode_args(&**call) else { return };
         let args = match refusal {
             Some(refusal) => Err(self.to.not_run(method, refusal)),
             None if head.is_withdrawn() => Err(head.cancelled_error()),
@@ -218,7 +241,10 @@ impl HeldRoute {
         };
         let args = match args {
             Ok(args) => opaque_args(Encoded::from(args).into()),
-            Err(error) => return call.cell().end_without_retry(engine, error),
+            Err(error) => {
+                call.cell().end_without_retry(engine, error);
+                return;
+            }
         };
         head.set_run_mark(RunMark::Elsewhere);
         let message = Message::of_call(self.to.clone(), method, args, head, Some(self.key));

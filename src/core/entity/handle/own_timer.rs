@@ -27,13 +27,24 @@ thread_local! {
 pub(crate) fn bind(activation: &Arc<Activation>, tick: Tick) -> Tick {
     let activation = Arc::downgrade(activation);
     Box::new(move || {
-        let begin = |thread: &ThreadState| {
-            let Some(own) = activation.upgrade().filter(|own| !own.is_closed()) else { return false };
-            LATEST.set(Some((context::current_id(thread.engine()), activation.clone(), own.address.clone())));
-            !own.host.is_parking(&own.address)
-        };
-        !context::with_thread(begin).unwrap_or(false) || tick()
+        let may_tick = context::with_thread(|thread| begin_tick(thread, &activation)).unwrap_or(false);
+        if may_tick {
+            tick()
+        } else {
+            true
+        }
     })
+}
+
+/// Notes that the running callback is a timer of `activation`. Returns `false` if the tick is postponed.
+fn begin_tick(thread: &ThreadState, activation: &Weak<Activation>) -> bool {
+    let Some(own) = activation.upgrade() else { return false };
+    if own.is_closed() {
+        return false;
+    }
+    let timer = context::current_id(thread.engine());
+    LATEST.set(Some((timer, activation.clone(), own.address.clone())));
+    !own.host.is_parking(&own.address)
 }
 
 /// The activation of `entity`, if the caller is one of its timers.
@@ -44,5 +55,5 @@ pub(super) fn activation_of_caller(thread: &ThreadState, entity: &Address) -> Op
         }
         _ => None,
     };
-    LATEST.try_with(find).ok().flatten()
+    LATEST.try_with(find).unwrap_or(None)
 }

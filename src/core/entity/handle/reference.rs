@@ -67,7 +67,11 @@ struct HandleTimers(parking_lot::Mutex<Vec<Weak<Engine>>>);
 
 /// The activation of an entity, if it is in this process.
 fn local_activation(entity: &Address) -> Option<Arc<Activation>> {
-    context::with_thread(|thread| system::local_host(thread.engine())?.find(entity)).ok().flatten()
+    let found = context::with_thread(|thread| {
+        let host = system::local_host(thread.engine())?;
+        host.find(entity)
+    });
+    found.unwrap_or(None)
 }
 
 impl HandleTimers {
@@ -80,16 +84,22 @@ impl HandleTimers {
     }
 
     fn target(&self, engine: &Arc<Engine>, entity: &EntityRef) -> TimerTarget {
-        if !self.engines().iter().any(|known| Arc::ptr_eq(known, engine)) {
+        let is_known = self.engines().iter().any(|known| Arc::ptr_eq(known, engine));
+        if !is_known {
             self.0.lock().push(Arc::downgrade(engine));
         }
         let address = entity.address.clone();
+        let has_id = move |id| {
+            if id == address.id() {
+                return true;
+            }
+            local_activation(&address).is_some_and(|own| own.cell.id() == id)
+        };
+        let remote_concurrency = if system::is_routed(engine) { Some(entity.class.concurrency()) } else { None };
         TimerTarget {
             owner: self.owner(),
-            has_id: Box::new(move |id| {
-                id == address.id() || local_activation(&address).is_some_and(|own| own.cell.id() == id)
-            }),
-            remote_concurrency: system::is_routed(engine).then(|| entity.class.concurrency()),
+            has_id: Box::new(has_id),
+            remote_concurrency,
             crash: Box::new(|reason| log!(warn, "{reason}")),
         }
     }
@@ -118,19 +128,22 @@ impl EntityRef {
     }
 
     pub(crate) fn with_idempotency_key(&self, key: HandleKey) -> Result<Self, TaskError> {
-        let other = || TaskErrorKind::codec(self.class.name, "only a durable entity has idempotent calls".to_owned());
-        let key = self.class.is_durable().then(|| Box::new(key)).ok_or_else(other)?;
-        Ok(Self { idempotency_key: Some(key), ..Self::new(self.class, self.address.clone()) })
+        if !self.class.is_durable() {
+            return Err(TaskErrorKind::codec(self.class.name, "only a durable entity has idempotent calls".to_owned()));
+        }
+        Ok(Self { idempotency_key: Some(Box::new(key)), ..Self::new(self.class, self.address.clone()) })
     }
 
     fn decoded(class: TypeId, name: &'static str, key: &[u8]) -> Result<SharedEntity, TaskError> {
-        let other = || TaskErrorKind::codec(name, "it is no class of entities".to_owned());
-        let class = class::of_type(class).ok_or_else(other)?;
+        let Some(class) = class::of_type(class) else {
+            return Err(TaskErrorKind::codec(name, "it is no class of entities".to_owned()));
+        };
         let append_key = |bytes: &mut Vec<u8>| {
             bytes.extend_from_slice(key);
             Ok(())
         };
-        Ok(Arc::new(Self::new(class, Address::new(class.name, append_key)?)))
+        let address = Address::new(class.name, append_key)?;
+        Ok(Arc::new(Self::new(class, address)))
     }
 
     fn of_cell(cell: &dyn AnyActor) -> Option<SharedEntity> {
@@ -142,7 +155,10 @@ impl EntityRef {
     /// The result of `current()` within an event that is replayed [offline].
     fn offline(class: TypeId) -> Option<SharedEntity> {
         let address = offline::entity()?;
-        let class = class::of_type(class).filter(|class| class.name == address.class_name())?;
+        let class = class::of_type(class)?;
+        if class.name != address.class_name() {
+            return None;
+        }
         Some(Arc::new(Self::new(class, address)))
     }
 
@@ -150,18 +166,26 @@ impl EntityRef {
     fn own_activation(&self) -> Option<Weak<Activation>> {
         let Some(task) = context::current_task() else {
             // A callback, a spawned future or the hook `stopping`.
-            return self.made_in.clone().filter(|_| context::is_engine_thread());
+            return if context::is_engine_thread() { self.made_in.clone() } else { None };
         };
-        Activation::of_task(&*task).filter(|own| own.address == self.address).as_ref().map(Arc::downgrade)
+        let own = Activation::of_task(&*task)?;
+        if own.address != self.address {
+            return None;
+        }
+        Some(Arc::downgrade(&own))
     }
 
     /// The tick of a repeating timer. One from outside is skipped while the entity must stop, which needs an empty mailbox.
     fn repeating(&self, tick: Tick) -> Tick {
         let entity = self.address.clone();
         let is_own = self.own_activation().is_some();
-        Box::new(move || match local_activation(&entity).filter(|own| own.must_stop.load(Ordering::Relaxed)) {
-            Some(own) => !is_own || own.cell.run_own_tick(true, &tick),
-            None => tick(),
+        Box::new(move || {
+            if let Some(own) = local_activation(&entity)
+                && own.must_stop.load(Ordering::Relaxed)
+            {
+                return if is_own { own.cell.run_own_tick(true, &tick) } else { true };
+            }
+            tick()
         })
     }
 }
@@ -172,9 +196,11 @@ impl AnyEntity for EntityRef {
     }
 
     fn encoded(&self) -> Bytes {
-        if self.timers.get().is_some_and(|own| own.engines().iter().any(|engine| engine.actors.timers.has(own.owner())))
-        {
-            HAS_ENCODED_TIMERS.set(true);
+        if let Some(own) = self.timers.get() {
+            let has_timers = own.engines().iter().any(|engine| engine.actors.timers.has(own.owner()));
+            if has_timers {
+                HAS_ENCODED_TIMERS.set(true);
+            }
         }
         Bytes::copy_from_slice(self.address.key())
     }
@@ -189,19 +215,17 @@ impl AnyEntity for EntityRef {
 
     fn start_timer(&self, (period, repeat): (Duration, bool), tick: Tick) -> TimerHandle {
         let tick = if repeat { self.repeating(tick) } else { tick };
-        let started = match self.own_activation() {
-            Some(activation) => activation
-                .upgrade()
-                .map(|own| own.cell.clone().start_timer(period, repeat, own_timer::bind(&own, tick))),
-            None => {
-                let timers = self.timers.get_or_init(Arc::default);
-                context::with_thread(|thread| {
-                    timer::start(thread.engine(), timers.target(thread.engine(), self), (period, repeat), tick)
-                })
-                .ok()
-            }
-        };
-        started.unwrap_or_else(TimerHandle::ended)
+        if let Some(activation) = self.own_activation() {
+            let Some(own) = activation.upgrade() else { return TimerHandle::ended() };
+            let tick = own_timer::bind(&own, tick);
+            return own.cell.clone().start_timer(period, repeat, tick);
+        }
+        let timers = self.timers.get_or_init(Arc::default);
+        let started = context::with_thread(|thread| {
+            let target = timers.target(thread.engine(), self);
+            timer::start(thread.engine(), target, (period, repeat), tick)
+        });
+        started.unwrap_or_else(|_| TimerHandle::ended())
     }
 
     fn load(&self) -> (usize, usize) {
@@ -219,10 +243,10 @@ impl AnyEntity for EntityRef {
     /// The host answers at once with a reference to the end of the activation. So a watch delays no move and no drain.
     fn watch(&self) -> Result<ObjectRef<Exit>, TaskError> {
         let engine = context::with_thread(|thread| thread.engine().clone())?;
-        let input = Input::Live(Opaque::of(&())?);
+        let no_args = Opaque::of(&())?;
         let action = Action::Call {
             method: WATCH.to_owned(),
-            input,
+            input: Input::Live(no_args),
             version: 0,
             trace: None,
             key: None,
@@ -233,11 +257,16 @@ impl AnyEntity for EntityRef {
         };
         let answer = system::request_with(Message { to: self.address.clone(), action }, "watch", |results| results);
         let exit = async move {
-            let Some(gone) = answer.await?.pop() else { return Ok(Exit::Normal) };
+            let mut results = answer.await?;
+            let Some(gone) = results.pop() else { return Ok(Exit::Normal) };
             let gone: ObjectRef<()> = gone.decode()?;
-            Ok(gone.await.map_or_else(|error| Exit::Failed(format!("its host was lost: {error}")), |()| Exit::Normal))
+            match gone.await {
+                Ok(()) => Ok(Exit::Normal),
+                Err(error) => Ok(Exit::Failed(format!("its host was lost: {error}"))),
+            }
         };
-        let object = ObjectCell::pending(context::next_put(&engine).1);
+        let (_, id) = context::next_put(&engine);
+        let object = ObjectCell::pending(id);
         let watcher = Watcher(object.clone());
         actinic_actors::runtime::own_tasks::spawn(&engine.io, async move {
             match exit.await {

@@ -119,8 +119,9 @@ impl Draft for Observed<'_> {
     }
 
     fn create(&mut self, ids: &NewCall, actor: ActorId, route: Route) -> Arc<dyn AnyCall> {
-        let call = self.0.create(ids, actor, route);
-        self.1 = call.clone().objects().into_iter().next();
+        let Self(draft, first_result) = self;
+        let call = draft.create(ids, actor, route);
+        *first_result = call.clone().objects().into_iter().next();
         call
     }
 }
@@ -129,12 +130,13 @@ impl Calls {
     /// The request makes a new change by the method `next`. Returns the failures that must be stored before it.
     fn go_on(&mut self, next: &str) -> Vec<FailedCall> {
         let mut failed = Vec::new();
-        self.open.retain(|(target @ (to, method), number)| {
-            let call = &mut self.numbered.get_mut(target).expect("invariant: an open call has a number")[*number];
-            let Some(result) = call.result.as_ref().filter(|_| !call.is_failure_stored) else {
-                return call.result.is_none();
-            };
-            if let Some(error) = result.read_error().filter(|_| self.stores_failures) {
+        self.open.retain(|(target, number)| {
+let (to, method) = target;
+let calls = self.numbered.get_mut(target).expect("invariant: an open call has a number");
+let call = &mut calls[*number];
+let Some(result) = &call.result else { return true };
+if call.is_failure_stored { return false; }
+if let Some(error) = result.read_error() && self.stores_failures {
                 call.is_failure_stored = true;
                 failed.push(FailedCall { to: to.clone(), method, key: call.key, error });
             } else if result.is_unanswered() {
@@ -175,9 +177,7 @@ impl RequestKey {
     /// Whether a call has no answer from its method, so that it may or may not have run.
     pub(crate) fn has_uncertain_call(&self) -> bool {
         let calls = self.request.calls.lock();
-        let is_certain = |result: &ResultWatch| result.has_succeeded() || result.has_exception();
-        let is_uncertain = |call: &Numbered| !call.is_failure_stored && !call.result.as_ref().is_some_and(is_certain);
-        calls.numbered.values().flatten().any(is_uncertain)
+        calls.numbered.values().flatten().any(Numbered::is_uncertain)
     }
 
     /// The [owners](Address::owner) of the entities that the request has called.
@@ -200,39 +200,46 @@ impl RequestKey {
                 CURRENT.set(self.0.take());
             }
         }
-        Leave(CURRENT.replace(Some((self.clone(), current_task()))))
+        let outer = CURRENT.replace(Some((self.clone(), current_task())));
+        Leave(outer)
     }
 
     fn first_key(&self, number: usize, is_change: bool) -> CallKey {
         let request = self.request.content.get().copied();
         let key = self.key.to_be_bytes();
         let ordinal = (number as u64).to_be_bytes();
-        let hash = match request.filter(|_| !is_change) {
+        let hash = if !is_change && let Some(request) = request {
             // Another request with this key reads afresh.
-            Some(request) => hash(&[&key, &ordinal, &request.to_be_bytes()]),
-            None if number == 0 => self.key,
-            None => hash(&[&key, &ordinal]),
+            hash(&[&key, &ordinal, &request.to_be_bytes()])
+        } else if number == 0 {
+            self.key
+        } else {
+            hash(&[&key, &ordinal])
         };
         CallKey { rules: self.request.rules, ..CallKey::new(hash, request) }
     }
 
     /// Gives the next call to this method its key.
     pub(crate) fn number(&self, to: &Address, entry: &MethodEntry, submit: Submit<'_>) {
-        let target = (to.clone(), entry.own_name());
+        let method = entry.own_name();
+        let target = (to.clone(), method);
         let is_change = entry.is_change();
         let mut calls = self.request.calls.lock();
         let earlier = calls.numbered.entry(target.clone()).or_default();
-        let is_repeated = |call: &Numbered| is_change && call.result.as_ref().is_some_and(ResultWatch::is_unanswered);
-        let repeated = earlier.iter().position(is_repeated);
+        let repeated = if is_change { earlier.iter().position(Numbered::is_unanswered) } else { None };
         let number = repeated.unwrap_or(earlier.len());
-        let key = earlier.get(number).map_or_else(|| self.first_key(number, is_change), Numbered::key_of_retry);
+        let key = match earlier.get(number) {
+            Some(former) => former.key_of_retry(),
+            None => self.first_key(number, is_change),
+        };
         let key = step_answers::lasting_key(to, entry, key, false).unwrap_or(key);
         let call = Numbered { key, result: None, is_failure_stored: false };
         match earlier.get_mut(number) {
             Some(former) => *former = call,
             None => earlier.push(call),
         }
-        let failed = if is_change && repeated.is_none() { calls.go_on(target.1) } else { Vec::new() };
+        let is_new_change = is_change && repeated.is_none();
+        let failed = if is_new_change { calls.go_on(method) } else { Vec::new() };
         calls.open.push((target.clone(), number));
         if calls.held.is_none() && !failed.is_empty() {
             calls.held = context::with_thread(|thread| HeldCalls::new(thread, to)).ok();
@@ -245,7 +252,9 @@ impl RequestKey {
             }
         }
         let result = submit(key, held).map(ResultWatch::new);
-        self.request.calls.lock().numbered.entry(target).or_default()[number].result = result;
+        let mut calls = self.request.calls.lock();
+        let numbered = calls.numbered.entry(target).or_default();
+        numbered[number].result = result;
     }
 
     pub(crate) fn call(
@@ -264,35 +273,48 @@ impl RequestKey {
                     submitted = keyed.and_then(|keyed| keyed.submit(thread, &mut draft));
                 }
             }
-            draft.1
+            let Observed(_, first_result) = draft;
+            first_result
         });
         submitted
     }
 }
 
 impl Numbered {
+    fn is_unanswered(&self) -> bool {
+        self.result.as_ref().is_some_and(ResultWatch::is_unanswered)
+    }
+
+    fn is_uncertain(&self) -> bool {
+        if self.is_failure_stored {
+            return false;
+        }
+        let Some(result) = &self.result else { return true };
+        !result.has_succeeded() && !result.has_exception()
+    }
+
     /// The key for a retry of this call. It has no request hash, since a retry with other arguments must not get the first call's answer.
     fn key_of_retry(&self) -> CallKey {
         let CallKey { hash: own, first, .. } = self.key;
-        match self.is_failure_stored {
-            true => {
-                CallKey { hash: hash(&[&own.to_be_bytes()]), request: None, first: first.or(Some(own)), ..self.key }
-            }
-            false => CallKey { request: None, ..self.key },
+        if !self.is_failure_stored {
+            return CallKey { request: None, ..self.key };
         }
+        let first = first.unwrap_or(own);
+        CallKey { hash: hash(&[&own.to_be_bytes()]), request: None, first: Some(first), ..self.key }
     }
 }
 
 impl EntityRef {
     pub(crate) fn call_key(&self) -> Option<CallKey> {
-        let HandleKey::Call(key) = self.idempotency_key.as_deref()? else { return None };
-        Some(*key)
+        match self.idempotency_key.as_deref() {
+            Some(HandleKey::Call(key)) => Some(*key),
+            _ => None,
+        }
     }
 
     /// A workflow repeats the calls of a failed attempt. They get no key by default, since a step may poll by them.
     /// A client repeats its requests.
     pub(super) fn warn_if_repeated(&self, method: &MethodEntry) {
-        let is_in_run = || Activation::current().is_some_and(|(own, _)| own.address.class_name() == run::CLASS);
         if !method.info.exclusive || self.idempotency_key.is_some() {
             return;
         }
@@ -304,7 +326,9 @@ impl EntityRef {
                      add `Requests::first_responses`"
                 )
             });
-        } else if is_in_run() {
+        } else if let Some((own, _)) = Activation::current()
+            && own.address.class_name() == run::CLASS
+        {
             warn_once_for(&format!("workflow {name}"), || {
                 format!(
                     "a workflow calls `{name}` without a key, so a retry or a crash repeats that change; \
@@ -319,9 +343,14 @@ impl EntityRef {
         match self.idempotency_key.as_deref() {
             Some(HandleKey::Request(request)) => Some(request.clone()),
             None if self.class.is_durable() => {
-                let (request, task) = CURRENT.try_with(|current| current.borrow().clone()).ok()??;
+                let current = CURRENT.try_with(|current| current.borrow().clone()).ok()?;
+                let (request, task) = current?;
                 // A method can run on the thread of its caller.
-                (task == current_task()).then_some(request)
+                if task == current_task() {
+                    Some(request)
+                } else {
+                    None
+                }
             }
             _ => None,
         }
@@ -329,6 +358,10 @@ impl EntityRef {
 
     /// As [`EntityRef::request`], for messages. Those of a step are stored with its result, and need no key.
     pub(crate) fn request_of_messages(&self) -> Option<Arc<RequestKey>> {
-        self.request().filter(|_| Activation::current().is_none())
+        let request = self.request()?;
+        if Activation::current().is_some() {
+            return None;
+        }
+        Some(request)
     }
 }

@@ -29,13 +29,19 @@ impl Store {
     }
 
     fn of_engine(engine: &Arc<Engine>) -> Result<Self> {
-        Ok(Self::reading(EntitySystem::of(engine).url(engine).open(engine, Role::Reader)?.into()))
+        let url = EntitySystem::of(engine).url(engine);
+        let storage = url.open(engine, Role::Reader)?;
+        Ok(Self::reading(storage.into()))
     }
 
     /// As [`Store::of`]. `None` if a program without durable classes has not created a storage.
     pub(crate) fn if_used(engine: &Arc<Engine>) -> Result<Option<Self>> {
         let is_needed = class::of_program().any(|class| class.is_durable());
-        Self::of_engine(engine).map(Some).or_else(|error| if is_needed { Err(error) } else { Ok(None) })
+        match Self::of_engine(engine) {
+            Ok(store) => Ok(Some(store)),
+            Err(error) if is_needed => Err(error),
+            Err(_) => Ok(None),
+        }
     }
 }
 
@@ -105,10 +111,11 @@ pub fn drop_message(id: &str) -> ObjectRef<bool> {
 }
 
 fn resolve(id: &str, retries: bool) -> Result<ObjectRef<bool>, TaskError> {
-    let parsed = parse_id(id).and_then(|(partition, number)| Some((Address::within(partition)?, number)));
-    let (to, number) = parsed.ok_or_else(invalid_id)?;
+    let (partition, number) = parse_id(id).ok_or_else(invalid_id)?;
+    let to = Address::within(partition).ok_or_else(invalid_id)?;
     let request = Message { to, action: Action::Resolve { number, retries } };
-    Ok(system::request_with(request, "a message", |found| {
-        found.first().is_some_and(|found| found.decode() == Ok(true))
+    Ok(system::request_with(request, "a message", |results| match results.first() {
+        Some(is_found) => is_found.decode() == Ok(true),
+        None => false,
     }))
 }

@@ -32,8 +32,12 @@ pub(super) fn lasting_key(to: &Address, method: &MethodEntry, key: CallKey, is_c
     let id = CallId::of_key(to, method.own_name(), key);
     let answer =
         LastingAnswer { partition: to.partition(), call: id.hash, owner: to.owner(), is_change: method.is_change() };
-    let list = |effects: &mut Effects| Some(effects.lasting_answers.as_mut()?.insert(answer));
-    let is_new = activation.with_effects(call, list)??;
+    let list = |effects: &mut Effects| {
+        let answers = effects.lasting_answers.as_mut()?;
+        Some(answers.insert(answer))
+    };
+    let listed = activation.with_effects(call, list)?;
+    let is_new = listed?;
     if !is_new && is_chosen && answer.is_change {
         let name = method.info.name;
         warn_once_for(&format!("twice {name}"), || {
@@ -54,11 +58,14 @@ impl Effects {
     pub(crate) fn forget<'a>(&mut self, answers: impl IntoIterator<Item = &'a LastingAnswer>) {
         let mut by_partition = BTreeMap::<u16, Vec<u128>>::new();
         for answer in answers {
-            by_partition.entry(answer.partition).or_default().extend([answer.call, mark(answer.owner, answer.call)]);
+            let rows = [answer.call, mark(answer.owner, answer.call)];
+            by_partition.entry(answer.partition).or_default().extend(rows);
         }
         for (partition, answers) in by_partition {
             let action = Action::CancelReminder { name: NO_REMINDER.to_owned(), answers };
-            self.messages.extend(Address::within(partition).map(|to| Message { to, action }));
+            if let Some(to) = Address::within(partition) {
+                self.messages.push(Message { to, action });
+            }
         }
     }
 }

@@ -28,7 +28,8 @@ impl Effects {
 
     /// Whether it has a message to the entity of a handle.
     pub(crate) fn reach(&self, entity: &impl crate::Handle) -> bool {
-        crate::entity::address_of(entity).is_ok_and(|to| self.messages.iter().any(|message| message.to == to))
+        let Ok(to) = crate::entity::address_of(entity) else { return false };
+        self.messages.iter().any(|message| message.to == to)
     }
 
     /// A repeated start or cancel of a run does no harm, unlike other messages.
@@ -38,17 +39,22 @@ impl Effects {
 
     /// Removes the messages to the entity of a handle.
     pub(crate) fn take_for(&mut self, entity: &impl crate::Handle) -> Self {
-        let to = crate::entity::address_of(entity).ok();
-        Self {
-            messages: self.messages.extract_if(.., |message| Some(&message.to) == to.as_ref()).collect(),
-            ..Self::default()
-        }
+        let Ok(to) = crate::entity::address_of(entity) else { return Self::default() };
+        let messages = self.messages.extract_if(.., |message| message.to == to).collect();
+        Self { messages, ..Self::default() }
     }
 
     /// The size of its messages, or why one cannot be stored.
     pub(crate) fn size_bytes(&self) -> Result<usize, TaskError> {
-        self.failure.clone().map_or(Ok(()), Err)?;
-        self.messages.iter().map(|message| Ok(stored_record(message)?.len())).sum()
+        if let Some(failure) = &self.failure {
+            return Err(failure.clone());
+        }
+        let mut bytes = 0;
+        for message in &self.messages {
+            let record = stored_record(message)?;
+            bytes += record.len();
+        }
+        Ok(bytes)
     }
 
     /// Adds its messages to the call that runs on this thread.

@@ -136,11 +136,13 @@ struct Saved {
 impl Saved {
     /// All writes so far.
     fn written(&self) -> Option<Written> {
-        Some(Written { tenure: self.tenure.clone()?, ticket: self.ticket, chain: self.chain.clone(), is_own: false })
+        let tenure = self.tenure.clone()?;
+        Some(Written { tenure, ticket: self.ticket, chain: self.chain.clone(), is_own: false })
     }
 
     fn link(&self, needs_row: bool) -> Option<Link> {
-        Some(Link { chain: self.chain.clone()?, needs_row })
+        let chain = self.chain.clone()?;
+        Some(Link { chain, needs_row })
     }
 }
 
@@ -184,8 +186,11 @@ pub(crate) struct Entered<'a>(&'a Activation);
 impl Drop for Entered<'_> {
     #[inline]
     fn drop(&mut self) {
-        if self.0.callers.fetch_sub(1, Ordering::AcqRel) == CLOSED + 1 {
-            self.0.cell.clone().stop();
+        let Self(activation) = self;
+        let callers = activation.callers.fetch_sub(1, Ordering::AcqRel);
+        let is_last_after_close = callers == CLOSED + 1;
+        if is_last_after_close {
+            activation.cell.clone().stop();
         }
     }
 }
@@ -199,13 +204,22 @@ impl Activation {
         former: Option<&Arc<Self>>,
         erasure: Option<Arc<ObjectCell<()>>>,
     ) -> Arc<Self> {
-        let mut earlier = former.map(|former| former.earlier.lock().clone()).unwrap_or_default();
-        earlier.extend(former.cloned());
+        let mut earlier = Vec::new();
+        if let Some(former) = former {
+            earlier = former.earlier.lock().clone();
+            earlier.push(former.clone());
+        }
         earlier.retain(|activation| !activation.gone.is_ready());
-        let ends = earlier.iter().map(|activation| activation.gone.clone()).chain(erasure);
-        let awaited = ends.map(|end| end as Arc<dyn Object>).collect();
+        let mut awaited: Vec<Arc<dyn Object>> = Vec::new();
+        for activation in &earlier {
+            awaited.push(activation.gone.clone());
+        }
+        if let Some(erasure) = erasure {
+            awaited.push(erasure);
+        }
         Arc::new_cyclic(|myself| {
             let cell = Self::create_cell(class, thread, myself.clone(), awaited);
+            let (_, gone_id) = context::next_put(thread.engine());
             Self {
                 class,
                 address,
@@ -215,7 +229,7 @@ impl Activation {
                 checked_call: AtomicU64::new(IN_USE),
                 must_stop: AtomicBool::new(false),
                 is_carried: AtomicBool::new(false),
-                gone: ObjectCell::pending(context::next_put(thread.engine()).1),
+                gone: ObjectCell::pending(gone_id),
                 earlier: Mutex::new(earlier),
                 saved: Mutex::default(),
             }
@@ -232,12 +246,16 @@ impl Activation {
         let class = entity.actor;
         let (parent, task) = context::next_child(thread.engine());
         let owner = activation.clone();
-        let edges = (!dependencies.is_empty()).then(|| dependencies.iter().map(|object| object.id()).collect());
-        let ended = || TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() });
+        let edges =
+            if dependencies.is_empty() { None } else { Some(dependencies.iter().map(|object| object.id()).collect()) };
+        let factory = move || match owner.upgrade() {
+            Some(owner) => owner.build(),
+            None => Err(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() }.into()),
+        };
         let parts = ActorParts {
             head: TaskHead::new(task, parent, &class.name, TaskKind::Creation(ActorId::of_creation(task)), edges, None),
             options: entity.settings().options.clone(),
-            factory: Box::new(move || owner.upgrade().ok_or_else(ended)?.build()),
+            factory: Box::new(factory),
             dependencies,
             checkpoints: None,
             state: (class.empty_state)(),
@@ -249,25 +267,35 @@ impl Activation {
 
     /// The activation of which a method runs on this thread, with the id of the call.
     pub(crate) fn current() -> Option<(Arc<Self>, TaskId)> {
-        let task = context::current_task().filter(|task| matches!(task.head().kind(), TaskKind::Method(_)))?;
-        Some((Self::of_task(&*task)?, task.head().id))
+        let task = context::current_task()?;
+        if !matches!(task.head().kind(), TaskKind::Method(_)) {
+            return None;
+        }
+        let activation = Self::of_task(&*task)?;
+        Some((activation, task.head().id))
     }
 
     /// The activation of a method, a constructor or a hook `started`. These can outlast the entry of their actor in the directory.
     pub(crate) fn of_task(task: &dyn Task) -> Option<Arc<Self>> {
-        Self::of_cell(&*task.local_actor()?)
+        let actor = task.local_actor()?;
+        Self::of_cell(&*actor)
     }
 
     pub(crate) fn of_cell(cell: &dyn AnyActor) -> Option<Arc<Self>> {
-        (cell.companion()? as Arc<dyn Any + Send + Sync>).downcast().ok()
+        let companion: Arc<dyn Any + Send + Sync> = cell.companion()?;
+        companion.downcast().ok()
     }
 
     /// `None` if the activation is closed.
     #[inline]
     pub(crate) fn enter(&self) -> Option<Entered<'_>> {
-        let open = |callers: usize| (callers & CLOSED == 0).then_some(callers + 1);
-        self.callers.try_update(Ordering::AcqRel, Ordering::Acquire, open).ok()?;
-        Some(Entered(self))
+        let add_if_open = |callers: usize| if callers & CLOSED == 0 { Some(callers + 1) } else { None };
+        let is_open = self.callers.try_update(Ordering::AcqRel, Ordering::Acquire, add_if_open).is_ok();
+        if is_open {
+            Some(Entered(self))
+        } else {
+            None
+        }
     }
 
     /// As [`Activation::enter`], but it waits for a check for idleness.
