@@ -42,7 +42,8 @@ impl Stats {
         let bytes = bytes_of(table);
         let mut hasher = Hasher::default();
         if needs_digest {
-            StreamWriter::try_new(&mut hasher, table.schema_ref())?.write(table)?;
+            let mut writer = StreamWriter::try_new(&mut hasher, table.schema_ref())?;
+            writer.write(table)?;
         }
         // A step has its input and its output. A result also exists in encoded form, and in the object store.
         let footprint = 2 * working + 3 * bytes;
@@ -100,10 +101,10 @@ fn has_rows(blocks: &[RecordBatch]) -> bool {
 #[remote]
 pub(crate) fn transform(job: Job, blocks: Vec<RecordBatch>, right: Vec<RecordBatch>) -> Result<(RecordBatch, Stats)> {
     let mut skipped = Skipped::default();
-    let mut table = match (&job.split, &blocks[..]) {
-        (Some(split), _) => split.read(&mut skipped)?,
-        (None, [_]) => concat(tables(&blocks))?,
-        (None, _) => concat_unpacked(tables(&blocks))?,
+    let mut table = match &job.split {
+        Some(split) => split.read(&mut skipped)?,
+        None if blocks.len() == 1 => concat(tables(&blocks))?,
+        None => concat_unpacked(tables(&blocks))?,
     };
     let right = concat_unpacked(tables(&right))?;
     let mut working = 0;
@@ -111,7 +112,8 @@ pub(crate) fn transform(job: Job, blocks: Vec<RecordBatch>, right: Vec<RecordBat
         working = working.max(bytes_of(&table));
         table = blank::apply(op, &table, &right)?;
     }
-    let mut stats = Stats { skipped, ..Stats::of(&table, working + bytes_of(&right), job.needs_digest)? };
+    let mut stats = Stats::of(&table, working + bytes_of(&right), job.needs_digest)?;
+    stats.skipped = skipped;
     if let Some(part) = &job.part {
         table = part.fitted(&table)?;
         stats.files = part.write(&table)?;
@@ -152,7 +154,9 @@ pub(crate) fn cut_join(
     if !has_rows(&left) || !has_rows(&right) {
         return Ok(Vec::new());
     }
-    join_cuts(&concat_unpacked(tables(&left))?, &concat_unpacked(tables(&right))?, &keys, block_bytes)
+    let left = concat_unpacked(tables(&left))?;
+    let right = concat_unpacked(tables(&right))?;
+    join_cuts(&left, &right, &keys, block_bytes)
 }
 
 #[remote]
@@ -160,7 +164,8 @@ pub(crate) fn measure_keys(right: Vec<RecordBatch>, keys: Vec<String>) -> Result
     if !has_rows(&right) {
         return Ok(Matches::default());
     }
-    most_matches(&concat_unpacked(tables(&right))?, &keys)
+    let right = concat_unpacked(tables(&right))?;
+    most_matches(&right, &keys)
 }
 
 /// How [`partition_rows`] chooses the part of a row.
@@ -184,7 +189,8 @@ pub(crate) fn sort_keys(blocks: Vec<RecordBatch>, keys: Vec<SortKey>, first: u64
     for column in &mut columns {
         column.values = arrow::compute::take(&column.values, &chosen, None)?;
     }
-    Ok(encoded(columns)?.iter().map(|row| Bytes::copy_from_slice(row.data())).collect())
+    let rows = encoded(columns)?;
+    Ok(rows.iter().map(|row| Bytes::copy_from_slice(row.data())).collect())
 }
 
 /// Divides rows into `count` blocks, in each of which they keep their order.
@@ -201,17 +207,24 @@ pub(crate) fn partition_rows(blocks: Vec<RecordBatch>, rule: Rule, count: usize)
             (0..table.num_rows()).map(|_| random.usize(..count)).collect()
         }
         Rule::Hash(keys, seed) => {
-            let keys = keys.unwrap_or_else(|| table.schema_ref().fields().iter().map(|of| of.name().clone()).collect());
-            encoded_keys(&table, &keys)?.0.iter().map(|key| part_of(key.data(), seed)).collect()
+            let names = match keys {
+                Some(names) => names,
+                None => table.schema_ref().fields().iter().map(|field| field.name().clone()).collect(),
+            };
+            let (keys, _) = encoded_keys(&table, &names)?;
+            keys.iter().map(|key| part_of(key.data(), seed)).collect()
         }
         Rule::Join(keys, seed) => {
             let (keys, nulls) = encoded_keys(&table, &keys)?;
-            let is_null = |row: usize| nulls.as_ref().is_some_and(|nulls| nulls.is_null(row));
-            let part = |row: usize| if is_null(row) { row % count } else { part_of(keys.row(row).data(), seed) };
-            (0..table.num_rows()).map(part).collect()
+            let parts = (0..table.num_rows()).map(|row| match &nulls {
+                Some(nulls) if nulls.is_null(row) => row % count,
+                _ => part_of(keys.row(row).data(), seed),
+            });
+            parts.collect()
         }
         Rule::Range(keys, first, bounds) => {
-            let keys = encoded(sort_columns(&table, &keys, first)?)?;
+            let columns = sort_columns(&table, &keys, first)?;
+            let keys = encoded(columns)?;
             keys.iter().map(|key| bounds.partition_point(|bound| bound[..] <= *key.data())).collect()
         }
     };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arrow::{
     array::{make_array, new_null_array, Array, ArrayData, ArrayRef, AsArray, ListArray, OffsetSizeTrait, StructArray},
     compute::{cast_with_options, CastOptions},
-    datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type, Schema},
+    datatypes::{DataType, Field, FieldRef, Fields, Float32Type, Float64Type, Schema},
 };
 
 pub(crate) use self::maps::map_of;
@@ -68,18 +68,38 @@ pub(crate) fn used_bytes(values: &dyn Array) -> usize {
 
 /// Fails for a date or a time that has no text. Arrow's writer of JSON would write the error as its value.
 pub(crate) fn check_printable(values: &ArrayData) -> Result<()> {
-    match values.data_type().is_temporal() {
-        true => cast(&make_array(values.clone()), &DataType::LargeUtf8).map(drop),
-        false => values.child_data().iter().try_for_each(check_printable),
+    if values.data_type().is_temporal() {
+        cast(&make_array(values.clone()), &DataType::LargeUtf8)?;
+        return Ok(());
     }
+    for child in values.child_data() {
+        check_printable(child)?;
+    }
+    Ok(())
+}
+
+/// The first field, with a type that also holds the values of the second.
+fn wider_field(a: &Field, b: &Field) -> Option<Field> {
+    let both = wider(a.data_type(), b.data_type())?;
+    Some(a.clone().with_data_type(both).with_nullable(true))
+}
+
+/// The fields of the first struct, widened by those of the second, and then the further ones of the second.
+fn wider_fields(a: &Fields, b: &Fields) -> Option<Fields> {
+    let further = b.iter().filter(|field| a.find(field.name()).is_none());
+    let mut fields = Vec::new();
+    for field in a.iter().chain(further) {
+        let partner = b.find(field.name()).map_or(field, |(_, partner)| partner);
+        let both = wider_field(field, partner)?;
+        fields.push(both);
+    }
+    Some(fields.into())
 }
 
 /// A type that holds the values of two plain ones.
 pub(crate) fn wider(a: &DataType, b: &DataType) -> Option<DataType> {
     use DataType::{Date32, Duration, Float64, LargeList, List, Map, Null, Struct, Timestamp, Utf8};
-    let of_fields =
-        |a: &Field, b: &Field| Some(a.clone().with_data_type(wider(a.data_type(), b.data_type())?).with_nullable(true));
-    Some(match (a, b) {
+    let both = match (a, b) {
         _ if a == b => a.clone(),
         (Null, other) | (other, Null) => other.clone(),
         _ if a.is_numeric() && b.is_numeric() && (a.is_floating() || b.is_floating()) => Float64,
@@ -91,24 +111,33 @@ pub(crate) fn wider(a: &DataType, b: &DataType) -> Option<DataType> {
         }
         (Duration(a), Duration(b)) => Duration(*a.max(b)),
         (Date32, time @ Timestamp(_, None)) | (time @ Timestamp(_, None), Date32) => time.clone(),
-        (List(a) | LargeList(a), List(b) | LargeList(b)) => List(of_fields(a, b)?.into()),
-        (Struct(a), Struct(b)) => {
-            let new = b.iter().filter(|field| a.find(field.name()).is_none());
-            let both = a.iter().chain(new).map(|field| of_fields(field, b.find(field.name()).map_or(field, |of| of.1)));
-            Struct(both.collect::<Option<Vec<_>>>()?.into())
+        (List(a) | LargeList(a), List(b) | LargeList(b)) => {
+            let item = wider_field(a, b)?;
+            List(item.into())
         }
+        (Struct(a), Struct(b)) => wider_fields(a, b).map(Struct)?,
         (Map(a, false), Map(b, false)) => {
             let [key, a] = key_and_value(a)?;
             let [other_key, b] = key_and_value(b)?;
-            map_of(wider(key, other_key)?, wider(a, b)?)
+            let key = wider(key, other_key)?;
+            let value = wider(a, b)?;
+            map_of(key, value)
         }
         // Objects of JSON with ids as keys are structs in a small file, and maps in a large one.
         (Map(entry, false), Struct(fields)) | (Struct(fields), Map(entry, false)) => {
-            let [_, value] = key_and_value(entry).filter(|[key, _]| **key == Utf8)?;
-            map_of(Utf8, fields.iter().try_fold(value.clone(), |all, field| wider(&all, field.data_type()))?)
+            let [key, value] = key_and_value(entry)?;
+            if *key != Utf8 {
+                return None;
+            }
+            let mut value = value.clone();
+            for field in fields {
+                value = wider(&value, field.data_type())?;
+            }
+            map_of(Utf8, value)
         }
         _ => return None,
-    })
+    };
+    Some(both)
 }
 
 /// As [`cast`], with the fields of structs by their names. It does not round an integer.
@@ -117,30 +146,31 @@ pub(crate) fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
         (from, _) if from == to => Ok(values.clone()),
         _ if values.logical_null_count() == values.len() => Ok(new_null_array(to, values.len())),
         (DataType::Struct(_), DataType::Struct(fields)) => {
-            let field = |field: &FieldRef| match values.as_struct().column_by_name(field.name()) {
+            let columns = fields.iter().map(|field| match values.as_struct().column_by_name(field.name()) {
                 Some(values) => convert(values, field.data_type()),
                 None => Ok(new_null_array(field.data_type(), values.len())),
-            };
-            let columns = fields.iter().map(field).collect::<Result<_>>()?;
-            Ok(Arc::new(StructArray::try_new_with_length(
-                fields.clone(),
-                columns,
-                values.nulls().cloned(),
-                values.len(),
-            )?))
+            });
+            let columns = columns.collect::<Result<_>>()?;
+            let structs =
+                StructArray::try_new_with_length(fields.clone(), columns, values.nulls().cloned(), values.len())?;
+            Ok(Arc::new(structs))
         }
         (DataType::List(_), DataType::List(item)) => {
             let lists = values.as_list::<i32>();
             let items = convert(lists.values(), item.data_type())?;
-            Ok(Arc::new(ListArray::try_new(item.clone(), lists.offsets().clone(), items, lists.nulls().cloned())?))
+            let converted = ListArray::try_new(item.clone(), lists.offsets().clone(), items, lists.nulls().cloned())?;
+            Ok(Arc::new(converted))
         }
         (DataType::Struct(_), DataType::Map(entry, false)) => as_maps(values.as_struct(), entry),
         (from, _) => {
             let converted = cast(values, to)?;
-            match from.is_integer() && to.is_floating() && cast(&converted, from)? != values.clone() {
-                true => Err(Error::Invalid(format!("an integer has too many digits for the type {to}"))),
-                false => Ok(converted),
+            if from.is_integer() && to.is_floating() {
+                let restored = cast(&converted, from)?;
+                if restored != values.clone() {
+                    return Err(Error::Invalid(format!("an integer has too many digits for the type {to}")));
+                }
             }
+            Ok(converted)
         }
     }
 }
@@ -150,7 +180,8 @@ pub(crate) fn without_named_zone(values: ArrayRef) -> Result<ArrayRef> {
     match values.data_type() {
         DataType::Timestamp(unit, Some(zone)) if !zone.starts_with(['+', '-']) => {
             let utc = DataType::Timestamp(*unit, Some("+00:00".into()));
-            Ok(make_array(values.to_data().into_builder().data_type(utc).build()?))
+            let data = values.to_data().into_builder().data_type(utc).build()?;
+            Ok(make_array(data))
         }
         _ => Ok(values),
     }
@@ -173,7 +204,8 @@ pub(crate) fn with_canonical_floats(values: &ArrayRef) -> Result<ArrayRef> {
     }
     let numbers = cast(values, &DataType::Float64)?;
     let canonical = |number: f64| if number.is_nan() { f64::NAN } else { number + 0.0 };
-    cast(&numbers.as_primitive::<Float64Type>().unary::<_, Float64Type>(canonical), values.data_type())
+    let numbers = numbers.as_primitive::<Float64Type>().unary::<_, Float64Type>(canonical);
+    cast(&numbers, values.data_type())
 }
 
 /// Replaces each NaN by the positive one. Most columns have none, and are not copied.
@@ -181,7 +213,9 @@ pub(crate) fn with_positive_nans(values: ArrayRef) -> ArrayRef {
     macro_rules! replace_in {
         ($of:ty, $nan:expr) => {
             if let Some(numbers) = values.as_primitive_opt::<$of>() {
-                if numbers.values().iter().fold(false, |any, number| any | number.is_nan()) {
+                // Unlike `any`, this has no branch, so the compiler can vectorise it.
+                let has_nan = numbers.values().iter().fold(false, |any, number| any | number.is_nan());
+                if has_nan {
                     return Arc::new(numbers.unary::<_, $of>(|number| if number.is_nan() { $nan } else { number }));
                 }
             }
@@ -194,12 +228,14 @@ pub(crate) fn with_positive_nans(values: ArrayRef) -> ArrayRef {
 
 /// Converts each column. An error names the column.
 pub(crate) fn map_columns(table: &Table, convert: impl Fn(ArrayRef) -> Result<ArrayRef>) -> Result<Table> {
-    let columns = table.schema_ref().fields().iter().zip(table.columns()).map(|(field, values)| {
+    let mut fields = Vec::with_capacity(table.num_columns());
+    let mut columns = Vec::with_capacity(table.num_columns());
+    for (field, values) in table.schema_ref().fields().iter().zip(table.columns()) {
         let values =
             convert(values.clone()).map_err(|error| Error::Invalid(format!("column `{}`: {error}", field.name())))?;
-        Ok((Field::clone(field).with_data_type(values.data_type().clone()).with_nullable(true), values))
-    });
-    let (fields, columns): (Vec<_>, Vec<_>) = columns.collect::<Result<_>>()?;
+        fields.push(Field::clone(field).with_data_type(values.data_type().clone()).with_nullable(true));
+        columns.push(values);
+    }
     if columns.iter().zip(table.columns()).all(|(new, old)| new.data_type() == old.data_type()) {
         return Ok(table.clone());
     }

@@ -34,13 +34,13 @@ pub(crate) struct BlockColumns {
 /// The first column that differs in its name or in its [plain type](plain_type).
 pub(crate) fn first_difference<'a>(one: &'a Schema, other: &'a Schema) -> Option<&'a Field> {
     let (longer, shorter) = if one.fields().len() >= other.fields().len() { (one, other) } else { (other, one) };
-    let is_shared = |at: usize, field: &Field| {
-        shorter.fields().get(at).is_some_and(|partner| {
-            partner.name() == field.name() && plain_type(partner.data_type()) == plain_type(field.data_type())
-        })
-    };
-    let found = longer.fields().iter().enumerate().find(|(at, field)| !is_shared(*at, field));
-    found.map(|(_, field)| &**field)
+    for (at, field) in longer.fields().iter().enumerate() {
+        let Some(partner) = shorter.fields().get(at) else { return Some(field) };
+        if partner.name() != field.name() || plain_type(partner.data_type()) != plain_type(field.data_type()) {
+            return Some(field);
+        }
+    }
+    None
 }
 
 fn missing(name: &str) -> Error {
@@ -55,10 +55,11 @@ impl BlockColumns {
         Self { empty: Table::new_empty(table.schema()).into(), has_values, has_rows: table.num_rows() > 0 }
     }
 
-    /// Those of all these blocks. `None` if there is no block.
+    /// The columns that hold the rows of all these blocks. `None` if there is no block.
     pub(crate) fn of_all(blocks: impl IntoIterator<Item = Self>) -> Result<Option<Self>> {
         let mut blocks = blocks.into_iter();
-        blocks.next().map(|first| blocks.try_fold(first, Self::with)).transpose()
+        let Some(first) = blocks.next() else { return Ok(None) };
+        blocks.try_fold(first, Self::with).map(Some)
     }
 
     /// A table without rows that has these columns.

@@ -27,13 +27,21 @@ impl Window {
 
     /// `started` counts the blocks that run, or wait for their reader. The memory check adds the block that the reader holds.
     pub(crate) fn may_start(&self, started: usize) -> bool {
-        started == 0 || (started < self.blocks_max && !self.footprints.is_empty() && !self.lacks_memory(started))
+        if started == 0 {
+            return true;
+        }
+        let knows_footprint = !self.footprints.is_empty();
+        started < self.blocks_max && knows_footprint && !self.lacks_memory(started)
     }
 
     /// Whether only the memory keeps a further block from starting.
     pub(crate) fn lacks_memory(&self, started: usize) -> bool {
-        let exceeds = |largest: &u64| largest.saturating_mul(started as u64 + 2) > self.memory_bytes;
-        (1..self.blocks_max).contains(&started) && self.footprints.iter().max().is_some_and(exceeds)
+        if started == 0 || started >= self.blocks_max {
+            return false;
+        }
+        let Some(largest) = self.footprints.iter().max() else { return false };
+        // The further block and the one that the reader holds need memory, too.
+        largest.saturating_mul(started as u64 + 2) > self.memory_bytes
     }
 }
 

@@ -40,14 +40,19 @@ use crate::{
 
 /// A hash of this executable. It is empty if the file cannot be read.
 static EXECUTABLE: LazyLock<String> = LazyLock::new(|| {
-    let digest_of = |path: &Path| {
-        let mut hasher = Hasher::default();
-        io::copy(&mut io::BufReader::with_capacity(1 << 20, File::open(path)?), &mut hasher)?;
-        io::Result::Ok(hasher.digest())
-    };
-    let digest = digest_of(Path::new("/proc/self/exe")).or_else(|_| digest_of(&std::env::current_exe()?));
+    let digest = digest_of(Path::new("/proc/self/exe")).or_else(|_| {
+        let path = std::env::current_exe()?;
+        digest_of(&path)
+    });
     digest.map(|digest| format!("{digest:016x}")).unwrap_or_default()
 });
+
+fn digest_of(path: &Path) -> io::Result<u64> {
+    let file = File::open(path)?;
+    let mut hasher = Hasher::default();
+    io::copy(&mut io::BufReader::with_capacity(1 << 20, file), &mut hasher)?;
+    Ok(hasher.digest())
+}
 
 /// What a run has written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -255,10 +260,10 @@ impl Output {
 
     /// Identifies the write. Default options add nothing to it.
     fn signature(&self, plan: &Plan) -> String {
-        match (self.shape == Shape::default(), self.mode) {
-            (true, Mode::Create) => plan.signature.clone(),
-            _ => format!("{} {:?} {:?}", plan.signature, self.shape, self.mode),
+        if self.shape == Shape::default() && self.mode == Mode::Create {
+            return plan.signature.clone();
         }
+        format!("{} {:?} {:?}", plan.signature, self.shape, self.mode)
     }
 }
 
@@ -266,11 +271,14 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
     if output.appending.replaces_partitions && output.shape.partitions.is_empty() {
         return Err(Error::Invalid("`overwrite_partitions` needs `partition_by`".to_owned()));
     }
-    let mut folder = Folder::open(output, &dataset.locations()?)?;
+    let read_locations = dataset.locations()?;
+    let mut folder = Folder::open(output, &read_locations)?;
     let demand = Demand { is_signed: true, ..dataset.demand(Needed::All) };
     let prepared = dataset.prepare(&demand)?;
     let first = Part::new(folder.location.clone(), output.format, output.shape.clone(), folder.kept_columns())?;
-    prepared.empty.iter().try_for_each(|empty| first.check(empty))?;
+    if let Some(empty) = &prepared.empty {
+        first.check(empty)?;
+    }
     let mut plan = (prepared.start)()?;
     let hash = xxhash_rust::xxh3::xxh3_128(output.signature(&plan).as_bytes());
     let program = if plan.has_functions { &EXECUTABLE[..] } else { "" };
@@ -280,52 +288,77 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
     let mut files: Vec<String> = done.values().flatten().cloned().collect();
     let mut written = Written { resumed_files: files.len() as u64, ..Written::default() };
     let template = first.clone();
-    let mut inputs = std::mem::replace(&mut plan.inputs, Box::new(std::iter::empty()))
-        .zip(0..)
-        .map(move |(input, index)| (index, input.map(|input| Input { part: Some(template.of_block(index)), ..input })));
+    let inputs = std::mem::replace(&mut plan.inputs, Box::new(std::iter::empty()));
+    let mut inputs = inputs.zip(0..).map(move |(mut input, index)| {
+        if let Ok(input) = &mut input {
+            input.part = Some(template.of_block(index));
+        }
+        (index, input)
+    });
     let run = |inputs: Inputs| {
         let plan = Plan { inputs, signature: String::new(), ..plan };
-        Blocks::new(plan, dataset.limits, Order::AsCompleted, false)?.all(|block: Block| Ok(block.stats))
+        let blocks = Blocks::new(plan, dataset.limits, Order::AsCompleted, false)?;
+        blocks.all(|block: Block| Ok(block.stats))
     };
 
     // The first written block is computed again, before any other file is written.
     let mut before = Vec::new();
     let mut of_blocks = Vec::new();
-    if let Some(compared) = done.keys().next().filter(|_| is_checked) {
-        before.extend(inputs.by_ref().take(*compared as usize));
-        let again =
-            inputs.next().map(|(_, input)| input.map(|input| Input { part: input.part.map(Part::compared), ..input }));
-        of_blocks.extend(run(Box::new(again.into_iter()))?.into_iter().filter_map(|stats| stats.columns));
+    if is_checked && let Some(first_done) = done.keys().next() {
+        before.extend(inputs.by_ref().take(*first_done as usize));
+        let mut again = inputs.next().map(|(_, input)| input);
+        if let Some(Ok(input)) = &mut again {
+            input.part = input.part.take().map(Part::compared);
+        }
+        let compared = run(Box::new(again.into_iter()))?;
+        of_blocks.extend(compared.into_iter().filter_map(|stats| stats.columns));
     }
     let missing =
         before.into_iter().chain(inputs).filter(move |(index, input)| input.is_err() || !done.contains_key(index));
-    for stats in run(Box::new(missing.map(|(_, input)| input)))? {
+    let of_missing = run(Box::new(missing.map(|(_, input)| input)))?;
+    for stats in of_missing {
         written.rows += stats.rows;
         written.files += stats.files.len() as u64;
         files.extend(stats.files);
-        of_blocks.extend(stats.columns);
+        if let Some(columns) = stats.columns {
+            of_blocks.push(columns);
+        }
     }
     let of_all = BlockColumns::of_all(of_blocks.iter().cloned())?;
-    let has_other_types =
-        of_all.as_ref().is_some_and(|all| of_blocks.iter().any(|own| own.has_rows() && own.differs_from(all)));
-    let mut empty = match of_all {
-        Some(all) => Some(all.empty().clone()),
-        None => prepared.empty.map(|empty| first.fitted(&empty)).transpose()?,
-    };
+    let mut has_other_types = false;
+    let mut empty = None;
+    if let Some(all) = of_all {
+        has_other_types = of_blocks.iter().any(|own| own.has_rows() && own.differs_from(&all));
+        empty = Some(all.empty().clone());
+    } else if let Some(planned) = &prepared.empty {
+        let fitted = first.fitted(planned)?;
+        empty = Some(fitted);
+    }
     // The columns of a blank block are a guess, so they do not join those of a table.
-    empty.take_if(|empty| is_blank(empty) && (folder.keeps_files() || !files.is_empty()));
+    let has_files = folder.keeps_files() || !files.is_empty();
+    if has_files && empty.as_ref().is_some_and(is_blank) {
+        empty = None;
+    }
     let resumed = written.resumed_files as usize;
-    if output.format == Format::Parquet && (has_other_types || (plan.has_functions && resumed > 0)) {
+    let may_differ = has_other_types || (plan.has_functions && resumed > 0);
+    if output.format == Format::Parquet
+        && may_differ
+        && let Some(empty) = &mut empty
+    {
         let own = OwnFiles { folder: &folder.location, all: &files, resumed };
-        empty = empty.map(|empty| retype(own, &first, &empty, dataset.limits)).transpose()?;
+        *empty = retype(own, &first, empty, dataset.limits)?;
     }
     // Readers need a file for the columns.
     let is_empty = files.is_empty();
-    if let Some(empty) = empty.as_ref().filter(|_| is_empty && !folder.keeps_files()) {
-        files.push(first.write_columns(empty)?);
+    if !has_files && let Some(empty) = &empty {
+        let file = first.write_columns(empty)?;
+        files.push(file);
         written.files = 1;
     }
-    let schema = empty.map_or_else(|| Schema::empty().into(), |empty| empty.schema());
+    let schema = match empty {
+        Some(empty) => empty.schema(),
+        None => Schema::empty().into(),
+    };
     folder.commit(files, is_empty, &TableColumns::of_write(&schema, &output.shape.partitions))?;
     Ok(written)
 }

@@ -19,21 +19,26 @@ pub(crate) fn map_of(key: DataType, value: DataType) -> DataType {
 
 pub(super) fn key_and_value(entry: &Field) -> Option<[&DataType; 2]> {
     let DataType::Struct(fields) = entry.data_type() else { return None };
-    Some([fields.first()?.data_type(), fields.get(1)?.data_type()])
+    let [key, value, ..] = &fields[..] else { return None };
+    Some([key.data_type(), value.data_type()])
 }
 
 /// Each field that is not null becomes an entry.
 pub(super) fn as_maps(structs: &StructArray, entry: &FieldRef) -> Result<ArrayRef> {
-    let (DataType::Struct(fields), Some([key, value])) = (entry.data_type(), key_and_value(entry)) else {
-        return Err(Error::Invalid(format!("the entries of a map cannot have the type {}", entry.data_type())));
-    };
+    let invalid = || Error::Invalid(format!("the entries of a map cannot have the type {}", entry.data_type()));
+    let DataType::Struct(fields) = entry.data_type() else { return Err(invalid()) };
+    let [key, value] = key_and_value(entry).ok_or_else(invalid)?;
     let mut cells = Vec::new();
     let mut lengths = Vec::new();
     let nulls: Vec<_> = structs.columns().iter().map(|column| column.logical_nulls()).collect();
     for row in 0..structs.len() {
-        let has_value = |at: &usize| structs.is_valid(row) && nulls[*at].as_ref().is_none_or(|of| of.is_valid(row));
         let before = cells.len();
-        cells.extend((0..nulls.len()).filter(has_value).map(|at| (at, row)));
+        for (at, nulls) in nulls.iter().enumerate() {
+            let has_value = structs.is_valid(row) && nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
+            if has_value {
+                cells.push((at, row));
+            }
+        }
         lengths.push(cells.len() - before);
     }
     let keys = StringArray::from_iter_values(cells.iter().map(|(at, _)| structs.fields()[*at].name()));
@@ -41,7 +46,9 @@ pub(super) fn as_maps(structs: &StructArray, entry: &FieldRef) -> Result<ArrayRe
     // A struct can lack fields.
     columns.push(new_empty_array(value));
     let values = interleave(&columns.iter().map(AsRef::as_ref).collect::<Vec<_>>(), &cells)?;
-    let entries = StructArray::try_new(fields.clone(), vec![cast(&keys, key)?, values], None)?;
+    let keys = cast(&keys, key)?;
+    let entries = StructArray::try_new(fields.clone(), vec![keys, values], None)?;
     let offsets = OffsetBuffer::from_lengths(lengths);
-    Ok(Arc::new(MapArray::try_new(entry.clone(), offsets, entries, structs.nulls().cloned(), false)?))
+    let maps = MapArray::try_new(entry.clone(), offsets, entries, structs.nulls().cloned(), false)?;
+    Ok(Arc::new(maps))
 }

@@ -21,8 +21,14 @@ const GROUP_ROWS_MAX: usize = 1 << 17;
 pub(super) fn encode(table: &Table, format: Format, shape: &Shape) -> Result<Vec<u8>> {
     let text = match format {
         Format::Parquet => return parquet(table, shape.compression.unwrap_or(Compression::Snappy)),
-        Format::Csv => csv(&map_columns(table, without_named_zone)?, shape.escapes_formulas)?,
-        Format::JsonLines => json(&map_columns(table, without_named_zone)?)?,
+        Format::Csv => {
+            let table = map_columns(table, without_named_zone)?;
+            csv(&table, shape.escapes_formulas)?
+        }
+        Format::JsonLines => {
+            let table = map_columns(table, without_named_zone)?;
+            json(&table)?
+        }
     };
     let packed = match shape.compression {
         Some(Compression::Gzip) => {
@@ -65,7 +71,9 @@ fn parquet(table: &Table, compression: Compression) -> Result<Vec<u8>> {
 }
 
 fn json(table: &Table) -> Result<Vec<u8>> {
-    table.columns().iter().try_for_each(|values| check_printable(&values.to_data()))?;
+    for values in table.columns() {
+        check_printable(&values.to_data())?;
+    }
     let mut text = Vec::new();
     let writer = arrow::json::WriterBuilder::new().with_explicit_nulls(true);
     writer.build::<_, arrow::json::writer::LineDelimited>(&mut text).write(table)?;
@@ -81,10 +89,14 @@ fn push_text(line: &mut String, text: &str, escapes_formulas: bool) {
         || text.contains(['"', ',', '\n', '\r'])
         || (escapes_formulas && text.contains([';', '\t']));
     let quote = if is_quoted { "\"" } else { "" };
-    line.extend([quote, if is_formula { "'" } else { "" }]);
-    match text.contains('"') {
-        true => line.push_str(&text.replace('"', "\"\"")),
-        false => line.push_str(text),
+    line.push_str(quote);
+    if is_formula {
+        line.push('\'');
+    }
+    if text.contains('"') {
+        line.push_str(&text.replace('"', "\"\""));
+    } else {
+        line.push_str(text);
     }
     line.push_str(quote);
 }
@@ -102,16 +114,21 @@ fn csv(table: &Table, escapes_formulas: bool) -> Result<Vec<u8>> {
                 field.data_type()
             )));
         }
-        text.push_str(if columns.is_empty() { "" } else { "," });
+        if !columns.is_empty() {
+            text.push(',');
+        }
         push_text(&mut text, field.name(), escapes_formulas);
         let is_text = *value_type(field.data_type()) == DataType::Utf8;
-        columns.push((ArrayFormatter::try_new(values, &options)?, values.logical_nulls(), is_text));
+        let formatter = ArrayFormatter::try_new(values, &options)?;
+        columns.push((formatter, values.logical_nulls(), is_text));
     }
     text.push('\n');
     let mut value = String::new();
     for row in 0..table.num_rows() {
         for (at, (formatter, nulls, is_text)) in columns.iter().enumerate() {
-            text.push_str(if at == 0 { "" } else { "," });
+            if at > 0 {
+                text.push(',');
+            }
             value.clear();
             formatter.value(row).write(&mut value)?;
             // Readers skip an empty line.

@@ -13,25 +13,30 @@ use crate::{
     Error, Result, Table,
 };
 
+/// A cast from the plain type `from` that fails unless it can be reversed.
+fn cast_exactly(values: &ArrayRef, from: &DataType, to: &DataType) -> Result<ArrayRef> {
+    let plain = cast(values, from)?;
+    let converted = cast(values, to)?;
+    let restored = cast(&converted, from)?;
+    if restored != plain {
+        return Err(Error::Invalid("a value would change".to_owned()));
+    }
+    Ok(converted)
+}
+
 /// Converts appended values to `to`, the type of the table's column. `None` if they keep their own type.
 fn converted(values: &ArrayRef, to: &DataType) -> Option<Result<ArrayRef>> {
     let from = plain_type(values.data_type());
-    let exactly = || {
-        let (values, converted) = (cast(values, &from)?, cast(values, to)?);
-        match cast(&converted, &from)? == values {
-            true => Ok(converted),
-            false => Err(Error::Invalid("a value would change".to_owned())),
-        }
-    };
     match (&from, to) {
         _ if from == *to => None,
         (DataType::Utf8, DataType::Timestamp(..)) => Some(cast(values, to)),
-        (DataType::Utf8, DataType::Date32) => Some(exactly()),
-        _ if from.is_floating() && to.is_decimal() => Some(exactly()),
+        (DataType::Utf8, DataType::Date32) => Some(cast_exactly(values, &from, to)),
+        _ if from.is_floating() && to.is_decimal() => Some(cast_exactly(values, &from, to)),
         // A guessed `i64` is wider than most decimals, but its values fit.
         // Postal codes are guessed as integers, unless one begins with a zero.
         _ if from.is_integer() && (to.is_decimal() || *to == DataType::Utf8) => Some(cast(values, to)),
-        _ => (wider(&from, to).as_ref() == Some(to)).then(|| cast(values, &from).and_then(|of| convert(&of, to))),
+        _ if wider(&from, to).as_ref() == Some(to) => Some(cast(values, &from).and_then(|plain| convert(&plain, to))),
+        _ => None,
     }
 }
 
@@ -42,26 +47,27 @@ pub(super) fn fitted(table: &Table, earlier: &TableColumns, is_typed: bool) -> R
     // An empty file of JSON has no columns.
     let takes_all = table.num_columns() == 0 && table.num_rows() == 0;
     for (name, to, is_partition) in earlier.all() {
-        match table.schema_ref().index_of(name) {
-            Ok(at) if is_typed || is_partition => {
-                let own = plain_type(table.column(at).data_type());
-                match converted(table.column(at), &to) {
-                    None => {}
-                    Some(Ok(values)) => columns[at] = named(name, values),
-                    Some(Err(_)) if !is_partition && wider(&own, &to).is_some() => warn_once(&format!(
-                        "an append widens the column `{name}`, since its values of {own} do not fit {to}; round them, or `cast` them"
-                    )),
-                    Some(Err(error)) => {
-                        return Err(Error::Invalid(format!(
-                            "its column `{name}` has the type {to}, and not {own} ({error}); use `Files::column_type`, or `cast` it"
-                        )))
-                    }
-                }
-            }
-            Err(_) if takes_all || (is_typed && !is_partition) => {
+        let Ok(at) = table.schema_ref().index_of(name) else {
+            if takes_all || (is_typed && !is_partition) {
                 columns.push(named(name, new_null_array(&to, table.num_rows())));
             }
-            _ => {}
+            continue;
+        };
+        if !is_typed && !is_partition {
+            continue;
+        }
+        let own = plain_type(table.column(at).data_type());
+        let Some(conversion) = converted(table.column(at), &to) else { continue };
+        match conversion {
+            Ok(values) => columns[at] = named(name, values),
+            Err(_) if !is_partition && wider(&own, &to).is_some() => warn_once(&format!(
+                "an append widens the column `{name}`, since its values of {own} do not fit {to}; round them, or `cast` them"
+            )),
+            Err(error) => {
+                return Err(Error::Invalid(format!(
+                    "its column `{name}` has the type {to}, and not {own} ({error}); use `Files::column_type`, or `cast` it"
+                )))
+            }
         }
     }
     table_of(columns, table.num_rows())

@@ -45,20 +45,26 @@ pub(super) struct Folder {
 }
 
 fn check_inputs(folder: &Location, inputs: &[Location]) -> Result<()> {
-    let overlaps = |input: &Location| {
-        let input = input.split_pattern().map_or_else(|| input.clone(), |(folder, _)| folder).resolved();
-        input.to_path().starts_with(folder.to_path())
-    };
-    match inputs.iter().any(overlaps) {
-        true => Err(folder.error("the pipeline reads it; write to another folder, or `materialize` the dataset first")),
-        false => Ok(()),
+    for input in inputs {
+        let base = match input.split_pattern() {
+            Some((base, _pattern)) => base.resolved(),
+            None => input.resolved(),
+        };
+        if base.to_path().starts_with(folder.to_path()) {
+            return Err(
+                folder.error("the pipeline reads it; write to another folder, or `materialize` the dataset first")
+            );
+        }
     }
+    Ok(())
 }
 
 fn check_guard(folder: &Location, guard: Guard, output: &Output) -> Result<()> {
+    if guard != Guard::None || output.is_sole_writer {
+        return Ok(());
+    }
     let lack = if matches!(folder, Location::Local(_)) { "locks" } else { "conditional puts" };
     match output.mode {
-        _ if guard != Guard::None || output.is_sole_writer => {}
         Mode::Create => warn_once(&format!("a store has no {lack}, so two writes to one new folder can both succeed")),
         Mode::Append | Mode::Overwrite => {
             return Err(folder.error(format!(
@@ -108,10 +114,10 @@ impl Folder {
     }
 
     fn check_mode(&self, manifest: &Manifest) -> Result<()> {
-        match self.mode == Mode::Create && !manifest.commits.is_empty() {
-            true => Err(Error::Complete(self.location.to_path())),
-            false => Ok(()),
+        if self.mode == Mode::Create && !manifest.commits.is_empty() {
+            return Err(Error::Complete(self.location.to_path()));
         }
+        Ok(())
     }
 
     /// The columns that the new files must fit.
@@ -120,9 +126,10 @@ impl Folder {
     }
 
     fn columns_kept_of(&self, manifest: &Manifest) -> TableColumns {
-        match self.mode == Mode::Append && manifest.has_rows() {
-            true => manifest.columns.clone(),
-            false => TableColumns::default(),
+        if self.mode == Mode::Append && manifest.has_rows() {
+            manifest.columns.clone()
+        } else {
+            TableColumns::default()
         }
     }
 
@@ -143,13 +150,17 @@ impl Folder {
             other => other,
         };
         for conflicts in 0..CONFLICTS_MAX {
-            let stored = Manifest::load(&self.location).map_err(|error| in_doubt(error, failures))?;
-            let mut manifest = stored.as_ref().map_or(&self.survey.manifest, |(stored, _)| stored).clone();
+            let loaded = Manifest::load(&self.location).map_err(|error| in_doubt(error, failures))?;
+            let (stored, revision) = loaded.unzip();
+            let mut manifest = stored.as_ref().unwrap_or(&self.survey.manifest).clone();
             let result = change(&mut manifest)?;
-            let put = match (self.presence.guard, &stored) {
-                (_, Some((stored, _))) if *stored == manifest => return Ok(result),
-                (Guard::ConditionalPut, _) => file.put_if(manifest.encode(), stored.as_ref().map(|of| &of.1)),
-                _ => file.put(manifest.encode()).and_then(|()| self.location.sync()).map(|()| Conditional::Written),
+            if stored.as_ref() == Some(&manifest) {
+                return Ok(result);
+            }
+            let put = if self.presence.guard == Guard::ConditionalPut {
+                file.put_if(manifest.encode(), revision.as_ref())
+            } else {
+                self.put_manifest(&file, &manifest)
             };
             match put {
                 Ok(Conditional::Written) => return Ok(result),
@@ -161,11 +172,28 @@ impl Folder {
         Err(file.error(format!("the store has refused {CONFLICTS_MAX} conditional puts; use fewer writers at a time")))
     }
 
+    /// Stores the manifest without a condition, and waits until its name is on disk.
+    fn put_manifest(&self, file: &Location, manifest: &Manifest) -> Result<Conditional> {
+        file.put(manifest.encode())?;
+        self.location.sync()?;
+        Ok(Conditional::Written)
+    }
+
+    /// Whether the folder had files with this prefix when this run opened it.
+    fn has_files_with(&self, prefix: &str) -> bool {
+        let mut names = self.survey.entries.iter().filter_map(|entry| Name::parse(&entry.name));
+        names.any(|name| name.prefix == prefix)
+    }
+
     /// The other runs with open writes that have ended.
     fn ended_runs(&self) -> Result<Vec<String>> {
         let stored = Manifest::load(&self.location)?;
-        let open = &stored.as_ref().map_or(&self.survey.manifest, |(stored, _)| stored).open;
-        let others: Vec<_> = open.iter().map(|of| of.token.clone()).filter(|of| *of != self.presence.token).collect();
+        let manifest = match &stored {
+            Some((stored, _)) => stored,
+            None => &self.survey.manifest,
+        };
+        let others = manifest.open.iter().filter(|write| write.token != self.presence.token);
+        let others: Vec<_> = others.map(|write| write.token.clone()).collect();
         let ended = self.presence.ended(&others)?;
         concurrently(&ended, |token| sign_of(&self.location, token).remove())?;
         Ok(ended)
@@ -173,15 +201,15 @@ impl Folder {
 
     /// Without `_SUCCESS`, a folder of an earlier release does not tell whether its last write was complete.
     fn check_released(&self, manifest: &Manifest, plan: &str) -> Result<()> {
-        let in_doubt = manifest.open.iter().find(|of| of.token == released::TOKEN && of.plan != plan);
-        let names = || self.survey.entries.iter().filter_map(|entry| Name::parse(&entry.name));
-        match in_doubt.filter(|write| self.mode == Mode::Append && names().any(|name| name.prefix == write.prefix)) {
-            Some(OpenWrite { prefix, .. }) => Err(self.location.error(format!(
+        let in_doubt = manifest.open.iter().find(|write| write.token == released::TOKEN && write.plan != plan);
+        let Some(OpenWrite { prefix, .. }) = in_doubt else { return Ok(()) };
+        if self.mode == Mode::Append && self.has_files_with(prefix) {
+            return Err(self.location.error(format!(
                 "its last write has no `{SUCCESS}`; if that write was complete, create this empty file, \
                  and otherwise remove its files `{prefix}0*`"
-            ))),
-            None => Ok(()),
+            )));
         }
+        Ok(())
     }
 
     /// Continues a write with this plan that has ended, or else begins one. Returns the prefix of its files.
@@ -203,17 +231,23 @@ impl Folder {
             if resumed.is_none() {
                 tracing::warn!(folder = ?self.location, "an unfinished write had other inputs or steps, and is removed");
             }
-            let paths = self.sweep()?.0;
-            (done, self.has_strays) =
-                resumed.as_ref().map(|prefix| complete_blocks(&paths, prefix)).unwrap_or_default();
+            let (paths, _) = self.sweep()?;
+            if let Some(prefix) = &resumed {
+                let (complete, has_strays) = complete_blocks(&paths, prefix);
+                done = complete;
+                self.has_strays = has_strays;
+            }
         }
-        let begin = |manifest: &mut Manifest| {
-            self.check_mode(manifest)?;
-            manifest.forget_discarded(&self.survey.swept);
-            let is_alone = self.presence.guard == Guard::Lock && (!ended.is_empty() || manifest.discarded().is_empty());
-            Ok(manifest.begin(own.clone(), is_alone))
+        let prefix = match resumed {
+            Some(prefix) => prefix,
+            None => self.update(|manifest| {
+                self.check_mode(manifest)?;
+                manifest.forget_discarded(&self.survey.swept);
+                let has_no_garbage = !ended.is_empty() || manifest.discarded().is_empty();
+                let is_alone = self.presence.guard == Guard::Lock && has_no_garbage;
+                Ok(manifest.begin(own.clone(), is_alone))
+            })?,
         };
-        let prefix = resumed.map_or_else(|| self.update(begin), Ok)?;
         self.location.join(SUCCESS).remove()?;
         Ok((prefix, done))
     }
@@ -228,12 +262,14 @@ impl Folder {
     ) -> Result<Option<String>> {
         self.check_mode(manifest)?;
         let is_same = |write: &OpenWrite| ended.contains(&write.token) && write.plan == own.plan;
-        let at = manifest.open.iter().position(|write| write.token == own.token);
-        let same = at.or_else(|| manifest.open.iter().position(is_same)).map(|at| &mut manifest.open[at]);
-        let prefix = same.as_ref().map(|write| write.prefix.clone());
-        if let Some(write) = same {
-            let names = || self.survey.entries.iter().filter_map(|entry| Name::parse(&entry.name));
-            if checks_program && write.program != own.program && names().any(|name| name.prefix == write.prefix) {
+        // An earlier attempt of this change may have taken the write over already.
+        let taken_over = manifest.open.iter().position(|write| write.token == own.token);
+        let continued = taken_over.or_else(|| manifest.open.iter().position(is_same));
+        let mut prefix = None;
+        if let Some(at) = continued {
+            let write = &mut manifest.open[at];
+            prefix = Some(write.prefix.clone());
+            if checks_program && write.program != own.program && self.has_files_with(&write.prefix) {
                 return Err(self.location.error(format!("another build of the program has begun it; {REMEDY}")));
             }
             *write = OpenWrite { prefix: write.prefix.clone(), ..own.clone() };
@@ -248,54 +284,72 @@ impl Folder {
         let earlier = self.columns_kept_of(manifest);
         let later = earlier.with(added, is_typed).map_err(|reason| self.location.error(reason))?;
         let changes = earlier.changes(&later, is_typed);
-        if self.appending.keeps_columns && earlier.all().next().is_some() && !changes.is_empty() {
+        let had_columns = earlier.all().next().is_some();
+        if self.appending.keeps_columns && had_columns && !changes.is_empty() {
             let changes = changes.join(", ");
             return Err(self.location.error(format!("the append would change its columns: {changes}")));
         }
         Ok(later)
     }
 
+    /// Commits the write of this run in the manifest. An error ends the write for good, and the changed manifest must still be stored.
+    fn commit_in(
+        &self,
+        manifest: &mut Manifest,
+        commit: &Commit,
+        columns: &TableColumns,
+        ended: &[String],
+    ) -> Result<()> {
+        let token = &commit.token;
+        if manifest.has_committed(token) {
+            return Ok(());
+        }
+        let Some(own) = manifest.open.iter().find(|write| write.token == *token) else {
+            self.check_mode(manifest)?;
+            let reason = "another run has dropped this write, since it seemed to have ended; run it again";
+            return Err(self.location.error(reason));
+        };
+        let prefix = own.prefix.clone();
+        manifest.drop_open(ended);
+        match self.check_mode(manifest).and_then(|()| self.columns_after(manifest, columns)) {
+            Ok(all) => manifest.columns = all,
+            Err(refusal) => {
+                manifest.drop_open(std::slice::from_ref(token));
+                return Err(refusal);
+            }
+        }
+        for earlier in &mut manifest.commits {
+            earlier.files.retain(|file| !self.survey.removed.contains(file));
+        }
+        if self.appending.replaces_partitions {
+            manifest.drop_partitions_of(&commit.files);
+        }
+        manifest.commit(commit.clone(), self.mode == Mode::Overwrite);
+        if self.has_strays {
+            manifest.discard(&prefix);
+        }
+        Ok(())
+    }
+
     pub(super) fn commit(self, files: Vec<String>, is_empty: bool, columns: &TableColumns) -> Result<()> {
         let folders: BTreeSet<&str> = files.iter().flat_map(|file| parents(file)).chain([""]).collect();
-        folders.into_iter().try_for_each(|folder| self.location.join(folder).sync())?;
+        for folder in folders {
+            self.location.join(folder).sync()?;
+        }
         let ended = self.ended_runs()?;
-        let token = &self.presence.token;
-        let commit = Commit { token: token.clone(), files, is_empty };
+        let commit = Commit { token: self.presence.token.clone(), files, is_empty };
         let earlier = self.kept_columns();
         let is_typed = self.format == Format::Parquet;
-        // The inner error ends the write for good.
-        let refusal = self.update(|manifest| {
-            if manifest.has_committed(token) {
-                return Ok(Ok(()));
-            }
-            let Some(prefix) = manifest.open.iter().find(|of| of.token == *token).map(|of| of.prefix.clone()) else {
-                let reason = "another run has dropped this write, since it seemed to have ended; run it again";
-                return Ok(self.check_mode(manifest).and(Err(self.location.error(reason))));
-            };
-            manifest.drop_open(&ended);
-            match self.check_mode(manifest).and_then(|()| self.columns_after(manifest, columns)) {
-                Ok(all) => manifest.columns = all,
-                Err(refusal) => {
-                    manifest.drop_open(std::slice::from_ref(token));
-                    return Ok(Err(refusal));
-                }
-            }
-            for earlier in &mut manifest.commits {
-                earlier.files.retain(|file| !self.survey.removed.contains(file));
-            }
-            if self.appending.replaces_partitions {
-                manifest.drop_partitions_of(&commit.files);
-            }
-            manifest.commit(commit.clone(), self.mode == Mode::Overwrite);
-            if self.has_strays {
-                manifest.discard(&prefix);
-            }
-            Ok(Ok(()))
-        })?;
+        // A refused commit is no error of the update, since the manifest without this write must be stored.
+        let outcome = self.update(|manifest| Ok(self.commit_in(manifest, &commit, columns, &ended)))?;
         self.tidy();
-        let changes =
-            earlier.with(columns, is_typed).map(|later| earlier.changes(&later, is_typed)).unwrap_or_default();
-        if refusal.is_ok() && !is_empty && earlier.all().next().is_some() && !changes.is_empty() {
+        outcome?;
+        let changes = match earlier.with(columns, is_typed) {
+            Ok(later) => earlier.changes(&later, is_typed),
+            Err(_) => Vec::new(),
+        };
+        let had_columns = earlier.all().next().is_some();
+        if !is_empty && had_columns && !changes.is_empty() {
             warn(&format!(
                 "an append has changed the columns of {}: {}. Other tools must unite its files by name, as DuckDB does with \
                  `union_by_name`; `Files::column_type` keeps a type from the first write on, and `Output::keep_columns` refuses a change",
@@ -303,13 +357,13 @@ impl Folder {
                 changes.join(", ")
             ));
         }
-        refusal
+        Ok(())
     }
 
     /// Removes the garbage. Returns the other paths of the table, and its manifest.
     fn sweep(&self) -> Result<(Vec<String>, Option<Manifest>)> {
         let entries = self.location.list()?;
-        let Some((manifest, _)) = Manifest::load(&self.location)? else { return Ok(Default::default()) };
+        let Some((manifest, _)) = Manifest::load(&self.location)? else { return Ok((Vec::new(), None)) };
         let listed: HashSet<&str> = manifest.files().collect();
         let is_garbage = |path: &&str| {
             [PLAN, PROGRAM].contains(path)
@@ -318,9 +372,11 @@ impl Folder {
         };
         let (garbage, kept): (Vec<_>, Vec<_>) = own_paths(&entries).into_iter().partition(is_garbage);
         concurrently(&garbage, |path| self.location.join(path).remove())?;
-        for folder in garbage.iter().flat_map(|path| parents(path)).collect::<BTreeSet<_>>().into_iter().rev() {
+        // In reverse, so that a folder precedes the one around it.
+        let folders: BTreeSet<_> = garbage.iter().flat_map(|path| parents(path)).collect();
+        for folder in folders.into_iter().rev() {
             if let Location::Local(path) = self.location.join(folder) {
-                // Only if it is empty.
+                // This fails unless the folder is empty.
                 let _ = fs::remove_dir(path);
             }
         }
@@ -329,28 +385,38 @@ impl Folder {
 
     /// Removes the garbage. Then writes `_SUCCESS` for other tools, if the table has a commit and no write is open.
     fn tidy(&self) {
-        let tidied = self.sweep().and_then(|(_, manifest)| {
-            match manifest.is_some_and(|manifest| manifest.open.is_empty() && !manifest.commits.is_empty()) {
-                true => self.location.join(SUCCESS).put(Vec::new()),
-                false => Ok(()),
-            }
-        });
-        if let Err(error) = tidied {
+        if let Err(error) = self.try_tidy() {
             warn(&format!("until its next write, other tools may see old files in a table: {error}"));
         }
+    }
+
+    fn try_tidy(&self) -> Result<()> {
+        let (_, manifest) = self.sweep()?;
+        let is_finished = manifest.is_some_and(|manifest| manifest.open.is_empty() && !manifest.commits.is_empty());
+        if is_finished {
+            self.location.join(SUCCESS).put(Vec::new())?;
+        }
+        Ok(())
     }
 }
 
 /// The blocks with this prefix that have all their files, and whether any block has only some of its files.
 fn complete_blocks(paths: &[String], prefix: &str) -> (Done, bool) {
     let mut blocks = Done::new();
-    for (path, name) in paths.iter().filter_map(|path| Some((path, Name::parse(path)?))) {
-        if name.prefix == prefix {
+    for path in paths {
+        if let Some(name) = Name::parse(path)
+            && name.prefix == prefix
+        {
             blocks.entry(name.block).or_default().push(path.clone());
         }
     }
     let count = blocks.len();
-    blocks.retain(|_, files| files.iter().filter_map(|of| Name::parse(of)).all(|of| of.files == files.len() as u64));
+    blocks.retain(|_, files| is_complete(files));
     let has_strays = blocks.len() < count;
     (blocks, has_strays)
+}
+
+/// Whether a block has as many files as their names say.
+fn is_complete(files: &[String]) -> bool {
+    files.iter().filter_map(|file| Name::parse(file)).all(|name| name.files == files.len() as u64)
 }

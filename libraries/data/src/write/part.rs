@@ -38,24 +38,25 @@ pub(crate) struct Part {
 
 impl Part {
     pub(super) fn new(folder: Location, format: Format, shape: Shape, earlier: TableColumns) -> Result<Self> {
-        let refusal = match shape.partitions.iter().find(|name| name.is_empty() || name.starts_with(['.', '_'])) {
-            Some(name) => format!("readers would skip the folders of the column `{name}`; rename it"),
-            None if shape.compression == Some(Compression::Snappy) && format != Format::Parquet => {
-                "only Parquet can be compressed with Snappy".to_owned()
-            }
-            None if shape.escapes_formulas && format != Format::Csv => "`for_spreadsheets` needs CSV".to_owned(),
-            None => {
-                let part = Self { folder, format, shape, earlier, prefix: String::new(), block: 0, is_written: false };
-                return part.check_columns(&Schema::empty()).map(|()| part);
-            }
-        };
-        Err(Error::Invalid(refusal))
+        if let Some(name) = shape.partitions.iter().find(|name| name.is_empty() || name.starts_with(['.', '_'])) {
+            return Err(Error::Invalid(format!("readers would skip the folders of the column `{name}`; rename it")));
+        }
+        if shape.compression == Some(Compression::Snappy) && format != Format::Parquet {
+            return Err(Error::Invalid("only Parquet can be compressed with Snappy".to_owned()));
+        }
+        if shape.escapes_formulas && format != Format::Csv {
+            return Err(Error::Invalid("`for_spreadsheets` needs CSV".to_owned()));
+        }
+        let part = Self { folder, format, shape, earlier, prefix: String::new(), block: 0, is_written: false };
+        part.check_columns(&Schema::empty())?;
+        Ok(part)
     }
 
-    /// The folder must stay one table.
+    /// Fails if files with these columns would not form one table with the earlier files.
     fn check_columns(&self, schema: &Schema) -> Result<()> {
         let own = TableColumns::of_write(schema, &self.shape.partitions);
-        self.earlier.with(&own, self.format == Format::Parquet).map(drop).map_err(|reason| self.folder.error(reason))
+        self.earlier.with(&own, self.format == Format::Parquet).map_err(|reason| self.folder.error(reason))?;
+        Ok(())
     }
 
     pub(super) fn with_prefix(self, prefix: &str) -> Self {
@@ -84,12 +85,11 @@ impl Part {
 
     /// The rows with the columns of the table that they are appended to.
     pub(crate) fn fitted(&self, table: &Table) -> Result<Table> {
-        match self.earlier.all().next() {
-            Some(_) => {
-                fitted(table, &self.earlier, self.format == Format::Parquet).map_err(|error| self.folder.error(error))
-            }
-            None => Ok(table.clone()),
+        let has_earlier_columns = self.earlier.all().next().is_some();
+        if !has_earlier_columns {
+            return Ok(table.clone());
         }
+        fitted(table, &self.earlier, self.format == Format::Parquet).map_err(|error| self.folder.error(error))
     }
 
     /// The columns that stay in the files.
@@ -104,7 +104,10 @@ impl Part {
 
     /// Fails if files with these columns cannot be written.
     pub(super) fn check(&self, empty: &Table) -> Result<()> {
-        encode(&self.stored(&self.fitted(empty)?)?, self.format, &self.shape).map(drop)
+        let fitted = self.fitted(empty)?;
+        let stored = self.stored(&fitted)?;
+        encode(&stored, self.format, &self.shape)?;
+        Ok(())
     }
 
     /// The rows of each folder, by its path with the last slash.
@@ -121,12 +124,10 @@ impl Part {
             for (row, path) in paths.iter_mut().enumerate() {
                 let is_null = nulls.as_ref().is_some_and(|nulls| nulls.is_null(row));
                 let value = if is_null { NULL_PARTITION.to_owned() } else { texts.value(row).try_to_string()? };
-                path.extend(
-                    utf8_percent_encode(name, ESCAPED)
-                        .chain(["="])
-                        .chain(utf8_percent_encode(&value, ESCAPED))
-                        .chain(["/"]),
-                );
+                path.extend(utf8_percent_encode(name, ESCAPED));
+                path.push('=');
+                path.extend(utf8_percent_encode(&value, ESCAPED));
+                path.push('/');
             }
         }
         let mut rows = BTreeMap::<String, Vec<u32>>::new();
@@ -138,7 +139,12 @@ impl Part {
                 format!("a block has {} values of `partition_by`, and {PARTITIONS_MAX} are allowed", rows.len());
             return Err(Error::Invalid(reason));
         }
-        rows.into_iter().map(|(path, rows)| Ok((path, take_rows(&stored, &rows.into())?))).collect()
+        let mut partitions = BTreeMap::new();
+        for (path, rows) in rows {
+            let table = take_rows(&stored, &rows.into())?;
+            partitions.insert(path, table);
+        }
+        Ok(partitions)
     }
 
     /// Returns its path below the folder.
@@ -148,12 +154,15 @@ impl Part {
         let file = self.folder.join(&path);
         let content = encode(table, self.format, &self.shape).map_err(|error| file.error(error))?;
         if !self.is_written {
-            return file.put(content).map(|()| path);
+            file.put(content)?;
+            return Ok(path);
         }
-        match file.read()?.is_some_and(|earlier| earlier == content) {
-            true => Ok(path),
-            false => Err(self.changed()),
+        let earlier = file.read()?;
+        let is_unchanged = earlier.is_some_and(|earlier| earlier == content);
+        if !is_unchanged {
+            return Err(self.changed());
         }
+        Ok(path)
     }
 
     fn changed(&self) -> Error {
@@ -167,23 +176,34 @@ impl Part {
         }
         let size = self.shape.file_rows.unwrap_or(usize::MAX);
         let partitions = self.partitions(table)?;
-        let files = partitions.iter().flat_map(|(path, table)| {
-            (0..table.num_rows()).step_by(size).map(move |at| (path, table.slice(at, size.min(table.num_rows() - at))))
-        });
-        let files: Vec<_> = files.enumerate().collect();
+        let mut files = Vec::new();
+        for (path, table) in &partitions {
+            for start in (0..table.num_rows()).step_by(size) {
+                let number = files.len();
+                let rows = table.slice(start, size.min(table.num_rows() - start));
+                files.push((number, path, rows));
+            }
+        }
         // An earlier release also wrote a file for a block without rows.
         if files.is_empty() && self.is_written {
-            self.write_file("", (0, 1), &self.stored(table)?)?;
+            let stored = self.stored(table)?;
+            self.write_file("", (0, 1), &stored)?;
         }
-        concurrently(&files, |(number, (path, table))| self.write_file(path, (*number, files.len()), table))
+        concurrently(&files, |(number, path, rows)| self.write_file(path, (*number, files.len()), rows))
     }
 
     /// Replaces a file of Parquet by one with the same rows, and with these columns.
     pub(crate) fn retype(&self, file: &Stamp, schema: SchemaRef) -> Result<()> {
-        let reader = ParquetRecordBatchReaderBuilder::try_new(file.read(0..file.bytes)?);
-        let reader = reader.and_then(|builder| builder.build()).map_err(|error| file.error(error))?;
-        let table = concat(&reader.collect::<Result<Vec<_>, _>>()?)?;
-        file.location.put(encode(&conform(&table, schema)?, self.format, &self.shape)?)
+        let content = file.read(0..file.bytes)?;
+        let builder = ParquetRecordBatchReaderBuilder::try_new(content).map_err(|error| file.error(error))?;
+        let reader = builder.build().map_err(|error| file.error(error))?;
+        let batches = reader.collect::<Result<Vec<_>, _>>()?;
+        let table = concat(&batches)?;
+        // Only the joined rows need to stay in memory.
+        drop(batches);
+        let table = conform(&table, schema)?;
+        let content = encode(&table, self.format, &self.shape)?;
+        file.location.put(content)
     }
 
     /// Writes one file without rows, with all columns.

@@ -49,10 +49,24 @@ pub(super) fn sign_of(folder: &Location, token: &str) -> Location {
 /// Whether the store enforces conditional puts; some servers ignore the condition. `sign` must exist, so that both test puts should be
 /// refused.
 fn checks_conditions(sign: &Location) -> Result<bool> {
-    let is_refused = |expected| Ok::<_, crate::Error>(sign.put_if(b"0".into(), expected)? == Conditional::Refused);
+    let refuses_creation = is_refused(sign, None)?;
+    if !refuses_creation {
+        return Ok(false);
+    }
+    is_refused(sign, Some(&Revision::unknown()))
+}
+
+/// Whether the store refuses a conditional put of `sign`.
+fn is_refused(sign: &Location, expected: Option<&Revision>) -> Result<bool> {
     // MinIO closes its connection after a refusal, and the client repeats no conditional put that meets a closed one.
-    let patiently = |expected| (0..3).fold(is_refused(expected), |last, _| last.or_else(|_| is_refused(expected)));
-    Ok(patiently(None)? && patiently(Some(&Revision::unknown()))?)
+    let mut retries = 0;
+    loop {
+        match sign.put_if(b"0".into(), expected) {
+            Ok(outcome) => return Ok(outcome == Conditional::Refused),
+            Err(_) if retries < 3 => retries += 1,
+            Err(error) => return Err(error),
+        }
+    }
 }
 
 impl Presence {
@@ -61,7 +75,8 @@ impl Presence {
         let mut presence = Self { folder: folder.clone(), token, guard: Guard::None, _lock: None, beats: None };
         if let Location::Local(path) = folder.join(LOCK) {
             let file = File::options().create(true).append(true).open(path).map_err(|error| folder.error(error))?;
-            match presence._lock.insert(FileLock::from(file)).try_lock() {
+            let lock = presence._lock.insert(FileLock::from(file));
+            match lock.try_lock() {
                 Ok(()) => presence.guard = Guard::Lock,
                 Err(fs::TryLockError::WouldBlock) => return Err(folder.error("another run writes to it")),
                 Err(fs::TryLockError::Error(_)) => {}
@@ -73,15 +88,19 @@ impl Presence {
         let (stop, stopped) = mpsc::channel();
         let own = sign.clone();
         let beat = move || {
-            for count in (1_u64..).take_while(|_| stopped.recv_timeout(BEAT) == Err(mpsc::RecvTimeoutError::Timeout)) {
+            let mut count: u64 = 0;
+            while stopped.recv_timeout(BEAT) == Err(mpsc::RecvTimeoutError::Timeout) {
+                count += 1;
                 // The commit reports a store that stays out of reach.
                 let _ = own.put(count.to_string().into());
             }
             let _ = own.remove();
         };
         let thread = std::thread::Builder::new().name("data-write".to_owned()).spawn(beat);
-        presence.beats = Some((stop, thread.map_err(|error| folder.error(error))?));
-        if checks_conditions(&sign)? {
+        let thread = thread.map_err(|error| folder.error(error))?;
+        presence.beats = Some((stop, thread));
+        let has_conditional_puts = checks_conditions(&sign)?;
+        if has_conditional_puts {
             presence.guard = Guard::ConditionalPut;
         }
         Ok(presence)
@@ -90,21 +109,26 @@ impl Presence {
     /// The tokens of the runs that have ended. In an object store, it watches the object of each run until that changes or disappears, for
     /// `SILENCE_MAX` at most.
     pub(super) fn ended(&self, tokens: &[String]) -> Result<Vec<String>> {
-        let has_ended = |token: &String| {
-            let sign = sign_of(&self.folder, token);
-            let Some(first) = sign.read()?.filter(|_| self.beats.is_some()) else { return Ok(true) };
-            let began = Instant::now();
-            while began.elapsed() < SILENCE_MAX {
-                std::thread::sleep(POLL);
-                match sign.read()? {
-                    Some(latest) if latest == first => {}
-                    latest => return Ok(latest.is_none()),
-                }
-            }
-            Ok(true)
-        };
-        let answers = concurrently(tokens, has_ended)?;
+        let answers = concurrently(tokens, |token| self.has_ended(token))?;
         Ok(tokens.iter().zip(answers).filter(|(_, has_ended)| *has_ended).map(|(token, _)| token.clone()).collect())
+    }
+
+    fn has_ended(&self, token: &str) -> Result<bool> {
+        let sign = sign_of(&self.folder, token);
+        let Some(first) = sign.read()? else { return Ok(true) };
+        let is_local = self.beats.is_none();
+        if is_local {
+            return Ok(true);
+        }
+        let began = Instant::now();
+        while began.elapsed() < SILENCE_MAX {
+            std::thread::sleep(POLL);
+            let Some(latest) = sign.read()? else { return Ok(true) };
+            if latest != first {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 

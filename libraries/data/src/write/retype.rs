@@ -21,12 +21,10 @@ fn widened(columns: &Schema, file: &Stamp, found: &Schema) -> Result<SchemaRef> 
     let mut fields: Vec<Field> = columns.fields().iter().map(|field| Field::clone(field)).collect();
     for stored in found.fields() {
         let own = plain_type(stored.data_type());
-        let field = fields.iter_mut().find(|field| field.name() == stored.name());
-        let both = field.as_ref().and_then(|field| wider(&plain_type(field.data_type()), &own));
-        let (Some(field), Some(both)) = (field, both) else {
-            let name = stored.name();
-            return Err(file.error(format!("its column `{name}` of the type {own} does not fit the later files")));
-        };
+        let name = stored.name();
+        let misfit = || file.error(format!("its column `{name}` of the type {own} does not fit the later files"));
+        let field = fields.iter_mut().find(|field| field.name() == name).ok_or_else(misfit)?;
+        let both = wider(&plain_type(field.data_type()), &own).ok_or_else(misfit)?;
         field.set_data_type(both);
     }
     Ok(Arc::new(Schema::new(fields)))
@@ -63,17 +61,16 @@ pub(super) fn retype(files: OwnFiles<'_>, part: &Part, columns: &Table, limits: 
 
     let rt = Runtime::current()?;
     for stamps in stamps.chunks(limits.blocks_max(&rt)) {
-        let submit = |stamp: &Stamp| {
-            retype_file.options().num_cpus(limits.task_cpus()).remote(
-                part.clone(),
-                stamp.clone(),
-                RecordBatch::from(stored.clone()),
-            )
-        };
-        let tasks: Vec<_> = stamps.iter().map(submit).collect();
+        let mut tasks = Vec::with_capacity(stamps.len());
+        for stamp in stamps {
+            let options = retype_file.options().num_cpus(limits.task_cpus());
+            tasks.push(options.remote(part.clone(), stamp.clone(), RecordBatch::from(stored.clone())));
+        }
         // No file is written after its run has returned, so each task ends before the first error counts.
         let results: Vec<_> = tasks.iter().map(|task| task.get()).collect();
-        results.into_iter().collect::<Result<(), _>>()?;
+        for result in results {
+            result?;
+        }
     }
     Ok(columns)
 }

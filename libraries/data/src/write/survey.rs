@@ -27,6 +27,11 @@ fn is_hidden(path: &str) -> bool {
     path.split('/').any(|part| part.starts_with(['.', '_']))
 }
 
+fn stored_manifest(folder: &Location) -> Result<Option<Manifest>> {
+    let loaded = Manifest::load(folder)?;
+    Ok(loaded.map(|(manifest, _)| manifest))
+}
+
 /// The paths in a listing that belong to the table at its top, and not to another one within it.
 pub(super) fn own_paths(entries: &[Entry]) -> Vec<&str> {
     let marked = entries.iter().filter_map(|entry| entry.name.strip_suffix(MANIFEST).or(entry.name.strip_suffix(PLAN)));
@@ -50,16 +55,15 @@ impl Survey {
     /// Fails if the folder has files that this mode must not mix with its own.
     pub(super) fn of(folder: &Location, mode: Mode) -> Result<Self> {
         let marks = Marks::load(folder)?;
-        let stored = Manifest::load(folder)?.map(|(manifest, _)| manifest);
+        let mut stored = stored_manifest(folder)?;
         let entries = folder.list()?;
         let own = own_paths(&entries);
         let is_mark = |path: &str| [LOCK, FORMAT].contains(&path) || path.starts_with(RUNNING) || is_temporary(path);
         let is_empty = entries.iter().all(|entry| is_mark(&entry.name));
         // Another run may have begun the table during the listing.
-        let stored = match stored {
-            None if !is_empty => Manifest::load(folder)?.map(|(manifest, _)| manifest),
-            stored => stored,
-        };
+        if stored.is_none() && !is_empty {
+            stored = stored_manifest(folder)?;
+        }
         let is_table = stored.is_some() || marks.is_some();
         let is_stored = stored.is_some();
         let manifest = match (stored, marks) {
@@ -72,13 +76,16 @@ impl Survey {
             own.into_iter().filter(|path| listed.contains(path) || manifest.has_made(path)).collect();
         let has_others = match mode {
             Mode::Append => false,
-            Mode::Overwrite if is_table => entries.iter().any(|of| !is_hidden(&of.name) && !made.contains(&*of.name)),
+            Mode::Overwrite if is_table => {
+                entries.iter().any(|entry| !is_hidden(&entry.name) && !made.contains(entry.name.as_str()))
+            }
             _ => !is_table && !is_empty,
         };
         if has_others {
             return Err(folder.error("it has other files; choose an empty folder"));
         }
-        let removed = manifest.missing(|path| made.contains(path)).0.into_iter().map(str::to_owned).collect();
+        let (removed, _lost) = manifest.missing(|path| made.contains(path));
+        let removed = removed.into_iter().map(str::to_owned).collect();
         let garbage = made.difference(&listed).filter_map(|path| Name::parse(path));
         let mut swept = manifest.discarded().clone();
         for name in garbage {
@@ -101,14 +108,18 @@ impl Survey {
         let counts = |path: &str| listed.contains(path) || !self.manifest.has_made(path);
         let is_kept = |path: &str| !is_hidden(path) && path.contains(format.ending()) && counts(path);
         let files: Vec<&Entry> = self.entries.iter().filter(|entry| is_kept(&entry.name)).collect();
-        let stored: Vec<Field> = match format {
-            Format::Parquet => parquet_columns(&files.iter().map(|of| &of.stamp).collect::<Vec<_>>(), &|_| false)?.0,
-            _ => Vec::new(),
-        };
-        let keys = partition_columns(&files.iter().map(|file| partitions(&file.name)).collect::<Vec<_>>());
+        let mut stored: Vec<Field> = Vec::new();
+        if format == Format::Parquet {
+            let stamps: Vec<_> = files.iter().map(|file| &file.stamp).collect();
+            let (fields, _rows) = parquet_columns(&stamps, &|_| false)?;
+            stored = fields;
+        }
+        let in_paths: Vec<_> = files.iter().map(|file| partitions(&file.name)).collect();
+        let keys = partition_columns(&in_paths);
         // A write without rows has one file outside of the partitions.
         let is_known = !keys.is_empty() || files.len() > 1;
-        self.manifest.columns = TableColumns::new(&stored, is_known.then_some(&keys));
+        let keys = if is_known { Some(keys.as_slice()) } else { None };
+        self.manifest.columns = TableColumns::new(&stored, keys);
         Ok(())
     }
 }
