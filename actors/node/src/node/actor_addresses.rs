@@ -77,7 +77,10 @@ impl ActorAddresses {
         let actors = ActorManager::start_in_arbiter(scheduling, move |_| ActorManager::new(actors));
         let manager = actors.clone();
         shared.router.set_manager(move |frame| manager.do_send(ActorManagerEvent::Received(Box::new(frame))));
-        let _ = (self.local.set(local), self.global.set(global), self.pool.set(pool), self.actors.set(actors));
+        let _ = self.local.set(local);
+        let _ = self.global.set(global);
+        let _ = self.pool.set(pool);
+        let _ = self.actors.set(actors);
         let takeover = Takeover::new(shared.clone());
         let _ = self.takeover.set(Takeover::start_in_arbiter(processes, |_| takeover));
         let drainer = Drainer::new(shared.clone());
@@ -102,7 +105,8 @@ impl ActorAddresses {
 
     /// The encoded report for a tool. `None` once the node ends.
     pub(super) async fn report(&self, want: Bytes) -> Option<Bytes> {
-        self.state.get()?.send(ToolRequest(want)).await.ok()
+        let server = self.state.get()?;
+        server.send(ToolRequest(want)).await.ok()
     }
 
     pub(super) async fn save_history(&self) {
@@ -120,8 +124,11 @@ impl ActorAddresses {
 
     /// What the schedulers wait for. `None` once the node ends.
     pub(super) async fn demand(&self) -> Option<NodeDemand> {
-        let groups = self.global.get()?.send(GetWaitingGroups).await.ok()?;
-        Some(NodeDemand { groups, ..self.local.get()?.send(GetDemand).await.ok()? })
+        let global = self.global.get()?;
+        let groups = global.send(GetWaitingGroups).await.ok()?;
+        let local = self.local.get()?;
+        let demand = local.send(GetDemand).await.ok()?;
+        Some(NodeDemand { groups, ..demand })
     }
 
     pub(super) fn drainer(&self, event: DrainerEvent) {
@@ -131,15 +138,18 @@ impl ActorAddresses {
     /// Requests the return of all leases, and collects what the actors still have. `None` once the node ends.
     pub(super) async fn survey(&self) -> Option<Survey> {
         // The components are surveyed in the order in which work passes through them.
-        let mut leases = self.local.get()?.send(Vacate).await.ok()?;
-        leases.extend(self.global.get()?.send(GetManagedGroups).await.ok()?.into_iter().map(|group| (None, group)));
-        Some(Survey {
-            leases,
-            workers: self.pool.get()?.send(Processes).await.ok()?.len(),
-            objects: self.objects.get()?.send(LastCopies).await.ok()?,
-            actors: self.actors.get()?.send(Unsettled).await.ok()?,
-            ..Survey::default()
-        })
+        let local = self.local.get()?;
+        let mut leases = local.send(Vacate).await.ok()?;
+        let global = self.global.get()?;
+        let groups = global.send(GetManagedGroups).await.ok()?;
+        leases.extend(groups.into_iter().map(|group| (None, group)));
+        let pool = self.pool.get()?;
+        let processes = pool.send(Processes).await.ok()?;
+        let object_manager = self.objects.get()?;
+        let objects = object_manager.send(LastCopies).await.ok()?;
+        let actor_manager = self.actors.get()?;
+        let actors = actor_manager.send(Unsettled).await.ok()?;
+        Some(Survey { leases, workers: processes.len(), objects, actors, ..Survey::default() })
     }
 
     pub(super) fn takeover(&self, event: TakeoverEvent) {
@@ -173,8 +183,11 @@ impl ActorAddresses {
 
     /// The workers that serve a lease, and the ids of all worker processes. `None` once the node ends.
     pub(super) async fn workers(&self) -> Option<(Vec<Served>, Vec<(WorkerId, u32)>)> {
-        let leases = self.local.get()?.send(Leases).await.ok()?;
-        Some((leases, self.pool.get()?.send(Processes).await.ok()?))
+        let local = self.local.get()?;
+        let leases = local.send(Leases).await.ok()?;
+        let pool = self.pool.get()?;
+        let processes = pool.send(Processes).await.ok()?;
+        Some((leases, processes))
     }
 
     /// The state of the cluster, as far as the actors know it.
@@ -192,7 +205,8 @@ impl ActorAddresses {
             status.leases = leases;
         }
         if let Some(pool) = self.pool.get() {
-            status.waiting.extend(pool.send(super::worker_pool::MissingExecutables).await.unwrap_or_default());
+            let missing = pool.send(super::worker_pool::MissingExecutables).await.unwrap_or_default();
+            status.waiting.extend(missing);
         }
         if let Some(objects) = self.objects.get() {
             status.objects = objects.send(Figures).await.unwrap_or_default();

@@ -94,7 +94,10 @@ impl ActorManager {
 
     fn on_request(&mut self, from: ProcessId, code: Option<Arc<JobCode>>, request: ActorRequest) {
         let is_detached = matches!(&request, ActorRequest::Declare(new) if new.spec.lifetime == Lifetime::Detached);
-        let code = || code.map(|code| if is_detached { outliving(&code) } else { (*code).clone() });
+        let code = || {
+            let code = code?;
+            Some(if is_detached { outliving(&code) } else { (*code).clone() })
+        };
         self.core.on_request(self.shared.now(), from, request, code, &mut self.effects);
     }
 
@@ -152,7 +155,8 @@ impl ActorManager {
                 }
                 ActorManagerEffect::Step(actor, incarnation, step) => {
                     if matches!(step, ActorStep::Restarting) {
-                        shared.addresses.state(StateEvent::Event(self.restarts.on_restart(actor, incarnation + 1)));
+                        let event = self.restarts.on_restart(actor, incarnation + 1);
+                        shared.addresses.state(StateEvent::Event(event));
                     }
                     shared.gcs.record(ActorWrite::Step { actor, incarnation, step });
                 }
@@ -171,7 +175,8 @@ impl ActorManager {
     }
 
     fn write(&mut self, work: RecordWork) {
-        self.record_writer.get_or_insert_with(|| RecordWriter::new(self.shared.clone()).start()).do_send(work);
+        let writer = self.record_writer.get_or_insert_with(|| RecordWriter::new(self.shared.clone()).start());
+        writer.do_send(work);
     }
 
     fn pass(&mut self) {
@@ -278,10 +283,14 @@ impl Handler<ActorManagerEvent> for ActorManager {
             ActorManagerEvent::NotSaved(actor, why) => {
                 self.core.on_end(actor, &format!("its record cannot be saved: {why}"), false, &mut self.effects);
             }
-            ActorManagerEvent::TakenOver(taken) => self.core.on_taken_over(now, &taken.0, taken.1, &mut self.effects),
+            ActorManagerEvent::TakenOver(taken) => {
+                let (info, loaded) = *taken;
+                self.core.on_taken_over(now, &info, loaded, &mut self.effects);
+            }
         }
         self.carry_out();
-        if !std::mem::replace(&mut self.pass_due, true) {
+        if !self.pass_due {
+            self.pass_due = true;
             ctx.notify(Pass);
         }
     }

@@ -45,19 +45,29 @@ impl NodeSettings {
         let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let Some(nodes) = join else { return Ok(loopback) };
         let failed = |why: String| NodeError::NoCluster { address: nodes.to_owned(), why };
-        let (found, errors): (Vec<_>, Vec<_>) =
-            each_of(nodes).map(ToSocketAddrs::to_socket_addrs).partition(Result::is_ok);
-        let found: Vec<SocketAddr> = found.into_iter().flatten().flatten().collect();
-        if found.is_empty() {
-            let why = errors.into_iter().find_map(Result::err).map(|error| error.to_string());
-            return Err(failed(why.unwrap_or_else(|| "no address was given".to_owned())));
+        let mut found: Vec<SocketAddr> = Vec::new();
+        let mut errors = Vec::new();
+        for node in each_of(nodes) {
+            match node.to_socket_addrs() {
+                Ok(addresses) => found.extend(addresses),
+                Err(error) => errors.push(error),
+            }
         }
-        let mut beyond = found.into_iter().map(|at| at.ip()).filter(|ip| !is_loopback(*ip)).peekable();
-        if beyond.peek().is_none() {
+        if found.is_empty() {
+            let why = match errors.first() {
+                Some(error) => error.to_string(),
+                None => "no address was given".to_owned(),
+            };
+            return Err(failed(why));
+        }
+        found.retain(|at| !is_loopback(at.ip()));
+        if found.is_empty() {
             return Ok(loopback);
         }
-        let own = beyond.find_map(own_address_towards);
-        own.map(|ip| SocketAddr::new(ip, 0)).ok_or_else(|| failed("no route leads there from this machine".to_owned()))
+        match found.iter().find_map(|at| own_address_towards(at.ip())) {
+            Some(own) => Ok(SocketAddr::new(own, 0)),
+            None => Err(failed("no route leads there from this machine".to_owned())),
+        }
     }
 }
 
@@ -69,14 +79,21 @@ pub(super) fn check(settings: &NodeSettings) -> Result<(), NodeError> {
         let bare = bare(host);
         let is_bare_v6 = bare == host && host.contains(':');
         let port: u16 = port.parse().map_err(|_| refused(Misadvertised::Form))?;
-        match bare.parse::<IpAddr>() {
-            _ if bare.is_empty() || is_bare_v6 => return Err(refused(Misadvertised::Form)),
-            _ if port == 0 => return Err(refused(Misadvertised::Port)),
-            Ok(ip) if ip.to_canonical().is_unspecified() => return Err(refused(Misadvertised::Host)),
-            _ => {}
+        if bare.is_empty() || is_bare_v6 {
+            return Err(refused(Misadvertised::Form));
+        }
+        if port == 0 {
+            return Err(refused(Misadvertised::Port));
+        }
+        if bare.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_unspecified()) {
+            return Err(refused(Misadvertised::Host));
         }
     }
-    check_reach(settings, settings.join.as_deref().into_iter().flat_map(each_of))
+    check_reach(settings, joined_nodes(settings))
+}
+
+fn joined_nodes(settings: &NodeSettings) -> impl Iterator<Item = &str> {
+    each_of(settings.join.as_deref().unwrap_or_default())
 }
 
 /// Refuses a loopback address if another node of the cluster is on another machine. That node could not connect, and would declare
@@ -105,12 +122,14 @@ pub(super) fn advertised(settings: &NodeSettings, bound: SocketAddr) -> Result<S
         return Ok(bound.to_string());
     }
     // A listener on 0.0.0.0 does not receive IPv6.
-    let is_heard = |ip: &IpAddr| ip.is_ipv4() || any.is_ipv6();
-    let joined = settings.join.as_deref().into_iter().flat_map(each_of).flat_map(found);
+    let can_receive = |ip: &IpAddr| ip.is_ipv4() || any.is_ipv6();
+    let joined = joined_nodes(settings).flat_map(found);
     let joined = joined.map(|at| at.ip().to_canonical()).filter(|ip| !is_loopback(*ip));
-    let own = joined.chain(ELSEWHERE).filter(is_heard).find_map(own_address_towards).filter(|ip| !is_loopback(*ip));
-    let address = own.map(|ip| SocketAddr::new(ip, bound.port()).to_string());
-    let address = address.ok_or(NodeError::Unspecified { listen: settings.listen })?;
+    let mut destinations = joined.chain(ELSEWHERE).filter(can_receive);
+    let address = match destinations.find_map(own_address_towards) {
+        Some(own) if !is_loopback(own) => SocketAddr::new(own, bound.port()).to_string(),
+        _ => return Err(NodeError::Unspecified { listen: settings.listen }),
+    };
     actinic_actors_base::log!(info, %bound, address, "advertising this address; `--advertise` sets another one");
     Ok(address)
 }
@@ -133,15 +152,17 @@ pub(super) fn own_addresses(address: &str) -> impl Iterator<Item = SocketAddr> +
 /// The address on which a restarted node listens: the `former` one while this machine has it, or else that of the `advertised` name.
 pub(super) fn listen_again(former: SocketAddr, advertised: Option<&str>) -> SocketAddr {
     let is_own = UdpSocket::bind((former.ip(), 0)).is_ok();
-    let Some(name) = advertised.filter(|_| !is_own) else { return former };
-    let ip = own_addresses(name).next().map(|at| match at.ip() {
-        ip if name.starts_with("localhost:") => ip,
-        // Debian resolves the machine's own name to loopback, unlike the other machines.
-        ip if is_loopback(ip) && ip.is_ipv4() => Ipv4Addr::UNSPECIFIED.into(),
-        ip if is_loopback(ip) => Ipv6Addr::UNSPECIFIED.into(),
-        ip => ip,
-    });
-    SocketAddr::new(ip.unwrap_or(former.ip()), former.port())
+    if is_own {
+        return former;
+    }
+    let Some(name) = advertised else { return former };
+    let Some(own) = own_addresses(name).next() else { return SocketAddr::new(former.ip(), former.port()) };
+    let mut ip = own.ip();
+    // Debian resolves the machine's own name to loopback, unlike the other machines.
+    if is_loopback(ip) && !name.starts_with("localhost:") {
+        ip = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    }
+    SocketAddr::new(ip, former.port())
 }
 
 /// The host at which other machines reach the workers of a node with this `address`. A forwarded port leads only to the node.
@@ -155,7 +176,10 @@ pub(super) fn host_of_workers(settings: &NodeSettings, address: &str) -> Option<
 }
 
 fn found(address: &str) -> Vec<SocketAddr> {
-    address.to_socket_addrs().into_iter().flatten().collect()
+    match address.to_socket_addrs() {
+        Ok(addresses) => addresses.collect(),
+        Err(_) => Vec::new(),
+    }
 }
 
 fn is_loopback(ip: IpAddr) -> bool {

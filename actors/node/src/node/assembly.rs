@@ -67,13 +67,15 @@ impl Assembly {
             let why = "--heads needs the same ACTINIC_TOKEN on all nodes; `actinic token --new` prints one";
             return Err(NodeError::Refused(why.to_owned()));
         }
-        // Before any connection. The default address to listen on suits the other nodes.
-        address::check(&NodeSettings { join: settings.join.clone().filter(|_| self.has_listen), ..settings.clone() })?;
-        let must_wait = self.heads.is_some() || !(options.may_found || self.wait.is_zero());
-        let is_listed = match settings.join.clone().filter(|_| must_wait) {
-            Some(nodes) => self.wait_for(&nodes, settings, options)?,
-            None => false,
-        };
+        // This check precedes any connection. It leaves `join` out for the default address to listen on, which suits those nodes.
+        let join = if self.has_listen { settings.join.clone() } else { None };
+        address::check(&NodeSettings { join, ..settings.clone() })?;
+        let waits_to_join = !options.may_found && !self.wait.is_zero();
+        let must_wait = self.heads.is_some() || waits_to_join;
+        let mut is_listed = false;
+        if must_wait && let Some(nodes) = settings.join.clone() {
+            is_listed = self.wait_for(&nodes, settings, options)?;
+        }
         if !self.has_listen && !is_listed {
             settings.listen = NodeSettings::listen_by_default(settings.join.as_deref())?;
         }
@@ -82,9 +84,7 @@ impl Assembly {
 
     /// Returns whether this node is one of the heads.
     fn wait_for(&self, nodes: &str, settings: &mut NodeSettings, options: &NodeOptions) -> Result<bool, NodeError> {
-        if let Some(node) =
-            each_of(nodes).find(|node| node.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err()))
-        {
+        if let Some(node) = each_of(nodes).find(|node| !has_port(node)) {
             return Err(NodeError::NoCluster { address: node.to_owned(), why: "give HOST:PORT".to_owned() });
         }
         let began = Instant::now();
@@ -92,7 +92,8 @@ impl Assembly {
         let mut reported = String::new();
         loop {
             if settings.token.is_none() {
-                let here = run_dir::clusters_at(run_dir::find()?, nodes).into_iter().flatten().next();
+                let local_nodes = run_dir::find()?;
+                let here = run_dir::clusters_at(local_nodes, nodes).into_iter().flatten().next();
                 settings.token = here.map(|found| found.card.token).filter(|token| !token.is_empty());
             }
             let credentials = credentials::of_newcomer(settings, options)?;
@@ -102,11 +103,14 @@ impl Assembly {
             let own = place.as_ref().map(|place| place.address.as_str());
             let obstacle = match survey(nodes, own, &credentials) {
                 Ok(true) => return Ok(own.is_some()),
-                Ok(false) if own.is_some() && (is_restored(settings) || own == each_of(nodes).next()) => {
-                    settings.join = None;
-                    return Ok(true);
+                Ok(false) => {
+                    let is_founder = own.is_some() && (is_restored(settings) || own == each_of(nodes).next());
+                    if is_founder {
+                        settings.join = None;
+                        return Ok(true);
+                    }
+                    NodeError::NoCluster { address: nodes.to_owned(), why: "its heads still wait".to_owned() }
                 }
-                Ok(false) => NodeError::NoCluster { address: nodes.to_owned(), why: "its heads still wait".to_owned() },
                 Err(error) => error,
             };
             let why = sentence(&obstacle);
@@ -141,31 +145,44 @@ impl Assembly {
         settings: &mut NodeSettings,
         credentials: &Membership,
     ) -> Result<Option<Place>, NodeError> {
-        let bind = |head| Some((head, TcpListener::bind(self.listen_for(head, settings)?).ok()?));
+        let bind = |head| {
+            let listen = self.listen_for(head, settings)?;
+            let listener = TcpListener::bind(listen).ok()?;
+            Some((head, listener))
+        };
         let Some((head, listener)) = each_of(heads).find_map(bind) else { return Ok(None) };
         let listen = listener.local_addr()?;
         settings.listen = listen;
-        settings.advertise = Some(head.to_owned()).filter(|head| *head != listen.to_string());
+        settings.advertise = if head == listen.to_string() { None } else { Some(head.to_owned()) };
         let config =
             ServerConfig { listen, membership: credentials.clone(), shards: Vec::new(), limits: detect::net_limits() };
-        let server = match is_restored(settings) || (credentials.tls.is_on() && !credentials.tls.can_answer()) {
-            true => None,
-            false => Some(GcsServer::start_with(listener.try_clone()?, config, Callers::default().connection_sink())?),
+        let lacks_certificate = credentials.tls.is_on() && !credentials.tls.can_answer();
+        let server = if is_restored(settings) || lacks_certificate {
+            None
+        } else {
+            let listener = listener.try_clone()?;
+            let server = GcsServer::start_with(listener, config, Callers::default().connection_sink())?;
+            Some(server)
         };
         Ok(Some(Place { address: head.to_owned(), _listener: listener, _server: server }))
     }
 
     /// The address to listen on, if this node can be the head with this address.
     fn listen_for(&self, head: &str, settings: &NodeSettings) -> Option<SocketAddr> {
-        let given = self.has_listen.then_some(settings.listen);
         let (host, port) = head.rsplit_once(':')?;
         let port = port.parse().ok()?;
         if let Some(advertised) = &settings.advertise {
-            return (advertised == head).then_some(given.unwrap_or((Ipv4Addr::UNSPECIFIED, port).into()));
+            if advertised != head {
+                return None;
+            }
+            return Some(if self.has_listen { settings.listen } else { (Ipv4Addr::UNSPECIFIED, port).into() });
         }
         let mut own = address::own_addresses(head);
-        if let Some(given) = given {
-            return own.any(|at| at == given || (given.ip().is_unspecified() && port == given.port())).then_some(given);
+        if self.has_listen {
+            let given = settings.listen;
+            let covers_port = given.ip().is_unspecified() && port == given.port();
+            let leads_to_given = own.any(|at| at == given || covers_port);
+            return leads_to_given.then_some(given);
         }
         // Debian resolves the machine's own name to loopback, unlike the other machines.
         let is_name = host != "localhost" && address::bare(host).parse::<IpAddr>().is_err();
@@ -175,6 +192,10 @@ impl Assembly {
             _ => at,
         })
     }
+}
+
+fn has_port(address: &str) -> bool {
+    address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
 }
 
 fn is_restored(settings: &NodeSettings) -> bool {
@@ -189,10 +210,17 @@ fn survey(nodes: &str, own: Option<&str>, credentials: &Membership) -> Result<bo
             Ok(Some(_)) => return Ok(true),
             Ok(None) => {}
             // The refusal of a running node is more useful than the absence of another one.
-            Err(error) => obstacle = obstacle.filter(|earlier| !may_pass(earlier)).or(Some(error.into())),
+            Err(error) => {
+                if obstacle.as_ref().is_none_or(may_pass) {
+                    obstacle = Some(error.into());
+                }
+            }
         }
     }
-    obstacle.map_or(Ok(false), Err)
+    match obstacle {
+        Some(obstacle) => Err(obstacle),
+        None => Ok(false),
+    }
 }
 
 fn may_pass(obstacle: &NodeError) -> bool {

@@ -89,5 +89,6 @@ fn unusable(path: &Path, why: impl ToString) -> BackupError {
 /// # Errors
 /// [`BackupError`].
 pub fn verify_backup(path: impl AsRef<Path>) -> Result<BackupSummary, BackupError> {
-    file::read(file::open(path.as_ref())?, io::sink(), |_| Ok(()))
+    let backup = file::open(path.as_ref())?;
+    file::read(backup, io::sink(), |_| Ok(()))
 }

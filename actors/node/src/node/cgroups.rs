@@ -42,10 +42,11 @@ impl Cgroups {
         };
         let controllers =
             fs::read_to_string(root.join("cgroup.controllers")).map_err(|error| refused(error.to_string()))?;
-        if let Some(missing) =
-            ["cpu", "memory"].iter().find(|name| !controllers.split_whitespace().any(|has| has == **name))
-        {
-            return Err(refused(format!("it lacks the controller {missing}")));
+        for needed in ["cpu", "memory"] {
+            let is_available = controllers.split_whitespace().any(|controller| controller == needed);
+            if !is_available {
+                return Err(refused(format!("it lacks the controller {needed}")));
+            }
         }
         enable_controllers(root).map_err(|error| refused(error.to_string()))?;
         Ok(Self { root: root.to_owned(), node })
@@ -68,7 +69,8 @@ impl Cgroups {
     /// A lease with this demand begins.
     pub(super) fn limit(&self, worker: WorkerId, demand: &ResourceSet) -> io::Result<()> {
         let folder = self.of(worker);
-        let used = fs::read_to_string(folder.join("memory.current"))?.trim().parse().map_err(io::Error::other)?;
+        let used = fs::read_to_string(folder.join("memory.current"))?;
+        let used = used.trim().parse().map_err(io::Error::other)?;
         let (cpu, memory) = limits(demand, used);
         fs::write(folder.join("cpu.max"), cpu)?;
         fs::write(folder.join("memory.max"), memory)
@@ -78,21 +80,27 @@ impl Cgroups {
     pub(super) fn release(&self, worker: WorkerId) -> bool {
         let folder = self.of(worker);
         let events = fs::read_to_string(folder.join("memory.events")).unwrap_or_default();
-        let has = |event: &str| events.lines().any(|line| line.strip_prefix(event).is_some_and(|count| count != "0"));
         let _ = fs::remove_dir(&folder);
-        has("oom ") && has("oom_kill ")
+        has_occurred(&events, "oom ") && has_occurred(&events, "oom_kill ")
     }
+}
+
+/// Whether the text of `memory.events` has a count above zero in the line that begins with `event`.
+fn has_occurred(events: &str, event: &str) -> bool {
+    events.lines().filter_map(|line| line.strip_prefix(event)).any(|count| count != "0")
 }
 
 fn enable_controllers(root: &Path) -> io::Result<()> {
     // A cgroup with controllers for its children cannot have processes itself.
     let pid = std::process::id().to_string();
-    if fs::read_to_string(root.join("cgroup.procs"))?.lines().any(|member| member == pid) {
+    let members = fs::read_to_string(root.join("cgroup.procs"))?;
+    if members.lines().any(|member| member == pid) {
         fs::create_dir_all(root.join("actinic-node"))?;
         fs::write(root.join("actinic-node/cgroup.procs"), pid)?;
     }
     // Remove the worker cgroups that a killed node has left. The kernel removes only cgroups without processes.
-    for entry in fs::read_dir(root)?.flatten() {
+    let entries = fs::read_dir(root)?;
+    for entry in entries.flatten() {
         if entry.file_name().to_string_lossy().starts_with(WORKER_PREFIX) {
             let _ = fs::remove_dir(entry.path());
         }
@@ -102,9 +110,16 @@ fn enable_controllers(root: &Path) -> io::Result<()> {
 
 /// The texts of `cpu.max` and `memory.max`.
 fn limits(demand: &ResourceSet, used_bytes: u64) -> (String, String) {
-    let amount = |name| Some(demand.of(name)).filter(|amount| !amount.is_zero()).map(|amount| amount.units());
-    let quota = amount(CPU).map_or("max".to_owned(), |cpus| format!("{:.0}", (cpus * PERIOD_US).max(QUOTA_US_MIN)));
-    let memory = amount(MEMORY).map_or("max".to_owned(), |bytes| used_bytes.saturating_add(bytes as u64).to_string());
+    let cpus = demand.of(CPU);
+    let quota = if cpus.is_zero() {
+        "max".to_owned()
+    } else {
+        let quota_us = (cpus.units() * PERIOD_US).max(QUOTA_US_MIN);
+        format!("{quota_us:.0}")
+    };
+    let bytes = demand.of(MEMORY);
+    let memory =
+        if bytes.is_zero() { "max".to_owned() } else { used_bytes.saturating_add(bytes.units() as u64).to_string() };
     (format!("{quota} {PERIOD_US}"), memory)
 }
 

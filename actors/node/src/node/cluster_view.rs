@@ -8,7 +8,7 @@ use actinic_actors_wire::{
     protocol::{run_dir::NodeCard, GcsStatus, ReplicaReport},
 };
 use actinic_gcs::{
-    replica::ReplicaId,
+    replica::{Addresses, ReplicaId},
     spec::{NodeInfo, NodeSpec},
     NodeId,
 };
@@ -45,26 +45,40 @@ impl ClusterView {
     /// The state of the control store's replicas. `healthy` has the healthy replicas of each shard.
     fn gcs_status(&self, healthy: &[SortedSet<ReplicaId>]) -> GcsStatus {
         let voting: Vec<_> = self.nodes.iter().filter(|info| votes(&self.row, info)).collect();
-        let node_of = |replica: &ReplicaId| voting.iter().copied().find(|info| replica_of(info.spec.id) == *replica);
         let mut shards = Vec::new();
         for (voters, healthy) in self.row.voters.iter().zip(healthy) {
             shards.push(voters.iter().map(|(replica, address)| (address.clone(), healthy.contains(replica))).collect());
         }
-        let survives = |lost: &dyn Fn(&NodeInfo) -> bool| {
-            self.row.voters.iter().zip(healthy).all(|(voters, healthy)| {
-                let nodes = voters.keys().filter(|voter| healthy.contains(*voter)).filter_map(node_of);
-                nodes.filter(|info| !lost(info)).count() > voters.len() / 2
-            })
+        let survives = |is_lost: &dyn Fn(&NodeInfo) -> bool| {
+            let mut shards = self.row.voters.iter().zip(healthy);
+            shards.all(|(voters, healthy)| keeps_majority(voters, healthy, &voting, is_lost))
         };
-        let known = !self.row.voters.is_empty();
-        GcsStatus {
-            wanted: self.row.wanted,
-            shards,
-            survives_a_node: known && self.nodes.iter().all(|one| survives(&|info| info.spec.id == one.spec.id)),
-            survives_a_machine: known
-                && self.nodes.iter().all(|one| survives(&|info| info.spec.hostname == one.spec.hostname)),
+        let is_known = !self.row.voters.is_empty();
+        let mut survives_a_node = is_known;
+        let mut survives_a_machine = is_known;
+        for lost in &self.nodes {
+            survives_a_node = survives_a_node && survives(&|info| info.spec.id == lost.spec.id);
+            survives_a_machine = survives_a_machine && survives(&|info| info.spec.hostname == lost.spec.hostname);
+        }
+        GcsStatus { wanted: self.row.wanted, shards, survives_a_node, survives_a_machine }
+    }
+}
+
+/// Whether most voters of a shard are healthy, and on those `nodes` that are not lost.
+fn keeps_majority(
+    voters: &Addresses,
+    healthy: &SortedSet<ReplicaId>,
+    nodes: &[&NodeInfo],
+    is_lost: &dyn Fn(&NodeInfo) -> bool,
+) -> bool {
+    let mut remaining = 0;
+    for voter in voters.keys().filter(|voter| healthy.contains(*voter)) {
+        let node = nodes.iter().find(|info| replica_of(info.spec.id) == *voter);
+        if node.is_some_and(|node| !is_lost(node)) {
+            remaining += 1;
         }
     }
+    remaining > voters.len() / 2
 }
 
 /// Whether a node has a voting replica of the control store.
@@ -123,15 +137,22 @@ impl ClusterState {
         let view = self.view();
         let in_folders = self.in_folders();
         let live: SortedSet<_> = view.nodes.iter().map(|info| replica_of(info.spec.id)).collect();
-        let folders = Some(live.intersection(&in_folders).count()).filter(|folders| *folders > 0)?;
+        let folders = live.intersection(&in_folders).count();
+        if folders == 0 {
+            return None;
+        }
         let aim = voters_for(view.row.wanted as usize, folders);
-        view.row.voters.iter().find_map(|voters| match voters.iter().find(|(voter, _)| !in_folders.contains(voter)) {
-            Some((_, address)) => Some(format!(
-                "the replica of the control store at {address} is not in a folder yet, or of an earlier release"
-            )),
-            None => (voters.len() < aim)
-                .then(|| format!("only {} of {aim} replicas of the control store vote yet", voters.len())),
-        })
+        for voters in &view.row.voters {
+            if let Some((_, address)) = voters.iter().find(|(voter, _)| !in_folders.contains(voter)) {
+                return Some(format!(
+                    "the replica of the control store at {address} is not in a folder yet, or of an earlier release"
+                ));
+            }
+            if voters.len() < aim {
+                return Some(format!("only {} of {aim} replicas of the control store vote yet", voters.len()));
+            }
+        }
+        None
     }
 
     fn view(&self) -> Arc<ClusterView> {
@@ -151,7 +172,8 @@ impl ClusterState {
         let mut shards = self.view().row.addresses();
         shards.resize_with(shards.len().max(self.given.len()), Vec::new);
         for (known, given) in shards.iter_mut().zip(&self.given) {
-            known.extend(given.iter().filter(|address| !known.contains(address)).cloned().collect::<Vec<_>>());
+            let missing: Vec<String> = given.iter().filter(|address| !known.contains(address)).cloned().collect();
+            known.extend(missing);
         }
         shards
     }
@@ -178,7 +200,10 @@ impl ClusterState {
     /// The head, whether or not it is connected, while it is alive.
     pub(super) fn head(&self) -> Option<NodeId> {
         let connected = self.connected.read().values().find(|spec| spec.head).map(|spec| spec.id);
-        connected.or_else(|| self.view().nodes.iter().find(|info| info.spec.head).map(|info| info.spec.id))
+        if connected.is_some() {
+            return connected;
+        }
+        self.view().nodes.iter().find(|info| info.spec.head).map(|info| info.spec.id)
     }
 }
 
@@ -199,7 +224,8 @@ impl NodeShared {
     pub(super) fn set_replica_reports(&self, own: Vec<ReplicaReport>) {
         // Sent under the lock, so that no node gets an earlier report last.
         let mut reports = self.cluster.reports.write();
-        if reports.get(&self.spec.id).map_or(&[][..], Vec::as_slice) != own {
+        let former = reports.get(&self.spec.id).map(Vec::as_slice).unwrap_or_default();
+        if former != own {
             self.router.to_all_nodes(&ReplicaReport::message(&own));
             reports.insert(self.spec.id, own);
         }
@@ -218,7 +244,8 @@ impl NodeShared {
         let reports = self.cluster.reports.read();
         let mut connected = Vec::new();
         for node in view.nodes.iter().map(|info| info.spec.id).filter(|node| reachable.contains(node)) {
-            connected.push((replica_of(node), reports.get(&node).map_or(&[][..], Vec::as_slice)));
+            let of_node = reports.get(&node).map(Vec::as_slice).unwrap_or_default();
+            connected.push((replica_of(node), of_node));
         }
         (0..view.row.voters.len()).map(|shard| healthy_replicas(shard, &connected)).collect()
     }
@@ -237,7 +264,8 @@ impl NodeShared {
 
     /// Replaces the view, and updates everything that depends on it.
     pub(super) fn set_cluster_view(&self, cluster_view: ClusterView) {
-        if !self.cluster.replace(cluster_view) {
+        let has_changed = self.cluster.replace(cluster_view);
+        if !has_changed {
             return;
         }
         self.addresses.takeover(TakeoverEvent::NodesChanged);
@@ -248,10 +276,11 @@ impl NodeShared {
                 server.set_known(shard, addresses);
             }
         }
-        if let Some(Err(error)) =
-            self.replicas.kept().map(|kept| kept.save_replicas(self.gcs_addresses().swap_remove(0)))
-        {
-            actinic_actors_base::log!(warn, %error, "cannot save the addresses of the replicas; a restart may need `--join`");
+        if let Some(kept) = self.replicas.kept() {
+            let of_first_shard = self.gcs_addresses().swap_remove(0);
+            if let Err(error) = kept.save_replicas(of_first_shard) {
+                actinic_actors_base::log!(warn, %error, "cannot save the addresses of the replicas; a restart may need `--join`");
+            }
         }
         if let Err(error) = self.folder.publish(|| self.card_now()) {
             actinic_actors_base::log!(warn, %error, "cannot update the node descriptor in the run directory");

@@ -64,10 +64,14 @@ pub(super) fn found(
     let mut tls = Tls::off();
     if settings.tls.always || is_beyond_loopback(bound) || token.fingerprint.is_some() {
         let folder = settings.gcs_folder.as_deref().unwrap_or(folder);
-        let known = token.derived_identity().map_or_else(|| identity_in(folder), |identity| Ok(Some(identity)))?;
-        let identity = match (known, token.fingerprint) {
-            (None, None) => Identity::at(&folder.join(IDENTITY)).map_err(refused)?,
-            (Some(identity), named) if named.is_none_or(|named| named == identity.fingerprint()) => identity,
+        let known = match token.derived_identity() {
+            Some(derived) => Some(derived),
+            None => identity_in(folder)?,
+        };
+        let named = token.fingerprint;
+        let identity = match known {
+None if named.is_none() => Identity::at(&folder.join(IDENTITY)).map_err(refused)?,
+Some(identity) if named.is_none_or(|named| named == identity.fingerprint()) => identity,
             _ => {
                 return Err(NodeError::Refused(format!(
                     "the token names another certificate than the one in {}. For a new or restored cluster, unset ACTINIC_TOKEN, or \
@@ -91,9 +95,13 @@ fn identity_in(folder: &Path) -> Result<Option<Identity>, NodeError> {
     let mut beside = folder.as_os_str().to_owned();
     beside.push(".identity.pem");
     if !inside.exists() && Path::new(&beside).exists() {
-        Identity::at(Path::new(&beside)).map_err(refused)?.keep(&inside)?;
+        let identity = Identity::at(Path::new(&beside)).map_err(refused)?;
+        identity.keep(&inside)?;
     }
-    inside.exists().then(|| Identity::at(&inside).map_err(refused)).transpose()
+    if !inside.exists() {
+        return Ok(None);
+    }
+    Identity::at(&inside).map(Some).map_err(refused)
 }
 
 /// Credentials of a process that has not learned the id of its cluster yet.
@@ -111,33 +119,46 @@ pub(super) fn of_caller(token: Option<String>, files: Option<&TlsFiles>) -> Resu
 /// The system has no random bytes.
 pub fn new_token() -> Result<String, NodeError> {
     let secret = super::detect::fresh_token().map_err(|error| NodeError::Refused(error.to_string()))?;
-    Ok(JoinToken::deriving(&secret).map_err(refused)?.to_string())
+    let token = JoinToken::deriving(&secret).map_err(refused)?;
+    Ok(token.to_string())
 }
 
 /// Writes both tokens as the cluster prints them, so that they can be compared. An empty one counts as none.
 pub(super) fn normalise(settings: &mut NodeSettings, options: &mut NodeOptions) -> Result<(), NodeError> {
     for token in [&mut settings.token, &mut options.previous_token] {
-        let parsed = token.take().filter(|token| !token.is_empty()).map(|token| token.parse::<JoinToken>());
-        *token = parsed.transpose().map_err(refused)?.map(|token| token.to_string());
+        let Some(given) = token.take() else { continue };
+        if !given.is_empty() {
+            let parsed: JoinToken = given.parse().map_err(refused)?;
+            *token = Some(parsed.to_string());
+        }
     }
-    options.previous_token.take_if(|previous| Some(&*previous) == settings.token.as_ref());
+    if options.previous_token == settings.token {
+        options.previous_token = None;
+    }
     Ok(())
 }
 
 /// Credentials of a node that has not found its cluster. It can answer callers only if its certificate needs no other node.
 pub(super) fn of_newcomer(settings: &NodeSettings, options: &NodeOptions) -> Result<Membership, NodeError> {
-    let of = |token: &Option<String>| {
-        let credentials = of_caller(token.clone(), settings.tls.files.as_ref())?;
-        let derived = token.as_ref().and_then(|token| token.parse::<JoinToken>().ok()?.derived_identity());
-        match derived.filter(|_| settings.tls.files.is_none()) {
-            Some(identity) => Ok::<_, NodeError>(credentials.with_tls(Tls::of_identity(identity).map_err(refused)?)),
-            None => Ok(credentials),
-        }
-    };
-    match options.previous_token {
-        Some(_) => of(&settings.token)?.with_previous(of(&options.previous_token)?).map_err(refused),
-        None => of(&settings.token),
+    let files = settings.tls.files.as_ref();
+    let current = of_token(settings.token.as_deref(), files)?;
+    let Some(previous_token) = &options.previous_token else { return Ok(current) };
+    let previous = of_token(Some(previous_token), files)?;
+    current.with_previous(previous).map_err(refused)
+}
+
+/// As [`of_caller`]. Without `files`, the credentials also get the certificate that derives from the token, if there is one.
+fn of_token(token: Option<&str>, files: Option<&TlsFiles>) -> Result<Membership, NodeError> {
+    let credentials = of_caller(token.map(str::to_owned), files)?;
+    if files.is_none()
+        && let Some(token) = token
+        && let Ok(token) = token.parse::<JoinToken>()
+        && let Some(identity) = token.derived_identity()
+    {
+        let tls = Tls::of_identity(identity).map_err(refused)?;
+        return Ok(credentials.with_tls(tls));
     }
+    Ok(credentials)
 }
 
 /// Credentials of a node that joins the cluster of `nodes` (separated by commas).
@@ -156,11 +177,17 @@ pub(super) fn with_previous(
     nodes: &str,
 ) -> Result<Membership, NodeError> {
     let Some(token) = &options.previous_token else { return Ok(membership) };
-    let Some(previous) = of_newcomer(settings, options)?.previous else { return Ok(membership) };
+    let newcomer = of_newcomer(settings, options)?;
+    let Some(previous) = newcomer.previous else { return Ok(membership) };
     let mut previous = Membership { cluster: membership.cluster, ..Membership::clone(&previous) };
-    let named = token.parse::<JoinToken>().map_err(refused)?.fingerprint;
-    let kept = settings.gcs_folder.as_deref().map(identity_in).transpose()?.flatten();
-    if let Some(identity) = kept.filter(|identity| Some(identity.fingerprint()) == named) {
+    let token: JoinToken = token.parse().map_err(refused)?;
+    let kept = match &settings.gcs_folder {
+        Some(folder) => identity_in(folder)?,
+        None => None,
+    };
+    if let Some(identity) = kept
+        && token.fingerprint == Some(identity.fingerprint())
+    {
         previous.tls = Tls::of_identity(identity).map_err(refused)?;
     }
     match with_identity(previous, settings, nodes) {
@@ -176,8 +203,7 @@ pub const TOKENS_LABEL: &str = "actinic/tokens";
 
 /// Labels a new node with its tokens. Refuses the node if it shares no token with some living node, which would be cut off from it.
 pub(super) fn announce_tokens(spec: &mut NodeSpec, tokens: [Option<&str>; 2], gcs: &GcsPort) -> Result<(), NodeError> {
-    let name = |token: &str| Some(format!("{:.8}", token.parse::<JoinToken>().ok()?.fingerprint?.to_string()));
-    let own: Vec<String> = tokens.into_iter().flatten().filter_map(name).collect();
+    let own: Vec<String> = tokens.into_iter().flatten().filter_map(short_fingerprint).collect();
     if own.is_empty() {
         return Ok(());
     }
@@ -186,14 +212,22 @@ pub(super) fn announce_tokens(spec: &mut NodeSpec, tokens: [Option<&str>; 2], gc
     let is_foreign = |theirs: &String| !own.iter().any(|name| theirs.contains(name));
     let others = nodes.iter().filter(|node| node.is_alive() && node.spec.address != spec.address);
     let apart = others.filter(|node| node.spec.labels.get(TOKENS_LABEL).is_some_and(is_foreign));
-    match &apart.map(|node| node.spec.address.as_str()).collect::<Vec<_>>()[..] {
-        [] => Ok(()),
-        addresses => Err(NodeError::Refused(format!(
-            "the rotation of the token is not complete: this node has no token in common with {}. Keep the old \
-             one in ACTINIC_PREVIOUS_TOKEN until all nodes have the new one",
-            addresses.join(", ")
-        ))),
+    let addresses: Vec<&str> = apart.map(|node| node.spec.address.as_str()).collect();
+    if addresses.is_empty() {
+        return Ok(());
     }
+    Err(NodeError::Refused(format!(
+        "the rotation of the token is not complete: this node has no token in common with {}. Keep the old \
+         one in ACTINIC_PREVIOUS_TOKEN until all nodes have the new one",
+        addresses.join(", ")
+    )))
+}
+
+/// The beginning of the fingerprint in a token.
+fn short_fingerprint(token: &str) -> Option<String> {
+    let token: JoinToken = token.parse().ok()?;
+    let fingerprint = token.fingerprint?;
+    Some(format!("{:.8}", fingerprint.to_string()))
 }
 
 /// Requests the certificate from one of `nodes`, if the credentials only name it.
@@ -205,7 +239,8 @@ fn with_identity(credentials: Membership, settings: &NodeSettings, nodes: &str) 
     if let Some(folder) = &settings.gcs_folder {
         identity.keep(&folder.join(IDENTITY))?;
     }
-    Ok(credentials.with_tls(Tls::of_identity(identity).map_err(refused)?))
+    let tls = Tls::of_identity(identity).map_err(refused)?;
+    Ok(credentials.with_tls(tls))
 }
 
 /// The cluster's certificate, from the first of `nodes` that answers.

@@ -18,8 +18,11 @@ use crate::node::object_manager::{store_config, OBJECT_STORE_MEMORY};
 /// # Errors
 /// The first quantity that is negative, infinite or NaN.
 pub(super) fn check_resources(settings: &NodeSettings) -> Result<(), InvalidQuantity> {
-    let given = settings.resources.iter();
-    given.fold(ResourceSet::new(), |all, (name, units)| all.with(name, *units)).check()
+    let mut resources = ResourceSet::new();
+    for (name, units) in &settings.resources {
+        resources = resources.with(name, *units);
+    }
+    resources.check()
 }
 
 /// The node's entry in the control store.
@@ -38,10 +41,11 @@ pub(super) fn spec(settings: &NodeSettings, id: NodeId, address: &str) -> NodeSp
         resources = resources.with(name, *units);
     }
     let mut labels = labels(&settings.labels);
-    match settings.gcs_folder {
-        Some(_) => labels.insert(FOLDER_LABEL.to_owned(), "true".to_owned()),
-        None => labels.remove(FOLDER_LABEL),
-    };
+    if settings.gcs_folder.is_some() {
+        labels.insert(FOLDER_LABEL.to_owned(), "true".to_owned());
+    } else {
+        labels.remove(FOLDER_LABEL);
+    }
     NodeSpec {
         id,
         address: address.to_owned(),
@@ -69,7 +73,9 @@ pub(super) fn is_machine_busy() -> bool {
 
 /// The number of threads that run or want to run, from a line like `0.20 0.18 0.12 1/80 11206`.
 fn runnable(load: &str) -> Option<usize> {
-    load.split(' ').nth(3)?.split('/').next()?.parse().ok()
+    let threads = load.split(' ').nth(3)?;
+    let runnable = threads.split('/').next()?;
+    runnable.parse().ok()
 }
 
 /// The detected labels of a node, overridden by `given`.
@@ -103,7 +109,8 @@ pub(super) fn net_limits() -> NetLimits {
     }
     let files = getrlimit(Resource::Nofile).current.unwrap_or(FILES_MAX);
     let usual = NetLimits::default();
-    NetLimits { connections_max: usual.connections_max.max(files.min(FILES_MAX) as usize / 2), ..usual }
+    let half_of_files = files.min(FILES_MAX) as usize / 2;
+    NetLimits { connections_max: usual.connections_max.max(half_of_files), ..usual }
 }
 
 #[cfg(test)]

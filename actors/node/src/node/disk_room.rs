@@ -34,9 +34,12 @@ pub(super) struct DiskRoom {
 impl DiskRoom {
     /// `None` if it is not known.
     pub(super) fn of(folder: &Path) -> Option<Self> {
-        let found = rustix::fs::statvfs(folder).ok().filter(|found| found.f_blocks > 0)?;
-        let [free_bytes, total_bytes] =
-            [found.f_bavail, found.f_blocks].map(|blocks| blocks.saturating_mul(found.f_frsize));
+        let found = rustix::fs::statvfs(folder).ok()?;
+        if found.f_blocks == 0 {
+            return None;
+        }
+        let free_bytes = found.f_bavail.saturating_mul(found.f_frsize);
+        let total_bytes = found.f_blocks.saturating_mul(found.f_frsize);
         Some(Self { free_bytes, total_bytes })
     }
 
@@ -63,8 +66,10 @@ pub(super) fn bytes_in(path: &Path) -> u64 {
         let Ok(meta) = fs::symlink_metadata(&path) else { continue };
         // stat(2) counts in these units on every file system.
         bytes += meta.blocks() * 512;
-        if meta.is_dir() {
-            open.extend(fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path()));
+        if meta.is_dir()
+            && let Ok(entries) = fs::read_dir(&path)
+        {
+            open.extend(entries.flatten().map(|entry| entry.path()));
         }
     }
     bytes
@@ -72,7 +77,7 @@ pub(super) fn bytes_in(path: &Path) -> u64 {
 
 /// Runs as long as the node.
 pub(super) async fn keep(shared: Arc<NodeShared>) {
-    let mut measured_at = u64::MAX;
+    let mut free_bytes_at_measurement = u64::MAX;
     loop {
         tokio::time::sleep(LOOK).await;
         let ours = shared.clone();
@@ -80,18 +85,23 @@ pub(super) async fn keep(shared: Arc<NodeShared>) {
             // After an error, the next look tries again.
             let _ = release_inherited(&ours);
             let room = ours.exes.make_room(0).err()?;
-            let has_shrunk = room.free_bytes + STEP_BYTES <= measured_at;
-            Some((room, has_shrunk.then(|| ours.exes.most_grown())))
+            let has_shrunk = room.free_bytes + STEP_BYTES <= free_bytes_at_measurement;
+            let most_grown = if has_shrunk { ours.exes.most_grown() } else { None };
+            Some((room, has_shrunk, most_grown))
         });
-        let Ok(Some((room, grown))) = looked.await else {
-            measured_at = u64::MAX;
+        let Ok(Some((room, has_shrunk, most_grown))) = looked.await else {
+            free_bytes_at_measurement = u64::MAX;
             continue;
         };
-        let Some(grown) = grown else { continue };
-        measured_at = room.free_bytes;
-        if let Some((bytes, package)) = grown.filter(|(bytes, _)| *bytes >= room.reserve_bytes() / 4) {
+        if !has_shrunk {
+            continue;
+        }
+        free_bytes_at_measurement = room.free_bytes;
+        if let Some((bytes, package)) = most_grown
+            && bytes >= room.reserve_bytes() / 4
+        {
             end_users(&shared, package, bytes).await;
-            measured_at = u64::MAX;
+            free_bytes_at_measurement = u64::MAX;
         }
     }
 }
@@ -101,7 +111,8 @@ fn release_inherited(shared: &NodeShared) -> io::Result<()> {
     if shared.exes.has_inherited() {
         let actors = takeover::list(shared).map_err(io::Error::other)?;
         let mut needed: SortedSet<ExecutableHash> = actors.into_iter().map(|actor| actor.code.exe).collect();
-        needed.extend(submissions::open_packages(shared)?);
+        let packages = submissions::open_packages(shared)?;
+        needed.extend(packages);
         shared.exes.release_inherited(&needed);
     }
     Ok(())
@@ -117,7 +128,8 @@ async fn end_users(shared: &Arc<NodeShared>, package: ExecutableHash, grown_byte
     );
     actinic_actors_base::log!(warn, %package, "ending the programs in a working folder: {why}");
     shared.submissions.fail_runs_of(package, &why);
-    for (worker, _) in shared.addresses.workers().await.unwrap_or_default().1 {
+    let (_, workers) = shared.addresses.workers().await.unwrap_or_default();
+    for (worker, _) in workers {
         if shared.processes.code_of(worker).is_some_and(|code| code.exe == package) {
             shared.pool(WorkerPoolEvent::Kill(worker, why.clone()));
         }

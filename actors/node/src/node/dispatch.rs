@@ -50,11 +50,16 @@ impl WorkerHandler {
     fn to_actor_manager(&self, managing_node: NodeId, request: ActorRequest) {
         let shared = &self.shared;
         if managing_node == shared.spec.id {
-            return shared.actors(ActorManagerEvent::Request(self.process, Some(self.code.clone()), request));
+            shared.actors(ActorManagerEvent::Request(self.process, Some(self.code.clone()), request));
+            return;
         }
-        let code = matches!(request, ActorRequest::Declare(_)).then(|| Box::new((*self.code).clone()));
         if shared.router.has_node(managing_node) {
-            return shared.router.to_node(managing_node, &NodeToNode::Actor { from: self.process, code, request });
+            let code = match request {
+                ActorRequest::Declare(_) => Some(Box::new((*self.code).clone())),
+                _ => None,
+            };
+            shared.router.to_node(managing_node, &NodeToNode::Actor { from: self.process, code, request });
+            return;
         }
         let actor = match request {
             ActorRequest::Declare(new) => new.spec.id,
@@ -72,7 +77,8 @@ impl WorkerHandler {
 impl FrameHandler for WorkerHandler {
     fn frames(&mut self, frames: Vec<Bytes>) -> Result<(), FrameError> {
         for frame in frames {
-            match decode::<WorkerToNode>(&frame)? {
+            let message: WorkerToNode = decode(&frame)?;
+            match message {
                 WorkerToNode::Demand(demand) => {
                     self.shared.local(LocalSchedulerEvent::Demand(self.process, self.code.clone(), Box::new(demand)));
                 }
@@ -123,7 +129,9 @@ impl FrameHandler for WorkerHandler {
                     self.shared.router.to_process(to, relayed);
                 }
                 WorkerToNode::LossConfirmed(node) => self.shared.router.on_loss_confirmed(self.process.worker, node),
-                WorkerToNode::Uses(node) => drop(self.shared.router.use_node(node)),
+                WorkerToNode::Uses(node) => {
+                    self.shared.router.use_node(node);
+                }
                 WorkerToNode::Segment { to, session, segment } => {
                     self.shared.router.to_process(to, NodeToWorker::Segment { from: self.process, session, segment });
                 }
@@ -143,9 +151,11 @@ impl FrameHandler for WorkerHandler {
         if self.process != self.code.driver {
             // The worker pool reports the end of the process, with its exit status.
             self.shared.router.remove_process(self.process.worker);
-            return self.shared.pool(WorkerPoolEvent::Lost(self.process.worker));
+            self.shared.pool(WorkerPoolEvent::Lost(self.process.worker));
+            return;
         }
-        self.shared.gcs.job_finished(self.code.job, self.shared.processes.take_outcome(self.code.job));
+        let outcome = self.shared.processes.take_outcome(self.code.job);
+        self.shared.gcs.job_finished(self.code.job, outcome);
         self.shared.process_died(self.process, reason);
     }
 }
@@ -173,7 +183,9 @@ impl RemoteNodeHandler {
         let shared = &self.shared;
         match frame {
             NodeToNode::Hello(_) => {}
-            NodeToNode::Uses => drop(shared.router.use_node(self.spec.id)),
+            NodeToNode::Uses => {
+                shared.router.use_node(self.spec.id);
+            }
             NodeToNode::Load(load) => shared.global(GlobalSchedulerEvent::Load(self.spec.id, load)),
             NodeToNode::LoadsAfter(after) => {
                 shared.global(GlobalSchedulerEvent::LoadsAfter { from: self.spec.id, after })
@@ -237,7 +249,8 @@ impl RemoteNodeHandler {
 impl FrameHandler for RemoteNodeHandler {
     fn frames(&mut self, frames: Vec<Bytes>) -> Result<(), FrameError> {
         for frame in frames {
-            self.on_message(decode(&frame)?);
+            let message = decode(&frame)?;
+            self.on_message(message);
         }
         Ok(())
     }
@@ -296,27 +309,31 @@ impl Callers {
         let here = self.clone();
         ConnectionSink::new(move |inbound, stream| {
             let Some((shared, arbiter)) = here.0.lock().clone() else { return };
-            let request = match inbound {
-                InboundConnection::Node(request) => *request,
+            match inbound {
+                InboundConnection::Node(request) => {
+                    arbiter.spawn_fn(move || {
+                        let Ok(stream) = stream.arrive() else { return };
+                        let Some(shared) = shared.upgrade() else { return };
+                        sessions::accept(&shared, *request, stream);
+                    });
+                }
                 InboundConnection::Backup => {
-                    return shared.upgrade().map_or((), |shared| super::backup::serve(shared, stream))
+                    let Some(shared) = shared.upgrade() else { return };
+                    super::backup::serve(shared, stream);
                 }
                 InboundConnection::BackupShard(shard) => {
-                    return shared.upgrade().map_or((), |shared| super::backup::serve_shard(shared, shard, stream))
+                    let Some(shared) = shared.upgrade() else { return };
+                    super::backup::serve_shard(shared, shard, stream);
                 }
                 InboundConnection::Tool => {
-                    return shared.upgrade().map_or((), |shared| super::tools::serve_remote(shared, stream))
+                    let Some(shared) = shared.upgrade() else { return };
+                    super::tools::serve_remote(shared, stream);
                 }
                 InboundConnection::Objects(_) => {
-                    let shared = shared.upgrade();
-                    return shared.map_or((), |shared| shared.addresses.object_connection(BulkCaller(stream)));
+                    let Some(shared) = shared.upgrade() else { return };
+                    shared.addresses.object_connection(BulkCaller(stream));
                 }
-            };
-            arbiter.spawn_fn(move || {
-                if let (Some(shared), Ok(stream)) = (shared.upgrade(), stream.arrive()) {
-                    sessions::accept(&shared, request, stream);
-                }
-            });
+            }
         })
     }
 }

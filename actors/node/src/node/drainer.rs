@@ -59,9 +59,10 @@ pub(super) struct Drainer {
 
 impl NodeShared {
     pub(super) fn to_drainer(&self, node: NodeId, message: DrainMessage) {
-        match node == self.spec.id {
-            true => self.addresses.drainer(DrainerEvent(node, message)),
-            false => self.router.to_node(node, &NodeToNode::Drain(message)),
+        if node == self.spec.id {
+            self.addresses.drainer(DrainerEvent(node, message));
+        } else {
+            self.router.to_node(node, &NodeToNode::Drain(message));
         }
     }
 }
@@ -81,12 +82,18 @@ pub(super) async fn drain_for_grace(shared: &NodeShared) {
     shared.to_drainer(shared.spec.id, DrainMessage::Request(true));
     let end = Instant::now() + grace.min(GRACE_MAX);
     let mut stopped = pin!(shared.lifecycle.stopped().fuse());
-    let _ = timeout_at(end - STOP_GRACE.min(grace / 2), &mut stopped).await;
+    let eviction_at = end - STOP_GRACE.min(grace / 2);
+    let _ = timeout_at(eviction_at, &mut stopped).await;
     if shared.lifecycle.fenced().is_none() && !shared.submissions.running().is_empty() {
         let _ = timeout_at(end, shared.submissions.evict()).await;
     }
-    if !stopped.is_terminated() && timeout_at(end, stopped).await.is_err() {
-        let own = shared.addresses.status().await.nodes.into_iter().find(|node| node.spec.id == shared.spec.id);
+    if stopped.is_terminated() {
+        return;
+    }
+    let is_overdue = timeout_at(end, stopped).await.is_err();
+    if is_overdue {
+        let status = shared.addresses.status().await;
+        let own = status.nodes.into_iter().find(|node| node.spec.id == shared.spec.id);
         let left = own.and_then(|node| node.load.draining).unwrap_or_default().join("; ");
         actinic_actors_base::log!(warn, left, "the grace time is over before the drain is complete");
         end_running_tasks(shared).await;
@@ -95,7 +102,7 @@ pub(super) async fn drain_for_grace(shared: &NodeShared) {
 
 /// Ends the workers of tasks with a cause by which their owners count no retry.
 async fn end_running_tasks(shared: &NodeShared) {
-    let leases = shared.addresses.workers().await.unwrap_or_default().0;
+    let (leases, _) = shared.addresses.workers().await.unwrap_or_default();
     let workers: Vec<_> = leases.iter().filter(|lease| !lease.owner.is_manager()).map(|lease| lease.worker).collect();
     for worker in &workers {
         shared.pool(WorkerPoolEvent::Kill(worker.worker, KnownCause::PlannedEnd.mark().to_owned()));
@@ -111,7 +118,8 @@ async fn end_running_tasks(shared: &NodeShared) {
 async fn ask_to_leave(shared: &Arc<NodeShared>, is_ready: bool) -> Leave {
     let view = shared.cluster_view();
     let healthy = shared.healthy_replicas(&view);
-    if let Err(hindrance) = (Quorums { voters: &view.row.voters, healthy: &healthy }).can_spare(shared.spec.id, &[]) {
+    let quorums = Quorums { voters: &view.row.voters, healthy: &healthy };
+    if let Err(hindrance) = quorums.can_spare(shared.spec.id, &[]) {
         return Leave::Hindered(hindrance);
     }
     if !is_ready {
@@ -147,7 +155,9 @@ pub(super) async fn hand_history_over(shared: &NodeShared) {
     let draining = shared.lifecycle.draining.lock().clone();
     let stays = |node: &NodeId| !draining.contains(node) && shared.router.has_node(*node);
     let heir = shared.voters().into_iter().chain(shared.router.nodes()).find(stays);
-    if let Some(heir) = heir.filter(|_| draining.contains(&shared.spec.id)) {
+    if let Some(heir) = heir
+        && draining.contains(&shared.spec.id)
+    {
         shared.addresses.hand_history_over(heir).await;
     }
 }
@@ -171,9 +181,12 @@ impl Drainer {
             let is_permitted = survey.as_ref().is_some_and(|survey| survey.leave == Leave::Permitted);
             // A request without an answer may have been granted. The next round returns that permit, or confirms it.
             let must_return = may_have_permit && !is_permitted;
-            let is_returned =
-                must_return && spawn::blocking(move || permit_row::return_leave(&shared)).await.unwrap_or(false);
-            (survey, !is_returned && (may_have_permit || is_ready))
+            let mut is_returned = false;
+            if must_return {
+                is_returned = spawn::blocking(move || permit_row::return_leave(&shared)).await.unwrap_or(false);
+            }
+            let may_keep_permit = !is_returned && (may_have_permit || is_ready);
+            (survey, may_keep_permit)
         };
         ctx.spawn(round.into_actor(self).map(|(survey, may_have_permit), this, ctx| {
             this.may_have_permit = may_have_permit;
@@ -191,10 +204,11 @@ impl Drainer {
         for effect in effects {
             match effect {
                 DrainEffect::Avoid(node, is_draining) => {
-                    match is_draining {
-                        true => shared.lifecycle.draining.lock().insert(node),
-                        false => shared.lifecycle.draining.lock().remove(&node),
-                    };
+                    if is_draining {
+                        shared.lifecycle.draining.lock().insert(node);
+                    } else {
+                        shared.lifecycle.draining.lock().remove(&node);
+                    }
                     shared.local(LocalSchedulerEvent::Draining(node, is_draining));
                     shared.global(GlobalSchedulerEvent::Draining(node, is_draining));
                     shared.actors(ActorManagerEvent::Draining(node, is_draining));

@@ -56,35 +56,53 @@ pub(super) fn connect(
     options: &NodeOptions,
     callers: &Callers,
 ) -> Result<Connected, NodeError> {
-    let (kept, predecessor) = settings.gcs_folder.as_deref().map(NodeFolder::open).transpose()?.unzip();
-    let predecessor = predecessor.flatten();
-    let restart = kept.as_ref().zip(predecessor.as_ref());
+    let mut kept = None;
+    let mut predecessor = None;
+    if let Some(path) = &settings.gcs_folder {
+        let (folder, saved) = NodeFolder::open(path)?;
+        kept = Some(folder);
+        predecessor = saved;
+    }
+    let restart = if let Some(kept) = &kept
+        && let Some(predecessor) = &predecessor
+    {
+        Some((kept, predecessor))
+    } else {
+        None
+    };
     choose_way(settings, options, kept.as_ref(), predecessor.as_ref())?;
     address::check(settings)?;
     detect::check_resources(settings)?;
-    let id = restart.map_or_else(fresh_id, |(kept, predecessor)| kept.successor_id(predecessor));
-    let cgroups = settings.limits.cgroup.as_deref().map(|root| Cgroups::open(root, id));
-    let cgroups = cgroups.transpose().map_err(NodeError::Cgroup)?;
+    let id = match restart {
+        Some((kept, predecessor)) => kept.successor_id(predecessor),
+        None => fresh_id(),
+    };
+    let mut cgroups = None;
+    if let Some(root) = &settings.limits.cgroup {
+        let opened = Cgroups::open(root, id).map_err(NodeError::Cgroup)?;
+        cgroups = Some(opened);
+    }
     let listen = settings.listen;
     let listener = TcpListener::bind(listen).map_err(|source| NodeError::Listen { address: listen, source })?;
     let bound = listener.local_addr()?;
     let address = address::advertised(settings, bound)?;
     let folder = NodeRunDir::make(id)?;
-    let mut trusted = match (restart, &settings.join) {
-        (Some((kept, before)), _) if before.address != address => return Err(kept.unusable(before.moved())),
-        (Some((_, before)), _) => {
-            let own = credentials::found(settings, before.cluster, (bound, &address), folder.path())?;
-            (own.0, own.1, vec![before.contacts(settings)])
+    let (membership, token, mut given) = if let Some((kept, before)) = restart {
+        if before.address != address {
+            return Err(kept.unusable(before.moved()));
         }
-        (None, None) => credentials::found(settings, id.0, (bound, &address), folder.path())?,
-        (None, Some(nodes)) => credentials::join(settings, options, &without(nodes, &address))?,
+        let (membership, token, _) = credentials::found(settings, before.cluster, (bound, &address), folder.path())?;
+        (membership, token, vec![before.contacts(settings)])
+    } else if let Some(nodes) = &settings.join {
+        credentials::join(settings, options, &without(nodes, &address))?
+    } else {
+        credentials::found(settings, id.0, (bound, &address), folder.path())?
     };
     let others = without(settings.join.as_deref().unwrap_or_default(), &address);
-    trusted.0 = credentials::with_previous(trusted.0, settings, options, &others)?;
+    let membership = credentials::with_previous(membership, settings, options, &others)?;
     if options.may_found && predecessor.as_ref().is_some_and(|before| before.is_head) {
         settings.join = None;
     }
-    let (membership, token, given) = &mut trusted;
     address::check_reach(settings, given.iter().flatten().map(String::as_str))?;
     let cluster = membership.cluster;
     let is_head = settings.join.is_none();
@@ -94,7 +112,7 @@ pub(super) fn connect(
     let founder = Addresses::from([(replica_of(id), address.clone())]);
     let shard_count = options.gcs_shards as usize;
     let shards = if is_founder { home.founded(&founder, shard_count) } else { home.kept() };
-    if let Some(kept) = kept.as_ref().filter(|_| is_founder) {
+    if is_founder && let Some(kept) = &kept {
         kept.begin_founding()?;
         if kept.is_restored() {
             backup::unpack(kept.path(), &shards).map_err(|error| kept.unusable(error.to_string()))?;
@@ -103,23 +121,27 @@ pub(super) fn connect(
     // The advertised name may not resolve yet. A certificate of the operator is valid only for that name.
     let is_own_first = !shards.is_empty() && settings.advertise.is_some() && settings.tls.files.is_none();
     let config = ServerConfig { listen: bound, membership: membership.clone(), shards, limits: detect::net_limits() };
-    let server = Arc::new(GcsServer::start_with(listener, config, callers.connection_sink())?);
+    let server = GcsServer::start_with(listener, config, callers.connection_sink())?;
+    let server = Arc::new(server);
     let reach = |shards: &[Vec<String>]| {
         let mut contacts = shards.to_vec();
         for (shard, addresses) in contacts.iter_mut().enumerate() {
             // Other nodes may join through this one before it has read the control store.
             server.set_known(shard, addresses.clone());
-            addresses.splice(..0, is_own_first.then(|| local_address(bound).to_string()));
+            if is_own_first {
+                addresses.insert(0, local_address(bound).to_string());
+            }
         }
         match restart {
-            Some(_) => reconnect(membership, &contacts, options.gcs_wait(true)),
-            None => Ok(find_leader(membership, &contacts, LEADER_WAIT_MAX)?),
+            Some(_) => reconnect(&membership, &contacts, options.gcs_wait(true)),
+            None => Ok(find_leader(&membership, &contacts, LEADER_WAIT_MAX)?),
         }
     };
-    let mut gcs = reach(given)?;
-    let row = match is_founder {
-        true => members::found(&gcs, settings.cluster, vec![founder; shard_count])?,
-        false => await_founding(&gcs, cluster)?,
+    let mut gcs = reach(&given)?;
+    let row = if is_founder {
+        members::found(&gcs, settings.cluster, vec![founder; shard_count])?
+    } else {
+        await_founding(&gcs, cluster)?
     };
     if shard_count > 1 && shard_count != row.voters.len() {
         actinic_actors_base::log!(
@@ -129,8 +151,8 @@ pub(super) fn connect(
         );
     }
     if row.voters.len() > 1 {
-        *given = row.addresses();
-        gcs = reach(given)?;
+        given = row.addresses();
+        gcs = reach(&given)?;
     }
     if let Some(kept) = &kept {
         let advertise = settings.advertise.clone();
@@ -140,6 +162,7 @@ pub(super) fn connect(
         kept.save(SavedNode { cluster, node: id.0, is_head, listen: bound, advertise, address, token, replicas })?;
     }
     let replicas = LocalReplicas::new(&server, home, kept, predecessor.map(|before| NodeId(before.node)));
+    let trusted = (membership, token, given);
     Ok(Connected { id, address, folder, trusted, server, gcs, replicas, cgroups })
 }
 
@@ -150,14 +173,18 @@ fn choose_way(
     kept: Option<&NodeFolder>,
     predecessor: Option<&SavedNode>,
 ) -> Result<(), NodeError> {
-    if let Some((kept, predecessor)) = kept.zip(predecessor) {
+    if let Some(kept) = kept
+        && let Some(predecessor) = predecessor
+    {
         return predecessor.apply(settings, options.previous_token.as_deref()).map_err(|why| kept.unusable(why));
     }
     let Some(nodes) = &settings.join else { return Ok(()) };
     if options.may_found && nodes.split(',').map(str::trim).all(is_vacant) {
         actinic_actors_base::log!(info, nodes, "founding a new cluster, since no node runs at these addresses");
         settings.join = None;
-    } else if let Some(kept) = kept.filter(|kept| kept.is_restored()) {
+    } else if let Some(kept) = kept
+        && kept.is_restored()
+    {
         return Err(kept.unusable(
             "it has a restored cluster, so its node joins no other; stop the nodes of the cluster that runs, empty their folders, and start this node with `--head` alone, or among the `--heads`".to_owned(),
         ));
@@ -172,19 +199,19 @@ fn await_founding(gcs: &RemoteGcs, cluster: u128) -> Result<GcsMembers, NodeErro
     while matches!(gcs.node_info(NodeId(cluster)), Ok(None)) && began.elapsed() < LEADER_WAIT_MAX {
         std::thread::sleep(AGAIN / 10);
     }
-    match GcsMembers::read(gcs).map_err(|error| NodeError::Refused(error.to_string()))? {
-        row if row.voters.is_empty() => {
-            Err(NodeError::Refused("the first node has not finished founding the cluster; see its log".to_owned()))
-        }
-        row => Ok(row),
+    let row = GcsMembers::read(gcs).map_err(|error| NodeError::Refused(error.to_string()))?;
+    if row.voters.is_empty() {
+        return Err(NodeError::Refused("the first node has not finished founding the cluster; see its log".to_owned()));
     }
+    Ok(row)
 }
 
 /// Whether no process listens at an address. Silence proves nothing.
 fn is_vacant(address: &str) -> bool {
-    let mut resolved = address.to_socket_addrs().into_iter().flatten();
-    resolved.all(|at| {
-        TcpStream::connect_timeout(&at, PROBE_MAX).is_err_and(|error| error.kind() != io::ErrorKind::TimedOut)
+    let Ok(mut resolved) = address.to_socket_addrs() else { return true };
+    resolved.all(|at| match TcpStream::connect_timeout(&at, PROBE_MAX) {
+        Ok(_) => false,
+        Err(error) => error.kind() != io::ErrorKind::TimedOut,
     })
 }
 
@@ -209,11 +236,13 @@ fn reconnect(membership: &Membership, shards: &[Vec<String>], within: Duration) 
         replicas = shards.concat().join(","),
         "restarting; waiting for a majority of the control store"
     );
-    find_leader(membership, shards, within).map_err(|error| match error {
-        error if is_of_another_process(&error) || matches!(error, NetError::NoLeader { .. }) => {
+    find_leader(membership, shards, within).map_err(|error| {
+        let lacks_majority = is_of_another_process(&error) || matches!(error, NetError::NoLeader { .. });
+        if lacks_majority {
             NodeError::NoMajority { source: error }
+        } else {
+            error.into()
         }
-        error => error.into(),
     })
 }
 
@@ -229,7 +258,8 @@ fn is_of_another_process(error: &NetError) -> bool {
 fn find_leader(membership: &Membership, shards: &[Vec<String>], within: Duration) -> Result<RemoteGcs, NetError> {
     let began = Instant::now();
     loop {
-        match RemoteGcs::connect_within(membership, shards.to_vec(), within.saturating_sub(began.elapsed())) {
+        let time_left = within.saturating_sub(began.elapsed());
+        match RemoteGcs::connect_within(membership, shards.to_vec(), time_left) {
             Err(error) if is_of_another_process(&error) && began.elapsed() + 2 * AGAIN < within => {
                 std::thread::sleep(AGAIN)
             }

@@ -26,12 +26,16 @@ pub(super) struct ExecutableCache {
 impl ExecutableCache {
     /// The cache that the environment names. It must be private, since workers start from its files.
     pub(super) fn from_environment() -> io::Result<Option<Self>> {
-        variable(VARIABLE).filter(|folder| !folder.is_empty()).map(|folder| Self::open(folder.as_ref())).transpose()
+        match variable(VARIABLE) {
+            Some(folder) if !folder.is_empty() => Self::open(folder.as_ref()).map(Some),
+            _ => Ok(None),
+        }
     }
 
     pub(super) fn open(folder: &Path) -> io::Result<Self> {
         private_folder(folder, VARIABLE)?;
-        Ok(Self { folder: std::path::absolute(folder)? })
+        let folder = std::path::absolute(folder)?;
+        Ok(Self { folder })
     }
 
     /// The cache entry for one version of a file. Its name uses the ctime, which cannot be set back, unlike the mtime.
@@ -41,7 +45,8 @@ impl ExecutableCache {
     }
 
     pub(super) fn hash_of(&self, original: &Metadata) -> Option<ExecutableHash> {
-        hash_named(fs::read_link(self.entry_of(original)).ok()?.to_str()?)
+        let target = fs::read_link(self.entry_of(original)).ok()?;
+        target.to_str().and_then(hash_named)
     }
 
     pub(super) fn link(&self, exe: ExecutableHash, to: &Path) -> io::Result<()> {
@@ -50,14 +55,15 @@ impl ExecutableCache {
 
     /// Adds the complete `copy` of a file. It is synchronised first, since the cache can outlive a crash of the machine.
     pub(super) fn insert(&self, original: &Metadata, exe: ExecutableHash, copy: &Path) {
-        let linked = fs::File::open(copy)
-            .and_then(|file| file.sync_all())
-            .and_then(|()| fs::hard_link(copy, self.folder.join(exe.to_string())));
+        let synced = fs::File::open(copy).and_then(|file| file.sync_all());
+        let linked = synced.and_then(|()| fs::hard_link(copy, self.folder.join(exe.to_string())));
         match linked {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
                 actinic_actors_base::log!(warn, %error, "cannot use {VARIABLE}; it must be on the file system of the node's folders");
             }
-            _ => drop(symlink(exe.to_string(), self.entry_of(original))),
+            _ => {
+                let _ = symlink(exe.to_string(), self.entry_of(original));
+            }
         }
     }
 }

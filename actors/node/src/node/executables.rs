@@ -70,6 +70,13 @@ impl Unused {
         self.released.retain(|(other, _)| *other != exe);
         self.inherited.remove(&exe);
     }
+
+    /// Whether the released executables are too many or too large. A single one is never too large.
+    fn exceeds(&self, bytes_max: u64) -> bool {
+        let count = self.released.len();
+        let bytes: u64 = self.released.iter().map(|(_, bytes)| bytes).sum();
+        count > UNUSED_MAX || (count > 1 && bytes > bytes_max)
+    }
 }
 
 /// A partially received executable. Dropping it deletes the file.
@@ -109,8 +116,11 @@ fn hash_of(hasher: &Hasher) -> ExecutableHash {
 
 /// The hash in the name of a complete file.
 pub(super) fn hash_named(name: &str) -> Option<ExecutableHash> {
-    let bytes: Option<Vec<u8>> = (0..32).map(|at| u8::from_str_radix(name.get(2 * at..2 * at + 2)?, 16).ok()).collect();
-    Some(ExecutableHash(bytes?.try_into().ok()?)).filter(|exe| exe.to_string() == name)
+    let hash = blake3::Hash::from_hex(name).ok()?;
+    let exe = ExecutableHash(hash.into());
+    // `from_hex` also accepts upper-case digits.
+    let is_canonical = exe.to_string() == name;
+    is_canonical.then_some(exe)
 }
 
 impl ExecutableStore {
@@ -138,11 +148,14 @@ impl ExecutableStore {
     /// An I/O error.
     pub fn open_durable(folder: &Path) -> io::Result<Self> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-        let mut store = Self { is_durable: true, ..Self::open(folder)? };
+        let mut store = Self::open(folder)?;
+        store.is_durable = true;
         for entry in fs::read_dir(folder)? {
             let entry = entry?;
             match entry.file_name().to_str().and_then(hash_named) {
-                Some(exe) => _ = store.unused.get_mut().inherited.insert(exe),
+                Some(exe) => {
+                    store.unused.get_mut().inherited.insert(exe);
+                }
                 None => restart::remove(&entry.path())?,
             }
         }
@@ -154,8 +167,9 @@ impl ExecutableStore {
     }
 
     fn link_from_cache(&self, exe: ExecutableHash) -> bool {
-        let is_linked = self.cache.as_ref().is_some_and(|cache| cache.link(exe, &self.path(exe)).is_ok());
-        is_linked && File::open(&self.folder).and_then(|folder| self.sync(&folder)).is_ok()
+        let Some(cache) = &self.cache else { return false };
+        let is_linked = cache.link(exe, &self.path(exe)).is_ok();
+        is_linked && self.sync_folder().is_ok()
     }
 
     fn sync(&self, file: &File) -> io::Result<()> {
@@ -165,11 +179,16 @@ impl ExecutableStore {
         Ok(())
     }
 
+    fn sync_folder(&self) -> io::Result<()> {
+        let folder = File::open(&self.folder)?;
+        self.sync(&folder)
+    }
+
     /// Gives a written file its name.
     fn complete(&self, draft: &Path, exe: ExecutableHash) -> io::Result<()> {
         let _ = self.take_up(exe);
         fs::rename(draft, self.path(exe))?;
-        self.sync(&File::open(&self.folder)?)
+        self.sync_folder()
     }
 
     /// The path of an executable, whether or not it exists.
@@ -199,10 +218,9 @@ impl ExecutableStore {
         let mut unused = self.unused.lock();
         unused.remove(exe);
         unused.released.push_back((exe, bytes));
-        let is_over = |all: &VecDeque<(ExecutableHash, u64)>| {
-            all.len() > UNUSED_MAX || (all.len() > 1 && all.iter().map(|(_, bytes)| bytes).sum::<u64>() > bytes_max)
-        };
-        while is_over(&unused.released) && self.delete_oldest(&mut unused) {}
+        while unused.exceeds(bytes_max) {
+            self.delete_oldest(&mut unused);
+        }
     }
 
     /// Returns whether there was an unused executable.
@@ -210,7 +228,9 @@ impl ExecutableStore {
         let Some((oldest, _)) = unused.released.pop_front() else { return false };
         self.known.lock().retain(|_, exe| *exe != oldest);
         self.unpacked_bytes.lock().remove(&oldest);
-        if let Err(error) = fs::remove_file(self.path(oldest)).and(restart::remove(&self.folder_of(oldest))) {
+        let file_removed = fs::remove_file(self.path(oldest));
+        let folder_removed = restart::remove(&self.folder_of(oldest));
+        if let Err(error) = file_removed.and(folder_removed) {
             actinic_actors_base::log!(debug, %error, exe = %oldest, "cannot delete an unused executable");
         }
         true
@@ -223,15 +243,19 @@ impl ExecutableStore {
     /// Marks the executables of earlier nodes as unused, except those in `needed`.
     pub(super) fn release_inherited(&self, needed: &SortedSet<ExecutableHash>) {
         let mut unused = self.unused.lock();
-        for exe in std::mem::take(&mut unused.inherited).into_iter().filter(|exe| !needed.contains(exe)) {
+        let inherited = std::mem::take(&mut unused.inherited);
+        for exe in inherited.into_iter().filter(|exe| !needed.contains(exe)) {
             unused.released.push_front((exe, bytes_in(&self.path(exe))));
         }
     }
 
     /// Deletes unused executables until the disk can take these bytes. The error has the room that is left otherwise.
     pub(super) fn make_room(&self, bytes: u64) -> Result<(), DiskRoom> {
-        while let Some(room) = DiskRoom::of(&self.folder).filter(|room| !room.can_take(bytes)) {
-            if !self.delete_oldest(&mut self.unused.lock()) {
+        while let Some(room) = DiskRoom::of(&self.folder)
+            && !room.can_take(bytes)
+        {
+            let has_deleted = self.delete_oldest(&mut self.unused.lock());
+            if !has_deleted {
                 return Err(room);
             }
         }
@@ -279,10 +303,17 @@ impl ExecutableStore {
         let state = (meta.dev(), meta.ino(), meta.size(), meta.mtime(), meta.mtime_nsec());
         // Several drivers of one program may connect at the same time. One copy serves all of them.
         let _alone = self.adopting.lock();
-        let known = self.known.lock().get(&state).copied();
-        let known = known.or_else(|| self.cache.as_ref()?.hash_of(&meta));
-        if let Some(exe) = known.filter(|exe| self.take_up(*exe)) {
-            return Ok((exe, meta.size()));
+        let mut known = self.known.lock().get(&state).copied();
+        if known.is_none()
+            && let Some(cache) = &self.cache
+        {
+            known = cache.hash_of(&meta);
+        }
+        if let Some(exe) = known {
+            let exists = self.take_up(exe);
+            if exists {
+                return Ok((exe, meta.size()));
+            }
         }
         if meta.size() > EXE_BYTES_MAX {
             return Err(io::Error::other(format!("{} exceeds the maximum size of an executable", path.display())));
@@ -299,19 +330,26 @@ impl ExecutableStore {
     /// Stores what `write` writes, and returns its hash and size.
     pub(super) fn create(&self, write: WriteFile<'_>) -> io::Result<(ExecutableHash, u64)> {
         let draft = self.folder.join(format!("draft-{}", actinic_actors_wire::gcs::client::fresh_id()));
-        self.write_in(write, &draft).inspect_err(|_| drop(fs::remove_file(draft)))
+        let written = self.write_in(write, &draft);
+        if written.is_err() {
+            let _ = fs::remove_file(draft);
+        }
+        written
     }
 
     /// Copies a file by way of `draft`, which never remains. Returns the hash.
     fn take_in(&self, from: &mut impl Read, draft: &Path) -> io::Result<ExecutableHash> {
         let copied = self.write_in(&mut |to| io::copy(from, to).map(drop), draft);
-        // An incomplete copy would only fill the disk.
-        copied.map(|(exe, _)| exe).inspect_err(|_| drop(fs::remove_file(draft)))
+        if copied.is_err() {
+            // An incomplete copy would only fill the disk.
+            let _ = fs::remove_file(draft);
+        }
+        copied.map(|(exe, _)| exe)
     }
 
     fn write_in(&self, write: WriteFile<'_>, draft: &Path) -> io::Result<(ExecutableHash, u64)> {
-        let mut to =
-            BufWriter::with_capacity(1 << 20, Draft { store: self, file: draft_file(draft)?, hasher: Hasher::new() });
+        let file = draft_file(draft)?;
+        let mut to = BufWriter::with_capacity(1 << 20, Draft { store: self, file, hasher: Hasher::new() });
         write(&mut to)?;
         let Draft { file, hasher, .. } = to.into_inner()?;
         self.sync(&file)?;
@@ -327,12 +365,16 @@ impl ExecutableStore {
     /// The folder of a package, which is unpacked at the first call.
     pub(super) fn unpacked(&self, package: ExecutableHash) -> io::Result<PathBuf> {
         let folder = self.folder_of(package);
-        let _alone = (!folder.exists()).then(|| self.unpacking.lock());
+        let _alone = if folder.exists() { None } else { Some(self.unpacking.lock()) };
         if !folder.exists() {
-            self.require_room(fs::metadata(self.path(package))?.len())?;
+            let metadata = fs::metadata(self.path(package))?;
+            self.require_room(metadata.len())?;
             let draft = self.folder.join("unpacking");
             let unpacked = package::unpack(&self.path(package), &draft).and_then(|()| fs::rename(&draft, &folder));
-            unpacked.inspect_err(|_| drop(restart::remove(&draft)))?;
+            if let Err(error) = unpacked {
+                let _ = restart::remove(&draft);
+                return Err(error);
+            }
             self.unpacked_bytes.lock().insert(package, bytes_in(&folder));
         }
         Ok(folder)

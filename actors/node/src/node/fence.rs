@@ -31,7 +31,10 @@ pub(super) async fn keep(shared: Arc<NodeShared>) {
         let seconds = wait.as_secs();
         let health = core.judge(wait.as_millis() as u64, &shards);
         match health {
-            LeaseHealth::Abandoned => return shared.lifecycle.fence(Fenced::Abandoned { seconds }),
+            LeaseHealth::Abandoned => {
+                shared.lifecycle.fence(Fenced::Abandoned { seconds });
+                return;
+            }
             _ if health == before => {}
             LeaseHealth::Good => actinic_actors_base::log!(info, "the control store answers again"),
             LeaseHealth::Waits => {
@@ -58,7 +61,8 @@ pub(super) async fn keep(shared: Arc<NodeShared>) {
 pub(super) async fn signal_workers(shared: &NodeShared, signal: Signal) {
     shared.submissions.signal(signal);
     let (_, workers) = shared.addresses.workers().await.unwrap_or_default();
-    for leader in workers.into_iter().filter_map(|(_, pid)| Pid::from_raw(i32::try_from(pid).ok()?)) {
+    for (_, pid) in workers {
+        let Some(leader) = i32::try_from(pid).ok().and_then(Pid::from_raw) else { continue };
         // Fails if the worker has just ended.
         let _ = kill_process_group(leader, signal);
     }
@@ -72,20 +76,24 @@ async fn unknown_of(shared: &NodeShared) -> Vec<(usize, usize)> {
     let shards = cluster_view.row.voters.iter().map(|voters| async {
         let others = voters.iter().filter(|(replica, _)| !connected.contains(replica));
         let have_ended = join_all(others.map(|(_, address)| has_ended(address))).await;
-        (voters.len(), have_ended.into_iter().filter(|has_ended| !has_ended).count())
+        let unknown = have_ended.into_iter().filter(|has_ended| !has_ended).count();
+        (voters.len(), unknown)
     });
     join_all(shards).await
 }
 
 /// Whether the machine at an address refuses the connection, so that no process listens there.
 pub(super) async fn has_ended(address: &str) -> bool {
-    let refused = |error: std::io::Error| error.kind() == std::io::ErrorKind::ConnectionRefused;
-    timeout(CALL_MAX, TcpStream::connect(address)).await.is_ok_and(|called| called.is_err_and(refused))
+    match timeout(CALL_MAX, TcpStream::connect(address)).await {
+        Ok(Err(error)) => error.kind() == std::io::ErrorKind::ConnectionRefused,
+        _ => false,
+    }
 }
 
 /// Like [`has_ended`], but blocks the calling thread.
 pub(super) fn has_ended_now(address: &str) -> bool {
-    let addresses = std::net::ToSocketAddrs::to_socket_addrs(address).into_iter().flatten();
-    let refused = |error: std::io::Error| error.kind() == std::io::ErrorKind::ConnectionRefused;
-    addresses.take(1).any(|at| std::net::TcpStream::connect_timeout(&at, CALL_MAX).is_err_and(refused))
+    let Ok(mut addresses) = std::net::ToSocketAddrs::to_socket_addrs(address) else { return false };
+    let Some(first) = addresses.next() else { return false };
+    let connected = std::net::TcpStream::connect_timeout(&first, CALL_MAX);
+    connected.is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
 }

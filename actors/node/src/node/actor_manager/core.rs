@@ -264,7 +264,8 @@ impl ActorManagerCore {
             return;
         }
         if let Some((reason, exit)) = self.dead.get(&actor) {
-            return effects.push(ActorManagerEffect::Tell(from, actor, dead(reason, exit)));
+            effects.push(ActorManagerEffect::Tell(from, actor, dead(reason, exit)));
+            return;
         }
         effects.push(ActorManagerEffect::Register(Box::new(new.clone())));
         let is_orphaned = new.spec.lifetime != Lifetime::Detached && self.gone.contains(&new.owner);
@@ -297,10 +298,15 @@ impl ActorManagerCore {
     ) -> Record {
         let actor = new.spec.id;
         let is_detached = new.spec.lifetime == Lifetime::Detached;
-        let mut watchers = self.unknown.remove(&actor).map(|(_, waiting)| waiting).unwrap_or_default();
+        let (_, mut watchers) = self.unknown.remove(&actor).unwrap_or_default();
         watchers.retain(|watcher| !self.gone.contains(watcher) && !self.lost_nodes.contains(&watcher.node));
-        self.of_process.extend(watchers.iter().chain([&new.owner]).map(|process| (*process, actor)));
-        effects.extend(is_detached.then(|| ActorManagerEffect::Keep(Box::new(code.clone()))));
+        self.of_process.extend(watchers.iter().map(|watcher| (*watcher, actor)));
+        self.of_process.insert((new.owner, actor));
+        let mut saved = SavedState::default();
+        if is_detached {
+            effects.push(ActorManagerEffect::Keep(Box::new(code.clone())));
+            saved.journal = Some(Box::default());
+        }
         Record {
             requirements: requirements_of(&new),
             restarts: RestartCounter::of_actor(new.options.restarts.spec(Role::Alone), actor.0),
@@ -311,7 +317,7 @@ impl ActorManagerCore {
             declared_by,
             incarnation: 0,
             life: ActorPhase::Pending,
-            saved: SavedState { journal: is_detached.then(Box::default), ..SavedState::default() },
+            saved,
             watchers,
             drain: false,
             ended_in_host: false,
@@ -322,10 +328,10 @@ impl ActorManagerCore {
 
     /// The arguments of the constructor exist. Call [`ActorManagerCore::place`] after a batch of events.
     pub fn on_construct(&mut self, actor: ActorId, args: Vec<WireArg>, effects: &mut Vec<ActorManagerEffect>) {
-        let Some(record) = self.actors.get_mut(&actor).filter(|record| matches!(record.phase, HostingPhase::Declared))
-        else {
+        let Some(record) = self.actors.get_mut(&actor) else { return };
+        if !matches!(record.phase, HostingPhase::Declared) {
             return;
-        };
+        }
         record.args = args;
         let phase = self.phases.last_turn();
         self.phases.turn(actor, record, phase);
@@ -340,7 +346,8 @@ impl ActorManagerCore {
             return;
         }
         if let Some((reason, exit)) = self.dead.get(&actor) {
-            return effects.push(ActorManagerEffect::Tell(from, actor, dead(reason, exit)));
+            effects.push(ActorManagerEffect::Tell(from, actor, dead(reason, exit)));
+            return;
         }
         match self.actors.get_mut(&actor) {
             Some(record) => {
@@ -349,7 +356,10 @@ impl ActorManagerCore {
                 effects.push(ActorManagerEffect::Tell(from, actor, place_of(record)));
             }
             // The declaration of the actor may arrive later.
-            None => drop(self.unknown.entry(actor).or_insert_with(|| (now, SortedSet::new())).1.insert(from)),
+            None => {
+                let (_, waiting) = self.unknown.entry(actor).or_insert_with(|| (now, SortedSet::new()));
+                waiting.insert(from);
+            }
         }
     }
 
@@ -376,17 +386,22 @@ impl ActorManagerCore {
         if drain && record.ties.is_stopping && has_lost_host {
             let message = "it was stopped after the loss of its worker".to_owned();
             let death = ActorDeath::RestartsSpent { message: message.clone() };
-            return self.bury(actor, &message.clone(), Exit::Failed(message), death, effects);
+            self.bury(actor, &message, Exit::Failed(message.clone()), death, effects);
+            return;
         }
         let HostingPhase::Held(held) = &record.phase else {
             // The actor has not started, and calls to it fail.
             let exit = if drain { Exit::Normal } else { Exit::Killed };
-            return self.bury(actor, reason, exit, death_of(drain), effects);
+            self.bury(actor, reason, exit, death_of(drain), effects);
+            return;
         };
         let host = held.host;
-        // The host answers the calls that it has: some may be complete, others never run.
-        record.ended_in_host |= held.up && !drain;
-        record.drain |= drain;
+        if drain {
+            record.drain = true;
+        } else if held.up {
+            // The host answers the calls that it has: some may be complete, others never run.
+            record.ended_in_host = true;
+        }
         effects.push(ActorManagerEffect::End { host, actor, reason: reason.to_owned(), drain });
         if !drain {
             self.bury(actor, reason, Exit::Killed, ActorDeath::Killed, effects);
@@ -413,7 +428,10 @@ impl ActorManagerCore {
         effects: &mut Vec<ActorManagerEffect>,
     ) {
         let grant = Grant { lease, host, endpoints, gpus };
-        let Some(actor) = self.placing.remove(&class) else { return self.on_target_granted(class, grant, effects) };
+        let Some(actor) = self.placing.remove(&class) else {
+            self.on_target_granted(class, grant, effects);
+            return;
+        };
         if let Some(record) = self.actors.get(&actor) {
             self.revision += 1;
             effects.push(unwanted(record, class, self.revision));
@@ -424,7 +442,10 @@ impl ActorManagerCore {
     fn start_in_host(&mut self, actor: ActorId, grant: Grant, effects: &mut Vec<ActorManagerEffect>) {
         let Grant { lease, host, endpoints, gpus } = grant;
         let managing_node = self.me;
-        let Some(record) = self.actors.get_mut(&actor) else { return effects.push(ActorManagerEffect::Return(lease)) };
+        let Some(record) = self.actors.get_mut(&actor) else {
+            effects.push(ActorManagerEffect::Return(lease));
+            return;
+        };
         if !record.requirements.demand.is_empty() && record.watchers.contains(&record.declared_by) {
             effects.push(ActorManagerEffect::Notify(record.declared_by, actor, ActorNotice::Granted(gpus.clone())));
         }
@@ -444,15 +465,18 @@ impl ActorManagerCore {
             answers: record.saved.answers.to_vec(),
         };
         effects.push(ActorManagerEffect::Host(host, Box::new(hosted)));
-        if std::mem::take(&mut record.ties.is_moving) && record.drain {
+        let has_moved = std::mem::take(&mut record.ties.is_moving);
+        if has_moved && record.drain {
             let reason = "no handle to it was left".to_owned();
             effects.push(ActorManagerEffect::End { host, actor, reason, drain: true });
         }
         record.life.apply(LifeEvent::Placed);
         record.life.apply(LifeEvent::Restart);
-        let stopped_by = record.ties.stopped_by.take();
-        effects.extend(stopped_by.map(|origin| ActorManagerEffect::Notify(host, actor, ActorNotice::Stop(origin))));
-        if record.obstacle.take_if(|obstacle| matches!(obstacle, Obstacle::Unschedulable)).is_some() {
+        if let Some(origin) = record.ties.stopped_by.take() {
+            effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Stop(origin)));
+        }
+        if matches!(record.obstacle, Some(Obstacle::Unschedulable)) {
+            record.obstacle = None;
             // Replaces the warning while the constructor runs.
             effects.push(ActorManagerEffect::Tell(record.declared_by, actor, place_of(record)));
         }
@@ -467,7 +491,10 @@ impl ActorManagerCore {
 
     fn held(&mut self, actor: ActorId, lease: LeaseId) -> Option<&mut Record> {
         let record = self.actors.get_mut(&actor)?;
-        matches!(&record.phase, HostingPhase::Held(held) if held.lease == lease).then_some(record)
+        match &record.phase {
+            HostingPhase::Held(held) if held.lease == lease => Some(record),
+            _ => None,
+        }
     }
 
     /// The host has built the actor's state.
@@ -476,12 +503,16 @@ impl ActorManagerCore {
         let incarnation = record.incarnation;
         record.obstacle = None;
         let HostingPhase::Held(held) = &mut record.phase else { return };
+        let is_news = record.life.apply(LifeEvent::Built);
         // A host repeats its report to a node that has taken over.
-        if !record.life.apply(LifeEvent::Built) {
+        if !is_news {
             return;
         }
-        let first = !std::mem::replace(&mut held.is_built, true);
-        held.up |= record.saved.journal.is_none();
+        let is_first_build = !held.is_built;
+        held.is_built = true;
+        if record.saved.journal.is_none() {
+            held.up = true;
+        }
         let location = ActorLocation { node: held.host.node, worker: held.host.worker };
         effects.push(ActorManagerEffect::Step(actor, incarnation, ActorStep::Alive(location)));
         record.notify_supervisor(ActorNotice::Up, effects);
@@ -489,8 +520,11 @@ impl ActorManagerCore {
         // The host gets these requests before the callers get its address.
         self.apply_postponed(actor, effects);
         let Some(record) = self.actors.get_mut(&actor) else { return };
-        if first && !record.save(|unsaved| unsaved.up = Some(lease), effects) {
-            notify_all_watchers(actor, record, effects);
+        if is_first_build {
+            let waits_for_save = record.save(|unsaved| unsaved.up = Some(lease), effects);
+            if !waits_for_save {
+                notify_all_watchers(actor, record, effects);
+            }
         }
     }
 
@@ -541,7 +575,10 @@ impl ActorManagerCore {
     ) {
         let Some(record) = self.held(actor, lease) else { return };
         record.ended_in_host = true;
-        let (reason, exit) = record.ties.verdict.as_deref().cloned().unwrap_or_else(|| (reason.to_owned(), exit));
+        let (reason, exit) = match record.ties.verdict.as_deref() {
+            Some(verdict) => verdict.clone(),
+            None => (reason.to_owned(), exit),
+        };
         let death = match &exit {
             Exit::Normal if record.drain => ActorDeath::OutOfScope,
             Exit::Normal => ActorDeath::Exited,
@@ -565,7 +602,7 @@ impl ActorManagerCore {
 
     fn demand(&mut self, now: Millis, actor: ActorId, class: ClassId, effects: &mut Vec<ActorManagerEffect>) {
         let Some(record) = self.actors.get_mut(&actor) else { return };
-        let on = self.phases.emptiest().filter(|_| is_light(record));
+        let on = if is_light(record) { self.phases.emptiest() } else { None };
         self.phases.turn(actor, record, HostingPhase::Placing { class, sent_at: now, on });
         self.revision += 1;
         let demand = demand_of(record, class, on, 1, self.revision);
@@ -574,12 +611,11 @@ impl ActorManagerCore {
 
     /// No node can serve the demand of an actor at present.
     pub fn on_unschedulable(&mut self, class: ClassId, reason: String, effects: &mut Vec<ActorManagerEffect>) {
-        let actor = self.placing.get(&class).copied();
-        if let Some((actor, record)) = actor.and_then(|actor| Some((actor, self.actors.get_mut(&actor)?))) {
-            record.obstacle = Some(Obstacle::Unschedulable);
-            effects.push(ActorManagerEffect::Warn(record.declared_by, actor, reason));
-            self.apply_postponed(actor, effects);
-        }
+        let Some(&actor) = self.placing.get(&class) else { return };
+        let Some(record) = self.actors.get_mut(&actor) else { return };
+        record.obstacle = Some(Obstacle::Unschedulable);
+        effects.push(ActorManagerEffect::Warn(record.declared_by, actor, reason));
+        self.apply_postponed(actor, effects);
     }
 
     /// A tick: places actors after their back-off, repeats demands, and answers requests for unknown actors.
@@ -589,30 +625,31 @@ impl ActorManagerCore {
             let phase = self.phases.last_turn();
             self.phases.turn(actor, record, phase);
         }
-        let overdue: Vec<(ClassId, ActorId)> = self
-            .placing
-            .iter()
-            .filter(|(_, actor)| {
-                let phase = self.actors.get(actor).map(|record| &record.phase);
-                matches!(phase, Some(HostingPhase::Placing { sent_at, .. }) if now.0 >= sent_at.0 + RETELL_MS)
-            })
-            .map(|(class, actor)| (*class, *actor))
-            .collect();
+        let mut overdue = Vec::new();
+        for (class, actor) in &self.placing {
+            if let Some(record) = self.actors.get(actor)
+                && let HostingPhase::Placing { sent_at, .. } = record.phase
+                && now.0 >= sent_at.0 + RETELL_MS
+            {
+                overdue.push((*class, *actor));
+            }
+        }
         for (class, actor) in overdue {
             self.demand(now, actor, class, effects);
         }
-        let in_vain: Vec<ActorId> = self
-            .unknown
-            .iter()
-            .filter(|(_, (since, _))| now.0 >= since.0 + UNKNOWN_MS_MAX)
-            .map(|(actor, _)| *actor)
-            .collect();
-        for actor in in_vain {
+        let mut never_declared = Vec::new();
+        for (actor, (since, _)) in &self.unknown {
+            if now.0 >= since.0 + UNKNOWN_MS_MAX {
+                never_declared.push(*actor);
+            }
+        }
+        for actor in never_declared {
             let Some((_, waiting)) = self.unknown.remove(&actor) else { continue };
             let reason = "it ended long ago, or was never created".to_owned();
             let exit = Exit::Normal;
-            let told = |watcher| ActorManagerEffect::Tell(watcher, actor, dead(&reason, &exit));
-            effects.extend(waiting.into_iter().map(told));
+            for watcher in waiting {
+                effects.push(ActorManagerEffect::Tell(watcher, actor, dead(&reason, &exit)));
+            }
             // Its creator may have ended after it registered the name.
             effects.push(ActorManagerEffect::Step(actor, 0, ActorStep::Dead(ActorDeath::OwnerDied)));
             self.remember_dead(actor, reason, exit, effects);
@@ -665,11 +702,9 @@ impl ActorManagerCore {
             "an ended actor is forgotten"
         );
         for (actor, record) in &self.actors {
-            let mut processes = record.watchers.iter().copied().chain(record.host());
-            assert!(
-                processes.all(|process| self.of_process.contains(&(process, *actor))),
-                "`of_process` lists all actors"
-            );
+            let lists = |process: ProcessId| self.of_process.contains(&(process, *actor));
+            let lists_watchers = record.watchers.iter().copied().all(lists);
+            assert!(lists_watchers && record.host().is_none_or(lists), "`of_process` lists all actors");
         }
     }
 }
@@ -723,17 +758,19 @@ fn notify_all_watchers(actor: ActorId, record: &Record, effects: &mut Vec<ActorM
 }
 
 fn place_of(record: &Record) -> ActorStatus {
-    match (&record.phase, &record.obstacle) {
-        (HostingPhase::Held(HostLease { moving: Some(round), .. }), _) => {
-            ActorStatus::Moving { managing_node: record.new.owner.node, round: *round }
+    match &record.phase {
+        HostingPhase::Held(held) => {
+            if let Some(round) = held.moving {
+                ActorStatus::Moving { managing_node: record.new.owner.node, round }
+            } else if held.up {
+                ActorStatus::Alive { process: held.host, endpoints: held.endpoints.clone() }
+            } else if let Some(Obstacle::Constructor(reason)) = &record.obstacle {
+                ActorStatus::Unavailable { reason: reason.clone() }
+            } else {
+                ActorStatus::Pending
+            }
         }
-        (HostingPhase::Held(held), _) if held.up => {
-            ActorStatus::Alive { process: held.host, endpoints: held.endpoints.clone() }
-        }
-        (HostingPhase::Held(_), Some(Obstacle::Constructor(reason))) => {
-            ActorStatus::Unavailable { reason: reason.clone() }
-        }
-        (HostingPhase::BackOff(_), _) => ActorStatus::Unavailable { reason: "it is being restarted".to_owned() },
+        HostingPhase::BackOff(_) => ActorStatus::Unavailable { reason: "it is being restarted".to_owned() },
         _ => ActorStatus::Pending,
     }
 }

@@ -52,13 +52,17 @@ impl RecordWriter {
         if !self.is_busy {
             return;
         }
-        let batch: Vec<Save> = self.saves.drain(..self.saves.len().min(WRITES_MAX)).collect();
+        let count = self.saves.len().min(WRITES_MAX);
+        let batch: Vec<Save> = self.saves.drain(..count).collect();
         let shared = self.shared.clone();
         let announces = std::mem::take(&mut self.announces);
         // Requests to the control store block their thread.
         let written = spawn::blocking(move || {
-            if announces && shared.gcs.flush().is_ok() {
-                shared.router.to_all_nodes(&NodeToNode::DetachedActorsChanged);
+            if announces {
+                let flushed = shared.gcs.flush();
+                if flushed.is_ok() {
+                    shared.router.to_all_nodes(&NodeToNode::DetachedActorsChanged);
+                }
             }
             write_next(&shared, batch)
         });
@@ -94,16 +98,20 @@ impl Handler<RecordWork> for RecordWriter {
 
 /// Sends the next write of each save, and waits for the answers. Returns the unfinished saves, and whether a write has failed.
 fn write_next(shared: &NodeShared, batch: Vec<Save>) -> (Vec<Save>, bool) {
-    let submit = |(actor, writes): Save| {
-        let write = ActorWrite::Save { actor, manager: shared.spec.id, change: writes.front()?.clone() };
-        Some((actor, writes, shared.gcs.submit(Request::Write(write.into()))))
-    };
-    let submitted: Vec<_> = batch.into_iter().filter_map(submit).collect();
+    let mut submitted = Vec::new();
+    for (actor, writes) in batch {
+        let Some(change) = writes.front() else { continue };
+        let write = ActorWrite::Save { actor, manager: shared.spec.id, change: change.clone() };
+        let pending = shared.gcs.submit(Request::Write(write.into()));
+        submitted.push((actor, writes, pending));
+    }
     let mut unfinished = Vec::new();
     let mut has_failed = false;
     for (actor, mut writes, pending) in submitted {
         match pending.wait() {
-            Ok(_) => drop(writes.pop_front()),
+            Ok(_) => {
+                writes.pop_front();
+            }
             Err(GcsError::Closed) => continue,
             Err(error @ (GcsError::Refused(_) | GcsError::TooLarge { .. })) => {
                 shared.actors(ActorManagerEvent::NotSaved(actor, error.to_string()));

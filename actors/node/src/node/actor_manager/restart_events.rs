@@ -37,12 +37,15 @@ impl RestartCauses {
 
     /// The state API puts the class of the actor before the message.
     pub(super) fn on_restart(&mut self, actor: ActorId, number: u32) -> EventRow {
-        let cause = match (&self.loss, self.exits.remove(&actor)) {
-            (Some(loss), _) => loss.clone(),
-            (None, Some(Exit::Failed(reason))) => reason,
-            (None, Some(Exit::Killed)) => "it was killed".to_owned(),
-            (None, Some(Exit::Normal)) => "it has stopped".to_owned(),
-            (None, None) => "its worker was lost, or it has ended without a failure".to_owned(),
+        let exit = self.exits.remove(&actor);
+        let cause = match &self.loss {
+            Some(loss) => loss.clone(),
+            None => match exit {
+                Some(Exit::Failed(reason)) => reason,
+                Some(Exit::Killed) => "it was killed".to_owned(),
+                Some(Exit::Normal) => "it has stopped".to_owned(),
+                None => "its worker was lost, or it has ended without a failure".to_owned(),
+            },
         };
         EventRow {
             occurred_at_us: now_us(),

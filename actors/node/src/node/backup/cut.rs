@@ -56,13 +56,17 @@ enum Step {
 
 impl Step {
     fn send(self, stream: &mut BlockingStream) -> io::Result<()> {
-        stream.write_all(&[self as u8]).and_then(|()| stream.flush())
+        stream.write_all(&[self as u8])?;
+        stream.flush()
     }
 
     fn expect(self, stream: &mut BlockingStream) -> io::Result<()> {
         let mut byte = [0];
         stream.read_exact(&mut byte)?;
-        (byte == [self as u8]).then_some(()).ok_or_else(|| io::ErrorKind::InvalidData.into())
+        if byte != [self as u8] {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        Ok(())
     }
 }
 
@@ -80,7 +84,8 @@ pub(super) struct LedShard<'a> {
 impl<'a> LedShard<'a> {
     pub(super) fn of(shared: &'a NodeShared, shard: usize) -> io::Result<Self> {
         let status = shared.replicas.server().and_then(|server| server.replica(shard)).filter(|status| status.leads);
-        Ok(Self { shared, shard, term: status.ok_or_else(not_leading)?.term })
+        let status = status.ok_or_else(not_leading)?;
+        Ok(Self { shared, shard, term: status.term })
     }
 
     fn status(&self) -> io::Result<ReplicaStatus> {
@@ -101,7 +106,11 @@ impl<'a> LedShard<'a> {
         let mut writes = (0..1_000).map(|id| tables::Write::from(HistoryWrite::Drop(ActorId(id))));
         let entry = writes.find(|write| shard_of(write.key_hash(), shards) == self.shard).ok_or_else(not_leading)?;
         self.shared.gcs.write(entry).map_err(io::Error::other)?;
-        (self.status()?.applied > last).then_some(()).ok_or_else(not_leading)
+        let applied = self.status()?.applied;
+        if applied <= last {
+            return Err(not_leading());
+        }
+        Ok(())
     }
 
     /// A view with every write of which a client can have learned.
@@ -109,8 +118,15 @@ impl<'a> LedShard<'a> {
         let too_slow = || io::Error::other(format!("it has not read its store within {within:?}"));
         let began = Instant::now();
         let committed = self.status()?.committed;
-        while self.status()?.applied < committed {
-            thread::sleep(within.checked_sub(began.elapsed()).map(|_| LOOK).ok_or_else(too_slow)?);
+        loop {
+            let applied = self.status()?.applied;
+            if applied >= committed {
+                break;
+            }
+            if began.elapsed() > within {
+                return Err(too_slow());
+            }
+            thread::sleep(LOOK);
         }
         let (answer, view) = mpsc::channel();
         self.actor()?.do_send(TakeView(answer));
@@ -162,48 +178,73 @@ fn of_shard(shard: usize, error: &dyn std::fmt::Display) -> io::Error {
     io::Error::other(format!("the leader of shard {shard} has not sent its rows ({error}); its log says why"))
 }
 
+/// Sends a step to the leaders of the other shards, and then waits for their echoes.
+fn exchange(step: Step, leaders: &mut [(usize, BlockingStream)]) -> io::Result<()> {
+    for (shard, to) in &mut *leaders {
+        step.send(to).map_err(|error| of_shard(*shard, &error))?;
+    }
+    for (shard, from) in leaders {
+        step.expect(from).map_err(|error| of_shard(*shard, &error))?;
+    }
+    Ok(())
+}
+
+/// Passes the rows that the leader of a shard sends on to `writer`.
+fn copy_rows(shard: usize, from: BlockingStream, writer: &Mutex<&mut BackupWriter<BlockingStream>>) -> io::Result<()> {
+    let on_part = |part: BackupPart| {
+        if matches!(part, BackupPart::Rows(_)) {
+            writer.lock().part(&part)?;
+        }
+        Ok(())
+    };
+    file::read(from, io::sink(), on_part).map_err(|error| of_shard(shard, &error))?;
+    Ok(())
+}
+
 impl Cut {
     pub(super) fn take(shared: &NodeShared, first: &LedShard<'_>) -> io::Result<Self> {
         let shards = shared.gcs_addresses().into_iter().enumerate().skip(1);
-        let others = shards.map(|(shard, addresses)| Ok((shard, connect_to_leader(shared, shard, &addresses)?)));
-        let mut others = others.collect::<io::Result<Vec<_>>>()?;
-        let mut exchange = |step: Step| {
-            others.iter_mut().try_for_each(|(shard, to)| step.send(to).map_err(|error| of_shard(*shard, &error)))?;
-            others.iter_mut().try_for_each(|(shard, from)| step.expect(from).map_err(|error| of_shard(*shard, &error)))
-        };
-        exchange(Step::Hold)?;
+        let mut others = Vec::new();
+        for (shard, addresses) in shards {
+            let stream = connect_to_leader(shared, shard, &addresses)?;
+            others.push((shard, stream));
+        }
+        exchange(Step::Hold, &mut others)?;
         first.confirm()?;
         let view = first.view(STALL_MAX)?;
-        exchange(Step::Release)?;
+        exchange(Step::Release, &mut others)?;
         first.confirm()?;
         Ok(Self { first: view, others })
     }
 
     /// Writes the rows of all shards. They take turns, so that no connection is idle for long.
     pub(super) fn write(self, writer: &mut BackupWriter<BlockingStream>) -> io::Result<()> {
-        let writer = Mutex::new(writer);
-        let copy = |shard: usize, from: BlockingStream| {
-            let on_part = |part: BackupPart| match part {
-                BackupPart::Rows(_) => Ok(writer.lock().part(&part)?),
-                _ => Ok(()),
-            };
-            file::read(from, io::sink(), on_part).map(drop).map_err(|error| of_shard(shard, &error))
-        };
+        let writer = &Mutex::new(writer);
         thread::scope(|scope| {
-            let start = |(shard, from)| thread::Builder::new().spawn_scoped(scope, move || copy(shard, from));
-            let copies = self.others.into_iter().map(start).collect::<io::Result<Vec<_>>>()?;
+            let mut copies = Vec::new();
+            for (shard, from) in self.others {
+                let copy = thread::Builder::new().spawn_scoped(scope, move || copy_rows(shard, from, writer))?;
+                copies.push(copy);
+            }
             file::rows_of(0, &*self.first, &mut |part| writer.lock().part(&part))?;
-            copies
-                .into_iter()
-                .try_for_each(|copy| copy.join().map_err(|_| io::Error::other("a thread has panicked"))?)
+            for copy in copies {
+                let copied = copy.join().map_err(|_| io::Error::other("a thread has panicked"))?;
+                copied?;
+            }
+            Ok(())
         })
     }
 }
 
 fn connect_to_leader(shared: &NodeShared, shard: usize, addresses: &[String]) -> io::Result<BlockingStream> {
-    let connect = |address: &String| {
-        let mut stream = BlockingStream::call(address, &shared.membership, Purpose::BackupShard(shard)).ok()?;
-        Step::Lead.expect(&mut stream).ok().map(|()| stream)
-    };
-    addresses.iter().find_map(connect).ok_or_else(|| io::Error::other(format!("shard {shard} has no leader")))
+    for address in addresses {
+        let Ok(mut stream) = BlockingStream::call(address, &shared.membership, Purpose::BackupShard(shard)) else {
+            continue;
+        };
+        let leads = Step::Lead.expect(&mut stream).is_ok();
+        if leads {
+            return Ok(stream);
+        }
+    }
+    Err(io::Error::other(format!("shard {shard} has no leader")))
 }

@@ -51,25 +51,24 @@ impl Backup {
     /// [`BackupError`], also if `path` names another kind of file. Nothing has changed then.
     pub fn save(&self, path: impl AsRef<Path>) -> Result<BackupSummary, BackupError> {
         let path = path.as_ref();
-        if path.exists() && !is_replaceable(path).map_err(|error| unusable(path, error))? {
-            return Err(unusable(path, "it exists and is not a backup; name another file"));
+        if path.exists() {
+            let may_replace = is_replaceable(path).map_err(|error| unusable(path, error))?;
+            if !may_replace {
+                return Err(unusable(path, "it exists and is not a backup; name another file"));
+            }
         }
         let mut draft = path.as_os_str().to_owned();
         draft.push(".partial");
-        // A backup that was killed has left its draft, without the lock.
-        match File::open(&draft).map(|left| left.try_lock().is_ok()) {
-            Ok(true) if is_replaceable(draft.as_ref())? => std::fs::remove_file(&draft)?,
-            Ok(_) => return Err(unusable(draft.as_ref(), "another backup or program writes it")),
-            Err(_) => {}
-        }
+        remove_abandoned(draft.as_ref())?;
         file::publish(&PathBuf::from(draft), path, |file| {
             let summary = self.write_to(file)?;
-            match file::cluster_of(path).filter(|earlier| *earlier != summary.cluster) {
-                Some(earlier) => {
-                    Err(unusable(path, format!("it is a backup of another cluster, {earlier:.8}; name another file")))
-                }
-                None => Ok(summary),
+            if let Some(earlier) = file::cluster_of(path)
+                && earlier != summary.cluster
+            {
+                let why = format!("it is a backup of another cluster, {earlier:.8}; name another file");
+                return Err(unusable(path, why));
             }
+            Ok(summary)
         })
     }
 
@@ -80,12 +79,8 @@ impl Backup {
     pub fn write_to(&self, mut to: impl Write) -> Result<BackupSummary, BackupError> {
         let failed = |error| BackupError::Cluster(sentence(&error));
         let credentials = credentials::of_caller(self.token.clone(), self.tls_files.as_ref()).map_err(failed)?;
-        let mut clusters =
-            self.nodes.split(',').filter_map(|node| Some((node, members::discover(node, &credentials).ok()?.0)));
-        if let Some((first, cluster)) = self.nodes.contains(',').then(|| clusters.next()).flatten()
-            && let Some((other, _)) = clusters.find(|(_, other)| *other != cluster)
-        {
-            return Err(BackupError::Cluster(format!("{first} and {other} belong to different clusters")));
+        if self.nodes.contains(',') {
+            check_same_cluster(&self.nodes, &credentials)?;
         }
         let began = Instant::now();
         loop {
@@ -98,9 +93,10 @@ impl Backup {
                     has_begun = true;
                     Ok(())
                 };
-                let read = BlockingStream::call(&address, &membership, Purpose::Backup)
-                    .map_err(|error| BackupError::Cluster(sentence(&error)))
-                    .and_then(|from| file::read(from, &mut to, on_part));
+                let read = match BlockingStream::call(&address, &membership, Purpose::Backup) {
+                    Ok(from) => file::read(from, &mut to, on_part),
+                    Err(error) => Err(BackupError::Cluster(sentence(&error))),
+                };
                 let why = match read {
                     Err(BackupError::Cluster(why)) => why,
                     Err(BackupError::Checksum) => "the connection has ended early; try again".to_owned(),
@@ -126,12 +122,42 @@ impl Backup {
     }
 }
 
+/// Checks that all nodes that answer belong to one cluster.
+fn check_same_cluster(nodes: &str, credentials: &Membership) -> Result<(), BackupError> {
+    let mut first_answer = None;
+    for other in nodes.split(',') {
+        let Ok((cluster, _)) = members::discover(other, credentials) else { continue };
+        let (first, first_cluster) = *first_answer.get_or_insert((other, cluster));
+        if cluster != first_cluster {
+            return Err(BackupError::Cluster(format!("{first} and {other} belong to different clusters")));
+        }
+    }
+    Ok(())
+}
+
+/// Removes the draft of a backup that was killed. Such a draft is not locked.
+fn remove_abandoned(draft: &Path) -> Result<(), BackupError> {
+    let Ok(file) = File::open(draft) else { return Ok(()) };
+    let is_unlocked = file.try_lock().is_ok();
+    drop(file);
+    if is_unlocked {
+        let is_draft = is_replaceable(draft)?;
+        if is_draft {
+            std::fs::remove_file(draft)?;
+            return Ok(());
+        }
+    }
+    Err(unusable(draft, "another backup or program writes it"))
+}
+
 /// Whether a path names a backup or an empty file.
 fn is_replaceable(path: &Path) -> io::Result<bool> {
-    if !path.symlink_metadata()?.is_file() {
+    let metadata = path.symlink_metadata()?;
+    if !metadata.is_file() {
         return Ok(false);
     }
     let mut beginning = Vec::new();
-    File::open(path)?.take(file::MAGIC.len() as u64).read_to_end(&mut beginning)?;
+    let opened = File::open(path)?;
+    opened.take(file::MAGIC.len() as u64).read_to_end(&mut beginning)?;
     Ok(beginning.is_empty() || beginning == file::MAGIC)
 }

@@ -67,14 +67,16 @@ impl<W: Write> BackupWriter<W> {
     }
 
     fn frame(&mut self, body: &[u8]) -> io::Result<()> {
-        self.put(&u32::try_from(body.len()).map_err(io::Error::other)?.to_be_bytes())?;
+        let len = u32::try_from(body.len()).map_err(io::Error::other)?;
+        self.put(&len.to_be_bytes())?;
         self.put(body)?;
         self.put(self.hasher.finalize().as_bytes())?;
         self.to.flush()
     }
 
     pub(super) fn part(&mut self, part: &BackupPart) -> io::Result<()> {
-        self.frame(&msgpack::to_vec(part).map_err(io::Error::other)?)
+        let body = msgpack::to_vec(part).map_err(io::Error::other)?;
+        self.frame(&body)
     }
 
     /// Adds the rows of a shard.
@@ -84,9 +86,7 @@ impl<W: Write> BackupWriter<W> {
 
     /// Adds an executable. A missing or damaged one gives a warning, since the rows are still worth a backup.
     pub(super) fn executable(&mut self, exe: ExecutableHash, path: &Path) -> io::Result<()> {
-        let is_whole =
-            |file: &File| blake3::Hasher::new().update_reader(file).is_ok_and(|hasher| hasher.finalize() == exe.0);
-        let Some(mut file) = File::open(path).ok().filter(is_whole) else {
+        let Some(mut file) = File::open(path).ok().filter(|file| has_hash(file, exe)) else {
             let warning =
                 format!("the executable {exe} is missing or damaged; its detached actors wait until that program runs");
             return self.part(&BackupPart::Warning(warning));
@@ -105,6 +105,10 @@ impl<W: Write> BackupWriter<W> {
     pub(super) fn finish(&mut self) -> io::Result<()> {
         self.frame(&[])
     }
+}
+
+fn has_hash(file: &File, exe: ExecutableHash) -> bool {
+    blake3::Hasher::new().update_reader(file).is_ok_and(|hasher| hasher.finalize() == exe.0)
 }
 
 /// Passes on the rows of a shard. Of the rows that concern only their shard, a backup has those of the first one.
@@ -134,18 +138,30 @@ impl<R: Read> FrameSource<R> {
         let mut bytes = Vec::with_capacity(len);
         (&mut self.from).take(len as u64).read_to_end(&mut bytes)?;
         self.hasher.update(&bytes);
-        (bytes.len() == len).then_some(bytes).ok_or(BackupError::Checksum)
+        if bytes.len() != len {
+            return Err(BackupError::Checksum);
+        }
+        Ok(bytes)
     }
 
     fn number(&mut self) -> Result<u32, BackupError> {
-        Ok(self.bytes(4)?.into_iter().fold(0, |number, byte| number << 8 | u32::from(byte)))
+        let bytes = self.bytes(4)?;
+        let bytes = bytes.try_into().map_err(|_| BackupError::Checksum)?;
+        Ok(u32::from_be_bytes(bytes))
     }
 
     fn frame(&mut self) -> Result<Vec<u8>, BackupError> {
-        let len = Some(self.number()?).filter(|len| *len <= PART_BYTES_MAX).ok_or(BackupError::Checksum)?;
+        let len = self.number()?;
+        if len > PART_BYTES_MAX {
+            return Err(BackupError::Checksum);
+        }
         let body = self.bytes(len as usize)?;
         let checksum = self.hasher.finalize();
-        (checksum == self.bytes(blake3::OUT_LEN)?[..]).then_some(body).ok_or(BackupError::Checksum)
+        let stored = self.bytes(blake3::OUT_LEN)?;
+        if checksum != stored[..] {
+            return Err(BackupError::Checksum);
+        }
+        Ok(body)
     }
 }
 
@@ -156,7 +172,8 @@ pub(super) fn read(
     mut on_part: impl FnMut(BackupPart) -> Result<(), BackupError>,
 ) -> Result<BackupSummary, BackupError> {
     let mut source = FrameSource { from, hasher: blake3::Hasher::new() };
-    if source.bytes(MAGIC.len())? != MAGIC {
+    let magic = source.bytes(MAGIC.len())?;
+    if magic != MAGIC {
         return Err(BackupError::NoBackup);
     }
     let format = source.number()?;
@@ -164,7 +181,8 @@ pub(super) fn read(
     if format != FORMAT {
         return Err(BackupError::Newer(format));
     }
-    let BackupPart::Origin { cluster, taken_at } = decode(&body)? else { return Err(BackupError::NoBackup) };
+    let first_part = decode(&body)?;
+    let BackupPart::Origin { cluster, taken_at } = first_part else { return Err(BackupError::NoBackup) };
     let taken_at = taken_at.and_then(|at| UNIX_EPOCH.checked_add(Duration::from_millis(at.0)));
     let mut summary = BackupSummary { cluster, taken_at, ..BackupSummary::default() };
     let mut copy = BackupWriter::new(copy)?;
@@ -172,16 +190,17 @@ pub(super) fn read(
         let part = decode(&body)?;
         match &part {
             BackupPart::Rows(rows) => summary.rows += rows.len() as u64,
-            BackupPart::Executable(_, chunk) => summary.executables += u64::from(chunk.is_empty()),
+            BackupPart::Executable(_, chunk) if chunk.is_empty() => summary.executables += 1,
             BackupPart::Warning(warning) => summary.warnings.push(warning.clone()),
-            BackupPart::Origin { .. } | BackupPart::Failed(_) => {}
+            BackupPart::Executable(..) | BackupPart::Origin { .. } | BackupPart::Failed(_) => {}
         }
         on_part(part)?;
         copy.frame(&body)?;
         body = source.frame()?;
     }
     summary.bytes = source.hasher.count();
-    if source.bytes(1).is_ok() {
+    let has_trailing_bytes = source.bytes(1).is_ok();
+    if has_trailing_bytes {
         return Err(BackupError::Checksum);
     }
     copy.finish()?;
@@ -189,7 +208,8 @@ pub(super) fn read(
 }
 
 fn decode(body: &[u8]) -> Result<BackupPart, BackupError> {
-    match msgpack::from_slice(body).map_err(|_| BackupError::NoBackup)? {
+    let part = msgpack::from_slice(body).map_err(|_| BackupError::NoBackup)?;
+    match part {
         BackupPart::Failed(why) => Err(BackupError::Cluster(why)),
         part => Ok(part),
     }
@@ -197,9 +217,11 @@ fn decode(body: &[u8]) -> Result<BackupPart, BackupError> {
 
 /// The cluster of the backup in a file, if its beginning can be read.
 pub(super) fn cluster_of(path: &Path) -> Option<String> {
-    let mut source = FrameSource { from: open(path).ok()?, hasher: blake3::Hasher::new() };
+    let from = open(path).ok()?;
+    let mut source = FrameSource { from, hasher: blake3::Hasher::new() };
     source.bytes(MAGIC.len() + size_of_val(&FORMAT)).ok()?;
-    match decode(&source.frame().ok()?) {
+    let body = source.frame().ok()?;
+    match decode(&body) {
         Ok(BackupPart::Origin { cluster, .. }) => Some(cluster),
         _ => None,
     }
@@ -220,10 +242,14 @@ pub(super) fn publish<T>(
     let published = fill(&file).and_then(|filled| {
         file.sync_all()?;
         fs::rename(draft, path)?;
-        File::open(path.with_file_name("."))?.sync_all()?;
+        let folder = File::open(path.with_file_name("."))?;
+        folder.sync_all()?;
         Ok(filled)
     });
-    published.inspect_err(|_| drop(fs::remove_file(draft)))
+    if published.is_err() {
+        let _ = fs::remove_file(draft);
+    }
+    published
 }
 
 #[cfg(test)]

@@ -42,9 +42,11 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
     let mut shards: SortedMap<usize, FoundShard> = SortedMap::new();
     let mut exes = SortedMap::new();
     for (number, folder) in folders.iter().enumerate() {
-        let replicas = replicas_in(folder, &scratch.join(number.to_string()));
-        for (identity, mut latest) in replicas.map_err(|error| unusable(folder, sentence(&*error)))? {
-            if *cluster.get_or_insert(identity.cluster) != identity.cluster {
+        let copies = scratch.join(number.to_string());
+        let found = replicas_in(folder, &copies).map_err(|error| unusable(folder, sentence(&*error)))?;
+        for (identity, mut latest) in found {
+            let first_cluster = *cluster.get_or_insert(identity.cluster);
+            if first_cluster != identity.cluster {
                 return Err(unusable(folder, "it belongs to another cluster than the folders before it"));
             }
             let mut replicas = SortedSet::from_iter([ReplicaId(identity.replica)]);
@@ -54,9 +56,11 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
             }
             shards.insert(identity.shard as usize, FoundShard { latest, replicas });
         }
-        for entry in fs::read_dir(folder.join(EXECUTABLES)).into_iter().flatten().flatten() {
-            let hash = blake3::Hash::from_hex(entry.file_name().as_encoded_bytes());
-            exes.extend(hash.map(|hash| (ExecutableHash(hash.into()), entry.path())));
+        let Ok(entries) = fs::read_dir(folder.join(EXECUTABLES)) else { continue };
+        for entry in entries.flatten() {
+            if let Ok(hash) = blake3::Hash::from_hex(entry.file_name().as_encoded_bytes()) {
+                exes.insert(ExecutableHash(hash.into()), entry.path());
+            }
         }
     }
     let first_folder = folders.first().unwrap_or(&scratch);
@@ -64,8 +68,10 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
         let why = "it has no replica of a control store; name the `--gcs-folder` of a node that had one";
         return Err(unusable(first_folder, why));
     };
-    let listed = shards.get(&0).map_or(Ok(Vec::new()), |first| listed_voters(&*first.latest.rows));
-    let listed = listed.map_err(|error| unusable(first_folder, sentence(&*error)))?;
+    let listed = match shards.get(&0) {
+        Some(first) => listed_voters(&*first.latest.rows).map_err(|error| unusable(first_folder, sentence(&*error)))?,
+        None => Vec::new(),
+    };
     let count = listed.len().max(1);
     if let Some(missing) = (0..count).find(|shard| !shards.contains_key(shard)) {
         let why = format!("no given folder has a replica of shard {missing}; add a folder with `shard-{missing}`");
@@ -79,12 +85,17 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
         let voters = latest.voters.len();
         let found = latest.voters.iter().filter(|voter| replicas.contains(voter)).count();
         // A replica that has moved away has left its files. Beside current shards, its old state would give data that never existed.
-        let is_current = |listed: &&Addresses| found > 0 && listed.keys().any(|voter| replicas.contains(voter));
-        if let Some(listed) = listed.get(*shard).filter(|listed| count > 1 && !is_current(listed)) {
-            let nodes = listed.values().map(String::as_str).collect::<Vec<_>>().join(" or ");
-            let why =
-                format!("shard {shard} has moved away from the given folders; add the folder of the node at {nodes}");
-            return Err(unusable(first_folder, why));
+        if count > 1
+            && let Some(listed) = listed.get(*shard)
+        {
+            let is_current = found > 0 && listed.keys().any(|voter| replicas.contains(voter));
+            if !is_current {
+                let nodes = listed.values().map(String::as_str).collect::<Vec<_>>().join(" or ");
+                let why = format!(
+                    "shard {shard} has moved away from the given folders; add the folder of the node at {nodes}"
+                );
+                return Err(unusable(first_folder, why));
+            }
         }
         if found <= voters / 2 {
             let of_shard = if count > 1 { format!(" of shard {shard}") } else { String::new() };
@@ -94,7 +105,9 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
         }
         writer.rows(*shard, &*latest.rows)?;
     }
-    exes.iter().try_for_each(|(exe, path)| writer.executable(*exe, path))?;
+    for (exe, path) in &exes {
+        writer.executable(*exe, path)?;
+    }
     writer.finish()?;
     file.rewind()?;
     Ok(file)
@@ -105,9 +118,13 @@ fn listed_voters(first: &dyn View) -> Result<Vec<Addresses>, Box<dyn std::error:
     let wanted = GcsMembers::row_key();
     let mut after = (Column::KeyValue, wanted.slice(..wanted.len() - 1));
     loop {
-        match first.rows(Some(&after), 1)?.into_iter().next() {
-            Some((Column::KeyValue, key, row)) if key == wanted => return Ok(GcsMembers::decode(&row)?.voters),
-            Some((Column::KeyValue, key, _)) if key < wanted => after.1 = key,
+        let rows = first.rows(Some(&after), 1)?;
+        match rows.into_iter().next() {
+            Some((Column::KeyValue, key, row)) if key == wanted => {
+                let members = GcsMembers::decode(&row)?;
+                return Ok(members.voters);
+            }
+            Some((Column::KeyValue, key, _)) if key < wanted => after = (Column::KeyValue, key),
             _ => return Ok(Vec::new()),
         }
     }
@@ -115,7 +132,8 @@ fn listed_voters(first: &dyn View) -> Result<Vec<Addresses>, Box<dyn std::error:
 
 /// Opens copies of the replicas in a node's folder.
 fn replicas_in(folder: &Path, copies: &Path) -> Result<Vec<(StoreIdentity, Salvaged)>, Box<dyn std::error::Error>> {
-    if !folder.metadata()?.is_dir() {
+    let metadata = folder.metadata()?;
+    if !metadata.is_dir() {
         return Err("a restore reads one backup, or folders of nodes".into());
     }
     // Fails for a folder of another user, which would look empty.
@@ -126,8 +144,11 @@ fn replicas_in(folder: &Path, copies: &Path) -> Result<Vec<(StoreIdentity, Salva
         let copy = copies.join(number.to_string());
         copy_store(replica, &copy)?;
         let identity = RocksStore::identity_of(&copy)?;
-        let salvaged = salvage(RocksStore::open(&copy, identity, RocksOptions::default())?)?;
-        replicas.extend(salvaged.map(|replica| (identity, replica)));
+        let store = RocksStore::open(&copy, identity, RocksOptions::default())?;
+        let salvaged = salvage(store)?;
+        if let Some(salvaged) = salvaged {
+            replicas.push((identity, salvaged));
+        }
     }
     Ok(replicas)
 }
@@ -136,17 +157,20 @@ fn copy_store(from: &Path, to: &Path) -> io::Result<()> {
     // RocksDB locks this file while the store is open.
     const LOCK: &str = "LOCK";
     let lock = File::open(from.join(LOCK));
-    if let Ok(Err(Errno::AGAIN | Errno::ACCESS)) =
-        lock.as_ref().map(|lock| fcntl_lock(lock, FlockOperation::NonBlockingLockShared))
-    {
-        return Err(io::Error::other("its node runs; stop it first, or use `actinic backup`"));
+    if let Ok(lock) = &lock {
+        let locked = fcntl_lock(lock, FlockOperation::NonBlockingLockShared);
+        if matches!(locked, Err(Errno::AGAIN | Errno::ACCESS)) {
+            return Err(io::Error::other("its node runs; stop it first, or use `actinic backup`"));
+        }
     }
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         if entry.path().is_file() && entry.file_name() != LOCK {
             // Not `fs::copy`, which would keep the mode of a file that is read-only.
-            io::copy(&mut File::open(entry.path())?, &mut File::create(to.join(entry.file_name()))?)?;
+            let mut original = File::open(entry.path())?;
+            let mut copy = File::create(to.join(entry.file_name()))?;
+            io::copy(&mut original, &mut copy)?;
         }
     }
     Ok(())

@@ -41,7 +41,8 @@ pub fn restore(sources: &[impl AsRef<Path>], folder: impl AsRef<Path>) -> Result
     let _lock = restart::claim(folder).map_err(|error| unusable(folder, error))?;
     let scratch = folder.join(RESTORING);
     let left_over: &[&str] = if scratch.exists() { &[RESTORING, IDENTITY, "identity.draft", RESTORED] } else { &[] };
-    if let Some(name) = restart::entry_besides(folder, left_over)? {
+    let foreign = restart::entry_besides(folder, left_over)?;
+    if let Some(name) = foreign {
         return Err(unusable(folder, format!("it contains {name:?}; restore into a new folder")));
     }
     fs::create_dir_all(&scratch)?;
@@ -49,10 +50,12 @@ pub fn restore(sources: &[impl AsRef<Path>], folder: impl AsRef<Path>) -> Result
     restart::remove(&work)?;
     fs::create_dir(&work)?;
     // A new certificate, so that a key beside the folder is not used again.
-    Identity::make().map_err(|error| unusable(folder, error))?.keep(&folder.join(IDENTITY))?;
+    let identity = Identity::make().map_err(|error| unusable(folder, error))?;
+    identity.keep(&folder.join(IDENTITY))?;
     let summary = file::publish(&work.join(RESTORED), &folder.join(RESTORED), |to| copy(&sources, &work, to));
     // After an error the scratch folder stays. Otherwise a script would go on to found an empty cluster.
-    restart::remove(if summary.is_ok() { &scratch } else { &work })?;
+    let unneeded = if summary.is_ok() { &scratch } else { &work };
+    restart::remove(unneeded)?;
     summary
 }
 
@@ -74,7 +77,8 @@ fn open(folder: &Path, store: &ShardStore) -> Result<Box<dyn Store>, BackupError
         #[cfg(feature = "rocksdb")]
         ShardStore::Rocks { path, identity, options } => {
             let store = actinic_gcs::store::RocksStore::open(path, *identity, options.clone());
-            Ok(Box::new(store.map_err(|error| unusable(folder, sentence(&error)))?))
+            let store = store.map_err(|error| unusable(folder, sentence(&error)))?;
+            Ok(Box::new(store))
         }
     }
 }
@@ -85,29 +89,46 @@ pub(in crate::node) fn unpack(folder: &Path, shards: &[ShardSpec]) -> Result<(),
     let mut stores = shards.iter().map(|shard| open(folder, &shard.store)).collect::<Result<Vec<_>, _>>()?;
     let exes = ExecutableStore::open_durable(&folder.join(EXECUTABLES))?;
     let mut incoming = None;
-    stores.iter_mut().try_for_each(|store| store.clear_stage()).map_err(failed)?;
+    for store in &mut stores {
+        store.clear_stage().map_err(failed)?;
+    }
     let old_voters = GcsMembers::row_key();
-    let summary = file::read(file::open(&folder.join(RESTORED))?, std::io::sink(), |part| match part {
+    let backup = file::open(&folder.join(RESTORED))?;
+    let summary = file::read(backup, std::io::sink(), |part| match part {
         BackupPart::Rows(rows) => {
             let mut by_shard = vec![Vec::new(); stores.len()];
             for (name, key, value) in rows {
                 let column = Column::named(&name).ok_or(BackupError::NoBackup)?;
-                let shard = shard_of(keys::hash_row(column, &key).unwrap_or(DIRECTORY), stores.len());
-                if (column, &key) != (Column::KeyValue, &old_voters) {
+                let hash = keys::hash_row(column, &key).unwrap_or(DIRECTORY);
+                let shard = shard_of(hash, stores.len());
+                let lists_old_voters = column == Column::KeyValue && key == old_voters;
+                if !lists_old_voters {
                     by_shard[shard].push((column, key, value));
                 }
             }
-            stores.iter_mut().zip(by_shard).try_for_each(|(store, rows)| store.stage(&rows)).map_err(failed)
+            for (store, rows) in stores.iter_mut().zip(by_shard) {
+                store.stage(&rows).map_err(failed)?;
+            }
+            Ok(())
         }
         BackupPart::Executable(exe, chunk) => {
-            let mut file = incoming.take().map_or_else(|| exes.arriving(exe), Ok)?;
+            let mut file = match incoming.take() {
+                Some(file) => file,
+                None => exes.arriving(exe)?,
+            };
             let offset = file.offset();
-            incoming = (!exes.on_part(&mut file, offset, &chunk)?).then_some(file);
+            let is_complete = exes.on_part(&mut file, offset, &chunk)?;
+            if !is_complete {
+                incoming = Some(file);
+            }
             Ok(())
         }
         _ => Ok(()),
     })?;
     actinic_actors_base::log!(info, cluster = summary.cluster, rows = summary.rows, "founding a cluster from a backup");
-    stores.iter_mut().try_for_each(|store| store.install(Batch::new())).map_err(failed)?;
-    Ok(File::open(folder.join(EXECUTABLES))?.sync_all()?)
+    for store in &mut stores {
+        store.install(Batch::new()).map_err(failed)?;
+    }
+    let exes_folder = File::open(folder.join(EXECUTABLES))?;
+    Ok(exes_folder.sync_all()?)
 }

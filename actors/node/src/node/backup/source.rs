@@ -31,7 +31,8 @@ const LOOK: Duration = Duration::from_millis(50);
 /// Answers a tool that has requested a backup.
 pub(in crate::node) fn serve(shared: Arc<NodeShared>, stream: Stream) {
     let answer = move || {
-        let mut writer = BackupWriter::new(BlockingStream::accept(stream)?)?;
+        let stream = BlockingStream::accept(stream)?;
+        let mut writer = BackupWriter::new(stream)?;
         send(&shared, &mut writer).or_else(|error| writer.part(&BackupPart::Failed(error.to_string())))
     };
     if let Err(error) = thread::Builder::new().name("actinic-backup".to_owned()).spawn(answer) {
@@ -46,19 +47,23 @@ fn send(shared: &NodeShared, writer: &mut BackupWriter<BlockingStream>) -> io::R
     // Before and after the view, since actors can be created and ended in between.
     let mut exes = executables(shared)?;
     let cut = Cut::take(shared, &first)?;
-    exes.extend(executables(shared)?);
+    let later_exes = executables(shared)?;
+    exes.extend(later_exes);
     writer.part(&BackupPart::Origin { cluster: shared.card.cluster.clone(), taken_at })?;
     cut.write(writer)?;
     let began = Instant::now();
     while !exes.iter().all(|exe| shared.exes.has(*exe)) && began.elapsed() < FETCH_WAIT_MAX {
         thread::sleep(LOOK);
     }
-    exes.into_iter().try_for_each(|exe| writer.executable(exe, &shared.exes.path(exe)))?;
+    for exe in exes {
+        writer.executable(exe, &shared.exes.path(exe))?;
+    }
     writer.finish()?;
     actinic_actors_base::log!(info, "sent a backup of the control store");
     Ok(())
 }
 
 fn executables(shared: &NodeShared) -> io::Result<SortedSet<ExecutableHash>> {
-    Ok(takeover::list(shared).map_err(io::Error::other)?.into_iter().map(|actor| actor.code.exe).collect())
+    let actors = takeover::list(shared).map_err(io::Error::other)?;
+    Ok(actors.into_iter().map(|actor| actor.code.exe).collect())
 }

@@ -132,24 +132,33 @@ impl DrainerCore {
                 self.set_draining(self.me, is_on, effects);
                 self.clear_surveys = 0;
                 effects.push(DrainEffect::Leaving(self.has_ended));
-                self.requesters.extend((from != self.me).then_some(from));
+                if from != self.me {
+                    self.requesters.insert(from);
+                }
                 effects.push(DrainEffect::Announce(is_on));
             }
             DrainMessage::Completed => {
                 effects.extend([DrainEffect::Confirm(from), DrainEffect::Send(from, DrainMessage::CompletionSeen)]);
             }
             DrainMessage::CompletionSeen => {
-                let is_last = self.requesters.remove(&from) && self.requesters.is_empty();
+                let was_requester = self.requesters.remove(&from);
+                let is_last = was_requester && self.requesters.is_empty();
                 if is_last && self.clear_surveys >= CLEAR_SURVEYS_MIN {
                     self.end(effects);
                 }
             }
             DrainMessage::IsDraining(is_on) => self.set_draining(from, is_on, effects),
-            DrainMessage::ActorStays(lease, why) => drop(self.staying.insert(lease, why)),
+            DrainMessage::ActorStays(lease, why) => {
+                self.staying.insert(lease, why);
+            }
             DrainMessage::Adopted(stored, reply) => {
-                let Some((_, last)) = self.adopters.get_mut(&stored).filter(|(node, _)| *node == from) else { return };
+                let Some((adopter, last)) = self.adopters.get_mut(&stored) else { return };
+                if *adopter != from {
+                    return;
+                }
                 // A second start follows a pull that has failed. Another node may have more room.
-                if reply == Adoption::Mapped || (reply == Adoption::Started && last.is_some()) {
+                let is_second_start = reply == Adoption::Started && last.is_some();
+                if reply == Adoption::Mapped || is_second_start {
                     self.adopters.remove(&stored);
                 } else {
                     *last = Some(reply);
@@ -159,7 +168,8 @@ impl DrainerCore {
     }
 
     fn set_draining(&mut self, node: NodeId, is_on: bool, effects: &mut Vec<DrainEffect>) {
-        if if is_on { self.draining.insert(node) } else { self.draining.remove(&node) } {
+        let has_changed = if is_on { self.draining.insert(node) } else { self.draining.remove(&node) };
+        if has_changed {
             effects.push(DrainEffect::Avoid(node, is_on));
         }
     }
@@ -169,19 +179,26 @@ impl DrainerCore {
             return;
         }
         self.ticks += 1;
-        effects.extend(self.ticks.is_multiple_of(ANNOUNCE_TICKS).then_some(DrainEffect::Announce(true)));
+        if self.ticks.is_multiple_of(ANNOUNCE_TICKS) {
+            effects.push(DrainEffect::Announce(true));
+        }
         let objects = self.request_adoptions(survey, effects);
         let mut obstacles = self.obstacles(survey, objects);
         let is_empty = obstacles.is_empty();
-        self.is_ready = is_empty && !self.is_last(survey);
-        let may_leave = match survey.leave {
-            _ if self.is_last(survey) => true,
-            Leave::Hindered(hindrance) if survey.is_terminating && !hindrance.is_worth_waiting() => true,
-            Leave::Hindered(hindrance) => {
-                obstacles.insert(0, explain(hindrance));
-                false
+        let is_last = self.is_last(survey);
+        self.is_ready = is_empty && !is_last;
+        let may_leave = if is_last {
+            true
+        } else {
+            match survey.leave {
+                Leave::Hindered(hindrance) if survey.is_terminating && !hindrance.is_worth_waiting() => true,
+                Leave::Hindered(hindrance) => {
+                    obstacles.insert(0, explain(hindrance));
+                    false
+                }
+                Leave::Permitted => true,
+                Leave::NotRequested => false,
             }
-            leave => leave == Leave::Permitted,
         };
         self.clear_surveys = if is_empty && may_leave { self.clear_surveys + 1 } else { 0 };
         effects.push(DrainEffect::Leaving(self.clear_surveys > 0 || self.has_ended));
@@ -207,16 +224,23 @@ impl DrainerCore {
         let mut earlier = std::mem::take(&mut self.adopters);
         let mut missing = 0;
         for object in &survey.objects {
-            let mut adopter = earlier.remove(&object.0).filter(|(node, _)| able.binary_search(node).is_ok());
-            if !matches!(adopter, Some((_, Some(Adoption::Done)))) {
+            let (stored, ..) = *object;
+            let mut adopter = earlier.remove(&stored).filter(|(node, _)| able.binary_search(node).is_ok());
+            let has_copy = matches!(adopter, Some((_, Some(Adoption::Done))));
+            if !has_copy {
                 missing += 1;
                 if missing <= ADOPTING_MAX && !able.is_empty() {
-                    self.turn += usize::from(adopter.is_none());
-                    let (node, _) = adopter.get_or_insert((able[self.turn % able.len()], None));
+                    if adopter.is_none() {
+                        self.turn += 1;
+                    }
+                    let in_turn = able[self.turn % able.len()];
+                    let (node, _) = adopter.get_or_insert((in_turn, None));
                     effects.push(DrainEffect::Adopt(*node, *object));
                 }
             }
-            self.adopters.extend(adopter.map(|adopter| (object.0, adopter)));
+            if let Some(adopter) = adopter {
+                self.adopters.insert(stored, adopter);
+            }
         }
         missing
     }
@@ -229,17 +253,22 @@ impl DrainerCore {
     fn obstacles(&mut self, survey: &Survey, objects: usize) -> Vec<String> {
         let mut all = Vec::new();
         if self.is_last(survey) {
-            return Vec::from_iter(survey.runs_tasks.then(|| "tasks are running".to_owned()));
+            if survey.runs_tasks {
+                all.push("tasks are running".to_owned());
+            }
+            return all;
         }
         all.extend(survey.submissions.iter().map(|id| format!("submission s{id} runs on this node")));
         all.extend(survey.jobs.iter().map(|job| format!("the driver of job {} is connected to this node", job.0)));
-        all.extend((objects > 0).then(|| format!("{objects} objects have no copy on another node")));
+        if objects > 0 {
+            all.push(format!("{objects} objects have no copy on another node"));
+        }
         let leases: SortedSet<LeaseId> = survey.leases.iter().filter_map(|(lease, _)| *lease).collect();
         self.staying.retain(|lease, _| leases.contains(lease));
-        let text = |(lease, text): &(Option<LeaseId>, String)| {
-            lease.and_then(|lease| self.staying.get(&lease)).unwrap_or(text).clone()
-        };
-        all.extend(survey.leases.iter().take(OBSTACLES_MAX).map(text));
+        for (lease, text) in survey.leases.iter().take(OBSTACLES_MAX) {
+            let why_it_stays = lease.and_then(|lease| self.staying.get(&lease));
+            all.push(why_it_stays.unwrap_or(text).clone());
+        }
         // Workers and managed actors are reported only when no other obstacle is left, since the other obstacles explain them.
         if all.is_empty() && survey.workers > 0 {
             all.push(format!("{} workers own objects, actors or timers that are in use", survey.workers));

@@ -22,8 +22,6 @@ pub(in crate::node) struct DrainObservers {
 impl DrainObservers {
     /// Writes one byte to `stream` when `node` has completed its drain. The stream must not block.
     pub(in crate::node) fn add(&mut self, node: NodeId, stream: UnixStream) {
-        let is_open =
-            |mut stream: &UnixStream| stream.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
         self.waiting.retain(|(_, stream)| is_open(stream));
         if self.completed.contains(&node) {
             confirm(stream);
@@ -38,6 +36,11 @@ impl DrainObservers {
             confirm(stream);
         }
     }
+}
+
+/// Whether the tool still waits at the other end.
+fn is_open(mut stream: &UnixStream) -> bool {
+    stream.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
 fn confirm(mut stream: UnixStream) {

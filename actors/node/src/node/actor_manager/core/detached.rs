@@ -30,7 +30,9 @@ impl Record {
 
     fn start_save(&mut self, effects: &mut Vec<ActorManagerEffect>) {
         let actor = self.new.spec.id;
-        effects.extend(journal::next_save(self).map(|writes| ActorManagerEffect::Save(actor, writes)));
+        if let Some(writes) = journal::next_save(self) {
+            effects.push(ActorManagerEffect::Save(actor, writes));
+        }
     }
 }
 
@@ -38,13 +40,19 @@ impl ActorManagerCore {
     /// The control store has applied all writes of an [`ActorManagerEffect::Save`].
     pub fn on_saved(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
         let Some(record) = self.actors.get_mut(&actor) else { return };
-        let Some(saved) = record.saved.journal.as_mut().and_then(|journal| journal.on_saved()) else { return };
-        effects.extend(saved.is_first.then_some(ActorManagerEffect::Announce));
+        let Some(journal) = &mut record.saved.journal else { return };
+        let Some(saved) = journal.on_saved() else { return };
+        if saved.is_first {
+            effects.push(ActorManagerEffect::Announce);
+        }
         if let HostingPhase::Held(held) = &mut record.phase {
-            if let Some((_, calls)) = saved.checkpoint.filter(|(lease, _)| *lease == held.lease) {
+            if let Some((lease, calls)) = saved.checkpoint
+                && lease == held.lease
+            {
                 effects.push(ActorManagerEffect::Saved { host: held.host, actor, calls });
             }
-            if saved.up == Some(held.lease) && !std::mem::replace(&mut held.up, true) {
+            if saved.up == Some(held.lease) && !held.up {
+                held.up = true;
                 notify_all_watchers(actor, record, effects);
             }
         }
@@ -70,13 +78,15 @@ impl ActorManagerCore {
         new.spec.owner = info.spec.owner;
         // A request that has arrived before the actor was answered after a time limit.
         self.dead.remove(&actor);
-        let counted = new.options.restarts.max.is_some() && new.options.restarts.window.is_none();
+        let has_lifelong_limit = new.options.restarts.max.is_some() && new.options.restarts.window.is_none();
         let mut record = self.new_record(me, new, root.code, effects);
         record.args = args;
         record.saved = saved;
         record.incarnation = info.incarnation;
-        for _ in (0..info.incarnation).take_while(|_| counted) {
-            record.restarts.on_restart(Duration::ZERO);
+        if has_lifelong_limit {
+            for _ in 0..info.incarnation {
+                record.restarts.on_restart(Duration::ZERO);
+            }
         }
         record.ties.links = root.links.into_iter().collect();
         let is_alive = info.state == ActorState::Alive;

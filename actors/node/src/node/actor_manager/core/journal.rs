@@ -53,11 +53,14 @@ struct PartNumbers {
 
 impl PartNumbers {
     fn contains(&self, number: u64) -> bool {
-        match number.checked_sub(FIRST_ANSWER) {
-            Some(answer) => self.answers.contains(&answer),
-            None if number >= FIRST_CALL => self.log.contains(&(number - FIRST_CALL)),
-            None => self.checkpoint.iter().chain([&self.creation]).any(|range| range.contains(&number)),
+        if number >= FIRST_ANSWER {
+            return self.answers.contains(&(number - FIRST_ANSWER));
         }
+        if number >= FIRST_CALL {
+            return self.log.contains(&(number - FIRST_CALL));
+        }
+        let is_of_checkpoint = self.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.contains(&number));
+        is_of_checkpoint || self.creation.contains(&number)
     }
 }
 
@@ -108,24 +111,30 @@ impl LoadedActor {
     /// Decodes a record. `None` if it is damaged.
     #[must_use]
     pub fn new(root: Root, parts: &SortedMap<u64, Bytes>) -> Option<Self> {
-        let joined = |range: &Range<u64>| -> Option<Bytes> {
-            let pieces: Option<Vec<&[u8]>> = range.clone().map(|number| Some(&parts.get(&number)?[..])).collect();
-            Some(pieces?.concat().into())
-        };
-        let (new, args) = decode(&joined(&root.parts.creation)?).ok()?;
-        let checkpoint = match &root.parts.checkpoint {
-            Some(range) => Some(joined(range)?),
-            None => None,
-        };
-        let mut answers = SavedAnswers::default();
-        for number in root.parts.answers.clone() {
-            answers.add(decode(parts.get(&FIRST_ANSWER.checked_add(number)?)?).ok()?);
+        let creation = joined(parts, &root.parts.creation)?;
+        let (new, args) = decode(&creation).ok()?;
+        let mut checkpoint = None;
+        if let Some(numbers) = &root.parts.checkpoint {
+            let state = joined(parts, numbers)?;
+            checkpoint = Some(state);
         }
-        let log = root.parts.log.clone().map(|number| parts.get(&FIRST_CALL.checked_add(number)?).cloned());
-        let log = log.collect::<Option<Vec<Bytes>>>()?;
+        let mut answers = SavedAnswers::default();
+        for offset in root.parts.answers.clone() {
+            let number = FIRST_ANSWER.checked_add(offset)?;
+            let part = parts.get(&number)?;
+            let answer = decode(part).ok()?;
+            answers.add(answer);
+        }
+        let mut log = Vec::new();
+        for offset in root.parts.log.clone() {
+            let number = FIRST_CALL.checked_add(offset)?;
+            let call = parts.get(&number)?;
+            log.push(call.clone());
+        }
+        let last_of_state = parts.range(..FIRST_CALL).next_back();
         let journal = Journal {
             calls: root.parts.log.end,
-            next: parts.range(..FIRST_CALL).next_back().map_or(0, |(number, _)| number + 1),
+            next: last_of_state.map_or(0, |(number, _)| number + 1),
             answers: root.parts.answers.end,
             unused: parts.keys().copied().filter(|number| !root.parts.contains(*number)).collect(),
             parts: root.parts.clone(),
@@ -134,6 +143,16 @@ impl LoadedActor {
         let saved = SavedState { checkpoint, has_refs: false, log, answers, journal: Some(Box::new(journal)) };
         Some(Self { new, args, root, saved })
     }
+}
+
+/// Concatenates the parts with these numbers. `None` if one is missing.
+fn joined(parts: &SortedMap<u64, Bytes>, numbers: &Range<u64>) -> Option<Bytes> {
+    let mut pieces: Vec<&[u8]> = Vec::new();
+    for number in numbers.clone() {
+        let piece = parts.get(&number)?;
+        pieces.push(piece);
+    }
+    Some(pieces.concat().into())
 }
 
 impl Journal {
@@ -183,27 +202,42 @@ fn encoded(value: &impl Serialize) -> Bytes {
 pub(super) fn next_save(record: &mut Record) -> Option<Vec<RecordChange>> {
     let host = record.built_host();
     let SavedState { checkpoint, log, answers, journal, .. } = &mut record.saved;
-    let journal = journal.as_mut().filter(|journal| journal.under_way.is_none())?;
+    let journal = journal.as_mut()?;
+    if journal.under_way.is_some() {
+        return None;
+    }
     let due = journal.due.take()?;
     let mut added = Vec::new();
     let mut deleted = std::mem::take(&mut journal.unused);
     if journal.parts.creation.is_empty() {
-        journal.parts.creation = journal.add(&encoded(&(&record.new, &record.args)), &mut added);
+        let creation = encoded(&(&record.new, &record.args));
+        journal.parts.creation = journal.add(&creation, &mut added);
     }
-    if std::mem::take(&mut journal.is_state_new) {
-        let numbers = checkpoint.as_ref().map(|state| journal.add(state, &mut added));
-        deleted.extend(std::mem::replace(&mut journal.parts.checkpoint, numbers).into_iter().flatten());
+    if journal.is_state_new {
+        journal.is_state_new = false;
+        if let Some(former) = journal.parts.checkpoint.take() {
+            deleted.extend(former);
+        }
+        if let Some(state) = checkpoint {
+            let numbers = journal.add(state, &mut added);
+            journal.parts.checkpoint = Some(numbers);
+        }
     }
-    let kept = journal.answers - answers.iter().len() as u64..journal.answers;
+
+    let kept = latest(journal.answers, answers.iter().len());
     let former = std::mem::replace(&mut journal.parts.answers, kept.clone());
-    let latest = kept.clone().rev().zip(answers.iter().rev()).take_while(|(number, _)| *number >= former.end);
-    added.extend(latest.map(|(number, answer)| (FIRST_ANSWER + number, Some(encoded(answer)))));
-    deleted.extend((former.start..former.end.min(kept.start)).map(|number| FIRST_ANSWER + number));
-    let kept = journal.calls - log.len() as u64..journal.calls;
+    for (number, answer) in new_numbers(&former, &kept).rev().zip(answers.iter().rev()) {
+        added.push((FIRST_ANSWER + number, Some(encoded(answer))));
+    }
+    deleted.extend(dropped_numbers(&former, &kept).map(|number| FIRST_ANSWER + number));
+
+    let kept = latest(journal.calls, log.len());
     let former = std::mem::replace(&mut journal.parts.log, kept.clone());
-    let latest = kept.clone().rev().zip(log.iter().rev()).take_while(|(number, _)| *number >= former.end);
-    added.extend(latest.map(|(number, call)| (FIRST_CALL + number, Some(call.clone()))));
-    deleted.extend((former.start..former.end.min(kept.start)).map(|number| FIRST_CALL + number));
+    for (number, call) in new_numbers(&former, &kept).rev().zip(log.iter().rev()) {
+        added.push((FIRST_CALL + number, Some(call.clone())));
+    }
+    deleted.extend(dropped_numbers(&former, &kept).map(|number| FIRST_CALL + number));
+
     // An interrupted save may have used the numbers of new answers and calls.
     deleted.retain(|number| !journal.parts.contains(*number));
     let links = record.ties.links.iter().take(LINKS_MAX).copied().collect();
@@ -212,25 +246,46 @@ pub(super) fn next_save(record: &mut Record) -> Option<Vec<RecordChange>> {
     Some(writes(added, encoded(&root), deleted))
 }
 
+/// The last `count` numbers below `end`.
+fn latest(end: u64, count: usize) -> Range<u64> {
+    let start = end - count as u64;
+    start..end
+}
+
+/// The numbers of `kept` that follow those of `former`.
+fn new_numbers(former: &Range<u64>, kept: &Range<u64>) -> Range<u64> {
+    kept.start.max(former.end)..kept.end
+}
+
+/// The numbers of `former` that precede those of `kept`.
+fn dropped_numbers(former: &Range<u64>, kept: &Range<u64>) -> Range<u64> {
+    former.start..former.end.min(kept.start)
+}
+
 /// Divides a save into writes of a bounded size. A small one is a single write.
 fn writes(added: Vec<(u64, Option<Bytes>)>, root: Bytes, deleted: Vec<u64>) -> Vec<RecordChange> {
     let mut writes = Vec::new();
     let mut current = RecordChange::default();
     let mut bytes = 0;
     let mut root = Some(root);
-    for part in added.into_iter().chain(deleted.into_iter().map(|number| (number, None))) {
-        let size = part.1.as_ref().map_or(0, Bytes::len);
-        if part.1.is_none() && root.is_some() {
+    let deletions = deleted.into_iter().map(|number| (number, None));
+    for (number, content) in added.into_iter().chain(deletions) {
+        let size = content.as_ref().map_or(0, Bytes::len);
+        let is_first_deletion = content.is_none() && root.is_some();
+        if is_first_deletion {
             current.root = root.take();
         }
         if current.parts.len() == BATCH_LEN_MAX || bytes + size > PART_BYTES_MAX {
-            writes.push(std::mem::take(&mut current));
+            writes.push(current);
+            current = RecordChange::default();
             bytes = 0;
         }
-        current.parts.push(part);
+        current.parts.push((number, content));
         bytes += size;
     }
-    current.root = current.root.or(root);
+    if root.is_some() {
+        current.root = root;
+    }
     writes.push(current);
     writes
 }

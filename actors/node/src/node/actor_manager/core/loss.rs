@@ -49,9 +49,10 @@ impl ActorManagerCore {
 
     /// The drain of a node begins or is cancelled.
     pub fn on_draining(&mut self, node: NodeId, is_draining: bool) {
-        match is_draining || self.lost_nodes.contains(&node) {
-            true => self.phases.remove_node(node),
-            false => self.phases.add_node(node),
+        if is_draining || self.lost_nodes.contains(&node) {
+            self.phases.remove_node(node);
+        } else {
+            self.phases.add_node(node);
         }
     }
 
@@ -99,7 +100,8 @@ impl ActorManagerCore {
             let is_detached = record.new.spec.lifetime == Lifetime::Detached;
             // The arguments of a detached actor come from its creator.
             let is_incomplete = matches!(record.phase, HostingPhase::Declared) && is_lost(record.declared_by);
-            if (is_lost(record.new.owner) && !is_detached) || is_incomplete {
+            let is_orphaned = is_lost(record.new.owner) && !is_detached;
+            if is_orphaned || is_incomplete {
                 ended.push(actor);
             } else if record.host().is_some_and(is_lost) {
                 hostless.push(actor);
@@ -129,43 +131,56 @@ impl ActorManagerCore {
         self.release_target(actor, effects);
         let Some(record) = self.actors.get_mut(&actor) else { return };
         if let Some((reason, exit)) = record.ties.verdict.as_deref().cloned() {
-            return self.bury(actor, &reason, exit, ActorDeath::Killed, effects);
+            self.bury(actor, &reason, exit, ActorDeath::Killed, effects);
+            return;
         }
         if record.drain {
-            return self.bury(actor, "no handle to it was left", Exit::Normal, ActorDeath::OutOfScope, effects);
+            self.bury(actor, "no handle to it was left", Exit::Normal, ActorDeath::OutOfScope, effects);
+            return;
         }
         let message = format!("its worker was lost: {reason}");
         if record.ties.is_stopping {
-            let exit = Exit::Failed(message.clone());
-            return self.bury(actor, &message.clone(), exit, ActorDeath::RestartsSpent { message }, effects);
+            self.bury_without_restart(actor, &message, effects);
+            return;
         }
         let is_building = record.life == ActorPhase::Creating;
-        if std::mem::take(&mut record.ties.is_stuck) && is_building {
+        let was_stuck = std::mem::take(&mut record.ties.is_stuck);
+        if was_stuck && is_building {
             // This restart is decided and counted already.
-            return self.place_again(actor, now, reason, effects);
+            self.place_again(actor, now, reason, effects);
+            return;
         }
-        record.on_exit(
-            ExitReport { exit: Exit::Failed(message.clone()), has_served: false, is_requested: false },
-            effects,
-        );
+        let report = ExitReport { exit: Exit::Failed(message.clone()), has_served: false, is_requested: false };
+        record.on_exit(report, effects);
         let lost_at = Duration::from_millis(now.0);
         if is_building {
             // Otherwise a constructor that ends its worker would run again without any pause.
             record.restarts.on_failed_start(lost_at);
         }
-        let due = record.restarts.on_crash(lost_at);
-        // A supervised actor waits for the command.
-        let Some(due) = record.is_supervised().then_some(Duration::MAX).or(due) else {
-            let exit = Exit::Failed(message.clone());
-            return self.bury(actor, &message.clone(), exit, ActorDeath::RestartsSpent { message }, effects);
+        let mut due = record.restarts.on_crash(lost_at);
+        if record.is_supervised() {
+            // A supervised actor waits for the command of its supervisor.
+            due = Some(Duration::MAX);
+        }
+        let Some(due) = due else {
+            self.bury_without_restart(actor, &message, effects);
+            return;
         };
         effects.push(ActorManagerEffect::Step(actor, record.incarnation, ActorStep::Restarting));
         record.incarnation += 1;
         let mut until = Millis(u64::try_from(due.as_millis()).unwrap_or(u64::MAX));
-        if record.saved.journal.is_some() && record.host().is_some_and(|host| !self.gone.contains(&host)) {
+        let is_detached = record.saved.journal.is_some();
+        let may_still_run = is_detached && record.host().is_some_and(|host| !self.gone.contains(&host));
+        if may_still_run {
             until = until.max(now.after(ORPHANED_MS_MAX));
         }
         self.place_again(actor, until, reason, effects);
+    }
+
+    fn bury_without_restart(&mut self, actor: ActorId, message: &str, effects: &mut Vec<ActorManagerEffect>) {
+        let exit = Exit::Failed(message.to_owned());
+        let death = ActorDeath::RestartsSpent { message: message.to_owned() };
+        self.bury(actor, message, exit, death, effects);
     }
 
     fn place_again(&mut self, actor: ActorId, until: Millis, reason: &str, effects: &mut Vec<ActorManagerEffect>) {
@@ -193,9 +208,13 @@ impl ActorManagerCore {
         self.release_target(actor, effects);
         record.end_links(&exit, effects);
         self.phases.leave(actor, &record);
-        for process in record.watchers.iter().copied().chain(record.host()).chain([record.new.owner]) {
-            self.of_process.remove(&(process, actor));
+        for watcher in &record.watchers {
+            self.of_process.remove(&(*watcher, actor));
         }
+        if let Some(host) = record.host() {
+            self.of_process.remove(&(host, actor));
+        }
+        self.of_process.remove(&(record.new.owner, actor));
         match &record.phase {
             HostingPhase::Held(held) => effects.push(ActorManagerEffect::Return(held.lease)),
             HostingPhase::Placing { class, .. } => {
@@ -227,6 +246,9 @@ impl ActorManagerCore {
         exit: Exit,
         effects: &mut Vec<ActorManagerEffect>,
     ) {
-        effects.extend(self.dead.insert(actor, (reason, exit)).map(ActorManagerEffect::Forget));
+        let forgotten = self.dead.insert(actor, (reason, exit));
+        if let Some(forgotten) = forgotten {
+            effects.push(ActorManagerEffect::Forget(forgotten));
+        }
     }
 }

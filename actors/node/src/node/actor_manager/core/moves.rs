@@ -63,7 +63,13 @@ impl Record {
     /// Why the actor can never leave its node.
     fn immobility(&self) -> Option<&'static str> {
         const NO_SERDE: &str = "its state does not implement Serialize and Deserialize, or it is a plain Actix actor";
-        self.binding().or((!self.new.is_movable).then_some(NO_SERDE))
+        if let Some(binding) = self.binding() {
+            return Some(binding);
+        }
+        if !self.new.is_movable {
+            return Some(NO_SERDE);
+        }
+        None
     }
 
     /// Why a new actor with the same options would come to the same node.
@@ -76,24 +82,34 @@ impl Record {
         self.drain || self.ties.is_stopping || self.is_down() || self.ties.verdict.is_some()
     }
 
+    /// Whether it is a detached actor that runs and is saved.
+    fn is_settled(&self) -> bool {
+        let runs = matches!(&self.phase, HostingPhase::Held(held) if held.up && held.moving.is_none());
+        runs && self.saved.journal.as_ref().is_some_and(|journal| journal.is_idle())
+    }
+
     fn set_round(&mut self, round: Option<u32>, effects: &mut Vec<ActorManagerEffect>) {
         let HostingPhase::Held(held) = &mut self.phase else { return };
-        if std::mem::replace(&mut held.moving, round) != round {
+        if held.moving != round {
+            held.moving = round;
             notify_all_watchers(self.new.spec.id, self, effects);
         }
     }
 
     /// An actor without checkpoints needs the state of a move only once. A restart runs the constructor.
     pub(super) fn forget_moved_state(&mut self, effects: &mut Vec<ActorManagerEffect>) {
-        if self.new.spec.checkpoint_every.is_none() && self.saved.checkpoint.take().is_some() {
-            if std::mem::take(&mut self.saved.has_refs) {
-                effects.push(ActorManagerEffect::Notify(self.new.owner, self.new.spec.id, ActorNotice::ReleaseRefs));
-            }
-            if let Some(journal) = &mut self.saved.journal {
-                journal.on_state();
-            }
-            self.save(|_| (), effects);
+        if self.new.spec.checkpoint_every.is_some() || self.saved.checkpoint.is_none() {
+            return;
         }
+        self.saved.checkpoint = None;
+        if self.saved.has_refs {
+            self.saved.has_refs = false;
+            effects.push(ActorManagerEffect::Notify(self.new.owner, self.new.spec.id, ActorNotice::ReleaseRefs));
+        }
+        if let Some(journal) = &mut self.saved.journal {
+            journal.on_state();
+        }
+        self.save(|_| (), effects);
     }
 }
 
@@ -109,7 +125,8 @@ impl ActorManagerCore {
             return;
         }
         let Some(actor) = self.phases.holder(lease) else {
-            return self.lose_targets(&|host| host.node == lease.node, effects);
+            self.lose_targets(&|host| host.node == lease.node, effects);
+            return;
         };
         let Some(record) = self.actors.get(&actor) else { return };
         let earlier = self.moves.get(&actor).filter(|earlier| earlier.lease == lease);
@@ -117,11 +134,21 @@ impl ActorManagerCore {
         let can_move = record.immobility().is_none() && runs && !record.is_ending();
         let is_due = earlier.is_none_or(|earlier| earlier.step == MoveStep::Resting && now >= earlier.until);
         let is_resting = !is_due && earlier.is_some_and(|earlier| earlier.step == MoveStep::Resting);
-        let (failures, obstacle) = earlier.map_or((0, None), |earlier| (earlier.failures, earlier.obstacle.clone()));
-        let lacks_target =
-            can_move && !is_resting && !is_light(record) && !self.reserve_target(now, (actor, lease), effects);
+        let failures = earlier.map_or(0, |earlier| earlier.failures);
+        let obstacle = earlier.and_then(|earlier| earlier.obstacle.clone());
+        let needs_target = can_move && !is_resting && !is_light(record);
+        let mut lacks_target = false;
+        if needs_target {
+            let is_reserved = self.reserve_target(now, (actor, lease), effects);
+            lacks_target = !is_reserved;
+        }
         let Some(record) = self.actors.get_mut(&actor) else { return };
-        if let Some(obstacle) = record.immobility().or(lacks_target.then_some(NO_TARGET)).or(obstacle.as_deref()) {
+        let reported = match record.immobility() {
+            Some(immobility) => Some(immobility),
+            None if lacks_target => Some(NO_TARGET),
+            None => obstacle.as_deref(),
+        };
+        if let Some(obstacle) = reported {
             let name = record.new.spec.name.as_ref().map(|name| format!(" '{name}'")).unwrap_or_default();
             let text = match &*record.new.spec.namespace {
                 ENTITY_NAMESPACE => {
@@ -155,8 +182,9 @@ impl ActorManagerCore {
 
     /// A caller has the answers to all its calls.
     pub fn on_paused(&mut self, actor: ActorId, round: u32, from: ProcessId, effects: &mut Vec<ActorManagerEffect>) {
-        if let Some(Move { step: MoveStep::Pausing(callers), .. }) =
-            self.moves.get_mut(&actor).filter(|at| at.round == round)
+        if let Some(current) = self.moves.get_mut(&actor)
+            && current.round == round
+            && let MoveStep::Pausing(callers) = &mut current.step
         {
             callers.remove(&from);
             self.save_if_paused(actor, effects);
@@ -164,13 +192,27 @@ impl ActorManagerCore {
     }
 
     fn save_if_paused(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
-        let (Some(record), Some(current)) = (self.actors.get(&actor), self.moves.get_mut(&actor)) else { return };
+        let Some(record) = self.actors.get(&actor) else { return };
+        let Some(current) = self.moves.get_mut(&actor) else { return };
         let MoveStep::Pausing(callers) = &current.step else { return };
-        // A lost caller is no watcher.
-        if let Some(host) = record.host().filter(|_| callers.is_disjoint(&record.watchers)) {
+        // A lost caller is no longer a watcher, so the move does not wait for it.
+        if let Some(host) = record.host()
+            && callers.is_disjoint(&record.watchers)
+        {
             current.step = MoveStep::Saving;
             effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::SaveState { round: current.round }));
         }
+    }
+
+    /// The lease and the record of an actor, if this round of its move waits for the state.
+    fn awaiting_state(&mut self, actor: ActorId, round: u32) -> Option<(LeaseId, &mut Record)> {
+        let current = self.moves.get(&actor)?;
+        if current.round != round || current.step != MoveStep::Saving {
+            return None;
+        }
+        let lease = current.lease;
+        let record = self.held(actor, lease)?;
+        Some((lease, record))
     }
 
     /// The host has saved the state, or cannot.
@@ -182,13 +224,10 @@ impl ActorManagerCore {
         state: Result<Bytes, String>,
         effects: &mut Vec<ActorManagerEffect>,
     ) {
-        let stay = state.is_ok().then_some(ActorManagerEffect::Notify(host, actor, ActorNotice::Stay { round }));
-        let current = self.moves.get(&actor).filter(|at| at.round == round && at.step == MoveStep::Saving);
-        let Some((lease, record)) =
-            current.map(|at| at.lease).and_then(|lease| Some((lease, self.held(actor, lease)?)))
-        else {
-            effects.extend(stay);
+        let stay = ActorManagerEffect::Notify(host, actor, ActorNotice::Stay { round });
+        let Some((lease, record)) = self.awaiting_state(actor, round) else {
             if let Ok(state) = &state {
+                effects.push(stay);
                 super::saved::refuse(actor, host, state, effects);
             }
             return;
@@ -197,15 +236,19 @@ impl ActorManagerCore {
         if record.is_ending() {
             if let Ok(state) = &state {
                 super::saved::refuse(actor, host, state, effects);
+                effects.push(stay);
             }
-            effects.extend(stay);
-            return self.cancel_move(actor, effects);
+            self.cancel_move(actor, effects);
+            return;
         }
-        let is_kept = state.map(|state| record.update(host, StateUpdate::Checkpoint(state), effects));
-        if let Err(obstacle) = is_kept {
-            effects.extend(stay);
-            return self.rest(now, actor, obstacle, effects);
-        }
+        let state = match state {
+            Ok(state) => state,
+            Err(obstacle) => {
+                self.rest(now, actor, obstacle, effects);
+                return;
+            }
+        };
+        record.update(host, StateUpdate::Checkpoint(state), effects);
         effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Moved(lease)));
         effects.push(ActorManagerEffect::Return(lease));
         effects.push(ActorManagerEffect::Step(actor, record.incarnation, ActorStep::Moving));
@@ -228,7 +271,8 @@ impl ActorManagerCore {
 
     /// A round has failed. Its target is released, since a running call may wait for those resources.
     fn rest(&mut self, now: Millis, actor: ActorId, obstacle: String, effects: &mut Vec<ActorManagerEffect>) {
-        let (Some(record), Some(current)) = (self.actors.get_mut(&actor), self.moves.get_mut(&actor)) else { return };
+        let Some(record) = self.actors.get_mut(&actor) else { return };
+        let Some(current) = self.moves.get_mut(&actor) else { return };
         current.until = now.after(current.limit_ms());
         current.step = MoveStep::Resting;
         current.failures += 1;
@@ -240,7 +284,8 @@ impl ActorManagerCore {
     /// The actor stays: its present life ends, or it has lost its target.
     pub(super) fn cancel_move(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
         self.release_target(actor, effects);
-        if let Some((_, record)) = self.moves.remove(&actor).zip(self.actors.get_mut(&actor)) {
+        let was_moving = self.moves.remove(&actor).is_some();
+        if was_moving && let Some(record) = self.actors.get_mut(&actor) {
             record.set_round(None, effects);
         }
     }
@@ -252,14 +297,17 @@ impl ActorManagerCore {
         for actor in late {
             self.apply_postponed(actor, effects);
         }
-        self.moves.retain(|actor, at| {
-            at.step != MoveStep::Resting || self.targets.contains(*actor) || now < at.until.after(10 * ROUND_MS)
+        self.moves.retain(|actor, current| {
+            let is_active = current.step != MoveStep::Resting;
+            is_active || self.targets.contains(*actor) || now < current.until.after(10 * ROUND_MS)
         });
-        let active = self.moves.iter().filter(|(_, at)| at.step != MoveStep::Resting);
-        for (actor, until) in active.map(|(actor, at)| (*actor, at.until)).collect::<Vec<_>>() {
-            match now >= until {
-                true => self.rest(now, actor, "its calls have not ended in time".to_owned(), effects),
-                false => self.save_if_paused(actor, effects),
+        let active = self.moves.iter().filter(|(_, current)| current.step != MoveStep::Resting);
+        let deadlines: Vec<_> = active.map(|(actor, current)| (*actor, current.until)).collect();
+        for (actor, until) in deadlines {
+            if now >= until {
+                self.rest(now, actor, "its calls have not ended in time".to_owned(), effects);
+            } else {
+                self.save_if_paused(actor, effects);
             }
         }
     }
@@ -268,10 +316,6 @@ impl ActorManagerCore {
     /// saved.
     #[must_use]
     pub fn unsettled(&self) -> usize {
-        let is_settled = |record: &&Record| {
-            let runs = matches!(&record.phase, HostingPhase::Held(held) if held.up && held.moving.is_none());
-            runs && record.saved.journal.as_ref().is_some_and(|journal| journal.is_idle())
-        };
-        self.actors.len() - self.actors.values().filter(is_settled).count()
+        self.actors.values().filter(|record| !record.is_settled()).count()
     }
 }

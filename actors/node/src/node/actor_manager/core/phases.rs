@@ -52,7 +52,10 @@ fn counted_node(record: &Record) -> Option<NodeId> {
     let ClassSpec { demand, strategy, .. } = &record.requirements;
     let is_helper =
         demand.is_empty() && matches!(strategy, actinic_actors_base::options::SchedulingStrategy::NodeAffinity { .. });
-    record.phase.node().filter(|_| !is_helper)
+    if is_helper {
+        return None;
+    }
+    record.phase.node()
 }
 
 impl Phases {
@@ -72,7 +75,8 @@ impl Phases {
     }
 
     pub(super) fn add_node(&mut self, node: NodeId) {
-        if self.nodes.insert(node) {
+        let is_new = self.nodes.insert(node);
+        if is_new {
             self.order.insert(self.place_of(node));
         }
     }
@@ -88,11 +92,15 @@ impl Phases {
 
     fn count(&mut self, node: NodeId, change: impl FnOnce(usize) -> usize) {
         let before = self.place_of(node);
-        match change(before.0) {
-            0 => drop(self.counts.remove(&node)),
-            count => drop(self.counts.insert(node, count)),
+        let (former_count, ..) = before;
+        let count = change(former_count);
+        if count == 0 {
+            self.counts.remove(&node);
+        } else {
+            self.counts.insert(node, count);
         }
-        if self.order.remove(&before) {
+        let is_connected = self.order.remove(&before);
+        if is_connected {
             self.order.insert(self.place_of(node));
         }
     }
@@ -110,9 +118,11 @@ impl Phases {
 
     /// The actors to place now, in their order.
     pub(super) fn next_to_place(&self) -> Vec<ActorId> {
-        let free = |queue: &Queue| PLACING_MAX.saturating_sub(queue.placing);
-        let next = self.queues.values().flat_map(|queue| queue.waiting.iter().take(free(queue)));
-        let mut next: Vec<(u64, ActorId)> = next.map(|(turn, actor)| (*turn, *actor)).collect();
+        let mut next: Vec<(u64, ActorId)> = Vec::new();
+        for queue in self.queues.values() {
+            let room = PLACING_MAX.saturating_sub(queue.placing);
+            next.extend(queue.waiting.iter().take(room).map(|(turn, actor)| (*turn, *actor)));
+        }
         next.order();
         next.into_iter().map(|(_, actor)| actor).collect()
     }
@@ -141,10 +151,16 @@ impl Phases {
     /// Removes an actor from the indices.
     pub(super) fn leave(&mut self, actor: ActorId, record: &Record) {
         match &record.phase {
-            HostingPhase::Queued(turn) => self.change_queue(record, |queue| _ = queue.waiting.remove(turn)),
+            HostingPhase::Queued(turn) => self.change_queue(record, |queue| {
+                queue.waiting.remove(turn);
+            }),
             HostingPhase::Placing { .. } => self.change_queue(record, |queue| queue.placing -= 1),
-            HostingPhase::BackOff(until) => drop(self.back_offs.remove(&(*until, actor))),
-            HostingPhase::Held(held) => drop(self.leases.remove(&held.lease)),
+            HostingPhase::BackOff(until) => {
+                self.back_offs.remove(&(*until, actor));
+            }
+            HostingPhase::Held(held) => {
+                self.leases.remove(&held.lease);
+            }
             HostingPhase::Declared => {}
         }
         if let Some(node) = counted_node(record) {
@@ -154,10 +170,16 @@ impl Phases {
 
     fn enter(&mut self, actor: ActorId, record: &Record) {
         match &record.phase {
-            HostingPhase::Queued(turn) => self.change_queue(record, |queue| _ = queue.waiting.insert(*turn, actor)),
+            HostingPhase::Queued(turn) => self.change_queue(record, |queue| {
+                queue.waiting.insert(*turn, actor);
+            }),
             HostingPhase::Placing { .. } => self.change_queue(record, |queue| queue.placing += 1),
-            HostingPhase::BackOff(until) => drop(self.back_offs.insert((*until, actor))),
-            HostingPhase::Held(held) => drop(self.leases.insert(held.lease, actor)),
+            HostingPhase::BackOff(until) => {
+                self.back_offs.insert((*until, actor));
+            }
+            HostingPhase::Held(held) => {
+                self.leases.insert(held.lease, actor);
+            }
             HostingPhase::Declared => {}
         }
         if let Some(node) = counted_node(record) {
@@ -180,34 +202,36 @@ impl Phases {
 
     /// Asserts that the indices match the phases of all actors.
     pub(super) fn sanity_check<'a>(&self, all: impl Iterator<Item = (ActorId, &'a Record)>) {
-        let mut waiting = SortedSet::new();
+        let mut back_offs = SortedSet::new();
         let mut leases = SortedMap::new();
         let mut counts = SortedMap::new();
         let mut queues: SortedMap<ClassSpec, Queue> = SortedMap::new();
         for (actor, record) in all {
-            let requirements = || record.requirements.clone();
             match &record.phase {
                 HostingPhase::Queued(turn) => {
-                    queues.entry(requirements()).or_default().waiting.insert(*turn, actor);
+                    queues.entry(record.requirements.clone()).or_default().waiting.insert(*turn, actor);
                 }
-                HostingPhase::Placing { .. } => queues.entry(requirements()).or_default().placing += 1,
-                HostingPhase::BackOff(until) => drop(waiting.insert((*until, actor))),
+                HostingPhase::Placing { .. } => queues.entry(record.requirements.clone()).or_default().placing += 1,
+                HostingPhase::BackOff(until) => {
+                    back_offs.insert((*until, actor));
+                }
                 HostingPhase::Held(held) => {
-                    assert_eq!(leases.insert(held.lease, actor), None, "each actor has its own lease");
+                    let other_holder = leases.insert(held.lease, actor);
+                    assert_eq!(other_holder, None, "each actor has its own lease");
                 }
                 HostingPhase::Declared => {}
             }
-            if let Some(node) = &counted_node(record) {
-                *counts.entry(*node).or_insert(0) += 1;
+            if let Some(node) = counted_node(record) {
+                *counts.entry(node).or_insert(0) += 1;
             }
         }
         assert_eq!(
-            (&queues, &waiting, &leases, &counts),
+            (&queues, &back_offs, &leases, &counts),
             (&self.queues, &self.back_offs, &self.leases, &self.counts),
             "the indices match the phases"
         );
-        let placing = queues.values().map(|queue| queue.placing);
-        assert!(placing.max() <= Some(PLACING_MAX), "the number of equal actors that wait for leases is bounded");
+        let is_bounded = queues.values().all(|queue| queue.placing <= PLACING_MAX);
+        assert!(is_bounded, "the number of equal actors that wait for leases is bounded");
         assert_eq!(
             self.order,
             self.nodes.iter().map(|node| self.place_of(*node)).collect(),

@@ -41,8 +41,9 @@ impl ActorManagerCore {
             ActorRequest::Supervise(actor, command) => self.on_command(actor, command, effects),
             ActorRequest::Link { actor, other, is_linked, number } => {
                 self.on_link(actor, other, is_linked, effects);
-                effects
-                    .extend(number.map(|number| ActorManagerEffect::Notify(from, actor, ActorNotice::Linked(number))));
+                if let Some(number) = number {
+                    effects.push(ActorManagerEffect::Notify(from, actor, ActorNotice::Linked(number)));
+                }
             }
             ActorRequest::LinkFailed(actor, failure) => self.on_link_failed(actor, failure, effects),
             ActorRequest::Paused { actor, round } => self.on_paused(actor, round, from, effects),

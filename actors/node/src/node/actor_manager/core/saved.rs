@@ -44,10 +44,15 @@ impl Record {
         let saved = &mut self.saved;
         match update {
             StateUpdate::Checkpoint(state) => {
-                let refs = CheckpointHeader::of(&state).and_then(|header| header.keeper.and(Some(header.refs)));
-                if std::mem::replace(&mut saved.has_refs, refs.is_some()) || refs.is_some() {
-                    let notice =
-                        ActorNotice::KeepRefs { host, refs: Box::new(refs.unwrap_or_default()), is_current: true };
+                let refs = match CheckpointHeader::of(&state) {
+                    Some(CheckpointHeader { keeper: Some(_), refs, .. }) => Some(refs),
+                    _ => None,
+                };
+                let had_refs = saved.has_refs;
+                saved.has_refs = refs.is_some();
+                if had_refs || saved.has_refs {
+                    let refs = Box::new(refs.unwrap_or_default());
+                    let notice = ActorNotice::KeepRefs { host, refs, is_current: true };
                     effects.push(ActorManagerEffect::Notify(self.new.owner, actor, notice));
                 }
                 saved.checkpoint = Some(state);
@@ -88,17 +93,27 @@ impl ActorManagerCore {
             return;
         };
 
-        if updates.into_iter().all(|update| record.update(host, update, effects)) {
+        let mut are_all_kept = true;
+        for update in updates {
+            are_all_kept = record.update(host, update, effects);
+            if !are_all_kept {
+                break;
+            }
+        }
+        if are_all_kept {
             if let Some(journal) = &mut record.saved.journal {
                 journal.on_answers(answers.len());
             }
             for answer in answers {
                 record.saved.answers.add(answer);
             }
-            if record.save(|unsaved| unsaved.checkpoint = Some((lease, calls)), effects) {
+            let waits_for_save = record.save(|unsaved| unsaved.checkpoint = Some((lease, calls)), effects);
+            if waits_for_save {
                 return;
             }
         }
-        effects.extend(record.host().map(|host| ActorManagerEffect::Saved { host, actor, calls }));
+        if let Some(host) = record.host() {
+            effects.push(ActorManagerEffect::Saved { host, actor, calls });
+        }
     }
 }

@@ -59,7 +59,10 @@ impl ActorManagerCore {
         effects: &mut Vec<ActorManagerEffect>,
     ) -> bool {
         let has_room = self.targets.waiting.len() < PLACING_MAX || self.targets.contains(actor);
-        let Some(record) = self.actors.get(&actor).filter(|_| has_room) else { return false };
+        if !has_room {
+            return false;
+        }
+        let Some(record) = self.actors.get(&actor) else { return false };
         let target = self.targets.of_actor.entry(actor).or_insert_with(|| {
             self.next_class = self.next_class.wrapping_add(1);
             let demand = demand_of(record, ClassId(self.next_class), None, 1, 0);
@@ -76,10 +79,13 @@ impl ActorManagerCore {
 
     /// A lease was granted for a class that places no actor.
     pub(super) fn on_target_granted(&mut self, class: ClassId, grant: Grant, effects: &mut Vec<ActorManagerEffect>) {
-        let actor = self.targets.waiting.remove(&class);
-        let Some((actor, target)) = actor.and_then(|actor| Some((actor, self.targets.of_actor.get_mut(&actor)?)))
-        else {
-            return effects.push(ActorManagerEffect::Return(grant.lease));
+        let Some(actor) = self.targets.waiting.remove(&class) else {
+            effects.push(ActorManagerEffect::Return(grant.lease));
+            return;
+        };
+        let Some(target) = self.targets.of_actor.get_mut(&actor) else {
+            effects.push(ActorManagerEffect::Return(grant.lease));
+            return;
         };
         effects.push(target.demand(0, &mut self.revision));
         let is_useless = grant.lease.node == target.origin.node || self.gone.contains(&grant.host);
@@ -92,15 +98,17 @@ impl ActorManagerCore {
     /// Ends a reservation. Returns its grant.
     pub(super) fn take_target(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) -> Option<Grant> {
         let target = self.targets.of_actor.remove(&actor)?;
-        if self.targets.waiting.remove(&target.demand.class).is_some() {
+        let was_waiting = self.targets.waiting.remove(&target.demand.class).is_some();
+        if was_waiting {
             effects.push(target.demand(0, &mut self.revision));
         }
         target.grant
     }
 
     pub(super) fn release_target(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
-        let grant = self.take_target(actor, effects);
-        effects.extend(grant.map(|grant| ActorManagerEffect::Return(grant.lease)));
+        if let Some(grant) = self.take_target(actor, effects) {
+            effects.push(ActorManagerEffect::Return(grant.lease));
+        }
     }
 
     /// Cancels the moves to processes that are lost or drained.
@@ -115,7 +123,8 @@ impl ActorManagerCore {
 
     fn cancel_moves(&mut self, is_meant: impl Fn(&Target) -> bool, effects: &mut Vec<ActorManagerEffect>) {
         let meant = self.targets.of_actor.iter().filter(|(_, target)| is_meant(target));
-        for actor in meant.map(|(actor, _)| *actor).collect::<Vec<_>>() {
+        let actors: Vec<ActorId> = meant.map(|(actor, _)| *actor).collect();
+        for actor in actors {
             self.cancel_move(actor, effects);
         }
     }

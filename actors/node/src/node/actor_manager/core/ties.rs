@@ -61,7 +61,9 @@ impl Ties {
         if self.failures.len() == FAILURES_MAX {
             self.failures.pop_front();
         }
-        self.failures.extend((!self.links.is_empty()).then_some(failure));
+        if !self.links.is_empty() {
+            self.failures.push_back(failure);
+        }
         effects.extend(self.links.iter().map(|other| failed(*other, failure)));
         true
     }
@@ -81,16 +83,15 @@ impl Record {
     }
 
     pub(super) fn notify_supervisor(&self, notice: ActorNotice, effects: &mut Vec<ActorManagerEffect>) {
-        effects.extend(self.is_supervised().then_some(ActorManagerEffect::Notify(
-            self.new.owner,
-            self.new.spec.id,
-            notice,
-        )));
+        if self.is_supervised() {
+            effects.push(ActorManagerEffect::Notify(self.new.owner, self.new.spec.id, notice));
+        }
     }
 
     /// The present life has ended.
     pub(super) fn on_exit(&mut self, report: ExitReport, effects: &mut Vec<ActorManagerEffect>) {
-        if !self.life.apply(LifeEvent::Stop) {
+        let has_stopped = self.life.apply(LifeEvent::Stop);
+        if !has_stopped {
             return;
         }
         if !report.is_requested && report.exit.is_abnormal() {
@@ -138,10 +139,15 @@ impl ActorManagerCore {
 
     /// A caller without the address of an actor requests its restart.
     pub fn on_restart_request(&mut self, actor: ActorId, reason: String, effects: &mut Vec<ActorManagerEffect>) {
-        let Some(record) = self.actors.get_mut(&actor).filter(|record| !record.is_down()) else { return };
+        let Some(record) = self.actors.get_mut(&actor) else { return };
+        if record.is_down() {
+            return;
+        }
         if let Some(postponed) = &mut record.ties.postponed {
             // Each other request ends the life, too.
-            postponed.extend(postponed.is_empty().then_some(Postponed::Restart(reason)));
+            if postponed.is_empty() {
+                postponed.push(Postponed::Restart(reason));
+            }
         } else if let Some((host, _)) = record.built_host() {
             effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Crash(reason)));
             self.cancel_move(actor, effects);
@@ -151,8 +157,9 @@ impl ActorManagerCore {
     /// A move has ended, or cannot end soon.
     pub(super) fn apply_postponed(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
         self.targets.arrivals.remove(&actor);
-        let postponed = self.actors.get_mut(&actor).and_then(|record| record.ties.postponed.take());
-        for request in postponed.unwrap_or_default() {
+        let Some(record) = self.actors.get_mut(&actor) else { return };
+        let Some(postponed) = record.ties.postponed.take() else { return };
+        for request in postponed {
             match request {
                 Postponed::Command(command) => self.on_command(actor, command, effects),
                 Postponed::Failure(origin) => self.stop_for_link(actor, origin, effects),
@@ -169,45 +176,48 @@ impl ActorManagerCore {
             record.ties.verdict = Some(Box::new((reason.clone(), exit.clone())));
         }
         if let Some(postponed) = &mut record.ties.postponed {
-            return postponed.push(Postponed::Command(command));
+            postponed.push(Postponed::Command(command));
+            return;
         }
-        match (command, record.host()) {
-            (SupervisorCommand::Stop, _) if record.is_down() => {}
-            (SupervisorCommand::Stop, Some(host)) => {
-                effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Stop(actor)));
-            }
-            // It has no state yet, so it needs no restart.
-            (SupervisorCommand::Stop, None) => {
-                record.forget_moved_state(effects);
-                let report = ExitReport { exit: Exit::Killed, has_served: false, is_requested: true };
-                record.notify_supervisor(ActorNotice::Exited(report), effects);
-            }
-            (SupervisorCommand::Restart, host) => {
-                match (record.is_down() && record.life.apply(LifeEvent::Restart), host) {
-                    (true, Some(host)) => effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Restart)),
-                    (true, None) => {
-                        let phase = self.phases.last_turn();
-                        self.phases.turn(actor, record, phase);
+        let host = record.host();
+        match command {
+            SupervisorCommand::Stop if record.is_down() => {}
+            SupervisorCommand::Stop => match host {
+                Some(host) => effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Stop(actor))),
+                // It has no state yet, so it needs no restart.
+                None => {
+                    record.forget_moved_state(effects);
+                    let report = ExitReport { exit: Exit::Killed, has_served: false, is_requested: true };
+                    record.notify_supervisor(ActorNotice::Exited(report), effects);
+                }
+            },
+            SupervisorCommand::Restart => {
+                let mut restarts = false;
+                if record.is_down() {
+                    restarts = record.life.apply(LifeEvent::Restart);
+                }
+                if restarts {
+                    match host {
+                        Some(host) => effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Restart)),
+                        None => {
+                            let phase = self.phases.last_turn();
+                            self.phases.turn(actor, record, phase);
+                        }
                     }
-                    (false, _) if record.built_host().is_some() => record.notify_supervisor(ActorNotice::Up, effects),
-                    (false, _) => {}
+                } else if record.built_host().is_some() {
+                    record.notify_supervisor(ActorNotice::Up, effects);
                 }
             }
-            (SupervisorCommand::End { reason, exit }, host) => {
-                match host {
-                    // The host drops the state first.
-                    Some(host) => {
-                        let is_normal = exit == Exit::Normal;
-                        effects.extend(is_normal.then_some(ActorManagerEffect::Notify(
-                            host,
-                            actor,
-                            ActorNotice::EndsNormally,
-                        )));
-                        effects.push(ActorManagerEffect::End { host, actor, reason, drain: false });
+            SupervisorCommand::End { reason, exit } => match host {
+                // The host drops the state first.
+                Some(host) => {
+                    if exit == Exit::Normal {
+                        effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::EndsNormally));
                     }
-                    None => self.bury(actor, &reason, exit, ActorDeath::Killed, effects),
+                    effects.push(ActorManagerEffect::End { host, actor, reason, drain: false });
                 }
-            }
+                None => self.bury(actor, &reason, exit, ActorDeath::Killed, effects),
+            },
         }
     }
 
@@ -222,7 +232,9 @@ impl ActorManagerCore {
         let Some(record) = self.actors.get_mut(&actor) else {
             match self.dead.get(&actor) {
                 Some((_, exit)) => {
-                    effects.extend((is_linked && exit.is_abnormal()).then(|| failed(other, death_of(actor))));
+                    if is_linked && exit.is_abnormal() {
+                        effects.push(failed(other, death_of(actor)));
+                    }
                 }
                 // Its declaration or its takeover may be under way.
                 None => {
@@ -233,12 +245,17 @@ impl ActorManagerCore {
             }
             return;
         };
-        if is_linked && !other.owner.is_manager() && self.lost_nodes.contains(&other.owner.node) {
-            return self.on_link_failed(actor, death_of(other.id), effects);
+        if is_linked {
+            let has_lost_owner = !other.owner.is_manager() && self.lost_nodes.contains(&other.owner.node);
+            if has_lost_owner {
+                self.on_link_failed(actor, death_of(other.id), effects);
+                return;
+            }
+            record.ties.links.insert(other);
+        } else {
+            // Only the ids are compared, since the owner of a detached actor changes with a takeover.
+            record.ties.links.retain(|linked| linked.id != other.id);
         }
-        // The owner of a detached actor changes with a takeover.
-        record.ties.links.retain(|linked| is_linked || linked.id != other.id);
-        record.ties.links.extend(is_linked.then_some(other));
         if !matches!(record.phase, HostingPhase::Declared) {
             record.save(|_| (), effects);
         }
@@ -246,28 +263,36 @@ impl ActorManagerCore {
 
     /// Applies the requests for links that have arrived before the actor.
     pub(super) fn link_early(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
-        for (other, is_linked) in self.early_links.remove(&actor).unwrap_or_default() {
+        let Some(requests) = self.early_links.remove(&actor) else { return };
+        for (other, is_linked) in requests {
             self.on_link(actor, other, is_linked, effects);
         }
     }
 
     /// A failure has reached an actor over a link.
     pub fn on_link_failed(&mut self, actor: ActorId, failure: Failure, effects: &mut Vec<ActorManagerEffect>) {
-        let Some(record) = self.actors.get_mut(&actor).filter(|record| !record.is_down()) else { return };
-        if record.ties.spread(failure, effects) {
+        let Some(record) = self.actors.get_mut(&actor) else { return };
+        if record.is_down() {
+            return;
+        }
+        let is_new = record.ties.spread(failure, effects);
+        if is_new {
             self.stop_for_link(actor, failure.origin, effects);
         }
     }
 
     fn stop_for_link(&mut self, actor: ActorId, origin: ActorId, effects: &mut Vec<ActorManagerEffect>) {
-        let Some(record) = self.actors.get_mut(&actor).filter(|record| !record.is_down()) else { return };
-        match (record.host(), &mut record.ties.postponed) {
-            (_, Some(postponed)) => {
-                postponed.retain(|request| matches!(request, Postponed::Command(_)));
-                postponed.push(Postponed::Failure(origin));
-            }
-            (Some(host), None) => effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Stop(origin))),
-            (None, None) => record.ties.stopped_by = Some(origin),
+        let Some(record) = self.actors.get_mut(&actor) else { return };
+        if record.is_down() {
+            return;
+        }
+        if let Some(postponed) = &mut record.ties.postponed {
+            postponed.retain(|request| matches!(request, Postponed::Command(_)));
+            postponed.push(Postponed::Failure(origin));
+        } else if let Some(host) = record.host() {
+            effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Stop(origin)));
+        } else {
+            record.ties.stopped_by = Some(origin);
         }
         self.cancel_move(actor, effects);
     }
