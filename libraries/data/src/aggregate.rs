@@ -4,6 +4,28 @@ use serde::{Deserialize, Serialize};
 
 /// A summary of the rows of a group, such as their count or a mean, for [`group_by`](crate::Dataset::group_by).
 ///
+/// ```
+/// use actinic_data::{Aggregate, Dataset};
+///
+/// #[derive(serde::Deserialize)]
+/// struct Summary {
+///     count: i64,
+///     max_km: i64,
+///     median: f64,
+/// }
+///
+/// let _rt = actinic::Runtime::init()?;
+/// let file = tempfile::NamedTempFile::new()?;
+/// std::fs::write(&file, "city,km\nOslo,3\nRome,8\nOslo,5\n")?;
+///
+/// let aggregates = [Aggregate::count(), Aggregate::max("km"), Aggregate::quantile("km", 0.5).named("median")];
+/// let rows: Vec<Summary> = Dataset::read_csv(&file).aggregate(aggregates).rows()?.collect::<Result<_, _>>()?;
+/// assert_eq!(rows[0].count, 3);
+/// assert_eq!(rows[0].max_km, 8);
+/// assert_eq!(rows[0].median, 5.0);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
 /// Nulls are ignored; a group with only nulls gives null.
 ///
 /// The name of its column is `count`, or the function and the column, as in `mean_km`. [`sql`](crate::sql()) has further functions.

@@ -68,8 +68,22 @@ pub(crate) enum Stage {
 
 /// A table that is computed on demand: a source, and the steps that transform its rows.
 ///
-/// A step only extends this description. Each method that gives a result runs the pipeline again, in the runtime of its thread. The
-/// [crate's page](crate) has an example.
+/// ```
+/// use actinic_data::{col, Dataset};
+///
+/// let _rt = actinic::Runtime::init()?;
+/// let file = tempfile::NamedTempFile::new()?;
+/// std::fs::write(&file, "city,km\nOslo,3\nRome,8\nOslo,5\n")?;
+///
+/// let trips = Dataset::read_csv(&file);
+/// // A step consumes its dataset. A clone shares the source, and copies no rows.
+/// let long_trips = trips.clone().filter(col("km").gt(4));
+/// assert_eq!(long_trips.count()?, 2);
+/// assert_eq!(trips.count()?, 3);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// A step only extends this description. Each method that gives a result runs the pipeline again, in the runtime of its thread.
 ///
 /// | kind | methods |
 /// |---|---|
@@ -196,6 +210,21 @@ impl Dataset {
 
     /// Creates a dataset with one row for each struct, and a column for each of its fields.
     ///
+    /// ```
+    /// use actinic_data::{col, Dataset};
+    ///
+    /// #[derive(serde::Serialize)]
+    /// struct Trip {
+    ///     city: &'static str,
+    ///     km: i64,
+    /// }
+    ///
+    /// let _rt = actinic::Runtime::init()?;
+    /// let trips = Dataset::from_rows(&[Trip { city: "Oslo", km: 3 }, Trip { city: "Rome", km: 8 }])?;
+    /// assert_eq!(trips.filter(col("city").eq("Rome")).count()?, 1);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     /// If there is no row, the values have no common columns, or no runtime is running.
     pub fn from_rows<T: Serialize>(rows: &[T]) -> Result<Self> {
@@ -212,7 +241,7 @@ impl Dataset {
         Ok(Self::of(Source::Blocks { blocks: vec![block], empty, may_divide: true, keepers: Keepers::default() }))
     }
 
-    /// The intended size of a block of the whole pipeline, 1 KiB at least. The default is 16 MiB.
+    /// Sets the intended size of a block for the whole pipeline, from 1 KiB to 1 GiB. The default is 16 MiB.
     ///
     /// It also applies to the right side of a join, but not to a [shard](Self::shard) within a shuffle, a group or a join.
     pub fn block_bytes(mut self, bytes: u64) -> Self {
@@ -237,19 +266,20 @@ impl Dataset {
         self
     }
 
-    /// The most blocks that run or wait for the reader. The default is twice the CPUs of the cluster, or the actors of the pools.
+    /// Limits the blocks that run or wait for the reader. The default is twice the CPUs of the cluster, or twice the actors of the pools if
+    /// those are more.
     pub fn parallelism(mut self, blocks: usize) -> Self {
         self.limits.parallelism = Some(blocks);
         self
     }
 
-    /// Whether a terminal shows the rows that have passed each step, as by default. [`batches`](Self::batches) never shows them.
+    /// Sets whether a terminal shows the rows that have passed each step, as by default. [`batches`](Self::batches) never shows them.
     pub fn progress(mut self, is_shown: bool) -> Self {
         self.limits.shows_progress = is_shown;
         self
     }
 
-    /// A [write](Self::write) keeps the files of an earlier run although a function may have changed. This suits a repair that does
+    /// Lets a [write](Self::write) keep the files of an earlier run although a function may have changed. This suits a repair that does
     /// not affect those files.
     pub fn resume_unchecked(mut self) -> Self {
         self.limits.checks_functions = false;
@@ -261,7 +291,7 @@ impl Dataset {
         self.then(Op::Select(owned(columns)))
     }
 
-    /// Keeps the other columns.
+    /// Removes these columns, and keeps the others.
     pub fn drop(self, columns: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         self.then(Op::Drop(owned(columns)))
     }
@@ -273,16 +303,68 @@ impl Dataset {
     }
 
     /// Keeps the rows for which the condition is true, and not false or null.
+    ///
+    /// ```
+    /// use actinic_data::{col, Dataset};
+    ///
+    /// let _rt = actinic::Runtime::init()?;
+    /// let file = tempfile::NamedTempFile::new()?;
+    /// std::fs::write(&file, "city,km\nOslo,3\nRome,8\nOslo,5\nOslo,\n")?;
+    ///
+    /// // The last trip has no distance, so its condition is null.
+    /// let is_wanted = col("city").eq("Oslo") & col("km").gt(4);
+    /// assert_eq!(Dataset::read_csv(&file).filter(is_wanted).count()?, 1);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn filter(self, condition: Expr) -> Self {
         self.then(Op::Filter(condition))
     }
 
-    /// Adds a column, or replaces the one with this name.
+    /// Adds a column that an [`Expr`] computes for each row, or replaces the column with this name.
+    ///
+    /// ```
+    /// use actinic_data::{col, Dataset};
+    ///
+    /// let _rt = actinic::Runtime::init()?;
+    /// let file = tempfile::NamedTempFile::new()?;
+    /// std::fs::write(&file, "city,km\nOslo,3\nRome,8\nOslo,5\n")?;
+    ///
+    /// let fares = Dataset::read_csv(&file).with_column("fare", col("km") * 2 + 3).select(["km", "fare"]);
+    /// let rows: Vec<(i64, i64)> = fares.rows()?.collect::<Result<_, _>>()?;
+    /// assert_eq!(rows, [(3, 9), (8, 19), (5, 13)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn with_column(self, name: &str, value: Expr) -> Self {
         self.then(Op::WithColumn(name.to_owned(), value))
     }
 
-    /// Replaces each batch of rows by the result of a remote function: `map_batches(|batch| clean.remote(batch))`.
+    /// Runs your own code on the rows: replaces each batch by the result of a remote function.
+    ///
+    /// ```
+    /// use actinic::prelude::*;
+    /// use actinic_data::{
+    ///     arrow::{array::AsArray, compute, error::ArrowError},
+    ///     Dataset, RecordBatch,
+    /// };
+    ///
+    /// #[remote]
+    /// fn without_tests(trips: RecordBatch) -> Result<RecordBatch, ArrowError> {
+    ///     let drivers = trips["driver"].as_string::<i32>();
+    ///     let is_real = drivers.iter().map(|driver| Some(driver != Some("test"))).collect();
+    ///     let real = compute::filter_record_batch(&trips, &is_real)?;
+    ///     Ok(real.into())
+    /// }
+    ///
+    /// fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let _rt = Runtime::init()?;
+    ///     let file = tempfile::NamedTempFile::new()?;
+    ///     std::fs::write(&file, "driver,km\nada,3\ntest,9\nbo,8\n")?;
+    ///
+    ///     let trips = Dataset::read_csv(&file).map_batches(|batch| without_tests.remote(batch));
+    ///     assert_eq!(trips.count()?, 2);
+    ///     Ok(())
+    /// }
+    /// ```
     ///
     /// A batch is a block, or a part of one if there are too few blocks for the CPUs; see [`batch_rows`](Self::batch_rows). It can have no
     /// rows, unless you [`skip_empty_batches`](Self::skip_empty_batches).
@@ -297,6 +379,47 @@ impl Dataset {
     }
 
     /// Replaces each batch of rows by the result of a method of these actors. This suits a model that takes long to load.
+    ///
+    /// ```
+    /// use actinic::prelude::*;
+    /// use actinic_data::{
+    ///     arrow::{array::Int64Array, compute, error::ArrowError},
+    ///     Dataset, RecordBatch,
+    /// };
+    ///
+    /// #[remote]
+    /// struct Model {
+    ///     km_max: i64,
+    /// }
+    ///
+    /// #[remote]
+    /// impl Model {
+    ///     /// Runs once for each actor. A real model would load its weights here.
+    ///     fn new() -> Self {
+    ///         Self { km_max: 100 }
+    ///     }
+    ///
+    ///     fn outliers(&self, trips: RecordBatch) -> Result<RecordBatch, ArrowError> {
+    ///         let is_outlier = compute::kernels::cmp::gt(&trips["km"], &Int64Array::new_scalar(self.km_max))?;
+    ///         let outliers = compute::filter_record_batch(&trips, &is_outlier)?;
+    ///         Ok(outliers.into())
+    ///     }
+    /// }
+    ///
+    /// fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let _rt = Runtime::init()?;
+    ///     let file = tempfile::NamedTempFile::new()?;
+    ///     std::fs::write(&file, "city,km\nOslo,3\nRome,800\nOslo,5\n")?;
+    ///
+    ///     let models = vec![Model::remote(), Model::remote()];
+    ///     let outliers = Dataset::read_csv(&file)
+    ///         .map_batches_on(models, |model, batch| model.outliers(batch))
+    ///         .batch_rows(2)
+    ///         .skip_empty_batches();
+    ///     assert_eq!(outliers.count()?, 1);
+    ///     Ok(())
+    /// }
+    /// ```
     ///
     /// The rules of [`Dataset::map_batches`] apply. To survive the loss of a worker, the actors need `max_restarts` and `max_task_retries`.
     ///
@@ -348,8 +471,10 @@ impl Dataset {
         self
     }
 
-    /// One of `count` parts, which have each row once together. They take the blocks in turn, and divide the last ones. After
-    /// [`repartition(count)`](Self::repartition), their numbers of rows differ by one at most.
+    /// Keeps part `index` of `count` parts, which together have each row once.
+    ///
+    /// The parts take the blocks in turn, and divide the last ones. After [`repartition(count)`](Self::repartition), their numbers of rows
+    /// differ by one at most.
     ///
     /// For the ranks of a training, use `samples` instead. It gives each rank the same number of steps.
     pub fn shard(self, index: u64, count: u64) -> Self {
@@ -377,13 +502,17 @@ impl Dataset {
         self.within(|all| Source::Slice(all, rows..u64::MAX))
     }
 
-    /// The same rows in `blocks` blocks. Their numbers of rows differ by one at most. Each must fit into memory, and is one file of a write.
+    /// Divides the rows anew into `blocks` blocks, whose numbers of rows differ by one at most.
+    ///
+    /// Each block must fit into memory, and is one file of a write.
     pub fn repartition(self, blocks: u64) -> Self {
         self.within(|all| Source::Repartition(all, blocks))
     }
 
-    /// The rows of this dataset, and then those of `other`. Columns are matched by name, and a missing one has nulls. After a function of
-    /// the program or `from_blocks`, both need the same columns.
+    /// Appends the rows of `other` to those of this dataset.
+    ///
+    /// Columns are matched by name, and a missing one has nulls. After a function of the program or `from_blocks`, both need the same
+    /// columns.
     pub fn union(self, other: Self) -> Self {
         self.beside(other, Source::Union)
     }
@@ -393,7 +522,20 @@ impl Dataset {
         self.within(|all| Source::Shuffle(all, seed))
     }
 
-    /// Orders all rows: `sort(["city"])`, or `sort([desc("km"), asc("city")])`. Nulls come last, and equal rows keep their order.
+    /// Orders all rows by these columns. A name alone is ascending. Nulls come last, and equal rows keep their order.
+    ///
+    /// ```
+    /// use actinic_data::{asc, desc, Dataset};
+    ///
+    /// let _rt = actinic::Runtime::init()?;
+    /// let file = tempfile::NamedTempFile::new()?;
+    /// std::fs::write(&file, "city,km\nOslo,3\nRome,8\nOslo,5\n")?;
+    ///
+    /// let sorted = Dataset::read_csv(&file).sort([asc("city"), desc("km")]);
+    /// let rows: Vec<(String, i64)> = sorted.rows()?.collect::<Result<_, _>>()?;
+    /// assert_eq!(rows, [("Oslo".into(), 5), ("Oslo".into(), 3), ("Rome".into(), 8)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn sort(self, keys: impl IntoIterator<Item = impl Into<SortKey>>) -> Self {
         self.within(|all| Source::Sort(all, keys.into_iter().map(Into::into).collect()))
     }
@@ -403,7 +545,7 @@ impl Dataset {
         self.then(Op::Distinct).within(|partials| Source::Group(partials, None, Op::Distinct))
     }
 
-    /// For each combination of keys, the first row that has it. These rows come in any order.
+    /// Keeps the first row for each combination of keys. These rows come in any order.
     pub fn distinct_on(self, keys: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         let keys = owned(keys);
         let first = Op::DistinctOn(keys.clone());
@@ -411,6 +553,19 @@ impl Dataset {
     }
 
     /// Groups the rows by these columns, and computes the aggregates of each group.
+    ///
+    /// ```
+    /// use actinic_data::{Aggregate, Dataset};
+    ///
+    /// let _rt = actinic::Runtime::init()?;
+    /// let file = tempfile::NamedTempFile::new()?;
+    /// std::fs::write(&file, "city,km\nOslo,3\nRome,8\nOslo,5\n")?;
+    ///
+    /// let cities = Dataset::read_csv(&file).group_by(["city"], [Aggregate::count(), Aggregate::sum("km")]);
+    /// let rows: Vec<(String, i64, i64)> = cities.sort(["city"]).rows()?.collect::<Result<_, _>>()?;
+    /// assert_eq!(rows, [("Oslo".into(), 2, 8), ("Rome".into(), 1, 8)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     ///
     /// The result has one row for each group, with the keys and the aggregates, in any order. Null is a key like any other.
     pub fn group_by(
@@ -430,8 +585,26 @@ impl Dataset {
         self.group_by(no_keys, aggregates)
     }
 
-    /// Combines each row with the rows of `right` that have equal keys, in any order. A null key matches nothing. A right column with the
-    /// name of a left one gets the ending `_right`; it is an error if that name is taken, too. Both keys must be integers, or have the same type.
+    /// Combines each row with the rows of `right` that have equal keys, in any order. The [`JoinKind`] decides about rows without a match.
+    ///
+    /// ```
+    /// use actinic_data::{Dataset, JoinKind};
+    ///
+    /// let _rt = actinic::Runtime::init()?;
+    /// let folder = tempfile::tempdir()?;
+    /// std::fs::write(folder.path().join("trips.csv"), "zone,km\n1,3\n2,8\n")?;
+    /// std::fs::write(folder.path().join("zones.jsonl"), r#"{"zone": 1, "city": "Oslo"}"#)?;
+    ///
+    /// let trips = Dataset::read_csv(folder.path().join("trips.csv"));
+    /// let zones = Dataset::read_json_lines(folder.path().join("zones.jsonl"));
+    /// let joined = trips.join(zones, ["zone"], JoinKind::Left).sort(["km"]).select(["km", "city"]);
+    /// let rows: Vec<(i64, Option<String>)> = joined.rows()?.collect::<Result<_, _>>()?;
+    /// assert_eq!(rows, [(3, Some("Oslo".into())), (8, None)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// A null key matches nothing. Both keys must be integers, or have the same type. A right column with the name of a left one gets the
+    /// ending `_right`; it is an error if that name is taken, too.
     ///
     /// Give the smaller dataset as `right`. If it fits into one block, the left rows stream past it in their order, except in
     /// a right or a full join. A key can have any number of rows on both sides: a large result is divided into blocks.

@@ -7,6 +7,23 @@ use serde::{Deserialize, Serialize};
 
 /// A computation on the columns of each row, such as `col("km") * 2 + 3`.
 ///
+/// ```
+/// use actinic_data::{call, col, when, Dataset};
+///
+/// let _rt = actinic::Runtime::init()?;
+/// let file = tempfile::NamedTempFile::new()?;
+/// std::fs::write(&file, "city,km\nOslo,3\nRome,8\nBern,\n")?;
+///
+/// let is_long = col("km").fill_null(0).gt(5);
+/// let trips = Dataset::read_csv(&file)
+///     .with_column("city", call("upper", [col("city")]))
+///     .with_column("fare", when(is_long, col("km") * 2, 10))
+///     .select(["city", "fare"]);
+/// let rows: Vec<(String, i64)> = trips.rows()?.collect::<Result<_, _>>()?;
+/// assert_eq!(rows, [("OSLO".into(), 10), ("ROME".into(), 16), ("BERN".into(), 10)]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
 /// Begin one with [`col`], [`lit`] or [`Expr::sql`]. The operators `+`, `-`, `*`, `/`, `&`, `|` and `!` combine expressions.
 ///
 /// As in SQL, an operation on null gives null. Integers are computed as `i64`, and decimals exactly; an overflow is an error. With a float,
@@ -52,7 +69,7 @@ pub(crate) enum Operator {
     Ge,
 }
 
-/// The column with this name.
+/// Refers to the column with this name. See [`Expr`] for an example.
 pub fn col(name: &str) -> Expr {
     Expr(vec![Node::Column(name.to_owned())])
 }
@@ -123,7 +140,14 @@ macro_rules! comparisons {
 }
 
 impl Expr {
-    comparisons!(eq Eq "`==`", ne Ne "`!=`", lt Lt "`<`", le Le "`<=`", gt Gt "`>`", ge Ge "`>=`");
+    comparisons!(
+        eq Eq "Whether the value equals `right`.",
+        ne Ne "Whether the value differs from `right`.",
+        lt Lt "Whether the value is less than `right`.",
+        le Le "Whether the value is less than `right`, or equal to it.",
+        gt Gt "Whether the value is greater than `right`.",
+        ge Ge "Whether the value is greater than `right`, or equal to it."
+    );
 
     /// An expression of SQL, such as `name LIKE 'A%' AND extract(year FROM born) > 1990`, by the rules of [`sql`](crate::sql()).
     ///
@@ -132,7 +156,7 @@ impl Expr {
         Self(vec![Node::Sql(text.to_owned())])
     }
 
-    /// `value` in place of null.
+    /// Replaces null by `value`.
     pub fn fill_null(self, value: impl Into<Self>) -> Self {
         call("coalesce", [self, value.into()])
     }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Which rows a join gives.
+/// Says which rows [`Dataset::join`](crate::Dataset::join) gives, above all for rows without a match on the other side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum JoinKind {

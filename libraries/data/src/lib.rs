@@ -1,22 +1,57 @@
-//! Streaming pipelines of Arrow record batches on Actinic, after Ray Data. DataFusion computes within each task.
+//! Reads, transforms and writes tables that can be much larger than the memory, on one machine or on a cluster.
 //!
 //! A [`Dataset`] describes a source and the steps after it. Nothing runs until the program reads or writes it. The rows then pass through
-//! tasks in *blocks*, and only a few blocks are in memory at a time. [`Files`] has the options of the readers, and [`Output`] those of
-//! the writers. [`sql()`] queries datasets.
+//! tasks of Actinic in *blocks*, which are record batches of Arrow. Only a few blocks are in memory at a time. The design follows Ray Data,
+//! and DataFusion computes within each task.
 //!
 //! ```
-//! use actinic::prelude::*;
 //! use actinic_data::{col, Aggregate, Dataset};
 //!
-//! let _rt = Runtime::init()?;
-//! let folder = tempfile::tempdir()?;
-//! std::fs::write(folder.path().join("trips.csv"), "city,km\nOslo,3\nRome,8\nOslo,5\nRome,0\n")?;
+//! #[derive(Debug, PartialEq, serde::Deserialize)]
+//! struct City {
+//!     city: String,
+//!     mean_km: f64,
+//! }
 //!
-//! let trips = Dataset::read_csv(folder.path().join("trips.csv")).filter(col("km").gt(0));
-//! let cities = trips.group_by(["city"], [Aggregate::count(), Aggregate::mean("km")]);
-//! assert_eq!(cities.write_parquet(folder.path().join("cities"))?.rows, 2);
-//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let _rt = actinic::Runtime::init()?;
+//!     let folder = tempfile::tempdir()?;
+//!     let input = folder.path().join("trips.csv");
+//!     let output = folder.path().join("cities");
+//!     std::fs::write(&input, "city,km\nOslo,3\nRome,8\nOslo,5\nRome,0\n")?;
+//!
+//!     // These lines only describe the pipeline.
+//!     let trips = Dataset::read_csv(&input).filter(col("km").gt(0));
+//!     let cities = trips.group_by(["city"], [Aggregate::mean("km")]);
+//!
+//!     // A write runs it.
+//!     let written = cities.write_parquet(&output)?;
+//!     assert_eq!(written.rows, 2);
+//!
+//!     let sorted = Dataset::read_parquet(&output).sort(["city"]);
+//!     let rows: Vec<City> = sorted.rows()?.collect::<Result<_, _>>()?;
+//!     assert_eq!(rows[0], City { city: "Oslo".to_owned(), mean_km: 4.0 });
+//!     Ok(())
+//! }
 //! ```
+//!
+//! # Where to look
+//!
+//! | to | see |
+//! |---|---|
+//! | find a step | the table of methods at [`Dataset`] |
+//! | read CSV, JSON lines, Parquet, text or whole files | [`Files`] |
+//! | filter rows and compute columns | [`Expr`] |
+//! | summarise groups of rows | [`Dataset::group_by`], [`Aggregate`] |
+//! | run your own code or a model | [`Dataset::map_batches`], [`Dataset::map_batches_on`] |
+//! | query with SQL | [`sql()`] |
+//! | get the rows into the program | [`Dataset::rows`], [`Dataset::batches`], [`Dataset::tensors`] |
+//! | write, partition, append or overwrite | [`Output`] |
+//!
+//! # Features
+//!
+//! - `python` adds `Dataset::map_python`, a step in Python.
+//! - `train` adds `Dataset::samples`, which feeds a training of `actinic-train`.
 //!
 //! # Metrics
 //!
@@ -81,6 +116,21 @@ pub use self::{
 };
 
 /// Why a pipeline has failed.
+///
+/// The steps of a [`Dataset`] return no errors. A mistake shows when a method runs the pipeline.
+///
+/// ```
+/// use actinic_data::{Dataset, Error};
+///
+/// let _rt = actinic::Runtime::init()?;
+/// let file = tempfile::NamedTempFile::new()?;
+/// std::fs::write(&file, "city,km\nOslo,3\nRome,8\nOslo,5\n")?;
+///
+/// let misspelt = Dataset::read_csv(&file).select(["town"]);
+/// let result = misspelt.collect();
+/// assert!(matches!(result, Err(Error::Invalid(reason)) if reason.contains("there is no column `town`")));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

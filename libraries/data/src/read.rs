@@ -92,18 +92,6 @@ struct Hints {
 
 /// Says which files a dataset reads, and how. Pass it to [`Dataset::read`](crate::Dataset::read).
 ///
-/// A path is a file, a folder, or a pattern such as `logs/2024-*/**/*.gz`. It can be a URL of `s3`, `gs`, `az`, `abfss` or `file`, or one
-/// file at `http` or `https`. In a folder, names that begin with `.` or `_` are left out, and so are files of another kind, such as
-/// `README.md`. Folders such as `year=2024` below the path become columns. Text files can be compressed with gzip or Zstandard.
-///
-/// The columns of the files are matched by their names. A file without a column has nulls in it. The column of a folder applies to each
-/// file that lacks that column, and a filter on it skips files. Tables of Delta Lake and Hudi are refused, since their files include
-/// removed rows.
-///
-/// A row that does not fit is an error that names its file, its line and the option that helps.
-///
-/// A record of text can have 64 MiB, or `block_bytes` if that is more.
-///
 /// ```
 /// use actinic_data::{BadRows, Dataset, Files};
 ///
@@ -115,6 +103,18 @@ struct Hints {
 /// assert_eq!(bad.count(), 1);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// A path is a file, a folder, or a pattern such as `logs/2024-*/**/*.gz`. It can be a URL of `s3`, `gs`, `az`, `abfss` or `file`, or one
+/// file at `http` or `https`. In a folder, names that begin with `.` or `_` are left out, and so are files of another kind, such as
+/// `README.md`. Folders such as `year=2024` below the path become columns. Text files can be compressed with gzip or Zstandard.
+///
+/// The columns of the files are matched by their names. A file without a column has nulls in it. The column of a folder applies to each
+/// file that lacks that column, and a filter on it skips files. Tables of Delta Lake and Hudi are refused, since their files include
+/// removed rows.
+///
+/// A row that does not fit is an error that names its file, its line and the option that helps.
+///
+/// A record of text can have 64 MiB, or `block_bytes` if that is more.
 ///
 /// # Credentials
 ///
@@ -219,6 +219,18 @@ impl Files {
     }
 
     /// Reads text. Each line is a row, in the column `text`.
+    ///
+    /// ```
+    /// use actinic_data::{Dataset, Expr, Files};
+    ///
+    /// let _rt = actinic::Runtime::init()?;
+    /// let file = tempfile::NamedTempFile::new()?;
+    /// std::fs::write(&file, "INFO started\nERROR no disk\nINFO stopped\n")?;
+    ///
+    /// let errors = Dataset::read(Files::lines(&file)).filter(Expr::sql("text LIKE 'ERROR%'"));
+    /// assert_eq!(errors.count()?, 1);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn lines(path: impl AsRef<Path>) -> Self {
         Self::of(Format::Lines, path.as_ref())
     }
@@ -361,6 +373,8 @@ impl Files {
 }
 
 /// Counts the rows that [`Files::skip_bad_rows`] leaves out. Each run adds those of the blocks that it has read.
+///
+/// Its clones share one count. [`Files`] has an example.
 #[derive(Clone, Debug, Default)]
 pub struct BadRows(Arc<Mutex<Skipped>>);
 

@@ -9,13 +9,13 @@ pub struct SortKey {
     pub(crate) is_descending: bool,
 }
 
-/// The smallest values first.
+/// Sorts by this column, with the smallest values first. See [`Dataset::sort`](crate::Dataset::sort).
 #[must_use]
 pub fn asc(column: &str) -> SortKey {
     SortKey { column: column.to_owned(), is_descending: false }
 }
 
-/// The greatest values first.
+/// Sorts by this column, with the greatest values first. See [`Dataset::sort`](crate::Dataset::sort).
 #[must_use]
 pub fn desc(column: &str) -> SortKey {
     SortKey { column: column.to_owned(), is_descending: true }

@@ -47,22 +47,26 @@ const STACK_BYTES: usize = 256 << 20;
 
 /// Queries datasets with [DataFusion's SQL](https://datafusion.apache.org/user-guide/sql/select.html). `tables` gives each its name.
 ///
-/// Scans, their filters and computed columns, and the partial aggregates directly above them run as tasks. Joins, final aggregates, sorts
-/// and windows run on one thread of the program, within half of its machine's memory. The methods of [`Dataset`] distribute those, too.
-///
-/// Names of tables and columns are matched exactly, with their case. A number with a point is a decimal, unless a float is beside it. A division
-/// of integers is an integer, any other one is a float, and an overflow is an error. Pass the values of users through [`Dataset::filter`] or in a table, and not in the text.
-///
 /// ```
 /// use actinic_data::{sql, Dataset};
 ///
 /// let _rt = actinic::Runtime::init()?;
 /// let file = tempfile::NamedTempFile::new()?;
 /// std::fs::write(&file, "city,km\nOslo,3\nRome,9\nOslo,5\n")?;
-/// let best = sql("SELECT city, sum(km) AS km FROM trips GROUP BY city ORDER BY km DESC LIMIT 1", [("trips", Dataset::read_csv(&file))]);
-/// assert_eq!(best.rows::<(String, i64)>()?.next().transpose()?, Some(("Rome".to_owned(), 9)));
+///
+/// let query = "SELECT city, sum(km) AS km FROM trips GROUP BY city ORDER BY km DESC";
+/// let cities = sql(query, [("trips", Dataset::read_csv(&file))]);
+/// let rows: Vec<(String, i64)> = cities.rows()?.collect::<Result<_, _>>()?;
+/// assert_eq!(rows, [("Rome".into(), 9), ("Oslo".into(), 8)]);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// Scans, their filters and computed columns, and the partial aggregates directly above them run as tasks. Joins, final aggregates, sorts
+/// and windows run on one thread of the program, within half of its machine's memory. The methods of [`Dataset`] distribute those, too.
+///
+/// Names of tables and columns are matched exactly, with their case. A number with a point is a decimal, unless a float is beside it. A
+/// division of integers is an integer, any other one is a float, and an overflow is an error. Pass the values of users through
+/// [`Dataset::filter`] or in a table, and not in the text.
 pub fn sql(query: &str, tables: impl IntoIterator<Item = (impl AsRef<str>, Dataset)>) -> Dataset {
     let words = words(query);
     let tables = tables.into_iter().map(|(name, table)| (name.as_ref().to_owned(), table));

@@ -54,7 +54,7 @@ fn digest_of(path: &Path) -> io::Result<u64> {
     Ok(hasher.digest())
 }
 
-/// What a run has written.
+/// The numbers of rows and files that one run of [`Dataset::write`] has written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Written {
@@ -66,7 +66,7 @@ pub struct Written {
     pub resumed_files: u64,
 }
 
-/// How files are compressed.
+/// How [`Output::compression`] compresses the files of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Compression {
@@ -123,16 +123,6 @@ struct Appending {
 
 /// Says to which folder [`Dataset::write`] writes, and in which format. The path can be a URL, as for [`Files`](crate::Files).
 ///
-/// - In an object store, writes can overlap, and each commits in its turn. After a kill, the next write waits ten seconds for a sign of
-///   that run.
-/// - The file `_SUCCESS` exists while no write is unfinished. Other tools can then read all files, as DuckDB does with
-///   `'sales/**/*.parquet'`. The files of a failed write stay until the next write.
-/// - Files that you add to the folder count, and you can remove a whole partition. Any other missing file is an error.
-/// - Text files get times with a named zone in UTC, and JSON gets `null` for NaN. Durations cannot be read back from text.
-///
-/// Other tools take the columns from the first file, so give the first write its `column_type`s. A local folder refuses a second
-/// writer.
-///
 /// ```
 /// use actinic_data::{Compression, Dataset, Output};
 ///
@@ -144,6 +134,18 @@ struct Appending {
 /// assert_eq!(Dataset::read_parquet(folder.path().join("trips/year=2024")).count()?, 1);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Guarantees and limits
+///
+/// - In an object store, writes can overlap, and each commits in its turn. After a kill, the next write waits ten seconds for a sign of
+///   that run.
+/// - The file `_SUCCESS` exists while no write is unfinished. Other tools can then read all files, as DuckDB does with
+///   `'sales/**/*.parquet'`. The files of a failed write stay until the next write.
+/// - Files that you add to the folder count, and you can remove a whole partition. Any other missing file is an error.
+/// - Text files get times with a named zone in UTC, and JSON gets `null` for NaN. Durations cannot be read back from text.
+///
+/// Other tools take the columns from the first file, so give the first write its `column_type`s. A local folder refuses a second
+/// writer.
 #[derive(Clone)]
 #[must_use]
 pub struct Output {
@@ -228,6 +230,27 @@ impl Output {
     }
 
     /// Replaces each [partition](Self::partition_by) that gets new rows, and keeps the other partitions.
+    ///
+    /// ```
+    /// use actinic_data::{Dataset, Output};
+    ///
+    /// let _rt = actinic::Runtime::init()?;
+    /// let folder = tempfile::tempdir()?;
+    /// let input = folder.path().join("new.csv");
+    /// let table = folder.path().join("trips");
+    /// let by_day = Output::parquet(&table).partition_by(["day"]).overwrite_partitions();
+    ///
+    /// std::fs::write(&input, "day,km\n1,3\n2,8\n2,9\n")?;
+    /// Dataset::read_csv(&input).write(by_day.clone())?;
+    /// // A correction of the second day keeps the first one.
+    /// std::fs::write(&input, "day,km\n2,7\n")?;
+    /// Dataset::read_csv(&input).write(by_day)?;
+    ///
+    /// let trips = Dataset::read_parquet(&table).sort(["day"]).select(["day", "km"]);
+    /// let rows: Vec<(i64, i64)> = trips.rows()?.collect::<Result<_, _>>()?;
+    /// assert_eq!(rows, [(1, 3), (2, 7)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     ///
     /// It works as [`Output::append`], and removes the earlier files of those partitions in the same commit. So the write of one day can be
     /// repeated. Files of other tools stay.

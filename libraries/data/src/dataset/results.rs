@@ -69,6 +69,19 @@ impl Dataset {
 
     /// Divides the dataset into the first `share` of its rows and the others. It [materializes](Self::materialize) the dataset.
     ///
+    /// ```
+    /// use actinic_data::Dataset;
+    ///
+    /// let _rt = actinic::Runtime::init()?;
+    /// let file = tempfile::NamedTempFile::new()?;
+    /// std::fs::write(&file, "id\n1\n2\n3\n4\n5\n")?;
+    ///
+    /// let (train, test) = Dataset::read_csv(&file).shuffle(7).split(0.8)?;
+    /// assert_eq!(train.count()?, 4);
+    /// assert_eq!(test.count()?, 1);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// [Shuffle](Self::shuffle) it first to get sets for training and for tests: `shuffle(seed).split(0.8)`.
     ///
     /// # Errors
@@ -110,6 +123,22 @@ impl Dataset {
     /// Runs the pipeline, and iterates over batches of `rows` rows; the last one can be smaller. Blocks start only as fast as the program
     /// reads.
     ///
+    /// ```
+    /// use actinic_data::Dataset;
+    ///
+    /// let _rt = actinic::Runtime::init()?;
+    /// let file = tempfile::NamedTempFile::new()?;
+    /// std::fs::write(&file, "city,km\nOslo,3\nRome,8\nOslo,5\n")?;
+    ///
+    /// let mut sizes = Vec::new();
+    /// for batch in Dataset::read_csv(&file).batches(2)? {
+    ///     let batch = batch?;
+    ///     sizes.push(batch.num_rows());
+    /// }
+    /// assert_eq!(sizes, [2, 1]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     /// As [`Dataset::materialize`]. The iterator gives the errors that occur later. All batches have one schema, so it also fails if a
     /// function gives a column a wider type in a later block.
@@ -127,6 +156,30 @@ impl Dataset {
 
     /// Runs the pipeline, and iterates over its rows as structs. Each field gets the column with its name.
     ///
+    /// ```
+    /// use actinic_data::Dataset;
+    ///
+    /// #[derive(serde::Deserialize)]
+    /// struct Trip {
+    ///     city: String,
+    ///     km: i64,
+    /// }
+    ///
+    /// let _rt = actinic::Runtime::init()?;
+    /// let file = tempfile::NamedTempFile::new()?;
+    /// std::fs::write(&file, "city,km\nOslo,3\nRome,8\nOslo,5\n")?;
+    ///
+    /// let mut km_in_oslo = 0;
+    /// for trip in Dataset::read_csv(&file).rows::<Trip>()? {
+    ///     let trip = trip?;
+    ///     if trip.city == "Oslo" {
+    ///         km_in_oslo += trip.km;
+    ///     }
+    /// }
+    /// assert_eq!(km_in_oslo, 8);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// A date or a time needs a `cast` to text or a number.
     ///
     /// # Errors
@@ -141,6 +194,25 @@ impl Dataset {
 
     /// Runs the pipeline, and iterates over batches of these columns as matrices of the shape `[rows, columns]`.
     ///
+    /// ```
+    /// use actinic_data::Dataset;
+    ///
+    /// let _rt = actinic::Runtime::init()?;
+    /// let file = tempfile::NamedTempFile::new()?;
+    /// std::fs::write(&file, "x,y\n1,2\n2,4\n3,6\n")?;
+    ///
+    /// // Each epoch of a training reads the same blocks in another order.
+    /// let samples = Dataset::read_csv(&file).materialize()?;
+    /// for epoch in 0..2 {
+    ///     for batch in samples.clone().shuffle(epoch).tensors(["x", "y"], 2)? {
+    ///         let batch = batch?;
+    ///         assert_eq!(batch.shape()[1], 2);
+    ///         assert!(batch.as_slice().chunks(2).all(|row| row[1] == 2.0 * row[0]));
+    ///     }
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// A null becomes NaN, and integers above 2²⁴ are rounded. A column of lists with one length, such as embeddings, gives that many
     /// columns.
     ///
@@ -148,29 +220,6 @@ impl Dataset {
     ///
     /// # Errors
     /// As [`Dataset::batches`], and if a column has no numbers.
-    ///
-    /// # Examples
-    /// ```
-    /// use actinic::prelude::*;
-    /// use actinic_data::Dataset;
-    ///
-    /// fn main() -> Result<(), Box<dyn std::error::Error>> {
-    ///     let _rt = Runtime::init()?;
-    ///     let file = tempfile::NamedTempFile::new()?;
-    ///     let rows: String = (0..100).map(|x| format!("{},{}\n", x as f32 / 100.0, x as f32 / 50.0)).collect();
-    ///     std::fs::write(&file, format!("x,y\n{rows}"))?;
-    ///
-    ///     let samples = Dataset::read_csv(&file).materialize()?;
-    ///     let mut slope = 0.0;
-    ///     for epoch in 0..5 {
-    ///         for batch in samples.clone().shuffle(epoch).tensors(["x", "y"], 10)? {
-    ///             slope -= 0.1 * batch?.as_slice().chunks(2).map(|row| (slope * row[0] - row[1]) * row[0]).sum::<f32>();
-    ///         }
-    ///     }
-    ///     assert!((slope - 2.0).abs() < 0.01);
-    ///     Ok(())
-    /// }
-    /// ```
     pub fn tensors<C: IntoIterator<Item: AsRef<str>>>(
         &self,
         columns: C,
@@ -205,6 +254,21 @@ impl Dataset {
 
     /// Runs the pipeline, and returns all rows as one batch. They must fit into the memory of this process.
     ///
+    /// ```
+    /// use actinic_data::{
+    ///     arrow::{array::AsArray, datatypes::Int64Type},
+    ///     Dataset,
+    /// };
+    ///
+    /// let _rt = actinic::Runtime::init()?;
+    /// let file = tempfile::NamedTempFile::new()?;
+    /// std::fs::write(&file, "city,km\nOslo,3\nRome,8\nOslo,5\n")?;
+    ///
+    /// let trips = Dataset::read_csv(&file).collect()?;
+    /// assert_eq!(trips["km"].as_primitive::<Int64Type>().values(), &[3, 8, 5]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     /// As [`Dataset::materialize`].
     pub fn collect(&self) -> Result<RecordBatch> {
@@ -229,8 +293,30 @@ impl Dataset {
         Ok(rows)
     }
 
-    /// Writes each block that has rows to a file `part-…` in a folder, and commits them all at once. Readers see the last committed
-    /// write. Other tools should wait for the file `_SUCCESS`, which exists while no write is unfinished.
+    /// Runs the pipeline, and writes its rows into a folder, as the [`Output`] says.
+    ///
+    /// ```
+    /// use actinic_data::{Dataset, Error, Output};
+    ///
+    /// let _rt = actinic::Runtime::init()?;
+    /// let folder = tempfile::tempdir()?;
+    /// let input = folder.path().join("trips.csv");
+    /// let output = folder.path().join("trips");
+    /// std::fs::write(&input, "city,km\nOslo,3\nRome,8\nOslo,5\n")?;
+    ///
+    /// let trips = Dataset::read_csv(&input);
+    /// let written = trips.write(Output::json_lines(&output).file_rows(2))?;
+    /// assert_eq!(written.rows, 3);
+    /// assert_eq!(written.files, 2);
+    ///
+    /// // Only `append` and `overwrite` change a complete output.
+    /// let again = trips.write(Output::json_lines(&output));
+    /// assert!(matches!(again, Err(Error::Complete(_))));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// Each block that has rows becomes a file `part-…`, and all files are committed at once. Readers see the last committed write. Other
+    /// tools should wait for the file `_SUCCESS`, which exists while no write is unfinished.
     ///
     /// After a crash or an error, the same call writes only the missing files. No row is then missing or written twice. If the input files, the
     /// built-in steps or the block size have changed, it starts again.
