@@ -11,16 +11,24 @@ fn can_fold() -> Option<bool> {
     let folder = env::var_os("OUT_DIR")?;
     let source = Path::new(&folder).join("probe.rs");
     fs::write(&source, "fn main() {}").ok()?;
-    let mut rustc = Command::new(env::var_os("RUSTC")?);
-    rustc.arg(source).arg("--out-dir").arg(folder).arg("--target").arg(env::var_os("TARGET")?);
-    rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
-    rustc.args(env::var("CARGO_ENCODED_RUSTFLAGS").ok()?.split('\x1f').filter(|flag| !flag.is_empty()));
-    Some(rustc.arg(format!("-Clink-arg={FOLD}")).output().ok()?.status.success())
+    let compiler = env::var_os("RUSTC")?;
+    let target = env::var_os("TARGET")?;
+    let encoded_flags = env::var("CARGO_ENCODED_RUSTFLAGS").ok()?;
+    let mut rustc = Command::new(compiler);
+    rustc.arg(source).arg("--out-dir").arg(folder).arg("--target").arg(target);
+    if let Ok(linker) = env::var("RUSTC_LINKER") {
+        rustc.arg(format!("-Clinker={linker}"));
+    }
+    rustc.args(encoded_flags.split('\x1f').filter(|flag| !flag.is_empty()));
+    rustc.arg(format!("-Clink-arg={FOLD}"));
+    let output = rustc.output().ok()?;
+    Some(output.status.success())
 }
 
 fn main() {
     println!("cargo::rerun-if-changed=scripts/build.rs");
-    if env::var("OPT_LEVEL").is_ok_and(|level| level == "z") && can_fold() == Some(true) {
+    let is_for_size = env::var("OPT_LEVEL").is_ok_and(|level| level == "z");
+    if is_for_size && can_fold() == Some(true) {
         println!("cargo::rustc-link-arg-bins={FOLD}");
     }
 }

@@ -40,7 +40,8 @@ impl Bench {
     }
 
     pub(crate) fn read(&self, read: impl Into<Read>) -> Result<Reply, TableError> {
-        rejection(tables::read(&round_trip(read.into()), &Txn::new(&self.store)))
+        let read = round_trip(read.into());
+        rejection(tables::read(&read, &Txn::new(&self.store)))
     }
 }
 
@@ -52,7 +53,8 @@ fn rejection(applied: tables::Applied) -> Result<Reply, TableError> {
 }
 
 fn round_trip<R: crate::record::Record + PartialEq + std::fmt::Debug>(value: R) -> R {
-    let back = crate::record::decode(&crate::record::encode(&value).unwrap()).unwrap();
+    let bytes = crate::record::encode(&value).unwrap();
+    let back = crate::record::decode(&bytes).unwrap();
     assert_eq!(value, back);
     back
 }

@@ -96,7 +96,8 @@ impl Class {
 
 pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenStream> {
     arguments.without_num_returns()?;
-    if arguments.find("built_in").is_none() && arguments.calls(arguments::OF_BLOCKS).is_err() {
+    let is_built_in = arguments.find("built_in").is_some();
+    if !is_built_in && arguments.calls(arguments::OF_BLOCKS).is_err() {
         let message = "options of a class go on its type: `#[remote(max_restarts = 3)] struct ..`";
         return Err(Error::new_spanned(&item.self_ty, message));
     }
@@ -108,16 +109,21 @@ pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenS
                        mark a further block of methods `#[remote(extends)]`";
         return Err(Error::new_spanned(&item.self_ty, message));
     }
-    if let Some(Hook { name: hook, .. }) = block.hooks.first().filter(|_| block.constructors.is_empty()) {
-        return Err(Error::new_spanned(hook, "a hook belongs into the block with the constructor"));
+    if let Some(Hook { name: hook, .. }) = block.hooks.first() {
+        if block.constructors.is_empty() {
+            return Err(Error::new_spanned(hook, "a hook belongs into the block with the constructor"));
+        }
     }
-    let section = arguments.find("built_in").map(|_| {
+    let section = if is_built_in {
         let section = format!("actinic_{name}");
-        quote!(#section)
-    });
+        Some(quote!(#section))
+    } else {
+        None
+    };
     let of = &item.self_ty;
-    let owner = item.trait_.as_ref().map_or_else(|| quote!(<#of>), |(path, _)| quote!(<#of as #path>));
-    let instances = instances(arguments, &item)?.into_iter().map(|(aliases, shown)| {
+    let owner = owner_of(&item);
+    let mut expanded = quote!(#item);
+    for (aliases, shown) in instances(arguments, &item)? {
         let class = Class {
             shown: format!("{name}{shown}"),
             name: name.clone(),
@@ -127,9 +133,9 @@ pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenS
             section: section.clone(),
         };
         let creations = block.constructors.iter().map(|constructor| creation(&class, constructor, &block.hooks));
-        let conversions = (!block.constructors.is_empty()).then(|| conversions(&class));
+        let conversions = if block.constructors.is_empty() { None } else { Some(conversions(&class)) };
         let methods = methods(&class, &block);
-        quote! {
+        expanded.extend(quote! {
             #[allow(private_interfaces, dead_code, unreachable_pub, clippy::too_many_arguments)]
             const _: () = {
                 #aliases
@@ -137,17 +143,26 @@ pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenS
                 #conversions
                 #methods
             };
-        }
-    });
-    let instances: TokenStream = instances.collect();
-    Ok(quote!(#item #instances))
+        });
+    }
+    Ok(expanded)
+}
+
+/// The path by which the items of the block are called.
+fn owner_of(item: &ItemImpl) -> TokenStream {
+    let of = &item.self_ty;
+    match &item.trait_ {
+        Some((path, _)) => quote!(<#of as #path>),
+        None => quote!(<#of>),
+    }
 }
 
 /// For each instance of the block: aliases that give its type parameters their types, and these types as text.
 fn instances(arguments: &Arguments, item: &ItemImpl) -> Result<Vec<(TokenStream, String)>> {
     let params: Vec<&Ident> = item.generics.type_params().map(|param| &param.ident).collect();
     if item.generics.params.is_empty() {
-        let shown = class_name(&item.self_ty)?.1.to_token_stream().to_string().replace(' ', "");
+        let (_, type_arguments) = class_name(&item.self_ty)?;
+        let shown = type_arguments.to_token_stream().to_string().replace(' ', "");
         return Ok(vec![(TokenStream::new(), shown)]);
     }
     if arguments.types.is_empty() || params.len() != item.generics.params.len() {
@@ -161,18 +176,22 @@ fn instances(arguments: &Arguments, item: &ItemImpl) -> Result<Vec<(TokenStream,
 /// Finds the remote items of a block, and removes their attributes.
 fn block_of(item: &mut ItemImpl) -> Result<Block> {
     let mut block = Block::default();
-    let of = &item.self_ty;
-    let implemented = item.trait_.as_ref().map(|(path, _)| path);
-    let of_items = implemented.map_or_else(|| quote!(<#of>), |path| quote!(<#of as #path>));
+    let owner = owner_of(item);
     for function in &mut item.items {
         let ImplItem::Fn(function) = function else { continue };
         let is_local = take_attribute(function, "local").is_some();
         let is_hook = take_attribute(function, "hook").is_some();
-        let group = take_attribute(function, "concurrency_group")
-            .map(|attribute| attribute.parse_args::<LitStr>().map(|text| text.value()))
-            .transpose()?;
-        let arguments = take_attribute(function, "remote").map(|attribute| attribute.parse_args::<Arguments>());
-        let arguments = arguments.transpose()?.unwrap_or_default();
+        let group = match take_attribute(function, "concurrency_group") {
+            Some(attribute) => {
+                let text: LitStr = attribute.parse_args()?;
+                Some(text.value())
+            }
+            None => None,
+        };
+        let arguments = match take_attribute(function, "remote") {
+            Some(attribute) => attribute.parse_args()?,
+            None => Arguments::default(),
+        };
         arguments.calls(arguments::OF_METHODS)?;
         let name = &function.sig.ident;
         if is_hook && !HOOKS.iter().any(|hook| name == hook) {
@@ -180,35 +199,45 @@ fn block_of(item: &mut ItemImpl) -> Result<Block> {
                            `fn on_child_death(&mut self, child: ActorId, exit: Exit)`";
             return Err(Error::new_spanned(name, message));
         }
-        let conditions = function.attrs.iter().filter(|attribute| attribute.path().is_ident("cfg"));
-        block.hooks.extend(is_hook.then(|| Hook {
-            name: name.clone(),
-            conditions: conditions.cloned().collect(),
-            is_async: function.sig.asyncness.is_some(),
-        }));
+        if is_hook {
+            block.hooks.push(Hook {
+                name: name.clone(),
+                conditions: attributes_named(function, "cfg"),
+                is_async: function.sig.asyncness.is_some(),
+            });
+        }
         // The runtime calls `on_child_death` through the mailbox, like any method.
-        if is_local || (is_hook && name != HOOKS[2]) {
+        let is_direct_hook = is_hook && name != "on_child_death";
+        if is_local || is_direct_hook {
             continue;
         }
         if function.sig.receiver().is_some() {
             let signature = &function.sig;
             let mut function = function.clone();
-            function.sig = syn::parse2(qualified(quote!(#signature), &of_items))?;
-            block.methods.push(method(&function, &item.self_ty, group, &arguments)?);
+            function.sig = syn::parse2(qualified(quote!(#signature), &owner))?;
+            let method = method(&function, &item.self_ty, group, &arguments)?;
+            block.methods.push(method);
         } else if name == "new" && item.trait_.is_none() {
-            block.constructors.push(constructor_of(function, &item.self_ty)?);
+            let constructor = constructor_of(function, &item.self_ty)?;
+            block.constructors.push(constructor);
         }
     }
     Ok(block)
 }
 
 fn class_name(of: &Type) -> Result<(Ident, PathArguments)> {
-    match of {
+    let last_segment = match of {
         Type::Path(path) if path.qself.is_none() => path.path.segments.last(),
         _ => None,
-    }
-    .map(|last| (last.ident.clone(), last.arguments.clone()))
-    .ok_or_else(|| Error::new_spanned(of, "a class of actors is a type of this crate"))
+    };
+    let Some(last) = last_segment else {
+        return Err(Error::new_spanned(of, "a class of actors is a type of this crate"));
+    };
+    Ok((last.ident.clone(), last.arguments.clone()))
+}
+
+fn attributes_named(function: &ImplItemFn, name: &str) -> Vec<Attribute> {
+    function.attrs.iter().filter(|attribute| attribute.path().is_ident(name)).cloned().collect()
 }
 
 fn take_attribute(function: &mut ImplItemFn, name: &str) -> Option<Attribute> {
@@ -260,8 +289,6 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
     let ReceiverKind::Reference(_, _, mutability) = &receiver.kind else {
         return Err(Error::new_spanned(receiver, "a remote method takes &self or &mut self; mark others #[local]"));
     };
-    let attributes =
-        |name: &str| function.attrs.iter().filter(|attribute| attribute.path().is_ident(name)).cloned().collect();
     let mut params = signature::params(&function.sig)?;
     let reply = params.last().and_then(|last| signature::inside(&last.of, "Reply"));
     let exclusive = mutability.is_some();
@@ -274,46 +301,65 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
                 "a method with a `Reply` is not async, and has no return type",
             ));
         }
-        Some(value) => signature::returned(&syn::parse_quote!(-> #value), true).map(|returned| Returned {
-            fallible: false,
-            kind: if returned.fallible { signature::Kind::Single(value.clone()) } else { returned.kind },
-        })?,
+        Some(value) => {
+            let returned = signature::returned(&syn::parse_quote!(-> #value), true)?;
+            let kind = if returned.fallible { signature::Kind::Single(value.clone()) } else { returned.kind };
+            Returned { fallible: false, kind }
+        }
     };
-    params.truncate(params.len() - usize::from(reply.is_some()));
-    if let Some(event) = arguments.find("event").filter(|_| is_async || !exclusive || reply.is_some()) {
-        return Err(Error::new_spanned(event, "an event is a synchronous method on `&mut self` without a `Reply`"));
+    let has_reply = reply.is_some();
+    if has_reply {
+        params.pop();
     }
-    if let Some(inline) = arguments.find("inline").filter(|_| is_async) {
-        return Err(Error::new_spanned(inline, "only a synchronous method can run inline"));
+    let event = arguments.find("event");
+    let inline = arguments.find("inline");
+    if let Some(event) = event {
+        if is_async || !exclusive || has_reply {
+            return Err(Error::new_spanned(event, "an event is a synchronous method on `&mut self` without a `Reply`"));
+        }
     }
-    if let Some(option) = arguments.find("inline").or(arguments.find("event")).filter(|_| returned.streams()) {
-        return Err(Error::new_spanned(option, "a streaming method is neither inline nor an event"));
+    if let Some(inline) = inline {
+        if is_async {
+            return Err(Error::new_spanned(inline, "only a synchronous method can run inline"));
+        }
     }
-    if let Some(option) = arguments.find("inline").and(arguments.find("max_task_retries")) {
-        return Err(Error::new_spanned(option, "an inline method has no retries of its own"));
+    if let Some(option) = inline.or(event) {
+        if returned.streams() {
+            return Err(Error::new_spanned(option, "a streaming method is neither inline nor an event"));
+        }
     }
-    if let Some(option) = arguments.find("time_limit").filter(|_| !is_async) {
-        return Err(Error::new_spanned(option, "only an `async` method can have a time limit"));
+    if let Some(option) = arguments.find("max_task_retries") {
+        if inline.is_some() {
+            return Err(Error::new_spanned(option, "an inline method has no retries of its own"));
+        }
     }
+    if let Some(option) = arguments.find("time_limit") {
+        if !is_async {
+            return Err(Error::new_spanned(option, "only an `async` method can have a time limit"));
+        }
+    }
+    let group_option = arguments.text("concurrency_group")?;
+    let event_code = if event.is_some() {
+        function.block.to_token_stream().to_string().split_whitespace().collect()
+    } else {
+        String::new()
+    };
     Ok(RemoteMethod {
         name: function.sig.ident.clone(),
-        docs: attributes("doc"),
-        conditions: attributes("cfg"),
+        docs: attributes_named(&function, "doc"),
+        conditions: attributes_named(&function, "cfg"),
         params,
         returned,
         output: function.sig.output.clone(),
         exclusive,
         is_async,
-        group: arguments.text("concurrency_group")?.or(group),
-        is_inline: arguments.find("inline").is_some(),
-        is_event: arguments.find("event").is_some(),
-        has_reply: reply.is_some(),
+        group: group_option.or(group),
+        is_inline: inline.is_some(),
+        is_event: event.is_some(),
+        has_reply,
         max_task_retries: arguments.value("max_task_retries").cloned(),
         policy: arguments.calls_of(arguments::OF_DURABLE_METHODS),
-        event_code: arguments
-            .find("event")
-            .map(|_| function.block.to_token_stream().to_string().split_whitespace().collect())
-            .unwrap_or_default(),
+        event_code,
     })
 }
 
@@ -323,9 +369,10 @@ fn constructor_of(function: &ImplItemFn, class: &Type) -> Result<Constructor> {
         ReturnType::Type(_, of) => signature::inside_result(of).is_some(),
         ReturnType::Default => return Err(Error::new_spanned(&function.sig, "`new` gives Self, or Result<Self, E>")),
     };
-    let conditions = function.attrs.iter().filter(|attribute| attribute.path().is_ident("cfg")).cloned().collect();
+    let conditions = attributes_named(function, "cfg");
     let sig = &function.sig;
-    let params = signature::params(&syn::parse2(without_self(quote!(#sig), class))?)?;
+    let outside_of_class = syn::parse2(without_self(quote!(#sig), class))?;
+    let params = signature::params(&outside_of_class)?;
     Ok(Constructor { conditions, params, fallible, is_async: sig.asyncness.is_some() })
 }
 
@@ -346,13 +393,15 @@ fn finished(of: &Class, call: TokenStream, is_async: bool) -> TokenStream {
 fn hooks(of: &Class, hooks: &[Hook]) -> TokenStream {
     let class = &of.of;
     let set = hooks.iter().map(|Hook { name: hook, conditions, is_async }| {
-        let function = match hook == HOOKS[2] {
-            true => quote_spanned! {hook.span()=>
+        let function = if hook == "on_child_death" {
+            quote_spanned! {hook.span()=>
                 |__parent| ::actinic::__private::child_watcher::<#class>(__parent, |__me, __child, __exit| {
                     ::std::mem::drop(__me.#hook(__child, __exit))
                 })
-            },
-            false => { let call = finished(of, quote_spanned!(hook.span()=> <#class>::#hook(__state)), *is_async); quote_spanned!(hook.span()=> |__state| #call) }
+            }
+        } else {
+            let call = finished(of, quote_spanned!(hook.span()=> <#class>::#hook(__state)), *is_async);
+            quote_spanned!(hook.span()=> |__state| #call)
         };
         quote!(#(#conditions)* #[allow(clippy::redundant_closure)] { __hooks.#hook = ::std::option::Option::Some(#function); })
     });
@@ -365,7 +414,7 @@ fn hooks(of: &Class, hooks: &[Hook]) -> TokenStream {
 }
 
 fn creation(of: &Class, constructor: &Constructor, hook_names: &[Hook]) -> TokenStream {
-    let require = of.section.as_ref().map(|_| quote!(__Linked::require();));
+    let require = if of.section.is_some() { quote!(__Linked::require();) } else { TokenStream::new() };
     let class = &of.of;
     let handle = of.handle();
     let shown = &of.shown;
@@ -554,7 +603,7 @@ fn registration(of: &Class, block: &Block) -> TokenStream {
             ::inventory::submit!(crate::actor::remote::IfLinked(__Linked::get));
         };
     }
-    let entries = (!block.constructors.is_empty()).then_some(class).into_iter().chain([methods]);
+    let entries = if block.constructors.is_empty() { vec![methods] } else { vec![class, methods] };
     quote!(#(::actinic::__private::inventory::submit! { #entries })*)
 }
 
@@ -606,11 +655,12 @@ fn future(of: &Class, method: &RemoteMethod) -> TokenStream {
     let RemoteMethod { name, params, returned, exclusive, is_async, .. } = method;
     let names: Vec<_> = params.iter().map(|param| &param.name).collect();
     let owner = &of.owner;
-    let wait = is_async.then(|| quote!(.await));
+    let wait = if *is_async { quote!(.await) } else { TokenStream::new() };
     let called = quote!(#owner::#name(__state, #(#names),*) #wait);
-    let (guard, state) = match exclusive {
-        true => (quote!(mut __guard = __state.write_arc()), quote!(__guard.as_mut())),
-        false => (quote!(__guard = __state.read_arc()), quote!(__guard.as_ref())),
+    let (guard, state) = if *exclusive {
+        (quote!(mut __guard = __state.write_arc()), quote!(__guard.as_mut()))
+    } else {
+        (quote!(__guard = __state.read_arc()), quote!(__guard.as_ref()))
     };
     let lock = quote! {
         fn __gone<T>() -> ::actinic::__private::Given<T> {
@@ -620,10 +670,11 @@ fn future(of: &Class, method: &RemoteMethod) -> TokenStream {
         let ::std::option::Option::Some(__state) = #state else { return __gone(); };
     };
     let future = if returned.streams() {
-        let check = returned.fallible.then(|| quote!(?));
-        let all = match returned.is_stream() {
-            true => quote!(stream(::std::boxed::Box::pin(#called #check))),
-            false => quote!(iterator(::std::boxed::Box::new(#called #check))),
+        let check = if returned.fallible { quote!(?) } else { TokenStream::new() };
+        let all = if returned.is_stream() {
+            quote!(stream(::std::boxed::Box::pin(#called #check)))
+        } else {
+            quote!(iterator(::std::boxed::Box::new(#called #check)))
         };
         quote! {
             ::actinic::__private::StreamSource::of_method(move |__yielder| async move {
@@ -682,11 +733,8 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
     };
     // A stream is suspended while it has no room.
     let is_async = *is_async || returned.streams();
-    let (run, run_shared) = match (is_async, exclusive) {
-        (true, _) => (never.clone(), never.clone()),
-        (false, true) => (now, never.clone()),
-        (false, false) => (now.clone(), now),
-    };
+    let run = if is_async { &never } else { &now };
+    let run_shared = if is_async || *exclusive { &never } else { &now };
     let start = if is_async {
         future(of, method)
     } else {
@@ -698,10 +746,12 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
         }
     };
     let id = crate::function::known_id(&quote!(method_id));
-    let not_of_entity = returned.streams().then(|| {
+    let not_of_entity = if returned.streams() {
         let message = "a method of an entity cannot stream: return a Vec, or publish to a Topic";
         quote_spanned!(name.span()=> #(#conditions)* const _: () = ::std::assert!(!<#handle>::__IS_ENTITY, #message);)
-    });
+    } else {
+        TokenStream::new()
+    };
     let retries = retries(&handle, method);
     let source = source(method);
     let clause = returned.data_clause(params);
@@ -773,23 +823,29 @@ fn retries(handle: &TokenStream, method: &RemoteMethod) -> TokenStream {
             }
         }
     });
-    let policy = (!policy.is_empty()).then(|| {
+    let policy = if policy.is_empty() {
+        TokenStream::new()
+    } else {
         quote_spanned! {name.span()=>
             fn policy() -> ::actinic::__private::CallPolicy {
                 const _: () = ::std::assert!(<#handle>::__IS_ENTITY, "only a method of a durable entity has this option");
                 ::actinic::__private::CallPolicy::default() #policy
             }
         }
-    });
+    };
     quote!(#retries #policy)
 }
 
 /// The value of `Method::SOURCE`. The hash is FNV-1a.
 fn source(method: &RemoteMethod) -> TokenStream {
+    const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    const FNV_PRIME: u64 = 0x100_0000_01b3;
     let names: Vec<String> =
         method.params.iter().map(|param| param.name.to_string().trim_start_matches('_').to_owned()).collect();
-    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
     let names = names.join(" ");
-    let hash = method.event_code.bytes().fold(0xcbf2_9ce4_8422_2325, step);
+    let mut hash = FNV_OFFSET_BASIS;
+    for byte in method.event_code.bytes() {
+        hash = (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
+    }
     quote!((#names, #hash))
 }

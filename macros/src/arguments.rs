@@ -110,6 +110,12 @@ struct Setting {
     values: Punctuated<Expr, Token![,]>,
 }
 
+impl Setting {
+    fn is_among(&self, options: &[&str]) -> bool {
+        options.iter().any(|option| self.name == option)
+    }
+}
+
 /// The arguments of the attribute.
 #[derive(Default)]
 pub(crate) struct Arguments {
@@ -129,7 +135,8 @@ impl Parse for Arguments {
             if name == "num_returns" {
                 input.parse::<Token![=]>()?;
                 let count: LitInt = input.parse()?;
-                if count.base10_parse::<usize>()? != 1 {
+                let returns: usize = count.base10_parse()?;
+                if returns != 1 {
                     let hint = "1 keeps a tuple in one object; to split a vector, call `.options().num_returns(n)`";
                     return Err(Error::new_spanned(count, hint));
                 }
@@ -139,15 +146,18 @@ impl Parse for Arguments {
             } else if name == "for_types" {
                 let content;
                 syn::parenthesized!(content in input);
-                types.extend(Punctuated::<Type, Token![,]>::parse_terminated(&content)?);
+                let listed = Punctuated::<Type, Token![,]>::parse_terminated(&content)?;
+                types.extend(listed);
                 settings.push(Setting { name, values: Punctuated::new() });
             } else if input.peek(syn::token::Paren) {
                 let content;
                 syn::parenthesized!(content in input);
-                settings.push(Setting { name, values: Punctuated::parse_terminated(&content)? });
+                let values = Punctuated::parse_terminated(&content)?;
+                settings.push(Setting { name, values });
             } else {
                 input.parse::<Token![=]>()?;
-                settings.push(Setting { name, values: std::iter::once(input.parse::<Expr>()?).collect() });
+                let value: Expr = input.parse()?;
+                settings.push(Setting { name, values: Punctuated::from_iter([value]) });
             }
             if !input.is_empty() {
                 input.parse::<Token![,]>()?;
@@ -165,27 +175,31 @@ impl Arguments {
 
     /// For each entry of `for_types`: aliases that give these parameters their types, and the types as text.
     pub(crate) fn instances(&self, params: &[&Ident]) -> Result<Vec<(TokenStream, String)>> {
-        let instance = |listed: &Type| {
-            let types: Vec<&Type> = match listed {
-                _ if params.len() == 1 => vec![listed],
-                Type::Tuple(tuple) if tuple.elems.len() == params.len() => tuple.elems.iter().collect(),
-                _ => return Err(Error::new_spanned(listed, format!("expected a tuple of {} types", params.len()))),
+        let mut instances = Vec::new();
+        for listed in &self.types {
+            let types: Vec<&Type> = if params.len() == 1 {
+                vec![listed]
+            } else {
+                match listed {
+                    Type::Tuple(tuple) if tuple.elems.len() == params.len() => tuple.elems.iter().collect(),
+                    _ => return Err(Error::new_spanned(listed, format!("expected a tuple of {} types", params.len()))),
+                }
             };
-            Ok((quote!(#(type #params = #types;)*), quote!(<#(#types),*>).to_string().replace(' ', "")))
-        };
-        self.types.iter().map(instance).collect()
+            let aliases = quote!(#(type #params = #types;)*);
+            let shown = quote!(<#(#types),*>).to_string().replace(' ', "");
+            instances.push((aliases, shown));
+        }
+        Ok(instances)
     }
 
     /// The return type as `Result<T, E>`, if the option `fallible` says that it is an alias of that.
     pub(crate) fn resolved(&self, output: &syn::ReturnType) -> syn::ReturnType {
-        match output {
-            syn::ReturnType::Type(_, of)
-                if self.find("fallible").is_some() && crate::signature::inside_result(of).is_none() =>
-            {
-                syn::parse_quote!(-> Result<<#of as ::std::iter::IntoIterator>::Item, _>)
-            }
-            other => other.clone(),
+        let syn::ReturnType::Type(_, of) = output else { return output.clone() };
+        let is_alias = self.find("fallible").is_some() && crate::signature::inside_result(of).is_none();
+        if !is_alias {
+            return output.clone();
         }
+        syn::parse_quote!(-> Result<<#of as ::std::iter::IntoIterator>::Item, _>)
     }
 
     /// The name of an option, if it is given.
@@ -195,12 +209,13 @@ impl Arguments {
 
     /// The value of an option, if it is given.
     pub(crate) fn value(&self, option: &str) -> Option<&Expr> {
-        self.settings.iter().find(|setting| setting.name == option)?.values.first()
+        let setting = self.settings.iter().find(|setting| setting.name == option)?;
+        setting.values.first()
     }
 
     /// The calls that set those of the options that are in `chosen`.
     pub(crate) fn calls_of(&self, chosen: &[&str]) -> TokenStream {
-        let settings = self.settings.iter().filter(|setting| chosen.iter().any(|name| setting.name == name));
+        let settings = self.settings.iter().filter(|setting| setting.is_among(chosen));
         settings.map(|Setting { name, values }| quote_spanned!(name.span()=> .#name(#values))).collect()
     }
 
@@ -225,10 +240,15 @@ impl Arguments {
 
     /// The calls that set the options, to be appended to `options()`. `None` if there are none.
     pub(crate) fn calls(&self, known: &[&str]) -> Result<Option<TokenStream>> {
-        if let Some(unknown) = self.settings.iter().find(|setting| !known.iter().any(|name| setting.name == name)) {
+        if let Some(unknown) = self.settings.iter().find(|setting| !setting.is_among(known)) {
             return Err(Error::new_spanned(&unknown.name, format!("unknown option; known here: {}", known.join(", "))));
         }
-        let settings: Vec<_> = known.iter().copied().filter(|name| !["for_types", "fallible"].contains(name)).collect();
-        Ok(Some(self.calls_of(&settings)).filter(|calls| !calls.is_empty()))
+        let with_setter: Vec<_> =
+            known.iter().copied().filter(|name| !["for_types", "fallible"].contains(name)).collect();
+        let calls = self.calls_of(&with_setter);
+        if calls.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(calls))
     }
 }

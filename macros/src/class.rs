@@ -30,7 +30,9 @@ pub(crate) fn state(
     arguments.without_num_returns()?;
     let is_durable = arguments.find("durable").is_some();
     let is_entity = is_durable || arguments.find("entity").is_some();
-    if generics.type_params().count() != generics.params.len() || (is_entity && !generics.params.is_empty()) {
+    let has_only_type_params = generics.type_params().count() == generics.params.len();
+    let is_generic = !generics.params.is_empty();
+    if !has_only_type_params || (is_entity && is_generic) {
         return Err(Error::new_spanned(
             generics,
             "an actor class can have only type parameters, and an entity class none",
@@ -38,8 +40,10 @@ pub(crate) fn state(
     }
     let (set, entity) = if is_entity {
         let of_durable = if is_durable { OF_DURABLE } else { &["movable"] };
-        arguments.calls(&[&["entity", "durable", "arbiter"], OF_ENTITIES, of_durable, OF_ACTIVATIONS].concat())?;
-        (arguments.calls_of(OF_ACTIVATIONS), Some(entity(arguments, name, is_durable, has_skipped_fields(state))?))
+        let known = [&["entity", "durable", "arbiter"], OF_ENTITIES, of_durable, OF_ACTIVATIONS].concat();
+        arguments.calls(&known)?;
+        let entity = entity(arguments, name, is_durable, has_skipped_fields(state))?;
+        (arguments.calls_of(OF_ACTIVATIONS), Some(entity))
     } else {
         arguments.calls(&[OF_ACTORS, &["arbiter"]].concat())?;
         (arguments.calls_of(OF_ACTORS), None)
@@ -50,17 +54,19 @@ pub(crate) fn state(
     let (_, types, _) = generics.split_for_impl();
     let class = quote!(#name #types);
     let mut generics = generics.clone();
-    if !generics.params.is_empty() {
+    if is_generic {
         generics.make_where_clause().predicates.push(syn::parse_quote!(#class: Send + Sync + 'static));
     }
     let (params, _, bounds) = generics.split_for_impl();
     let about_handle = format!("A handle to an actor of class [`{name}`]: each method gives a reference at once.");
     let about_options = format!("Options of an actor of class [`{name}`].");
-    let check = generics.params.is_empty().then(|| {
+    let check = if is_generic {
+        TokenStream::new()
+    } else {
         quote_spanned! {name.span()=>
             const _: ::std::option::Option<::actinic::__private::CheckedState<#name>> = ::std::option::Option::None;
         }
-    });
+    };
     let traits = handle_traits(&handle, &generics);
     let properties = properties(is_entity, has_skipped_fields(state), arguments.find("arbiter").is_some());
     Ok(quote! {
@@ -106,9 +112,10 @@ pub(crate) fn state(
 
 /// The items of the handle through which the `impl` blocks learn the options of the type.
 fn properties(is_entity: bool, skips: bool, has_arbiter: bool) -> TokenStream {
-    let (bound, boxed) = match has_arbiter {
-        true => (quote!(), quote!(::actinic::__private::bound_to_thread(::std::boxed::Box::pin(__future)))),
-        false => (quote!(+ ::std::marker::Send), quote!(::std::boxed::Box::pin(__future))),
+    let (bound, boxed) = if has_arbiter {
+        (quote!(), quote!(::actinic::__private::bound_to_thread(::std::boxed::Box::pin(__future))))
+    } else {
+        (quote!(+ ::std::marker::Send), quote!(::std::boxed::Box::pin(__future)))
     };
     quote! {
         #[allow(dead_code)]
@@ -168,10 +175,16 @@ fn has_skipped_fields(state: &Item) -> bool {
         Item::Enum(state) => state.variants.iter().flat_map(|variant| &variant.fields).collect(),
         _ => Vec::new(),
     };
-    let attributes =
-        fields.into_iter().flat_map(|field| &field.attrs).filter_map(|attribute| attribute.meta.require_list().ok());
-    let mut words = attributes.filter(|list| list.path.is_ident("serde")).flat_map(|list| list.tokens.clone());
-    words.any(|word| matches!(&*word.to_string(), "skip" | "skip_serializing" | "skip_deserializing"))
+    fields.into_iter().flat_map(|field| &field.attrs).any(is_serde_skip)
+}
+
+fn is_serde_skip(attribute: &syn::Attribute) -> bool {
+    let syn::Meta::List(list) = &attribute.meta else { return false };
+    if !list.path.is_ident("serde") {
+        return false;
+    }
+    let mut words = list.tokens.clone().into_iter().map(|word| word.to_string());
+    words.any(|word| matches!(word.as_str(), "skip" | "skip_serializing" | "skip_deserializing"))
 }
 
 /// `of(key)`, the traits of an entity class, and its registration.
@@ -180,16 +193,19 @@ fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, skips: bool) ->
     let options = options_name(name);
     let sender = sender_name(name);
     let module = crate::paths::of_module();
-    let stored_name = arguments.text("entity_name")?.unwrap_or_else(|| name.to_string());
-    let durable = match (is_durable, arguments.find("movable")) {
-        (true, _) => quote_spanned!(name.span()=> .durable::<#name>(#skips)),
-        (false, Some(option)) => quote_spanned!(option.span()=> .movable::<#name>()),
-        (false, None) => quote!(.carried_if_safe({
+    let entity_name = arguments.text("entity_name")?;
+    let stored_name = entity_name.unwrap_or_else(|| name.to_string());
+    let durable = if is_durable {
+        quote_spanned!(name.span()=> .durable::<#name>(#skips))
+    } else if let Some(option) = arguments.find("movable") {
+        quote_spanned!(option.span()=> .movable::<#name>())
+    } else {
+        quote!(.carried_if_safe({
             #[allow(unused_imports)]
             use ::actinic::__private::LacksTrait as _;
             type __Probe = ::actinic::__private::StateProbe<#name>;
             (__Probe::CODEC, __Probe::HAS_DROP, #skips)
-        })),
+        }))
     };
     let upcast = arguments.value("upcast").map(|upcast| {
         quote_spanned!(upcast.span()=> .upcast::<#name>(|__stored| #upcast(__stored).map_err(::std::convert::Into::into)))

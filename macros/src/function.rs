@@ -24,7 +24,8 @@ fn generic(arguments: &Arguments, option: &syn::Ident, mut function: ItemFn) -> 
     let generics = std::mem::take(&mut function.sig.generics);
     let name = std::mem::replace(&mut function.sig.ident, format_ident!("__Instance"));
     let params: Vec<_> = generics.type_params().map(|param| &param.ident).collect();
-    if params.is_empty() || params.len() != generics.params.len() || arguments.types.is_empty() {
+    let has_only_type_params = params.len() == generics.params.len();
+    if params.is_empty() || !has_only_type_params || arguments.types.is_empty() {
         let message = "it lists the types of a generic function, which has neither lifetimes nor constants";
         return Err(syn::Error::new_spanned(option, message));
     }
@@ -83,9 +84,9 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
     body.ident = format_ident!("__body");
     let text = signature::text(&sig);
     let MapItems { of_trait, of_function, of_options } = map::items(&params, &returned, sig.asyncness.is_some());
-    let imp = implementation(&sig, shown, &params, &returned, &text, &of_trait);
+    let implementation = implementation(&sig, shown, &params, &returned, &text, &of_trait);
     let refs = returned.refs();
-    let always = match &set {
+    let declared_options = match &set {
         None => quote!(::std::option::Option::None),
         Some(_) => quote!({
             static __OPTIONS: ::std::sync::OnceLock<::std::sync::Arc<::actinic::__private::TaskOptions>> =
@@ -95,7 +96,7 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
             ))
         }),
     };
-    let remote = remote_method(&params, &refs, &quote!(&self), &always);
+    let remote = remote_method(&params, &refs, &quote!(&self), &declared_options);
     let with_options = quote! {
         ::std::option::Option::Some(::std::sync::Arc::new(self.options))
     };
@@ -143,7 +144,7 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
             #[allow(clippy::unused_async)]
             #body #block
 
-            #imp
+            #implementation
 
             #entry
 
@@ -350,7 +351,7 @@ fn split(
                 type Out = #output;
                 const NAME: &'static str = #path;
                 const SIGNATURE: &'static str = #text;
-            const PLACE: &'static str = ::std::concat!(::std::file!(), ":", ::std::line!(), ":", ::std::column!());
+                const PLACE: &'static str = ::std::concat!(::std::file!(), ":", ::std::line!(), ":", ::std::column!());
                 const SPLITS: bool = true;
                 const IS_ASYNC: bool = #is_async;
 

@@ -69,5 +69,7 @@ pub fn remote_message(_attributes: TokenStream, item: TokenStream) -> TokenStrea
 #[proc_macro_attribute]
 pub fn simulated_test(attributes: TokenStream, item: TokenStream) -> TokenStream {
     let settings = parse_macro_input!(attributes with simulated::Settings::parse_terminated);
-    simulated::expand(&settings, parse_macro_input!(item)).unwrap_or_else(syn::Error::into_compile_error).into()
+    let function = parse_macro_input!(item);
+    let expanded = simulated::expand(&settings, function);
+    expanded.unwrap_or_else(syn::Error::into_compile_error).into()
 }

@@ -50,43 +50,47 @@ pub(crate) fn items(params: &[Param], returned: &Returned, is_async: bool) -> Ma
         Kind::Tuple(all) if !is_async => quote!((#(#all),*)),
         _ => return items,
     };
-    items.of_trait.extend(runner(params, returned, &output).filter(|_| !is_async));
+    if !is_async {
+        items.of_trait = runner(params, returned, &output).unwrap_or_default();
+    }
     let clause = returned.data_clause(params);
-    for (is_ordered, is_shared) in [(true, false), (false, false), (true, true), (false, true)] {
-        let Some((shared, own)) = params.split_at_checked(is_shared.into()) else { continue };
+    for (shared_len, suffix) in [(0, ""), (1, "_with")] {
+        let Some((shared, own)) = params.split_at_checked(shared_len) else { continue };
         let Some((pattern, input)) = input_of(own) else { continue };
-        let shared_type = shared.iter().map(|param| &param.of);
-        let shared: Vec<_> = shared.iter().map(|_| quote!(__shared)).collect();
-        let names = own.iter().map(|param| &param.name);
-        let plain = format_ident!("{}", if is_ordered { "map" } else { "map_unordered" });
-        let method = format_ident!("{plain}{}", if is_shared { "_with" } else { "" });
-        // Calls that wait overlap only as tasks of their own.
-        let (results, body) = match is_async {
-            true => (
-                quote!(::actinic::__private::Mapped<__I::IntoIter, #output, ::actinic::__private::Submit<#input, #output>>),
+        let shared_type: Vec<_> = shared.iter().map(|param| &param.of).collect();
+        let shared = vec![quote!(__shared); shared_len];
+        let names: Vec<_> = own.iter().map(|param| &param.name).collect();
+        for is_ordered in [true, false] {
+            let plain = if is_ordered { format_ident!("map") } else { format_ident!("map_unordered") };
+            let method = format_ident!("{plain}{suffix}");
+            let results = if is_async {
+                quote!(::actinic::__private::Mapped<__I::IntoIter, #output, ::actinic::__private::Submit<#input, #output>>)
+            } else {
+                quote!(::actinic::Map<__I::IntoIter, #output>)
+            };
+            // Calls of an `async` function overlap only if each is a task of its own.
+            let body = if is_async {
                 quote! {
                     #(let #shared = ::std::clone::Clone::clone(#shared);)*
                     let __submit: ::actinic::__private::Submit<#input, #output> =
                         ::std::boxed::Box::new(move |#pattern| ::std::clone::Clone::clone(&self).remote(#(&#shared,)* #(#names),*));
                     ::actinic::util::#plain(__inputs, __submit, ::actinic::util::Progress::Hidden)
-                },
-            ),
-            false => (
-                quote!(::actinic::Map<__I::IntoIter, #output>),
-                quote!(::actinic::Map::new(&__REMOTE.registered, self.options, __inputs.into_iter(), #is_ordered)#(.sharing(#shared))*),
-            ),
-        };
-        let head = quote! {
-            /// Calls the function for each input in parallel; see `actinic::Map`.
-            #[allow(clippy::type_complexity)]
-            pub fn #method<__I: ::std::iter::IntoIterator<Item = #input>>(
-                self,
-                #(#shared: &::actinic::ObjectRef<#shared_type>,)*
-                __inputs: __I,
-            ) -> #results #clause
-        };
-        items.of_options.extend(quote!(#head { #body }));
-        items.of_function.extend(quote!(#head { self.options().#method(#(#shared,)* __inputs) }));
+                }
+            } else {
+                quote!(::actinic::Map::new(&__REMOTE.registered, self.options, __inputs.into_iter(), #is_ordered)#(.sharing(#shared))*)
+            };
+            let head = quote! {
+                /// Calls the function for each input in parallel; see `actinic::Map`.
+                #[allow(clippy::type_complexity)]
+                pub fn #method<__I: ::std::iter::IntoIterator<Item = #input>>(
+                    self,
+                    #(#shared: &::actinic::ObjectRef<#shared_type>,)*
+                    __inputs: __I,
+                ) -> #results #clause
+            };
+            items.of_options.extend(quote!(#head { #body }));
+            items.of_function.extend(quote!(#head { self.options().#method(#(#shared,)* __inputs) }));
+        }
     }
     items
 }

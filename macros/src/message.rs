@@ -11,10 +11,6 @@ pub(crate) fn expand(handler: &ItemImpl) -> Result<TokenStream> {
                        or omit the attribute and start the actor with `actinic::supervise`";
         return Err(Error::new_spanned(&handler.generics, message));
     }
-    let has_sync_context = |item: &ImplItem| {
-        let ImplItem::Fn(ImplItemFn { sig, .. }) = item else { return false };
-        quote!(#sig).to_string().split(|letter: char| !letter.is_alphanumeric()).any(|word| word == "SyncContext")
-    };
     if handler.items.iter().any(has_sync_context) {
         let message =
             "an actor with a `SyncContext` cannot be supervised: use `Context` with `SpawnOptions::own_thread`, \
@@ -68,6 +64,12 @@ pub(crate) fn expand(handler: &ItemImpl) -> Result<TokenStream> {
     })
 }
 
+fn has_sync_context(item: &ImplItem) -> bool {
+    let ImplItem::Fn(ImplItemFn { sig, .. }) = item else { return false };
+    let text = quote!(#sig).to_string();
+    text.split(|letter: char| !letter.is_alphanumeric()).any(|word| word == "SyncContext")
+}
+
 fn message_of(handler: &ItemImpl) -> Result<Type> {
     let wrong = || {
         Error::new_spanned(
@@ -76,7 +78,10 @@ fn message_of(handler: &ItemImpl) -> Result<Type> {
         )
     };
     let (path, _) = handler.trait_.as_ref().ok_or_else(wrong)?;
-    let last = path.segments.last().filter(|segment| segment.ident == "Handler").ok_or_else(wrong)?;
+    let last = path.segments.last().ok_or_else(wrong)?;
+    if last.ident != "Handler" {
+        return Err(wrong());
+    }
     let PathArguments::AngleBracketed(arguments) = &last.arguments else { return Err(wrong()) };
     match arguments.args.first() {
         Some(GenericArgument::Type(message)) => Ok(message.clone()),

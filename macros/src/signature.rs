@@ -94,11 +94,11 @@ pub(crate) fn returned(output: &ReturnType, single: bool) -> Result<Returned> {
     let ReturnType::Type(_, of) = output else {
         return Ok(Returned { fallible: false, kind: Kind::Single(syn::parse_quote!(())) });
     };
-    let (fallible, value) = match inside_result(of) {
-        Some(value) => (true, value),
-        None => (false, of.as_ref().clone()),
-    };
-    Ok(Returned { fallible, kind: kind_of(value, single)? })
+    let ok_type = inside_result(of);
+    let fallible = ok_type.is_some();
+    let value = ok_type.unwrap_or_else(|| of.as_ref().clone());
+    let kind = kind_of(value, single)?;
+    Ok(Returned { fallible, kind })
 }
 
 fn kind_of(value: Type, single: bool) -> Result<Kind> {
@@ -108,10 +108,9 @@ fn kind_of(value: Type, single: bool) -> Result<Kind> {
         }
         Type::Reference(_) => Err(Error::new(value.span(), BORROWED_RESULT)),
         Type::ImplTrait(any) => {
-            let item = |name: &str| any.bounds.iter().find_map(|bound| item_of(bound, name));
-            if let Some(of) = item("Iterator") {
+            if let Some(of) = any.bounds.iter().find_map(|bound| item_of(bound, "Iterator")) {
                 Ok(Kind::Iter(of))
-            } else if let Some(of) = item("Stream") {
+            } else if let Some(of) = any.bounds.iter().find_map(|bound| item_of(bound, "Stream")) {
                 Ok(Kind::Stream(of))
             } else {
                 Err(Error::new(
@@ -135,36 +134,60 @@ fn refuse_inside(of: &Type, borrowed: &str) -> Result<()> {
             object,
             "a trait object cannot be sent to another process, which does not know its type: use an enum, or `Local<dyn ..>` within one process",
         )),
-        Type::Tuple(tuple) => tuple.elems.iter().try_for_each(|of| refuse_inside(of, borrowed)),
+Type::Tuple(tuple) => {
+for element in &tuple.elems {
+refuse_inside(element, borrowed)?;
+}
+Ok(())
+}
         Type::Array(array) => refuse_inside(&array.elem, borrowed),
         Type::Paren(inner) => refuse_inside(&inner.elem, borrowed),
         Type::Group(inner) => refuse_inside(&inner.elem, borrowed),
         Type::Path(_) if is_local(of) => Ok(()),
-        Type::Path(path) => path.path.segments.iter().try_for_each(|segment| {
-            let PathArguments::AngleBracketed(arguments) = &segment.arguments else { return Ok(()) };
-            arguments.args.iter().try_for_each(|argument| match argument {
-                GenericArgument::Type(of) => refuse_inside(of, borrowed),
-                GenericArgument::Lifetime(lifetime) if lifetime.ident != "static" => {
-                    Err(Error::new_spanned(lifetime, borrowed))
-                }
-                _ => Ok(()),
-            })
-        }),
+Type::Path(path) => {
+for segment in &path.path.segments {
+refuse_inside_arguments(&segment.arguments, borrowed)?;
+}
+Ok(())
+}
         _ => Ok(()),
     }
 }
 
+/// As [`refuse_inside`], for the generic arguments of one segment of a path.
+fn refuse_inside_arguments(arguments: &PathArguments, borrowed: &str) -> Result<()> {
+    let PathArguments::AngleBracketed(arguments) = arguments else { return Ok(()) };
+    for argument in &arguments.args {
+        match argument {
+            GenericArgument::Type(of) => refuse_inside(of, borrowed)?,
+            GenericArgument::Lifetime(lifetime) if lifetime.ident != "static" => {
+                return Err(Error::new_spanned(lifetime, borrowed));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// The generic arguments of the last segment of `path`, if that segment is `name`.
+fn arguments_of<'a>(path: &'a syn::Path, name: &str) -> Option<&'a PathArguments> {
+    let last = path.segments.last()?;
+    if last.ident != name {
+        return None;
+    }
+    Some(&last.arguments)
+}
+
 /// `T` of `Result<T, …>`, for any path of `Result`.
 pub(crate) fn inside_result(of: &Type) -> Option<Type> {
-    let Type::Path(path) = of else { return None };
-    let last = path.path.segments.last().filter(|segment| segment.ident == "Result")?;
-    first_type(&last.arguments)
+    inside(of, "Result")
 }
 
 /// `T` of `name<T>`, for any path.
 pub(crate) fn inside(of: &Type, name: &str) -> Option<Type> {
     let Type::Path(path) = of else { return None };
-    first_type(&path.path.segments.last().filter(|segment| segment.ident == name)?.arguments)
+    let arguments = arguments_of(&path.path, name)?;
+    first_type(arguments)
 }
 
 fn is_local(of: &Type) -> bool {
@@ -174,18 +197,21 @@ fn is_local(of: &Type) -> bool {
 /// Whether the type is or contains `Local<..>` or `LocalOnce<..>`.
 pub(crate) fn mentions_local(of: &Type) -> bool {
     let text = quote!(#of).to_string().replace(" <", "<");
-    text.split(|c: char| !c.is_alphanumeric() && !"_<".contains(c))
-        .flat_map(|word| word.split_inclusive('<'))
-        .any(|word| matches!(word, "Local<" | "LocalOnce<"))
+    let names_with_brackets = text.split(|c: char| !c.is_alphanumeric() && !"_<".contains(c));
+    let mut words = names_with_brackets.flat_map(|word| word.split_inclusive('<'));
+    words.any(|word| matches!(word, "Local<" | "LocalOnce<"))
 }
 
 /// `T` of `Vec<T>`.
 pub(crate) fn inside_vec(of: &Type) -> Option<Type> {
     let Type::Path(path) = of else { return None };
-    let last = path.path.segments.last().filter(|segment| segment.ident == "Vec")?;
+    let arguments = arguments_of(&path.path, "Vec")?;
     // Vectors of other crates have another argument, such as their capacity.
-    let is_std = matches!(&last.arguments, PathArguments::AngleBracketed(arguments) if arguments.args.len() == 1);
-    first_type(&last.arguments).filter(|_| is_std)
+    let is_std = matches!(arguments, PathArguments::AngleBracketed(bracketed) if bracketed.args.len() == 1);
+    if !is_std {
+        return None;
+    }
+    first_type(arguments)
 }
 
 fn first_type(arguments: &PathArguments) -> Option<Type> {
@@ -198,8 +224,8 @@ fn first_type(arguments: &PathArguments) -> Option<Type> {
 
 fn item_of(bound: &TypeParamBound, name: &str) -> Option<Type> {
     let TypeParamBound::Trait(bound) = bound else { return None };
-    let last = bound.path.segments.last().filter(|segment| segment.ident == name)?;
-    let PathArguments::AngleBracketed(arguments) = &last.arguments else { return None };
+    let arguments = arguments_of(&bound.path, name)?;
+    let PathArguments::AngleBracketed(arguments) = arguments else { return None };
     arguments.args.iter().find_map(|argument| match argument {
         GenericArgument::AssocType(item) if item.ident == "Item" => Some(item.ty.clone()),
         _ => None,
@@ -213,7 +239,8 @@ impl Returned {
             Kind::Single(of) => quote!(::actinic::__private::Single<#of>),
             Kind::Iter(of) | Kind::Stream(of) => quote!(::actinic::__private::Streaming<#of>),
             Kind::Tuple(all) => {
-                let name = format_ident!("{}", ["Pair", "Triple", "Quadruple", "Quintuple", "Sextuple"][all.len() - 2]);
+                const NAMES_FROM_TWO: [&str; 5] = ["Pair", "Triple", "Quadruple", "Quintuple", "Sextuple"];
+                let name = format_ident!("{}", NAMES_FROM_TWO[all.len() - 2]);
                 quote!(::actinic::__private::#name<#(#all),*>)
             }
         }
@@ -231,19 +258,20 @@ impl Returned {
     /// A `where` clause that arguments and results are data. It is checked where the `impl` is used, so an invalid type causes one
     /// error there, and no others.
     pub(crate) fn data_clause(&self, params: &[Param]) -> TokenStream {
-        let types = params.iter().map(|param| &param.of).chain(match &self.kind {
-            Kind::Single(of) | Kind::Iter(of) | Kind::Stream(of) => std::slice::from_ref(of).iter(),
-            Kind::Tuple(all) => all.iter(),
-        });
+        let results = match &self.kind {
+            Kind::Single(of) | Kind::Iter(of) | Kind::Stream(of) => std::slice::from_ref(of),
+            Kind::Tuple(all) => all.as_slice(),
+        };
+        let types = params.iter().map(|param| &param.of).chain(results);
         quote!(where #(for<'__any> #types: ::actinic::Data,)*)
     }
 
     /// Registers the error type of a function, so that its values keep their type between processes.
     pub(crate) fn registered_error(&self, output: &ReturnType) -> TokenStream {
-        let (true, Kind::Single(_) | Kind::Tuple(_), ReturnType::Type(_, of)) = (self.fallible, &self.kind, output)
-        else {
+        if !self.fallible || self.streams() {
             return quote!();
-        };
+        }
+        let ReturnType::Type(_, of) = output else { return quote!() };
         if mentions_self(&quote!(#of)) {
             return quote!();
         }

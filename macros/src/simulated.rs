@@ -12,10 +12,12 @@ pub(crate) fn expand(settings: &Settings, mut function: ItemFn) -> syn::Result<T
     if function.sig.asyncness.is_none() || function.sig.inputs.len() != 1 {
         return Err(syn::Error::new_spanned(&function.sig, "a simulated test is `async fn name(sim: Simulation)`"));
     }
-    let is_known = |setting: &&MetaNameValue| OPTIONS.iter().any(|name| setting.path.is_ident(name));
-    if let Some(other) = settings.iter().find(|setting| !is_known(setting)) {
-        let message = "the options are `seeds` and `replicas`, `strict` and `ordinary_days`";
-        return Err(syn::Error::new_spanned(&other.path, message));
+    for setting in settings {
+        let is_known = OPTIONS.iter().any(|name| setting.path.is_ident(name));
+        if !is_known {
+            let message = "the options are `seeds` and `replicas`, `strict` and `ordinary_days`";
+            return Err(syn::Error::new_spanned(&setting.path, message));
+        }
     }
     let settings = settings.iter().map(|MetaNameValue { path, value, .. }| quote!(.#path(#value)));
     let attributes = std::mem::take(&mut function.attrs);

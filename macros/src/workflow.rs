@@ -16,30 +16,36 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
         _ => None,
     };
     let params = signature::params(&sig).unwrap_or_default();
-    let ([_, input], Some(output)) = (&params[..], output) else {
-        return Err(Error::new_spanned(
-            sig,
-            "a workflow is `async fn name(mut steps: Steps, input: I) -> Result<T, E>`",
-        ));
-    };
+    let wrong_signature =
+        || Error::new_spanned(&sig, "a workflow is `async fn name(mut steps: Steps, input: I) -> Result<T, E>`");
+    let output = output.ok_or_else(wrong_signature)?;
+    let [_steps, input] = params.as_slice() else { return Err(wrong_signature()) };
     let input = &input.of;
     let name = std::mem::replace(&mut sig.ident, format_ident!("__body"));
-    let stored_name = arguments.text("name")?.unwrap_or_else(|| name.to_string());
+    let name_option = arguments.text("name")?;
+    let stored_name = name_option.unwrap_or_else(|| name.to_string());
     let (docs, others): (Vec<_>, Vec<_>) = attrs.into_iter().partition(|attr| attr.path().is_ident("doc"));
     let limit = arguments.value("max_running");
-    let queue =
-        limit.map(|_| quote!(::actinic::__private::inventory::submit! { ::actinic::workflow::Definition::QUEUE }));
-    let limit = limit.map_or(quote!(None), |limit| quote!(Some(#limit)));
+    let queue = if limit.is_some() {
+        quote!(::actinic::__private::inventory::submit! { ::actinic::workflow::Definition::QUEUE })
+    } else {
+        TokenStream::new()
+    };
+    let limit = match limit {
+        Some(limit) => quote!(Some(#limit)),
+        None => quote!(None),
+    };
     let retention = arguments.value("retention").map(|retention| {
         quote!(::actinic::__private::inventory::submit! { ::actinic::workflow::Retention(#stored_name, || #retention) })
     });
-    let version = arguments.value("version").map_or(quote!(0), |version| {
-        quote!({
+    let version = match arguments.value("version") {
+        Some(version) => quote!({
             const VERSION: u32 = #version;
             assert!(VERSION > 0, "the first version of a workflow is 1");
             VERSION
-        })
-    });
+        }),
+        None => quote!(0),
+    };
     Ok(quote! {
         #(#docs)*
         #[allow(dead_code)]

@@ -60,7 +60,8 @@ pub fn scoped(namespace: &str, key: &[u8]) -> Bytes {
 
 /// Appends the row key of [`scoped`].
 pub(crate) fn put_scoped(namespace: &str, key: &[u8], bytes: &mut Vec<u8>) {
-    bytes.extend_from_slice(&u16::try_from(namespace.len()).unwrap_or(u16::MAX).to_be_bytes());
+    let namespace_len = u16::try_from(namespace.len()).unwrap_or(u16::MAX);
+    bytes.extend_from_slice(&namespace_len.to_be_bytes());
     bytes.extend_from_slice(namespace.as_bytes());
     bytes.extend_from_slice(key);
 }
@@ -111,8 +112,10 @@ pub fn hash_row(column: Column, key: &[u8]) -> Option<u64> {
         | Column::Objects => key.first_chunk().map(|id| hash_wide(u128::from_be_bytes(*id))),
         Column::KeyValue => {
             let (len, rest) = key.split_first_chunk()?;
-            let (namespace, key) = rest.split_at_checked(u16::from_be_bytes(*len).into())?;
-            Some(hash_value(std::str::from_utf8(namespace).ok()?, key))
+            let namespace_len = usize::from(u16::from_be_bytes(*len));
+            let (namespace, key) = rest.split_at_checked(namespace_len)?;
+            let namespace = std::str::from_utf8(namespace).ok()?;
+            Some(hash_value(namespace, key))
         }
         _ => None,
     }

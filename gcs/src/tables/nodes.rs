@@ -77,7 +77,8 @@ impl NodeWrite {
 }
 
 fn known(node: NodeId, txn: &Txn<'_>) -> Result<NodeInfo, super::ApplyError> {
-    Ok(txn.record(Column::Nodes, &keys::wide(node.0))?.ok_or(TableError::NodeUnknown(node))?)
+    let info = txn.record(Column::Nodes, &keys::wide(node.0))?;
+    Ok(info.ok_or(TableError::NodeUnknown(node))?)
 }
 
 fn put_lease(now: Millis, node: NodeId, lease_ms: u64, txn: &mut Txn<'_>) -> Applied {
@@ -90,9 +91,10 @@ fn put_lease(now: Millis, node: NodeId, lease_ms: u64, txn: &mut Txn<'_>) -> App
 
 fn register(now: Millis, spec: &NodeSpec, lease_ms: u64, txn: &mut Txn<'_>) -> Applied {
     let key = keys::wide(spec.id.0);
-    if let Some(known) = txn.record::<NodeInfo>(Column::Nodes, &key)? {
-        let refusal = if known.is_alive() { TableError::NodeExists } else { TableError::NodeDead };
-        return Err(refusal(spec.id).into());
+    let known = txn.record::<NodeInfo>(Column::Nodes, &key)?;
+    if let Some(known) = known {
+        let refusal = if known.is_alive() { TableError::NodeExists(spec.id) } else { TableError::NodeDead(spec.id) };
+        return Err(refusal.into());
     }
     let info = NodeInfo { spec: spec.clone(), registered_at: now, state: NodeState::Alive };
     expire(now, &key, txn)?;
@@ -105,8 +107,9 @@ fn expire(now: Millis, key: &[u8], txn: &mut Txn<'_>) -> Result<(), super::Apply
     const EXAMINED: usize = 16;
     let mut rows = txn.scan(Column::Nodes, b"", key, EXAMINED)?;
     if rows.len() < EXAMINED {
-        let first = txn.scan(Column::Nodes, b"", b"", EXAMINED - rows.len())?;
-        rows.extend(first.into_iter().filter(|(other, _)| other[..] < *key));
+        let from_start = txn.scan(Column::Nodes, b"", b"", EXAMINED - rows.len())?;
+        let before_key = from_start.into_iter().filter(|(other, _)| other[..] < *key);
+        rows.extend(before_key);
     }
     rows.retain(|(_, row)| {
         let state = record::decode::<NodeInfo>(row).map(|info| info.state);
@@ -128,7 +131,8 @@ fn mark_dead(now: Millis, node: NodeId, cause: NodeDeath, lease_until: Option<Mi
     }
     let key = keys::wide(node.0);
     let lease = txn.record::<Lease>(Column::Leases, &key)?;
-    if let (Some(expected), Some(Lease { until })) = (lease_until, lease)
+    if let Some(expected) = lease_until
+        && let Some(Lease { until }) = lease
         && until > expected
     {
         return Err(TableError::LeaseRenewed { node, until }.into());
@@ -142,7 +146,10 @@ fn mark_dead(now: Millis, node: NodeId, cause: NodeDeath, lease_until: Option<Mi
 impl NodeRead {
     pub(super) fn answer(&self, txn: &Txn<'_>) -> Applied {
         match self {
-            Self::Get(node) => Ok(Reply::Node(txn.record(Column::Nodes, &keys::wide(node.0))?)),
+            Self::Get(node) => {
+                let info = txn.record(Column::Nodes, &keys::wide(node.0))?;
+                Ok(Reply::Node(info))
+            }
             Self::List(page) => {
                 let (rows, next) = txn.page(Column::Nodes, b"", page)?;
                 let items = rows.iter().map(|(_, value)| record::decode(value)).collect::<Result<_, _>>()?;

@@ -98,19 +98,22 @@ impl ObjectWrite {
 }
 
 fn set_size(info: &mut ObjectInfo, given: u64) -> Result<(), TableError> {
-    match info.size_bytes {
-        Some(known) if known != given => Err(TableError::SizeMismatch { object: info.id, known, given }),
-        _ => {
-            info.size_bytes = Some(given);
-            Ok(())
-        }
+    if let Some(known) = info.size_bytes
+        && known != given
+    {
+        return Err(TableError::SizeMismatch { object: info.id, known, given });
     }
+    info.size_bytes = Some(given);
+    Ok(())
 }
 
 impl ObjectRead {
     pub(super) fn route(&self) -> Route {
         match self {
-            Self::Get(ids) => Route::Key(ids.first().map_or(DIRECTORY, |id| keys::hash_task(id.task))),
+            Self::Get(ids) => match ids.first() {
+                Some(id) => Route::Key(keys::hash_task(id.task)),
+                None => Route::Key(DIRECTORY),
+            },
             Self::List(_) => Route::Every,
         }
     }

@@ -41,7 +41,8 @@ fn parts<T: Copy>(
     }
     let mut by_shard: SortedMap<usize, (Vec<T>, Vec<usize>)> = SortedMap::new();
     for (place, id) in ids.iter().enumerate() {
-        let (ids, places) = by_shard.entry(shard_of(keys::hash_task(task(id)), shards)).or_default();
+        let shard = shard_of(keys::hash_task(task(id)), shards);
+        let (ids, places) = by_shard.entry(shard).or_default();
         ids.push(*id);
         places.push(place);
     }

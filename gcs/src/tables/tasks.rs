@@ -74,7 +74,10 @@ fn group<T>(
 impl TaskRead {
     pub(super) fn route(&self) -> Route {
         let Self::Get(ids) = self;
-        Route::Key(ids.first().map_or(DIRECTORY, |id| keys::hash_task(*id)))
+        match ids.first() {
+            Some(id) => Route::Key(keys::hash_task(*id)),
+            None => Route::Key(DIRECTORY),
+        }
     }
 
     pub(super) fn answer(&self, txn: &Txn<'_>) -> Applied {

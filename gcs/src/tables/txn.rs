@@ -22,8 +22,9 @@ pub struct Txn<'a> {
     store: &'a dyn Store,
     pending: SortedMap<(Column, Bytes), Option<Bytes>>,
     changed: Vec<(Table, Bytes)>,
-    /// The old values of the pending changes that the current write replaced, and the number of changed watched rows before it.
+    /// The old values of the pending changes that the current write replaced.
     undo: Vec<Undo>,
+    /// The number of changed watched rows before the current write.
     changed_before: usize,
 }
 
@@ -98,7 +99,7 @@ impl<'a> Txn<'a> {
         let pending: Vec<_> = self
             .pending
             .range(start..)
-            .take_while(|((c, key), _)| *c == column && key.starts_with(prefix))
+            .take_while(|((other_column, key), _)| *other_column == column && key.starts_with(prefix))
             .map(|((_, key), value)| (key.clone(), value.clone()))
             .collect();
         // Each pending change can hide at most one row of the store.
@@ -138,7 +139,7 @@ impl<'a> Txn<'a> {
         loop {
             let wanted = chunk_len.min(limit + 1 - rows.len());
             let chunk = self.scan(column, prefix, &from, wanted)?;
-            let last = chunk.len() < wanted;
+            let is_last_chunk = chunk.len() < wanted;
             for (key, value) in chunk {
                 if rows.len() == limit || bytes > limits::PAGE_BYTES_MAX {
                     let next = rows.last().map(|(key, _)| key.clone());
@@ -148,11 +149,12 @@ impl<'a> Txn<'a> {
                 from = successor(&key);
                 rows.push((key, value));
             }
-            if last {
+            if is_last_chunk {
                 return Ok((rows, None));
             }
             // As many rows of the average size as still fit.
-            let fitting = limits::PAGE_BYTES_MAX.saturating_sub(bytes) * rows.len() / bytes.max(1);
+            let bytes_left = limits::PAGE_BYTES_MAX.saturating_sub(bytes);
+            let fitting = bytes_left * rows.len() / bytes.max(1);
             chunk_len = fitting.clamp(1, CHUNK_MAX);
         }
     }
@@ -164,16 +166,15 @@ impl<'a> Txn<'a> {
         let mut keys = self.store.keys(column, prefix, &from, limit + 1)?;
         let is_last = keys.len() <= limit;
         keys.truncate(limit);
-        let next = keys.last().filter(|_| !is_last).cloned();
+        let next = if is_last { None } else { keys.last().cloned() };
         Ok((keys, next))
     }
 
     /// The record of `key`.
     pub(super) fn record<R: Record>(&self, column: Column, key: &Bytes) -> Result<Option<R>, ApplyError> {
-        match self.get(column, key)? {
-            Some(bytes) => Ok(Some(record::decode(&bytes)?)),
-            None => Ok(None),
-        }
+        let Some(bytes) = self.get(column, key)? else { return Ok(None) };
+        let record = record::decode(&bytes)?;
+        Ok(Some(record))
     }
 
     pub(super) fn put(&mut self, column: Column, key: Bytes, value: Bytes) {
@@ -214,7 +215,8 @@ impl<'a> Txn<'a> {
 /// The smallest key of a page, and its maximum length.
 fn bounds(page: &PageRequest) -> (Bytes, usize) {
     let from = page.after.as_ref().map(|key| successor(key)).unwrap_or_default();
-    (from, (page.limit as usize).clamp(1, limits::PAGE_LEN_MAX))
+    let limit = (page.limit as usize).clamp(1, limits::PAGE_LEN_MAX);
+    (from, limit)
 }
 
 /// The smallest key greater than `key`.
