@@ -38,12 +38,14 @@ struct Player {
 #[remote]
 impl Player {
     fn new(settings: DqnSettings, seed: u64) -> actinic_rl::Result<Self> {
-        Ok(Self { collector: Collector::new(&settings, seed)? })
+        let collector = Collector::new(&settings, seed)?;
+        Ok(Self { collector })
     }
 
     /// Plays some steps. An action is random with the probability `epsilon`.
     fn play(&mut self, policy: Policy, epsilon: f32) -> Transitions {
-        self.collector.collect(&policy, epsilon).0
+        let (transitions, _returns) = self.collector.collect(&policy, epsilon);
+        transitions
     }
 }
 
@@ -55,12 +57,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let players: Vec<_> = (0..2_u64).map(|seed| Player::remote(settings.clone(), seed)).collect();
 
     for round in 1..=5_000 {
-        // Calls run in their order, so this sample follows the transitions of the round before.
+        // An actor runs its calls in order, so this sample includes the transitions of the round before.
         let sample = replay.sample(players.len() * settings.updates * settings.minibatch, round);
         for player in &players {
             replay.add(player.play(learner.policy().clone(), learner.epsilon(&settings)));
         }
-        learner.update(&settings, &rt.get(&sample)?);
+        let transitions = rt.get(&sample)?;
+        learner.update(&settings, &transitions);
 
         if round % 20 == 0 {
             let (mean_return, _) = learner.policy().evaluate(100, round)?;

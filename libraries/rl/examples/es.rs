@@ -36,18 +36,27 @@ impl Node {
         let mut directions = Vec::new();
         let mut returns = Vec::new();
         for _ in 0..PAIRS {
-            let direction = Tensor::from(self.noise.as_slice()[rng.usize(..NOISE_LEN - len)..][..len].to_vec());
+            let offset = rng.usize(..NOISE_LEN - len);
+            let direction = Tensor::from(self.noise.as_slice()[offset..offset + len].to_vec());
             let episode = rng.u64(..);
             for sign in [1.0, -1.0] {
                 let mut changed = policy.clone();
                 changed.parameters = &policy.parameters + &direction * (sign * DEVIATION);
-                returns.push(changed.evaluate(1, episode)?.0);
+                let (mean_return, _) = changed.evaluate(1, episode)?;
+                returns.push(mean_return);
                 directions.push(&direction * sign);
             }
         }
 
-        let own = directions.iter().zip(centered_ranks(&returns)).map(|(direction, rank)| direction * -rank);
-        Ok(own.chain(actinic::get(&of_children)?).fold(Tensor::zeros([len]), |sum, part| sum + part))
+        let mut gradient = Tensor::zeros([len]);
+        for (direction, rank) in directions.iter().zip(centered_ranks(&returns)) {
+            gradient = gradient + direction * -rank;
+        }
+        let child_gradients = actinic::get(&of_children)?;
+        for child_gradient in child_gradients {
+            gradient = gradient + child_gradient;
+        }
+        Ok(gradient)
     }
 }
 

@@ -7,6 +7,8 @@ use actinic_rl::env::{Envs, Observations};
 
 const WIDTH: usize = 160;
 const HEIGHT: usize = 210;
+const BALL_SHADE: u8 = 236;
+const PADDLE_SHADE: u8 = 147;
 
 /// The mean row of the pixels with this shade of grey, within the field.
 fn row_of(screen: &[u8], shade: u8) -> Option<usize> {
@@ -16,10 +18,14 @@ fn row_of(screen: &[u8], shade: u8) -> Option<usize> {
 
 /// Moves the paddle toward the ball.
 fn action(screen: &[u8]) -> f32 {
-    match (row_of(screen, 236), row_of(screen, 147)) {
-        (Some(ball), Some(paddle)) if ball + 4 < paddle => 2.0,
-        (Some(ball), Some(paddle)) if ball > paddle + 4 => 3.0,
-        _ => 0.0,
+    let Some(ball) = row_of(screen, BALL_SHADE) else { return 0.0 };
+    let Some(paddle) = row_of(screen, PADDLE_SHADE) else { return 0.0 };
+    if ball + 4 < paddle {
+        2.0
+    } else if ball > paddle + 4 {
+        3.0
+    } else {
+        0.0
     }
 }
 
@@ -31,19 +37,26 @@ struct Simulator {
 #[remote]
 impl Simulator {
     fn new(seed: u64) -> actinic_rl::Result<Self> {
-        Ok(Self { games: Envs::new(r#"gymnasium:ALE/Pong-v5{"obs_type":"grayscale","frameskip":2}"#, 2, seed)? })
+        let games = Envs::new(r#"gymnasium:ALE/Pong-v5{"obs_type":"grayscale","frameskip":2}"#, 2, seed)?;
+        Ok(Self { games })
     }
 
     /// Returns the points won and lost.
     fn play(&mut self, steps: usize) -> actinic_rl::Result<[usize; 2]> {
-        let mut points = [0, 0];
+        let mut won = 0;
+        let mut lost = 0;
         for _ in 0..steps {
             let actions: Vec<f32> = self.screens().as_slice().chunks(HEIGHT * WIDTH).map(action).collect();
-            for reward in self.games.step(&actions)?.rewards.iter().filter(|reward| **reward != 0.0) {
-                points[usize::from(*reward < 0.0)] += 1;
+            let step = self.games.step(&actions)?;
+            for &reward in &step.rewards {
+                if reward < 0.0 {
+                    lost += 1;
+                } else if reward != 0.0 {
+                    won += 1;
+                }
             }
         }
-        Ok(points)
+        Ok([won, lost])
     }
 
     fn screens(&self) -> Tensor<u8> {
@@ -55,11 +68,12 @@ impl Simulator {
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let rt = Runtime::init()?;
     let simulators = [0_u64, 100].map(Simulator::remote);
-    for [won, lost] in rt.get(simulators.each_ref().map(|simulator| simulator.play(600)))? {
+    let scores = rt.get(simulators.each_ref().map(|simulator| simulator.play(600)))?;
+    for [won, lost] in scores {
         println!("two games of 600 steps: {won} points won, {lost} lost");
     }
     let screens = rt.get(simulators[0].screens())?.reshape([2, HEIGHT, WIDTH])?;
-    let paddle = row_of(screens.row(0), 147).ok_or("the screen should show the paddle")?;
+    let paddle = row_of(screens.row(0), PADDLE_SHADE).ok_or("the screen should show the paddle")?;
     println!("{} bytes of screens; the first paddle is in row {paddle}", screens.size_bytes());
     Ok(())
 }

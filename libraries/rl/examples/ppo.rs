@@ -16,7 +16,8 @@ struct Simulator {
 #[remote]
 impl Simulator {
     fn new(settings: PpoSettings, seed: u64) -> actinic_rl::Result<Self> {
-        Ok(Self { sampler: Sampler::new(&settings, seed)? })
+        let sampler = Sampler::new(&settings, seed)?;
+        Ok(Self { sampler })
     }
 
     fn rollout(&mut self, model: Model) -> Rollout {
@@ -30,8 +31,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut learner = Learner::new(&settings)?;
 
     let simulators: Vec<_> = (0..3_u64).map(|seed| Simulator::remote(settings.clone(), seed)).collect();
-    let start = |simulator: SimulatorHandle, model: &Model| (simulator.rollout(model.clone()), simulator);
-    let mut running: Vec<_> = simulators.into_iter().map(|simulator| start(simulator, learner.model())).collect();
+    let mut running = Vec::new();
+    for simulator in simulators {
+        running.push((simulator.rollout(learner.model().clone()), simulator));
+    }
 
     for update in 1..=500 {
         // The first two rollouts make an update. Their actors start again at once.
@@ -39,9 +42,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let (ready, _) = rt.wait(&calls, 2, None)?;
         let (finished, others): (Vec<_>, Vec<_>) = running.into_iter().partition(|(call, _)| ready.contains(call));
         running = others;
-        running.extend(finished.into_iter().map(|(_, simulator)| start(simulator, learner.model())));
+        for (_, simulator) in finished {
+            running.push((simulator.rollout(learner.model().clone()), simulator));
+        }
 
-        learner.update(&settings, &rt.get(&ready)?);
+        let rollouts = rt.get(&ready)?;
+        learner.update(&settings, &rollouts);
 
         if update % 5 == 0 {
             let (mean_return, _) = learner.model().policy.evaluate(100, update)?;

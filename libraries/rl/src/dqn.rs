@@ -154,12 +154,15 @@ impl Dqn {
     /// If a setting is invalid, or the actions are not discrete.
     pub fn new(settings: DqnSettings) -> Result<Self> {
         let learner = Learner::new(&settings)?;
-        let near = SchedulingStrategy::NodeAffinity { node: Runtime::current()?.node_id(), soft: true };
-        let replay = DqnReplay::options().scheduling_strategy(near).remote(settings.capacity);
-        let actor = |_| {
-            DqnCollector::options().scheduling_strategy(SchedulingStrategy::Spread).remote(settings.clone(), &replay)
-        };
-        let collectors = Gather::new((0..settings.actors).map(actor).collect(), u32::MAX, false);
+        let driver_node = Runtime::current()?.node_id();
+        let near_driver = SchedulingStrategy::NodeAffinity { node: driver_node, soft: true };
+        let replay = DqnReplay::options().scheduling_strategy(near_driver).remote(settings.capacity);
+        let mut actors = Vec::with_capacity(settings.actors);
+        for _ in 0..settings.actors {
+            let options = DqnCollector::options().scheduling_strategy(SchedulingStrategy::Spread);
+            actors.push(options.remote(settings.clone(), &replay));
+        }
+        let collectors = Gather::new(actors, u32::MAX, false);
         Ok(Self {
             learner,
             replay,
@@ -181,9 +184,11 @@ impl Algorithm for Dqn {
         let epsilon = self.learner.epsilon(settings);
         let returns = self.collectors.take(1, |actor| actor.collect(policy.clone(), epsilon, self.seeds.u64(..)))?;
         let next = self.replay.sample(settings.updates * settings.minibatch, self.seeds.u64(..));
-        match self.sample.replace(next).map(|sample| sample.get()) {
+        let previous = self.sample.replace(next);
+        match previous.map(|sample| sample.get()) {
             Some(Ok(sample)) => self.learner.update(settings, &sample),
             Some(Err(error)) if !is_loss(&error) => return Err(error.into()),
+            // This is the first iteration, or the replay actor was lost.
             _ => {}
         }
         Ok(Iteration { steps: (settings.envs * settings.horizon) as u64, returns: returns.fresh.concat() })

@@ -159,8 +159,11 @@ impl<E: Env> Batch for Instances<E> {
 
     fn step(&mut self, actions: &[f32], rng: &mut Rng, results: StepResults<'_>) {
         let count = self.all.len();
-        for (index, (env, action)) in self.all.iter_mut().zip(actions.chunks_exact(actions.len() / count)).enumerate() {
-            (results.rewards[index], results.terminated[index]) = env.step(action, rng);
+        let action_width = actions.len() / count;
+        for (index, (env, action)) in self.all.iter_mut().zip(actions.chunks_exact(action_width)).enumerate() {
+            let (reward, is_terminal) = env.step(action, rng);
+            results.rewards[index] = reward;
+            results.terminated[index] = is_terminal;
             self.observation.fill(0.0);
             env.observe(&mut self.observation);
             write_observation(results.observations, count, index, &self.observation);
@@ -208,7 +211,10 @@ impl EnvSpec {
         fn create<E: Env>(instances: usize, width: usize) -> Box<dyn Batch> {
             Box::new(Instances { all: (0..instances).map(|_| E::default()).collect(), observation: vec![0.0; width] })
         }
-        let (ActionSpace::Discrete(outputs) | ActionSpace::Continuous { width: outputs, .. }) = actions;
+        let outputs = match actions {
+            ActionSpace::Discrete(choices) => choices,
+            ActionSpace::Continuous { width, .. } => width,
+        };
         assert!(
             outputs > 0 && steps_max > 0 && !observation_ranges.is_empty(),
             "an environment needs observations, actions and steps"
@@ -235,7 +241,8 @@ impl EnvSpec {
     /// [`Error::UnknownEnv`], or [`Error::Invalid`] if several have this name.
     pub fn find(name: &str) -> Result<&'static Self> {
         let all = || classic::SPECS.iter().chain([&crane::SPEC]).chain(inventory::iter::<Self>);
-        match all().filter(|spec| spec.name == name).collect::<Vec<_>>()[..] {
+        let matching: Vec<_> = all().filter(|spec| spec.name == name).collect();
+        match matching[..] {
             [spec] => Ok(spec),
             [] => Err(Error::UnknownEnv { name: name.to_owned(), known: all().map(|spec| spec.name).collect() }),
             _ => Err(Error::Invalid(format!("several environments are registered as `{name}`; rename yours"))),

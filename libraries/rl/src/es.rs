@@ -99,22 +99,26 @@ impl EsNode {
         let (own, delegated) = self.delegate(&pairs, |child, share| child.evaluate(policy.clone(), share));
         let mut all = Vec::with_capacity(pairs.len());
         for pair in own {
-            let mut play = |sign: f32| {
-                let mut changed = policy.clone();
-                let noise = &self.noise.as_slice()[pair.offset..];
-                add_scaled(changed.parameters.make_mut(), sign * self.settings.deviation, noise);
-                let create = || Envs::new(policy.env(), self.settings.episodes, pair.seed);
-                with_instances(&mut self.envs, create, |envs| {
-                    envs.reset(pair.seed)?;
-                    changed.evaluate_in(envs)
-                })
-            };
-            let plus = play(1.0)?;
-            let minus = play(-1.0)?;
-            all.push(([plus.0, minus.0], plus.1 + minus.1));
+            let (plus_return, plus_steps) = self.play(&policy, pair, 1.0)?;
+            let (minus_return, minus_steps) = self.play(&policy, pair, -1.0)?;
+            all.push(([plus_return, minus_return], plus_steps + minus_steps));
         }
-        all.extend(actinic::get(&delegated)?.concat());
+        let of_children = actinic::get(&delegated)?;
+        all.extend(of_children.concat());
         Ok(all)
+    }
+
+    /// Plays the episodes of a pair with one sign of its perturbation. Returns their mean return and the number of steps.
+    #[local]
+    fn play(&mut self, policy: &Policy, pair: &Pair, sign: f32) -> Result<(f32, u64)> {
+        let mut changed = policy.clone();
+        let noise = &self.noise.as_slice()[pair.offset..];
+        add_scaled(changed.parameters.make_mut(), sign * self.settings.deviation, noise);
+        let create = || Envs::new(policy.env(), self.settings.episodes, pair.seed);
+        with_instances(&mut self.envs, create, |envs| {
+            envs.reset(pair.seed)?;
+            changed.evaluate_in(envs)
+        })
     }
 
     /// Returns the sum of the perturbations of `len` numbers at these offsets, each times its weight.
@@ -124,7 +128,8 @@ impl EsNode {
         for (offset, weight) in own {
             add_scaled(&mut sum, *weight, &self.noise.as_slice()[*offset..]);
         }
-        for part in &actinic::get(&delegated)? {
+        let of_children = actinic::get(&delegated)?;
+        for part in &of_children {
             add_scaled(&mut sum, 1.0, part);
         }
         Ok(sum)
@@ -134,13 +139,15 @@ impl EsNode {
     #[local]
     fn delegate<'a, T: Clone, R>(&self, work: &'a [T], call: impl Fn(&EsNodeHandle, Vec<T>) -> R) -> (&'a [T], Vec<R>) {
         let actors = 1 + self.children.iter().map(|(_, actors)| actors).sum::<usize>();
-        let border = |before: usize| work.len() * before / actors;
-        let mut before = 1;
-        let calls = self.children.iter().map(|(child, actors)| {
-            before += actors;
-            call(child, work[border(before - actors)..border(before)].to_vec())
-        });
-        (&work[..border(1)], calls.collect())
+        let border = |actors_before: usize| work.len() * actors_before / actors;
+        let mut actors_before = 1;
+        let mut calls = Vec::with_capacity(self.children.len());
+        for (child, subtree_size) in &self.children {
+            let share = border(actors_before)..border(actors_before + subtree_size);
+            calls.push(call(child, work[share].to_vec()));
+            actors_before += subtree_size;
+        }
+        (&work[..border(1)], calls)
     }
 }
 
@@ -155,11 +162,14 @@ fn add_scaled(sum: &mut [f32], factor: f32, values: &[f32]) {
 pub fn centered_ranks(values: &[f32]) -> Vec<f32> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f32::total_cmp);
-    let rank = |value: &f32| {
+    let mut ranks = Vec::with_capacity(values.len());
+    for value in values {
         let below = sorted.partition_point(|other| other.total_cmp(value).is_lt());
-        (below + sorted.partition_point(|other| other.total_cmp(value).is_le())) as f32 / 2.0
-    };
-    values.iter().map(|value| rank(value) / values.len() as f32 - 0.5).collect()
+        let below_or_equal = sorted.partition_point(|other| other.total_cmp(value).is_le());
+        let rank = (below + below_or_equal) as f32 / 2.0;
+        ranks.push(rank / values.len() as f32 - 0.5);
+    }
+    ranks
 }
 
 /// All that evolution strategies have learned.
@@ -196,7 +206,8 @@ impl Es {
         // As in a heap: the children of actor `i` begin at `i * fan_out + 1`. The driver owns all, so a lost one restarts alone.
         let mut nodes: Vec<Option<(EsNodeHandle, usize)>> = vec![None; actors];
         for node in (0..actors).rev() {
-            let below = nodes.iter_mut().skip(node.saturating_mul(fan_out).saturating_add(1)).take(fan_out);
+            let first_child = node.saturating_mul(fan_out).saturating_add(1);
+            let below = nodes.iter_mut().skip(first_child).take(fan_out);
             let children: Vec<_> = below.filter_map(Option::take).collect();
             let size = 1 + children.iter().map(|(_, actors)| actors).sum::<usize>();
             let options = EsNode::options().scheduling_strategy(SchedulingStrategy::Spread);

@@ -48,20 +48,25 @@ pub(crate) fn play(
     let empty = |index| Episode { index, total_reward: 0.0, steps: 0 };
     let mut open: Vec<Episode> = (0..envs.count()).map(empty).collect();
     loop {
-        let round = ended.len().min(episodes - score.episodes);
-        let mut steps = 0..cut_after.unwrap_or(ROUND_STEPS_MAX);
-        while ended[..round].iter().any(VecDeque::is_empty) {
-            if steps.next().is_none() {
-                let endless =
-                    || format!("an episode of {} has not ended in {ROUND_STEPS_MAX} steps; truncate it", policy.env());
-                cut_after.ok_or_else(|| Error::Invalid(endless()))?;
+        let round_len = ended.len().min(episodes - score.episodes);
+        let mut steps_left = cut_after.unwrap_or(ROUND_STEPS_MAX);
+        while ended[..round_len].iter().any(VecDeque::is_empty) {
+            if steps_left == 0 {
+                if cut_after.is_none() {
+                    let reason =
+                        format!("an episode of {} has not ended in {ROUND_STEPS_MAX} steps; truncate it", policy.env());
+                    return Err(Error::Invalid(reason));
+                }
                 for (ended, open) in ended.iter_mut().zip(&open) {
                     ended.push_back(*open);
                 }
                 score.is_cut = true;
                 break;
             }
-            for (episode, reward) in open.iter_mut().zip(&envs.step(&policy.act_in(envs)?)?.rewards) {
+            steps_left -= 1;
+            let actions = policy.act_in(envs)?;
+            let step = envs.step(&actions)?;
+            for (episode, reward) in open.iter_mut().zip(&step.rewards) {
                 episode.total_reward += reward;
                 episode.steps += 1;
             }
@@ -71,7 +76,8 @@ pub(crate) fn play(
                 open[episode.index] = empty(episode.index);
             }
         }
-        for episode in ended[..round].iter_mut().filter_map(VecDeque::pop_front) {
+        for queue in &mut ended[..round_len] {
+            let Some(episode) = queue.pop_front() else { continue };
             score.sum += f64::from(episode.total_reward);
             score.episodes += 1;
             score.episode_steps += u64::from(episode.steps);
@@ -109,8 +115,9 @@ impl PolicyEvaluator {
         let Evaluation { episodes_max, steps_max, target_return, seed, cut_after } = evaluation;
         let instances = episodes_max.min(INSTANCES_MAX);
         let goes_on = |score: &Score| {
-            let round = score.simulated_steps / (score.episodes / instances) as u64;
-            score.simulated_steps + round <= steps_max || score.mean() >= target_return
+            let rounds = (score.episodes / instances) as u64;
+            let steps_per_round = score.simulated_steps / rounds;
+            score.simulated_steps + steps_per_round <= steps_max || score.mean() >= target_return
         };
         with_instances(
             &mut self.envs,

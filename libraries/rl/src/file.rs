@@ -15,7 +15,8 @@ pub(crate) fn file_error(path: &Path, reason: impl fmt::Display) -> Error {
 /// Replaces a file at once, so that a crash leaves the old content or the new one.
 pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<()> {
     let write = || {
-        let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path))?;
+        let folder = path.parent().unwrap_or(path);
+        let mut file = tempfile::NamedTempFile::new_in(folder)?;
         file.write_all(content)?;
         file.as_file().sync_data()?;
         file.persist(path).map(drop).map_err(io::Error::from)

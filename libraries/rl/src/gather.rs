@@ -54,12 +54,15 @@ impl<H, T: Data> Gather<H, T> {
         count: usize,
         mut call: impl FnMut(&H) -> ObjectRef<T>,
     ) -> Result<Gathered<T>, TaskError> {
-        let ahead = count.saturating_mul(self.age_max.div_ceil(2) as usize);
-        let mut losses_left = LOSSES_MAX * (self.idle.len() + self.running.len()).min(ahead.max(count));
+        let calls_ahead = count.saturating_mul(self.age_max.div_ceil(2) as usize);
+        let actors = self.idle.len() + self.running.len();
+        let concurrent_calls = actors.min(calls_ahead.max(count));
+        let mut losses_left = LOSSES_MAX * concurrent_calls;
         let mut gathered = Gathered { fresh: Vec::new(), stale: Vec::new(), age: 0 };
         loop {
-            self.start(ahead.max(count - gathered.fresh.len()), &mut call);
-            if gathered.fresh.len() == count {
+            let missing = count - gathered.fresh.len();
+            self.start(calls_ahead.max(missing), &mut call);
+            if missing == 0 {
                 self.round += 1;
                 return Ok(gathered);
             }
@@ -84,7 +87,8 @@ impl<H, T: Data> Gather<H, T> {
     /// Starts calls until `wanted` fresh ones run, or no actor is idle.
     fn start(&mut self, wanted: usize, call: &mut impl FnMut(&H) -> ObjectRef<T>) {
         let fresh = self.running.iter().filter(|running| self.is_fresh(running.round)).count();
-        for actor in self.idle.drain(..wanted.saturating_sub(fresh).min(self.idle.len())) {
+        let to_start = wanted.saturating_sub(fresh).min(self.idle.len());
+        for actor in self.idle.drain(..to_start) {
             self.running.push(Call { result: call(&actor), actor, round: self.round });
         }
     }
@@ -95,7 +99,8 @@ impl<H, T: Data> Gather<H, T> {
             if let Some(at) = self.running.iter().position(|call| self.is_ordered || call.result.is_ready()) {
                 return Ok(self.running.remove(at));
             }
-            actinic::wait(self.running.iter().map(|call| call.result.clone()).collect::<Vec<_>>(), 1, None)?;
+            let results: Vec<_> = self.running.iter().map(|call| call.result.clone()).collect();
+            actinic::wait(results, 1, None)?;
         }
     }
 }
@@ -109,6 +114,11 @@ pub(crate) fn is_loss(error: &TaskError) -> bool {
 
 /// Calls again if a process was lost. The call must have no effects.
 pub(crate) fn with_retries<T: Data>(call: impl Fn() -> ObjectRef<T>) -> Result<T, TaskError> {
-    let mut attempts = (1..LOSSES_MAX).map(|_| call().get());
-    attempts.find(|result| !result.as_ref().is_err_and(is_loss)).unwrap_or_else(|| call().get())
+    for _ in 1..LOSSES_MAX {
+        match call().get() {
+            Err(error) if is_loss(&error) => {}
+            result => return result,
+        }
+    }
+    call().get()
 }

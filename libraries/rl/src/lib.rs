@@ -105,11 +105,14 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Checks named settings: counts must be at least 1, and rates finite and above 0.
 fn check_positive(counts: &[(&str, usize)], rates: &[(&str, f32)]) -> Result<()> {
-    let mut all = counts.iter().map(|(name, count)| (*name, *count as f32)).chain(rates.iter().copied());
-    match all.find(|(_, value)| !(*value > 0.0 && value.is_finite())) {
-        Some((name, value)) => Err(Error::Invalid(format!("the setting `{name}` is {value}; it must be positive"))),
-        None => Ok(()),
+    let counts = counts.iter().map(|(name, count)| (*name, *count as f32));
+    for (name, value) in counts.chain(rates.iter().copied()) {
+        let is_positive = value > 0.0 && value.is_finite();
+        if !is_positive {
+            return Err(Error::Invalid(format!("the setting `{name}` is {value}; it must be positive")));
+        }
     }
+    Ok(())
 }
 
 /// Checks that named settings are from 0 to 1.
@@ -120,7 +123,7 @@ fn check_fractions(fractions: &[(&str, f32)]) -> Result<()> {
     }
 }
 
-/// The traceback of a Python exception is its cause.
+/// The message of an error, followed by those of its causes, such as the traceback of a Python exception.
 fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let chain = std::iter::successors(Some(error), |error| error.source());
     chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")

@@ -19,18 +19,24 @@ use crate::{Error, Failure, Result};
 pub fn with_settings(name: &str, settings: &impl Serialize) -> Result<String> {
     let invalid = |reason: &str| Error::Invalid(format!("cannot add settings to `{name}`: {reason}"));
     let json = serde_json::to_string(settings).map_err(|error| invalid(&error.to_string()))?;
-    match (name.contains('{'), json.starts_with('{')) {
-        (true, _) => Err(invalid("it has some already")),
-        (_, false) => Err(invalid("they must be a struct or a map")),
-        _ => Ok(format!("{name}{json}")),
+    if name.contains('{') {
+        return Err(invalid("it has some already"));
     }
+    if !json.starts_with('{') {
+        return Err(invalid("they must be a struct or a map"));
+    }
+    Ok(format!("{name}{json}"))
 }
 
 /// The bare name, and its settings as JSON.
 pub(crate) fn split(name: &str) -> (&str, &str) {
-    name.find('{').map_or((name, "{}"), |at| name.split_at(at))
+    match name.find('{') {
+        Some(at) => name.split_at(at),
+        None => (name, "{}"),
+    }
 }
 
 pub(crate) fn settings<T: DeserializeOwned>(name: &str) -> Result<T, Failure> {
-    serde_json::from_str(split(name).1).map_err(|error| format!("its settings are invalid: {error}").into())
+    let (_, json) = split(name);
+    serde_json::from_str(json).map_err(|error| format!("its settings are invalid: {error}").into())
 }

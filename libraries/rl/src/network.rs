@@ -148,15 +148,19 @@ impl NamedNetwork {
     const PARAMETERS_MAX: usize = 1 << 28;
 
     fn check_len(what: &str, found: usize, wanted: usize) -> Result<(), Failure> {
-        (found == wanted).then_some(()).ok_or_else(|| format!("it has returned {found} {what}, not {wanted}").into())
+        if found != wanted {
+            return Err(format!("it has returned {found} {what}, not {wanted}").into());
+        }
+        Ok(())
     }
 }
 
 impl Network for NamedNetwork {
     fn create(request: &NetworkRequest) -> Result<Self, Failure> {
         let all = || BUILT_IN.iter().chain(inventory::iter::<NetworkKind>);
-        let name = name::split(&request.name).0;
-        let network = match all().filter(|kind| kind.name == name).collect::<Vec<_>>()[..] {
+        let (name, _settings) = name::split(&request.name);
+        let matching: Vec<_> = all().filter(|kind| kind.name == name).collect();
+        let network = match matching[..] {
             [kind] => (kind.create)(request).map_err(|error| format!("cannot create `{name}`: {error}"))?,
             [] => {
                 let known: Vec<_> = all().map(|kind| kind.name).collect();
@@ -183,7 +187,8 @@ impl Network for NamedNetwork {
             return Ok(Vec::new());
         }
         let outputs = self.network.outputs(parameters, features)?;
-        Self::check_len("outputs", outputs.len(), features.nrows() * self.request.outputs).map(|()| outputs)
+        Self::check_len("outputs", outputs.len(), features.nrows() * self.request.outputs)?;
+        Ok(outputs)
     }
 
     fn gradient(
@@ -201,7 +206,8 @@ impl Network for NamedNetwork {
             }
         })?;
         Self::check_len("outputs to the loss", found, wanted)?;
-        Self::check_len("numbers of a gradient", gradient.len(), parameters.len()).map(|()| gradient)
+        Self::check_len("numbers of a gradient", gradient.len(), parameters.len())?;
+        Ok(gradient)
     }
 }
 
@@ -212,7 +218,8 @@ fn parameter_count(network: &dyn Network) -> usize {
 /// Random parameters that fit the layout.
 pub(crate) fn initial_parameters(network: &dyn Network, output_gain: f32, rng: &mut Rng) -> Result<Vec<f32>, Failure> {
     let parameters = network.initialize(output_gain, rng);
-    NamedNetwork::check_len("parameters", parameters.len(), parameter_count(network)).map(|()| parameters)
+    NamedNetwork::check_len("parameters", parameters.len(), parameter_count(network))?;
+    Ok(parameters)
 }
 
 impl TryFrom<NetworkRequest> for NamedNetwork {
@@ -270,10 +277,12 @@ impl Network for Mlp {
     }
 
     fn layout(&self) -> Layout {
-        let layer = |(at, pair): (usize, &[usize])| {
-            [(format!("layers.{at}.weight"), pair.to_vec()), (format!("layers.{at}.bias"), vec![pair[1]])]
-        };
-        widths(self).windows(2).enumerate().flat_map(layer).collect()
+        let mut layout = Layout::new();
+        for (at, &[inputs, outputs]) in widths(self).array_windows().enumerate() {
+            layout.push((format!("layers.{at}.weight"), vec![inputs, outputs]));
+            layout.push((format!("layers.{at}.bias"), vec![outputs]));
+        }
+        layout
     }
 
     fn initialize(&self, output_gain: f32, rng: &mut Rng) -> Vec<f32> {

@@ -57,23 +57,32 @@ fn is_bounded((low, high): (f32, f32)) -> bool {
 }
 
 fn first_ranges(spaces: &Spaces) -> Vec<(f32, f32)> {
-    let range = |at: usize| match spaces.ranges.get(at).copied() {
-        _ if spaces.has_bytes => (-255.0, 255.0),
-        Some((low, high)) if low < high && is_bounded((low, high)) => match low == 0.0 || high == 0.0 {
-            // Such numbers are often sparse. Many features of −1 would saturate the first layer.
-            true => (low - high, high - low),
-            false => (low, high),
-        },
-        _ => (-1.0, 1.0),
-    };
-    (0..spaces.width()).map(range).collect()
+    (0..spaces.width()).map(|at| first_range(spaces, at)).collect()
+}
+
+/// The values of the number `at` of an observation that become the features −1 and 1, until observations are measured.
+fn first_range(spaces: &Spaces, at: usize) -> (f32, f32) {
+    if spaces.has_bytes {
+        return (-255.0, 255.0);
+    }
+    let Some(&(low, high)) = spaces.ranges.get(at) else { return (-1.0, 1.0) };
+    let is_usable = low < high && is_bounded((low, high));
+    if !is_usable {
+        return (-1.0, 1.0);
+    }
+    if low == 0.0 || high == 0.0 {
+        // Such numbers are often sparse. Many features of −1 would saturate the first layer.
+        return (low - high, high - low);
+    }
+    (low, high)
 }
 
 /// Makes the outputs of the actions that a mask forbids the lowest.
 pub(crate) fn apply_masks(outputs: &mut [f32], masks: &[bool]) {
-    let forbidden = outputs.iter_mut().zip(masks).filter(|(_, is_allowed)| !**is_allowed);
-    for (output, _) in forbidden {
-        *output = f32::NEG_INFINITY;
+    for (output, is_allowed) in outputs.iter_mut().zip(masks) {
+        if !is_allowed {
+            *output = f32::NEG_INFINITY;
+        }
     }
 }
 
@@ -83,7 +92,8 @@ impl Policy {
     /// # Errors
     /// If the environment is unknown or fails, or a width is zero.
     pub fn new(env: &str, hidden: &[usize], activation: Activation, rng: &mut Rng) -> Result<Self> {
-        Self::random(env, &Spaces::of(env)?, (hidden, activation), None, rng)
+        let spaces = Spaces::of(env)?;
+        Self::random(env, &spaces, (hidden, activation), None, rng)
     }
 
     /// A random policy with the network `named`, or else with a perceptron.
@@ -94,7 +104,8 @@ impl Policy {
         named: Option<NamedNetwork>,
         rng: &mut Rng,
     ) -> Result<Self> {
-        crate::check_positive(&[("hidden", hidden.iter().copied().min().unwrap_or(1))], &[])?;
+        let narrowest = hidden.iter().copied().min().unwrap_or(1);
+        crate::check_positive(&[("hidden", narrowest)], &[])?;
         let (actions, bounds) = match &spaces.actions {
             Actions::Discrete(choices) => (ActionSpace::Discrete(*choices), Vec::new()),
             Actions::Continuous(bounds) => {
@@ -103,7 +114,8 @@ impl Policy {
                     bounds.iter().map(|(low, high)| (low.max(f32::MIN), high.min(f32::MAX))).collect();
                 let limit = bounds.iter().fold(0.0_f32, |limit, (low, high)| limit.max(-low).max(*high));
                 let actions = ActionSpace::Continuous { width: bounds.len(), limit };
-                if bounds.iter().all(|bound| *bound == (-limit, limit) && is_bounded(*bound)) {
+                let all_have_limit = bounds.iter().all(|bound| *bound == (-limit, limit) && is_bounded(*bound));
+                if all_have_limit {
                     bounds.clear();
                 }
                 (actions, bounds)
@@ -117,7 +129,8 @@ impl Policy {
             parameters: Vec::new().into(),
             extension: Extension { feature_max: None, bounds, network: named },
         };
-        policy.parameters = initial_parameters(policy.function(), 0.01, rng).map_err(Error::Network)?.into();
+        let parameters = initial_parameters(policy.function(), 0.01, rng).map_err(Error::Network)?;
+        policy.parameters = parameters.into();
         Ok(policy)
     }
 
@@ -147,7 +160,10 @@ impl Policy {
 
     /// The network that it uses.
     pub(crate) fn function(&self) -> &dyn Network {
-        self.extension.network.as_ref().map_or(&self.network, |named| named as &dyn Network)
+        match &self.extension.network {
+            Some(named) => named,
+            None => &self.network,
+        }
     }
 
     /// The environment and the network, which must not change in a resumed training.
@@ -243,7 +259,9 @@ impl Policy {
     /// If the observations have another width, or a named network fails.
     #[must_use]
     pub fn act(&self, observations: ArrayView2<'_, f32>) -> Vec<f32> {
-        self.choose(self.outputs(self.features(observations).view(), None).unwrap_or_else(|error| panic!("{error}")))
+        let features = self.features(observations);
+        let outputs = self.outputs(features.view(), None).unwrap_or_else(|error| panic!("{error}"));
+        self.choose(outputs)
     }
 
     /// The actions for the current observations of all instances, among those that their masks allow.
@@ -251,7 +269,8 @@ impl Policy {
     /// # Errors
     /// If the instances have other spaces, or the network fails.
     pub fn act_in(&self, envs: &Envs) -> Result<Vec<f32>> {
-        Ok(self.choose(self.outputs_in(envs)?))
+        let outputs = self.outputs_in(envs)?;
+        Ok(self.choose(outputs))
     }
 
     /// The action for one observation. Bytes are numbers from 0 to 255.
@@ -282,7 +301,9 @@ impl Policy {
         if let Some(at) = observation.iter().position(|number| number.is_nan()) {
             return Err(Error::Invalid(format!("number {at} of an observation of {} is NaN", self.env)));
         }
-        Ok(self.choose(self.outputs(self.scale(observation.to_vec()).view(), mask)?))
+        let features = self.scale(observation.to_vec());
+        let outputs = self.outputs(features.view(), mask)?;
+        Ok(self.choose(outputs))
     }
 
     /// Plays one episode in each of `episodes` new instances. Returns their mean return, and the number of their steps.
@@ -290,7 +311,8 @@ impl Policy {
     /// # Errors
     /// As [`Envs::new`] and [`Self::evaluate_in`].
     pub fn evaluate(&self, episodes: usize, seed: u64) -> Result<(f32, u64)> {
-        self.evaluate_in(&mut Envs::new(&self.env, episodes, seed)?)
+        let mut envs = Envs::new(&self.env, episodes, seed)?;
+        self.evaluate_in(&mut envs)
     }
 
     /// Plays the current episode of each instance to its end; call [`Envs::reset`] before the next evaluation. Returns their mean
@@ -300,6 +322,7 @@ impl Policy {
     /// If the environment or the network fails, or an episode has more than ten million steps.
     pub fn evaluate_in(&self, envs: &mut Envs) -> Result<(f32, u64)> {
         let episodes = envs.count();
-        play(self, envs, episodes, None, |_| true).map(|score| (score.mean(), score.episode_steps))
+        let score = play(self, envs, episodes, None, |_| true)?;
+        Ok((score.mean(), score.episode_steps))
     }
 }

@@ -137,7 +137,8 @@ impl PpoSimulator {
     }
 
     fn rollout(&mut self, model: Model, seed: u64) -> Result<Rollout> {
-        with_instances(&mut self.sampler, || Sampler::new(&self.settings, seed), |sampler| sampler.try_sample(&model))
+        let create = || Sampler::new(&self.settings, seed);
+        with_instances(&mut self.sampler, create, |sampler| sampler.try_sample(&model))
     }
 }
 
@@ -167,9 +168,12 @@ impl Ppo {
     /// If a setting or an option is invalid, or the environment fails.
     pub fn with_options(settings: PpoSettings, options: PpoOptions) -> Result<Self> {
         let learner = Learner::with_options(&settings, &options)?;
-        let actor =
-            |_| PpoSimulator::options().scheduling_strategy(SchedulingStrategy::Spread).remote(settings.clone());
-        let simulators = Gather::new((0..settings.actors).map(actor).collect(), options.age_max, options.is_repeatable);
+        let mut actors = Vec::with_capacity(settings.actors);
+        for _ in 0..settings.actors {
+            let actor_options = PpoSimulator::options().scheduling_strategy(SchedulingStrategy::Spread);
+            actors.push(actor_options.remote(settings.clone()));
+        }
+        let simulators = Gather::new(actors, options.age_max, options.is_repeatable);
         Ok(Self { settings, options, learner, simulators, metrics: Metrics::new() })
     }
 }
@@ -207,10 +211,13 @@ impl Algorithm for Ppo {
     }
 
     fn restore(&mut self, learner: Learner) {
-        let options = ["normalize_observations", "normalize_rewards"].into_iter();
-        for (option, (saved, wanted)) in
-            options.zip(learner.normalizations().into_iter().zip(self.learner.normalizations()))
-        {
+        let [saved_observations, saved_rewards] = learner.normalizations();
+        let [wanted_observations, wanted_rewards] = self.learner.normalizations();
+        let options = [
+            ("normalize_observations", saved_observations, wanted_observations),
+            ("normalize_rewards", saved_rewards, wanted_rewards),
+        ];
+        for (option, saved, wanted) in options {
             if saved != wanted {
                 actinic::library::warn(&format!(
                     "PPO resumes with {option}({saved}), since its checkpoint has learned so; for {wanted}, choose another folder"

@@ -38,14 +38,24 @@ fn random_rollout(env: String, instances: usize, steps: u64, seed: u64) -> Resul
 pub fn steps_per_second(env: &str, instances: usize, rounds: usize, schedule: Schedule) -> Result<f64> {
     check_positive(&[("instances", instances), ("rounds", rounds)], &[])?;
     let runtime = Runtime::current()?;
-    let cpus = (runtime.cluster_resources().of("CPU").units() as usize).max(1);
-    let (barriers, rollouts) = if schedule == Schedule::BulkSynchronous { (rounds, cpus) } else { (1, rounds * cpus) };
+    let cpus = runtime.cluster_resources().of("CPU").units() as usize;
+    let cpus = cpus.max(1);
+    let (barriers, rollouts) = match schedule {
+        Schedule::BulkSynchronous => (rounds, cpus),
+        Schedule::Asynchronous => (1, rounds * cpus),
+    };
     let mut rng = Rng::with_seed(1);
     let mut steps = 0;
     let began = Instant::now();
     for _ in 0..barriers {
-        let start = |_| random_rollout.remote(env, instances, rng.u64(10..=1_000), rng.u64(..));
-        steps += runtime.get(&(0..rollouts).map(start).collect::<Vec<_>>())?.iter().sum::<u64>();
+        let mut calls = Vec::with_capacity(rollouts);
+        for _ in 0..rollouts {
+            let length = rng.u64(10..=1_000);
+            let seed = rng.u64(..);
+            calls.push(random_rollout.remote(env, instances, length, seed));
+        }
+        let steps_of_rollouts = runtime.get(&calls)?;
+        steps += steps_of_rollouts.iter().sum::<u64>();
     }
     Ok(steps as f64 / began.elapsed().as_secs_f64())
 }

@@ -100,7 +100,7 @@ impl Curve {
     pub fn csv(&self) -> String {
         let mut text = "steps,seconds,mean_return,training_return\n".to_owned();
         for Point { steps, seconds, mean_return, training_return } in &self.points {
-            let training = training_return.map_or_else(String::new, |mean| mean.to_string());
+            let training = training_return.map(|mean| mean.to_string()).unwrap_or_default();
             let _ = writeln!(text, "{steps},{seconds:.3},{mean_return},{training}");
         }
         text
@@ -111,12 +111,16 @@ impl Curve {
     /// # Errors
     /// If the plot cannot be drawn.
     pub fn svg(&self, title: &str) -> Result<String> {
-        let line = |name: &str, value: fn(&Point) -> Option<f32>| Line {
-            name: name.to_owned(),
-            points: self.points.iter().filter_map(|point| Some((point.steps as f64, value(point)?.into()))).collect(),
-        };
-        let lines =
-            vec![line("evaluation", |point| Some(point.mean_return)), line("training", |point| point.training_return)];
+        let mut evaluation = Line { name: "evaluation".to_owned(), points: Vec::new() };
+        let mut training = Line { name: "training".to_owned(), points: Vec::new() };
+        for point in &self.points {
+            let steps = point.steps as f64;
+            evaluation.points.push((steps, point.mean_return.into()));
+            if let Some(training_return) = point.training_return {
+                training.points.push((steps, training_return.into()));
+            }
+        }
+        let lines = vec![evaluation, training];
         let plot = Plot { title, x: "steps in environments", y: "mean return", lines, log: false };
         plot.svg().map_err(|error| Error::Invalid(format!("cannot draw the learning curve: {error}")))
     }
@@ -163,17 +167,23 @@ impl Ledger {
 
     fn metrics_csv(&self) -> String {
         let names: BTreeSet<&String> = self.metrics.iter().flat_map(|(_, metrics)| metrics.keys()).collect();
-        let line = |first: String, cells: Vec<String>| format!("{first},{}\n", cells.join(","));
-        let quoted = |name: &&String| match name.contains([',', '"', '\n', '\r']) {
-            true => format!("\"{}\"", name.replace('"', "\"\"")),
-            false => (*name).clone(),
-        };
-        let mut text = line("steps".to_owned(), names.iter().map(quoted).collect());
+        let header: Vec<_> = names.iter().map(|name| csv_field(name)).collect();
+        let mut text = format!("steps,{}\n", header.join(","));
         for (steps, metrics) in &self.metrics {
-            let cell = |name: &&String| metrics.get(*name).map_or_else(String::new, f32::to_string);
-            text += &line(steps.to_string(), names.iter().map(cell).collect());
+            let cells: Vec<_> =
+                names.iter().map(|name| metrics.get(*name).map(f32::to_string).unwrap_or_default()).collect();
+            let _ = writeln!(text, "{steps},{}", cells.join(","));
         }
         text
+    }
+}
+
+/// Quotes the text if CSV requires that.
+fn csv_field(text: &str) -> String {
+    if text.contains([',', '"', '\n', '\r']) {
+        format!("\"{}\"", text.replace('"', "\"\""))
+    } else {
+        text.to_owned()
     }
 }
 
@@ -239,22 +249,25 @@ impl Training {
     /// If the algorithm fails or diverges, a file cannot be written, or the folder belongs to another training.
     pub fn run<A: Algorithm>(&self, algorithm: &mut A, mut progress: impl FnMut(&Point)) -> Result<Outcome> {
         check_positive(&[("episodes", self.episodes), ("streak", self.streak)], &[])?;
-        let _lock = self.folder.as_deref().map(lock).transpose()?;
+        let _lock = match &self.folder {
+            Some(folder) => Some(lock(folder)?),
+            None => None,
+        };
         let mut record = self.resume(algorithm)?;
         let began = Instant::now();
         let mut saved = Instant::now();
         let mut evaluator = Evaluator::default();
         let seconds_before = record.curve.points.last().map_or(0.0, |point| point.seconds);
-        let is_over = |curve: &Curve| {
-            self.streak_of(curve) >= self.streak || curve.points.last().is_some_and(|last| last.steps >= self.steps_max)
-        };
-        while !is_over(&record.curve) {
+        while !self.is_over(&record.curve) {
             let mut point = self.advance(algorithm, &record)?;
             point.mean_return = self.evaluate(algorithm.policy(), point.steps, &mut evaluator, &mut record)?;
             point.seconds = seconds_before + began.elapsed().as_secs_f64();
             record.curve.points.push(point);
-            record.ledger.metrics.extend(Some((point.steps, algorithm.metrics())).filter(|(_, all)| !all.is_empty()));
-            if is_over(&record.curve) || saved.elapsed() >= self.checkpoint_every {
+            let metrics = algorithm.metrics();
+            if !metrics.is_empty() {
+                record.ledger.metrics.push((point.steps, metrics));
+            }
+            if self.is_over(&record.curve) || saved.elapsed() >= self.checkpoint_every {
                 self.save(algorithm, &record)?;
                 saved = Instant::now();
             }
@@ -265,6 +278,12 @@ impl Training {
             policy: record.best,
             curve: record.curve,
         })
+    }
+
+    fn is_over(&self, curve: &Curve) -> bool {
+        let is_solved = self.streak_of(curve) >= self.streak;
+        let is_out_of_steps = curve.points.last().is_some_and(|last| last.steps >= self.steps_max);
+        is_solved || is_out_of_steps
     }
 
     /// The number of evaluations at the end of the curve that have reached the target.
@@ -283,11 +302,14 @@ impl Training {
             steps += iteration.steps.max(1);
             sum += iteration.returns.iter().sum::<f32>();
             episodes += iteration.returns.len();
-            if !algorithm.policy().parameters.as_slice().iter().chain(&iteration.returns).all(|x| x.is_finite()) {
+            let parameters = algorithm.policy().parameters.as_slice();
+            let is_finite = parameters.iter().chain(&iteration.returns).all(|number| number.is_finite());
+            if !is_finite {
                 return Err(Error::Diverged(steps));
             }
-            if steps >= self.steps_max || (steps >= until && record.ledger.credit(steps).is_some()) {
-                let training_return = (episodes > 0).then(|| sum / episodes as f32);
+            let is_evaluation_due = steps >= until && record.ledger.credit(steps).is_some();
+            if steps >= self.steps_max || is_evaluation_due {
+                let training_return = if episodes > 0 { Some(sum / episodes as f32) } else { None };
                 return Ok(Point { steps, training_return, ..Point::default() });
             }
         }
@@ -295,12 +317,13 @@ impl Training {
 
     /// Returns the mean return of the policy, and keeps the policy if it is the best one.
     fn evaluate(&self, policy: &Policy, steps: u64, evaluator: &mut Evaluator, record: &mut Record) -> Result<f32> {
+        let cut_after = (steps / 16).max(CUT_AFTER_MIN);
         let evaluation = Evaluation {
             episodes_max: self.episodes,
             steps_max: record.ledger.credit(steps).unwrap_or(0),
             target_return: self.target_return,
             seed: !(steps << 20),
-            cut_after: (steps / 16).max(CUT_AFTER_MIN).try_into().unwrap_or(u32::MAX),
+            cut_after: u32::try_from(cut_after).unwrap_or(u32::MAX),
         };
         let score = evaluator.evaluate(policy, evaluation)?;
         if score.is_cut {
@@ -326,28 +349,31 @@ impl Training {
 
     fn resume<A: Algorithm>(&self, algorithm: &mut A) -> Result<Record> {
         let empty = || Record { best: algorithm.policy().clone(), curve: Curve::default(), ledger: Ledger::default() };
-        let Some(path) = self.folder.as_ref().map(|folder| folder.join(CHECKPOINT_FILE)) else {
-            return Ok(empty());
-        };
+        let Some(folder) = &self.folder else { return Ok(empty()) };
+        let path = folder.join(CHECKPOINT_FILE);
         let bytes = match fs::read(&path) {
+            Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(empty()),
-            read => read.map_err(|error| file_error(&path, error))?,
+            Err(error) => return Err(file_error(&path, error)),
         };
         let (_, bytes) = FORMAT.split(&bytes).map_err(|error| file_error(&path, error))?;
-        let unreadable = |error| file_error(&path, format_args!("it cannot be read ({error}); choose another folder"));
-        let checked = bytes.split_last_chunk().filter(|(content, sum)| xxh3_64(content).to_le_bytes() == **sum);
-        let (bytes, _) = checked.ok_or_else(|| {
-            file_error(&path, "it is damaged (its checksum is wrong); restore it, or choose another folder")
-        })?;
-        let saved: Checkpoint = rmp_serde::from_slice(bytes).map_err(unreadable)?;
-        let describe = |name: &str, policy: &Policy| format!("{name} on {}", policy.describe());
-        let found = describe(&saved.algorithm, &saved.policy);
-        let wanted = describe(A::NAME, algorithm.policy());
+        let content = match bytes.split_last_chunk() {
+            Some((content, checksum)) if xxh3_64(content).to_le_bytes() == *checksum => content,
+            _ => {
+                let reason = "it is damaged (its checksum is wrong); restore it, or choose another folder";
+                return Err(file_error(&path, reason));
+            }
+        };
+        let saved: Checkpoint = rmp_serde::from_slice(content)
+            .map_err(|error| file_error(&path, format_args!("it cannot be read ({error}); choose another folder")))?;
+        let found = format!("{} on {}", saved.algorithm, saved.policy.describe());
+        let wanted = format!("{} on {}", A::NAME, algorithm.policy().describe());
         if found != wanted {
             return Err(file_error(&path, format_args!("it has {found}, not {wanted}; choose another folder")));
         }
-        let unfit = |error| file_error(&path, format_args!("the state of {} cannot be loaded: {error}", A::NAME));
-        algorithm.restore(stored::read(&saved.state).map_err(unfit)?);
+        let state = stored::read(&saved.state)
+            .map_err(|error| file_error(&path, format_args!("the state of {} cannot be loaded: {error}", A::NAME)))?;
+        algorithm.restore(state);
         let last_return = saved.curve.points.last().map(|point| point.mean_return);
         let ledger = saved.ledger.unwrap_or(Ledger { best_return: last_return, ..Ledger::default() });
         Ok(Record { best: saved.policy, curve: saved.curve, ledger })
@@ -355,7 +381,6 @@ impl Training {
 
     fn save<A: Algorithm>(&self, algorithm: &A, Record { best, curve, ledger }: &Record) -> Result<()> {
         let Some(folder) = &self.folder else { return Ok(()) };
-        let not_encoded = |error| file_error(&folder.join(CHECKPOINT_FILE), error);
         let mut state = Vec::new();
         stored::write(&algorithm.save(), &mut state)
             .map_err(|error| file_error(folder, format_args!("the state of {} cannot be stored: {error}", A::NAME)))?;
@@ -374,18 +399,19 @@ impl Training {
             replace(&folder.join("metrics.csv"), ledger.metrics_csv().as_bytes())?;
         }
         best.save(folder.join("policy.safetensors"))?;
-        let mut bytes = rmp_serde::to_vec(&checkpoint).map_err(not_encoded)?;
+        let checkpoint_path = folder.join(CHECKPOINT_FILE);
+        let mut bytes = rmp_serde::to_vec(&checkpoint).map_err(|error| file_error(&checkpoint_path, error))?;
         bytes.extend(xxh3_64(&bytes).to_le_bytes());
         bytes.insert(0, FORMAT.0);
-        replace(&folder.join(CHECKPOINT_FILE), &bytes)
+        replace(&checkpoint_path, &bytes)
     }
 }
 
 /// Creates the folder, and keeps other trainings out of it.
 fn lock(folder: &Path) -> Result<actinic::library::FileLock> {
     check_local_folder(folder).map_err(|reason| file_error(folder, reason))?;
-    let opened = fs::create_dir_all(folder).and_then(|()| fs::File::open(folder));
-    let opened = opened.map_err(|error| file_error(folder, error))?;
+    fs::create_dir_all(folder).map_err(|error| file_error(folder, error))?;
+    let opened = fs::File::open(folder).map_err(|error| file_error(folder, error))?;
     match opened.try_lock() {
         Err(fs::TryLockError::WouldBlock) => Err(file_error(folder, "another training is running in it")),
         _ => Ok(opened.into()),

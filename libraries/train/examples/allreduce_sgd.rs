@@ -41,8 +41,12 @@ impl Replica {
     fn train(&mut self, steps: usize) -> Result<(), CollectiveError> {
         let mut gradient = Tensor::zeros([self.parameters.len()]);
         for _ in 0..steps {
-            let own_sample = |_| self.rng.usize(..self.data.len() / WORKERS) * WORKERS + self.communicator.rank();
-            let batch = self.data.select(&(0..BATCH).map(own_sample).collect::<Vec<_>>());
+            let mut samples = Vec::with_capacity(BATCH);
+            for _ in 0..BATCH {
+                let own_index = self.rng.usize(..self.data.len() / WORKERS);
+                samples.push(own_index * WORKERS + self.communicator.rank());
+            }
+            let batch = self.data.select(&samples);
             cross_entropy(&self.network, &self.parameters, &batch, gradient.make_mut());
             self.communicator.allreduce(&mut gradient, ReduceOp::Sum)?;
             self.optimizer.step(&mut self.parameters, gradient.as_slice(), 0.05 / WORKERS as f32);
@@ -63,9 +67,12 @@ fn main() -> actinic::Result<()> {
     let group = Group::new(WORKERS);
     let replicas: Vec<_> = (0..WORKERS).map(|rank| Replica::remote(group.clone(), rank, &train)).collect();
     for round in 1..=5 {
-        rt.get(&replicas.iter().map(|replica| replica.train(100_usize)).collect::<Vec<_>>())?;
-        println!("{:>4} steps: {:.1} % of new digits", round * 100, 100.0 * rt.get(&replicas[0].test(&test))?);
+        let calls: Vec<_> = replicas.iter().map(|replica| replica.train(100_usize)).collect();
+        rt.get(&calls)?;
+        let accuracy = rt.get(&replicas[0].test(&test))?;
+        println!("{:>4} steps: {:.1} % of new digits", round * 100, 100.0 * accuracy);
     }
-    assert!(rt.get(&replicas[WORKERS - 1].test(&test))? > 0.87, "the network should read most digits");
+    let accuracy = rt.get(&replicas[WORKERS - 1].test(&test))?;
+    assert!(accuracy > 0.87, "the network should read most digits");
     Ok(())
 }

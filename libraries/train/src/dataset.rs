@@ -3,7 +3,6 @@
 use std::{
     fs::File,
     io::{self, Read},
-    ops::Range,
     path::Path,
 };
 
@@ -32,7 +31,8 @@ impl Dataset {
     /// # Errors
     /// If the shapes do not fit.
     pub fn new(features: Tensor<f32>, labels: Vec<u8>) -> io::Result<Self> {
-        if !matches!(features.shape(), [samples, _] if *samples == labels.len()) {
+        let has_row_per_label = matches!(features.shape(), [samples, _] if *samples == labels.len());
+        if !has_row_per_label {
             return Err(invalid(format!(
                 "{} labels do not fit features of shape {:?}",
                 labels.len(),
@@ -48,8 +48,11 @@ impl Dataset {
         let mut csv = String::new();
         GzDecoder::new(DIGITS_CSV_GZ).read_to_string(&mut csv).expect("invariant: the included file is valid");
         let numbers: Vec<u8> = csv.split([',', '\n']).filter_map(|number| number.trim().parse().ok()).collect();
-        let features = Tensor::from_fn([numbers.len() / 65, 64], |at| f32::from(numbers[at[0] * 65 + at[1]]) / 16.0);
-        Self { features, labels: numbers.as_chunks::<65>().0.iter().map(|row| row[64]).collect() }
+        // A row has 64 pixels from 0 to 16, and then its label.
+        let (rows, _) = numbers.as_chunks::<65>();
+        let features = Tensor::from_fn([rows.len(), 64], |at| f32::from(rows[at[0]][at[1]]) / 16.0);
+        let labels = rows.iter().map(|row| row[64]).collect();
+        Self { features, labels }
     }
 
     /// Reads `{part}-images-idx3-ubyte.gz` and `{part}-labels-idx1-ubyte.gz`, with pixels from 0 to 1. MNIST and Fashion-MNIST have
@@ -61,8 +64,10 @@ impl Dataset {
         let pixels = read_idx(&folder.join(format!("{part}-images-idx3-ubyte.gz")))?;
         let labels = read_idx(&folder.join(format!("{part}-labels-idx1-ubyte.gz")))?;
         let samples = pixels.shape()[0];
-        let features = pixels.map(|pixel| f32::from(pixel) / 255.0).reshape([samples, pixels.len() / samples.max(1)]);
-        Self::new(features.map_err(|error| invalid(error.to_string()))?, labels.into_vec())
+        let width = pixels.len() / samples.max(1);
+        let features = pixels.map(|pixel| f32::from(pixel) / 255.0);
+        let features = features.reshape([samples, width]).map_err(|error| invalid(error.to_string()))?;
+        Self::new(features, labels.into_vec())
     }
 
     /// The number of samples.
@@ -114,9 +119,10 @@ impl Dataset {
     /// Separates the last `held_out` samples. Returns the others, and these.
     #[must_use]
     pub fn split(&self, held_out: usize) -> (Self, Self) {
-        let of = |range: Range<usize>| self.select(&range.collect::<Vec<_>>());
         let border = self.len().saturating_sub(held_out);
-        (of(0..border), of(border..self.len()))
+        let first: Vec<usize> = (0..border).collect();
+        let last: Vec<usize> = (border..self.len()).collect();
+        (self.select(&first), self.select(&last))
     }
 }
 
@@ -125,12 +131,13 @@ fn read_idx(path: &Path) -> io::Result<Tensor<u8>> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| GzDecoder::new(file).read_to_end(&mut bytes));
     read.map_err(|error| io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display())))?;
-    let parse = || {
-        let [0, 0, 8, axes @ 1..=4, rest @ ..] = &bytes[..] else { return None };
-        let (lengths, elements) = rest.split_at_checked(4 * usize::from(*axes))?;
-        let shape: Vec<usize> =
-            lengths.as_chunks().0.iter().map(|length| u32::from_be_bytes(*length) as usize).collect();
-        Tensor::from_vec(&shape[..], elements.to_vec()).ok()
-    };
-    parse().ok_or_else(|| invalid(format!("{} is not a complete IDX file of bytes", path.display())))
+    parse_idx(&bytes).ok_or_else(|| invalid(format!("{} is not a complete IDX file of bytes", path.display())))
+}
+
+fn parse_idx(bytes: &[u8]) -> Option<Tensor<u8>> {
+    let [0, 0, 8, axes @ 1..=4, rest @ ..] = bytes else { return None };
+    let (lengths, elements) = rest.split_at_checked(4 * usize::from(*axes))?;
+    let (lengths, _) = lengths.as_chunks();
+    let shape: Vec<usize> = lengths.iter().map(|length| u32::from_be_bytes(*length) as usize).collect();
+    Tensor::from_vec(&shape[..], elements.to_vec()).ok()
 }

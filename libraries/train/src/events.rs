@@ -31,9 +31,10 @@ impl EventFile {
         let now = now();
         let name =
             format!("events.out.tfevents.{:010}.{:09}.{}", now.as_secs(), now.subsec_nanos(), std::process::id());
-        let mut file = Self(File::create_new(folder.as_ref().join(name))?);
-        file.write(0, &field(FILE_VERSION, b"brain.Event:2"))?;
-        Ok(file)
+        let file = File::create_new(folder.as_ref().join(name))?;
+        let mut events = Self(file);
+        events.write(0, &field(FILE_VERSION, b"brain.Event:2"))?;
+        Ok(events)
     }
 
     /// Adds one point to each named curve. TensorBoard keeps 32 bits of a value, and steps up to `i64::MAX`.
@@ -66,7 +67,8 @@ impl EventFile {
         varint(step.min(i64::MAX as u64), &mut event);
         event.extend(content);
         let length = (event.len() as u64).to_le_bytes();
-        self.0.write_all(&[&length[..], &checksum(&length), &event, &checksum(&event)].concat())
+        let record = [&length[..], &checksum(&length), &event, &checksum(&event)].concat();
+        self.0.write_all(&record)
     }
 }
 

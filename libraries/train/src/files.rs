@@ -10,5 +10,9 @@ use std::{
 pub(crate) fn replace(path: &Path, temporary: &Path, content: &[u8]) -> io::Result<()> {
     let mut file = File::create_new(temporary)?;
     let written = file.write_all(content).and_then(|()| file.sync_data());
-    written.and_then(|()| fs::rename(temporary, path)).inspect_err(|_| drop(fs::remove_file(temporary)))
+    let renamed = written.and_then(|()| fs::rename(temporary, path));
+    if renamed.is_err() {
+        let _ = fs::remove_file(temporary);
+    }
+    renamed
 }

@@ -39,8 +39,9 @@ impl Activation {
 fn tanh(x: f32) -> f32 {
     let x = x.clamp(-4.97, 4.97);
     let square = x * x;
-    x * (135_135.0 + square * (17_325.0 + square * (378.0 + square)))
-        / (135_135.0 + square * (62_370.0 + square * (3_150.0 + square * 28.0)))
+    let numerator = x * (135_135.0 + square * (17_325.0 + square * (378.0 + square)));
+    let denominator = 135_135.0 + square * (62_370.0 + square * (3_150.0 + square * 28.0));
+    numerator / denominator
 }
 
 /// The shape of a multi-layer perceptron.
@@ -94,8 +95,8 @@ impl Mlp {
     }
 
     fn layers(&self) -> impl Iterator<Item = Layer> + '_ {
-        self.widths.windows(2).scan(0, |start, pair| {
-            let layer = Layer { start: *start, inputs: pair[0], outputs: pair[1] };
+        self.widths.array_windows().scan(0, |start, &[inputs, outputs]| {
+            let layer = Layer { start: *start, inputs, outputs };
             *start = layer.biases().end;
             Some(layer)
         })
@@ -113,7 +114,8 @@ impl Mlp {
     pub fn initialize(&self, output_gain: f32, rng: &mut Rng) -> Vec<f32> {
         let mut parameters = vec![0.0; self.parameter_count()];
         for layer in self.layers() {
-            let gain = if layer.biases().end == parameters.len() { output_gain } else { 1.0 };
+            let is_last = layer.biases().end == parameters.len();
+            let gain = if is_last { output_gain } else { 1.0 };
             let deviation = gain * (2.0 / layer.inputs as f32).sqrt();
             parameters[layer.weights()].fill_with(|| deviation * normal(rng));
         }
@@ -133,7 +135,8 @@ impl Mlp {
                 .expect("invariant: each row has the biases");
             let before = results.last().map_or(input.view(), |before| before.view());
             general_mat_mul(1.0, &before, &layer.matrix(parameters), 1.0, &mut result);
-            if results.len() + 2 < self.widths.len() {
+            let is_hidden = results.len() + 2 < self.widths.len();
+            if is_hidden {
                 self.activation.apply(&mut result);
             }
             results.push(result);
@@ -153,15 +156,17 @@ impl Mlp {
         mut slopes: Array2<f32>,
         gradient: &mut [f32],
     ) {
-        for (at, layer) in self.layers().enumerate().collect::<Vec<_>>().into_iter().rev() {
-            let before = at.checked_sub(1).map(|before| &forward.0[before]);
+        let layers: Vec<Layer> = self.layers().collect();
+        for (at, layer) in layers.into_iter().enumerate().rev() {
+            let layer_input = if at == 0 { input.view() } else { forward.0[at - 1].view() };
             let mut weights = ArrayViewMut2::from_shape((layer.inputs, layer.outputs), &mut gradient[layer.weights()])
                 .expect("invariant: the range has the size of the matrix");
-            general_mat_mul(1.0, &before.map_or(input.view(), |before| before.view()).t(), &slopes, 0.0, &mut weights);
+            general_mat_mul(1.0, &layer_input.t(), &slopes, 0.0, &mut weights);
             for (bias, sum) in gradient[layer.biases()].iter_mut().zip(slopes.sum_axis(Axis(0))) {
                 *bias = sum;
             }
-            if let Some(before) = before {
+            if at > 0 {
+                let before = &forward.0[at - 1];
                 let mut earlier = Array2::zeros(before.raw_dim());
                 general_mat_mul(1.0, &slopes, &layer.matrix(parameters).t(), 0.0, &mut earlier);
                 self.activation.differentiate(before, &mut earlier);
@@ -189,7 +194,9 @@ impl Adam {
     /// Moves the parameters against the gradient.
     pub fn step(&mut self, parameters: &mut [f32], gradient: &[f32], learning_rate: f32) {
         self.steps = self.steps.saturating_add(1);
-        let rate = learning_rate * (1.0 - 0.999_f32.powi(self.steps)).sqrt() / (1.0 - 0.9_f32.powi(self.steps));
+        let square_correction = (1.0 - 0.999_f32.powi(self.steps)).sqrt();
+        let mean_correction = 1.0 - 0.9_f32.powi(self.steps);
+        let rate = learning_rate * square_correction / mean_correction;
         let moments = self.means.iter_mut().zip(&mut self.squares);
         for ((parameter, slope), (mean, square)) in parameters.iter_mut().zip(gradient).zip(moments) {
             *mean = flush(0.9 * *mean + 0.1 * slope);
@@ -255,11 +262,21 @@ pub fn softmax(logits: &mut [f32]) {
 
 /// The index of the first largest value.
 pub fn argmax<'a>(values: impl IntoIterator<Item = &'a f32>) -> usize {
-    let larger = |best: (usize, f32), (at, value): (usize, &f32)| if *value > best.1 { (at, *value) } else { best };
-    values.into_iter().enumerate().fold((0, f32::NEG_INFINITY), larger).0
+    let mut largest = f32::NEG_INFINITY;
+    let mut largest_at = 0;
+    for (at, &value) in values.into_iter().enumerate() {
+        if value > largest {
+            largest = value;
+            largest_at = at;
+        }
+    }
+    largest_at
 }
 
 /// A sample of the standard normal distribution (Box and Muller, 1958).
 pub fn normal(rng: &mut Rng) -> f32 {
-    (-2.0 * (1.0 - rng.f32()).max(f32::MIN_POSITIVE).ln()).sqrt() * (std::f32::consts::TAU * rng.f32()).cos()
+    let uniform = (1.0 - rng.f32()).max(f32::MIN_POSITIVE);
+    let radius = (-2.0 * uniform.ln()).sqrt();
+    let angle = std::f32::consts::TAU * rng.f32();
+    radius * angle.cos()
 }

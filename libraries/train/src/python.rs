@@ -70,7 +70,7 @@ pub struct PythonLoop {
     datasets: Datasets,
 }
 
-// It only passes the handles of its datasets on.
+// The loop only passes the handles of its datasets on, so a panic leaves them intact.
 impl std::panic::UnwindSafe for PythonLoop {}
 impl std::panic::RefUnwindSafe for PythonLoop {}
 
@@ -105,32 +105,50 @@ fn allreduce<T: Element>(worker: &mut Worker, mut tensor: Tensor<T>, op: ReduceO
 }
 
 fn answer(worker: &mut Worker, reader: &mut Reader<'_>, question: Value) -> Result<Value, Failure> {
-    Ok(match question.decode()? {
-        Question::Rows(name) => return reader.rows(&name),
-        Question::Batch(epoch, step) => return reader.batch(worker, epoch, step),
-        Question::Restore => Value::of(worker.restore::<Bytes>()?),
+    let question = question.decode()?;
+    match question {
+        Question::Rows(name) => reader.rows(&name),
+        Question::Batch(epoch, step) => reader.batch(worker, epoch, step),
+        Question::Restore => {
+            let state = worker.restore::<Bytes>()?;
+            Ok(Value::of(state)?)
+        }
         Question::Report { step, metrics, state } => {
             let metrics: Vec<_> = metrics.iter().map(|(name, value)| (name.as_str(), *value)).collect();
             match state {
                 Some(state) => worker.save(step, &metrics, &state)?,
                 None => worker.report(step, &metrics)?,
             }
-            Value::of(())
+            Ok(Value::of(())?)
         }
-        Question::Allreduce(op, numbers) => match numbers {
-            Numbers::Float(number) => Value::of(allreduce(worker, vec![number].into(), op)?.as_slice()[0]),
-            Numbers::I64(tensor) => Value::of(allreduce(worker, tensor, op)?),
-            Numbers::F32(tensor) => Value::of(allreduce(worker, tensor, op)?),
-            Numbers::F64(tensor) => Value::of(allreduce(worker, tensor, op)?),
-        },
-    }?)
+        Question::Allreduce(op, numbers) => {
+            let combined = match numbers {
+                Numbers::Float(number) => {
+                    let tensor = allreduce(worker, vec![number].into(), op)?;
+                    Value::of(tensor.as_slice()[0])
+                }
+                Numbers::I64(tensor) => {
+                    let tensor = allreduce(worker, tensor, op)?;
+                    Value::of(tensor)
+                }
+                Numbers::F32(tensor) => {
+                    let tensor = allreduce(worker, tensor, op)?;
+                    Value::of(tensor)
+                }
+                Numbers::F64(tensor) => {
+                    let tensor = allreduce(worker, tensor, op)?;
+                    Value::of(tensor)
+                }
+            };
+            Ok(combined?)
+        }
+    }
 }
 
 /// Whether an exception is of a class with which `torch.distributed` or a socket reports the end of a peer.
 fn may_come_from_a_peer(error: &Error) -> bool {
-    let is_of_a_connection =
-        |class: &str| ["RuntimeError", "Dist", "Connection", "BrokenPipe"].iter().any(|kind| class.starts_with(kind));
-    matches!(error, Error::Exception { class, .. } if is_of_a_connection(class))
+    let Error::Exception { class, .. } = error else { return false };
+    ["RuntimeError", "Dist", "Connection", "BrokenPipe"].iter().any(|prefix| class.starts_with(prefix))
 }
 
 impl TrainLoop for PythonLoop {
@@ -141,34 +159,42 @@ impl TrainLoop for PythonLoop {
     fn exported_state(checkpoint: &Checkpoint) -> Option<(&'static str, Bytes)> {
         let state: Bytes = checkpoint.state().ok()?;
         // `torch.save` writes a ZIP archive.
-        Some((if state.starts_with(b"PK") { "last-state.pt" } else { "last-state.pkl" }, state))
+        let file_name = if state.starts_with(b"PK") { "last-state.pt" } else { "last-state.pkl" };
+        Some((file_name, state))
     }
 
     fn run(&self, worker: &mut Worker) -> Result<Value, Failure> {
-        let python = rendezvous::meet(worker, self.python.clone())?
-            .with_module("actinic", include_str!("python/actinic.py"))
-            .env_var("ACTINIC_TRAINER", "1");
+        let python = rendezvous::meet(worker, self.python.clone())?;
+        let python = python.with_module("actinic", include_str!("python/actinic.py")).env_var("ACTINIC_TRAINER", "1");
         let mut program = PythonProgram::start(&python)?;
         let mut reader = Reader::new(&self.datasets);
         let mut refusal = None;
-        let result = program
-            .run(|question| answer(worker, &mut reader, question).map_err(|error| refusal.insert(error).to_string()));
-        match (result, refusal) {
-            (Ok(output), _) => Ok(output),
-            (Err(error @ Error::Ended { .. }), _) => lose_worker(&error.to_string()),
-            // Its type tells the trainer whether it is a loss.
-            (Err(Error::Exception { message, .. }), Some(refusal)) if message == refusal.to_string() => Err(refusal),
-            (Err(error), _) => {
-                if !matches!(error, Error::Cancelled { .. }) {
-                    let node = Runtime::current()?.node_id().short();
-                    worker.blame(
-                        TaskError::failed("PythonLoop.train", &node, error.clone().into()),
-                        may_come_from_a_peer(&error),
-                    );
-                }
-                Err(error.into())
+        let result = program.run(|question| match answer(worker, &mut reader, question) {
+            Ok(value) => Ok(value),
+            Err(error) => {
+                let message = error.to_string();
+                refusal = Some(error);
+                Err(message)
             }
+        });
+        let error = match result {
+            Ok(output) => return Ok(output),
+            Err(error @ Error::Ended { .. }) => lose_worker(&error.to_string()),
+            Err(error) => error,
+        };
+        // If the exception only repeats a refusal, the refusal's type shows the trainer whether a worker was lost.
+        if let Error::Exception { message, .. } = &error
+            && let Some(refusal) = refusal
+            && *message == refusal.to_string()
+        {
+            return Err(refusal);
         }
+        if !matches!(error, Error::Cancelled { .. }) {
+            let node = Runtime::current()?.node_id().short();
+            let failure = TaskError::failed("PythonLoop.train", &node, error.clone().into());
+            worker.blame(failure, may_come_from_a_peer(&error));
+        }
+        Err(error.into())
     }
 }
 

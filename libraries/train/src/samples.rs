@@ -58,7 +58,8 @@ impl SampleWriter {
     /// # Errors
     /// If this thread has no runtime.
     pub fn new() -> Result<Self, TaskError> {
-        let here = SchedulingStrategy::NodeAffinity { node: Runtime::current()?.node_id(), soft: true };
+        let node = Runtime::current()?.node_id();
+        let here = SchedulingStrategy::NodeAffinity { node, soft: true };
         Ok(Self { spool: Spool::options().scheduling_strategy(here).remote(), samples: None })
     }
 

@@ -140,8 +140,8 @@ impl Trained {
 pub fn accuracy(network: &Mlp, parameters: &[f32], data: &Dataset) -> f64 {
     let forward = network.forward(parameters, data.features());
     let answers = forward.output().rows().into_iter().map(argmax);
-    answers.zip(data.labels()).filter(|(answer, label)| *answer == usize::from(**label)).count() as f64
-        / data.len() as f64
+    let correct = answers.zip(data.labels()).filter(|(answer, label)| *answer == usize::from(**label)).count();
+    correct as f64 / data.len() as f64
 }
 
 /// Writes the gradient of the mean cross-entropy of a batch to `gradient`, and returns that loss.
@@ -229,7 +229,9 @@ impl Sgd {
         if !parameters.as_slice().iter().all(|parameter| parameter.is_finite()) {
             return Err(SgdError::Diverged);
         }
-        if let Some(loss) = losses.last().filter(|loss| **loss > 0.98 * summary.guessing_loss) {
+        if let Some(&loss) = losses.last()
+            && loss > 0.98 * summary.guessing_loss
+        {
             let _ = writeln!(
                 std::io::stderr(),
                 "actinic: SGD has learnt nothing: its last loss is {loss:.3}, and guessing gives {:.3}; check the features and \
@@ -237,7 +239,8 @@ impl Sgd {
                 summary.guessing_loss
             );
         }
-        let samples_per_second = (losses.len() * steps * self.workers * self.batch) as f64 / elapsed.as_secs_f64();
+        let samples = losses.len() * steps * self.workers * self.batch;
+        let samples_per_second = samples as f64 / elapsed.as_secs_f64();
         Ok(Trained { network: replica.network, parameters, losses, samples_per_second })
     }
 
@@ -251,11 +254,8 @@ impl Sgd {
     /// The steps of an epoch.
     fn steps(&self, samples: usize) -> Result<usize, SgdError> {
         let invalid = |text: String| Err(SgdError::Settings(text));
-        if [self.workers, self.batch, self.epochs, self.shards().unwrap_or(1)]
-            .iter()
-            .chain(&self.hidden)
-            .any(|n| *n == 0)
-        {
+        let counts = [self.workers, self.batch, self.epochs, self.shards().unwrap_or(1)];
+        if counts.contains(&0) || self.hidden.contains(&0) {
             return invalid("workers, batch, epochs, shards and hidden widths must be at least 1".to_owned());
         }
         if !(self.learning_rate > 0.0 && self.learning_rate.is_finite()) {
@@ -274,7 +274,10 @@ impl Sgd {
 
     fn first_state(&self, network: &Mlp, summary: &Summary, start: Option<&[f32]>) -> Result<State, SgdError> {
         let count = network.parameter_count();
-        let mut parameters = start.map_or_else(|| network.initialize(1.0, &mut Rng::with_seed(self.seed)), Vec::from);
+        let mut parameters = match start {
+            Some(start) => start.to_vec(),
+            None => network.initialize(1.0, &mut Rng::with_seed(self.seed)),
+        };
         if parameters.len() != count {
             let Summary { width, classes, .. } = summary;
             return Err(SgdError::Settings(format!(
@@ -283,7 +286,9 @@ impl Sgd {
                 self.hidden
             )));
         }
-        if let (Some(scaling), Some(_)) = (&summary.scaling, start) {
+        if start.is_some()
+            && let Some(scaling) = &summary.scaling
+        {
             scaling.extract(&mut parameters, self.first_width(summary));
         }
         let parts = self.shards().unwrap_or(1);

@@ -56,7 +56,8 @@ impl Learner {
     /// The current probability of a random action.
     #[must_use]
     pub fn epsilon(&self, settings: &DqnSettings) -> f32 {
-        (1.0 - self.updates as f32 / settings.exploration_updates as f32).max(EPSILON_MIN)
+        let progress = self.updates as f32 / settings.exploration_updates as f32;
+        (1.0 - progress).max(EPSILON_MIN)
     }
 
     /// Takes one gradient step for each minibatch in the sample.
@@ -84,9 +85,11 @@ impl Learner {
             let action = step[0] as usize;
             let reward = step[1];
             let continues = step[2];
-            let future = targets.output()[(row, argmax(choices.output().row(row)))];
+            let best_next_action = argmax(choices.output().row(row));
+            let future = targets.output()[(row, best_next_action)];
             let target = settings.reward_scale * reward + settings.discount * continues * future;
-            slopes[(row, action)] = (forward.output()[(row, action)] - target).clamp(-1.0, 1.0) / batch.nrows() as f32;
+            let error = forward.output()[(row, action)] - target;
+            slopes[(row, action)] = error.clamp(-1.0, 1.0) / batch.nrows() as f32;
         }
         let mut gradient = vec![0.0; parameters.len()];
         network.backward(parameters, before, &forward, slopes, &mut gradient);

@@ -59,12 +59,14 @@ impl ReplayBuffer {
 
     /// Adds transitions. In a full buffer, they replace the oldest ones.
     pub fn add(&mut self, transitions: &Transitions) {
-        for row in (0..transitions.len()).map(|row| transitions.row(row)) {
+        for index in 0..transitions.len() {
+            let row = transitions.row(index);
             self.kept.row_len = row.len();
             if self.added < self.capacity {
                 self.kept.rows.extend_from_slice(row);
             } else {
-                self.kept.rows[self.added % self.capacity * row.len()..][..row.len()].copy_from_slice(row);
+                let oldest = self.added % self.capacity;
+                self.kept.rows[oldest * row.len()..][..row.len()].copy_from_slice(row);
             }
             self.added += 1;
         }
@@ -75,8 +77,8 @@ impl ReplayBuffer {
     pub fn sample(&self, count: usize, seed: u64) -> Transitions {
         let mut rng = Rng::with_seed(seed);
         let len = self.kept.len();
-        let rows: Vec<&[f32]> =
-            (0..if len == 0 { 0 } else { count }).map(|_| self.kept.row(rng.usize(..len))).collect();
+        let count = if len == 0 { 0 } else { count };
+        let rows: Vec<&[f32]> = (0..count).map(|_| self.kept.row(rng.usize(..len))).collect();
         Transitions { row_len: self.kept.row_len, rows: rows.concat() }
     }
 }
@@ -97,7 +99,8 @@ impl Collector {
         settings.check()?;
         let mut rng = Rng::with_seed(seed);
         let envs = Envs::new(&settings.env, settings.envs, rng.u64(..))?;
-        check_actions(&envs).map(|()| Self { envs, horizon: settings.horizon, rng })
+        check_actions(&envs)?;
+        Ok(Self { envs, horizon: settings.horizon, rng })
     }
 
     /// Runs each instance for `horizon` steps. An action is random with the probability `epsilon`. Also returns the returns of the
@@ -136,7 +139,8 @@ impl Collector {
             }
             for (at, action) in actions.into_iter().enumerate() {
                 rows.extend(before.row(at).iter().chain(after.row(at)));
-                rows.extend([action, step.rewards[at], f32::from(!step.terminated[at])]);
+                let continues = if step.terminated[at] { 0.0 } else { 1.0 };
+                rows.extend([action, step.rewards[at], continues]);
             }
         }
         Ok((Transitions { row_len: 2 * width + 3, rows }, returns))
@@ -144,8 +148,10 @@ impl Collector {
 }
 
 fn check_actions(envs: &Envs) -> Result<()> {
-    match (&envs.spaces().actions, envs.action_masks()) {
-        (Actions::Discrete(_), None) => Ok(()),
-        _ => Err(Error::Invalid(format!("DQN needs discrete actions without masks; use PPO for {}", envs.name()))),
+    let is_discrete = matches!(envs.spaces().actions, Actions::Discrete(_));
+    let has_masks = envs.action_masks().is_some();
+    if !is_discrete || has_masks {
+        return Err(Error::Invalid(format!("DQN needs discrete actions without masks; use PPO for {}", envs.name())));
     }
+    Ok(())
 }

@@ -96,6 +96,7 @@ pub struct EnvRequest<'a> {
 }
 
 impl<'a> EnvRequest<'a> {
+    /// The family and the id.
     pub(super) fn parts(&self) -> (&'a str, &'a str) {
         let (bare, _) = name::split(self.name);
         bare.split_once(':').unwrap_or((bare, ""))
@@ -104,7 +105,8 @@ impl<'a> EnvRequest<'a> {
     /// The part between the first colon and the settings, such as `Hopper-v5`. It is empty if there is no colon.
     #[must_use]
     pub fn id(&self) -> &'a str {
-        self.parts().1
+        let (_family, id) = self.parts();
+        id
     }
 
     /// The number of instances, at least 1.
@@ -215,7 +217,10 @@ impl Spaces {
             Actions::Discrete(choices) => (1..=1 << 24).contains(choices),
             Actions::Continuous(bounds) => !bounds.is_empty() && bounds.iter().all(|(low, high)| low <= high),
         };
-        is_valid.then_some(()).ok_or_else(|| format!("its actions {:?} are empty or too many", self.actions).into())
+        if !is_valid {
+            return Err(format!("its actions {:?} are empty or too many", self.actions).into());
+        }
+        Ok(())
     }
 }
 

@@ -86,8 +86,10 @@ impl<D: Dynamics<S, O>, const S: usize, const O: usize> Columns<D, S, O> {
         let mut rewards = [0.0; LANES];
         let mut terminated = [false; LANES];
         for lane in 0..lanes {
-            let state;
-            (state, rewards[lane], terminated[lane]) = D::step(array::from_fn(|at| block[at][lane]), actions[lane]);
+            let state = array::from_fn(|at| block[at][lane]);
+            let (state, reward, is_terminal) = D::step(state, actions[lane]);
+            rewards[lane] = reward;
+            terminated[lane] = is_terminal;
             let observation = D::observe(state);
             for at in 0..S {
                 block[at][lane] = state[at];
@@ -106,12 +108,11 @@ impl<D: Dynamics<S, O>, const S: usize, const O: usize> Columns<D, S, O> {
 
 impl<D: Dynamics<S, O>, const S: usize, const O: usize> Batch for Columns<D, S, O> {
     fn reset(&mut self, index: usize, rng: &mut Rng, observations: &mut [f32]) {
-        let mut uniform = || (rng.u32(..) >> 8) as f32 / (1 << 24) as f32;
-        self.set(
-            index,
-            array::from_fn(|at| D::START[at].0 + (D::START[at].1 - D::START[at].0) * uniform()),
-            observations,
-        );
+        let state = D::START.map(|(low, high)| {
+            let uniform = (rng.u32(..) >> 8) as f32 / (1 << 24) as f32;
+            low + (high - low) * uniform
+        });
+        self.set(index, state, observations);
     }
 
     fn step(&mut self, actions: &[f32], _: &mut Rng, mut results: StepResults<'_>) {
@@ -125,7 +126,9 @@ impl<D: Dynamics<S, O>, const S: usize, const O: usize> Batch for Columns<D, S, 
     }
 
     fn set_state(&mut self, index: usize, state: &[f32], observations: &mut [f32]) -> bool {
-        state.try_into().map(|state| self.set(index, state, observations)).is_ok()
+        let Ok(state) = state.try_into() else { return false };
+        self.set(index, state, observations);
+        true
     }
 }
 
@@ -134,7 +137,8 @@ impl<D: Dynamics<S, O>, const S: usize, const O: usize> Batch for Columns<D, S, 
 fn wrap(angle: f32) -> f32 {
     // A sum of this size has no fraction, so adding and subtracting it rounds.
     const ROUNDER: f32 = 12_582_912.0;
-    angle - TAU * ((angle * (1.0 / TAU) + ROUNDER) - ROUNDER)
+    let whole_turns = (angle * (1.0 / TAU) + ROUNDER) - ROUNDER;
+    angle - TAU * whole_turns
 }
 
 /// The Taylor series of the sine up to x¹¹. From −π/2 to π/2, its error is below 10⁻⁷.
@@ -148,7 +152,8 @@ fn sine_series(x: f32) -> f32 {
 #[inline(always)]
 fn sin(angle: f32) -> f32 {
     let angle = wrap(angle);
-    sine_series(if angle.abs() > FRAC_PI_2 { PI.copysign(angle) - angle } else { angle })
+    let mirrored = if angle.abs() > FRAC_PI_2 { PI.copysign(angle) - angle } else { angle };
+    sine_series(mirrored)
 }
 
 #[inline(always)]
@@ -175,7 +180,9 @@ impl Dynamics<4, 4> for CartPole {
         let acceleration = push - POLE_SHARE * HALF_LENGTH * turn * cos;
         let next =
             [x + SECONDS * velocity, velocity + SECONDS * acceleration, angle + SECONDS * spin, spin + SECONDS * turn];
-        (next, 1.0, (next[0].abs() > 2.4) | (next[2].abs() > 12.0 * PI / 180.0))
+        let has_left_track = next[0].abs() > 2.4;
+        let has_fallen = next[2].abs() > 12.0 * PI / 180.0;
+        (next, 1.0, has_left_track | has_fallen)
     }
 
     #[inline(always)]
@@ -236,8 +243,8 @@ impl Dynamics<4, 6> for Acrobot {
         let k2 = Self::derivative(after(k1, SECONDS / 2.0), torque);
         let k3 = Self::derivative(after(k2, SECONDS / 2.0), torque);
         let k4 = Self::derivative(after(k3, SECONDS), torque);
-        let [upper, lower, upper_spin, lower_spin]: [f32; 4] =
-            after(array::from_fn(|at| k1[at] + 2.0 * (k2[at] + k3[at]) + k4[at]), SECONDS / 6.0);
+        let weighted_slope = array::from_fn(|at| k1[at] + 2.0 * (k2[at] + k3[at]) + k4[at]);
+        let [upper, lower, upper_spin, lower_spin]: [f32; 4] = after(weighted_slope, SECONDS / 6.0);
         let next =
             [wrap(upper), wrap(lower), upper_spin.clamp(-4.0 * PI, 4.0 * PI), lower_spin.clamp(-9.0 * PI, 9.0 * PI)];
         let is_above = -cos(upper) - cos(upper + lower) > 1.0;
@@ -260,8 +267,10 @@ impl Dynamics<2, 2> for MountainCar {
         let push = (action.clamp(0.0, 2.0) - 1.0) * 0.001;
         let velocity = (velocity + push - 0.0025 * cos(3.0 * position)).clamp(-0.07, 0.07);
         let position = (position + velocity).clamp(-1.2, 0.6);
-        let velocity = if (position <= -1.2) & (velocity < 0.0) { 0.0 } else { velocity };
-        ([position, velocity], -1.0, (position >= 0.5) & (velocity >= 0.0))
+        let hits_wall = (position <= -1.2) & (velocity < 0.0);
+        let velocity = if hits_wall { 0.0 } else { velocity };
+        let has_reached_goal = (position >= 0.5) & (velocity >= 0.0);
+        ([position, velocity], -1.0, has_reached_goal)
     }
 
     #[inline(always)]

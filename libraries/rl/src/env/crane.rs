@@ -76,7 +76,8 @@ impl Env for Crane {
     }
 
     fn observe(&self, observation: &mut [f32]) {
-        let of = |mass: usize| [self.positions[mass][0] as f32, self.velocities[mass][0] as f32];
-        observation.copy_from_slice([of(0), of(MASSES - 1)].as_flattened());
+        let trolley = [self.positions[0][0] as f32, self.velocities[0][0] as f32];
+        let load = [self.positions[MASSES - 1][0] as f32, self.velocities[MASSES - 1][0] as f32];
+        observation.copy_from_slice([trolley, load].as_flattened());
     }
 }

@@ -23,18 +23,23 @@ pub struct Envs {
 /// An [`EnvSpec`] with the whole name comes before a family.
 fn find(request: &EnvRequest<'_>) -> Result<Create> {
     let (name, mut known) = match EnvSpec::find(request.name) {
+        Ok(_) => return Ok(EnvFamily::of::<VectorEnv>("").create),
         Err(Error::UnknownEnv { name, known }) => (name, known),
-        found => return found.map(|_| EnvFamily::of::<VectorEnv>("").create),
+        Err(error) => return Err(error),
     };
     let families = || inventory::iter::<EnvFamily>.into_iter();
-    match (request.parts().0, &families().filter(|family| family.name == request.parts().0).collect::<Vec<_>>()[..]) {
-        (_, [family]) => Ok(family.create),
-        ("gymnasium", []) => Err(Error::Invalid(format!("`{name}` needs the feature `gymnasium` of actinic-rl"))),
-        (_, []) => {
+    let (family_name, _id) = request.parts();
+    let matching: Vec<_> = families().filter(|family| family.name == family_name).collect();
+    match matching[..] {
+        [family] => Ok(family.create),
+        [] if family_name == "gymnasium" => {
+            Err(Error::Invalid(format!("`{name}` needs the feature `gymnasium` of actinic-rl")))
+        }
+        [] => {
             known.extend(families().map(|family| family.name));
             Err(Error::UnknownEnv { name, known })
         }
-        (family, _) => Err(Error::Invalid(format!("several environments are registered as `{family}`; rename yours"))),
+        _ => Err(Error::Invalid(format!("several environments are registered as `{family_name}`; rename yours"))),
     }
 }
 
@@ -44,7 +49,8 @@ fn failed(name: &str) -> impl Fn(Failure) -> Error + '_ {
 
 fn create(name: &str, instances: usize) -> Result<(Box<dyn BatchEnv>, Spaces)> {
     let request = EnvRequest { name, instances };
-    let batch = find(&request)?(&request).map_err(failed(name))?;
+    let create_batch = find(&request)?;
+    let batch = create_batch(&request).map_err(failed(name))?;
     let spaces = batch.spaces();
     spaces.check().map_err(failed(name))?;
     Ok((batch, spaces))
@@ -56,7 +62,11 @@ impl Spaces {
     /// # Errors
     /// As [`Envs::new`].
     pub fn of(name: &str) -> Result<Self> {
-        EnvSpec::find(name).map(EnvSpec::spaces).or_else(|_| Ok(create(name, 1)?.1))
+        if let Ok(spec) = EnvSpec::find(name) {
+            return Ok(spec.spaces());
+        }
+        let (_batch, spaces) = create(name, 1)?;
+        Ok(spaces)
     }
 }
 
@@ -107,7 +117,8 @@ impl Envs {
             episode.total_reward += step.rewards[index];
             episode.steps = episode.steps.saturating_add(1);
             if step.terminated[index] || step.truncated[index] {
-                self.ended.push(std::mem::replace(episode, Episode { index, total_reward: 0.0, steps: 0 }));
+                let ended = std::mem::replace(episode, Episode { index, total_reward: 0.0, steps: 0 });
+                self.ended.push(ended);
             }
         }
         self.last = step;
@@ -127,15 +138,17 @@ impl Envs {
 
     fn check_state(&self, observations: &Observations) -> Result<(), Failure> {
         self.check_observations("observations", observations, self.count())?;
-        match (self.action_masks(), &self.spaces.actions) {
-            (None, _) => Ok(()),
-            (Some(masks), Actions::Discrete(choices))
-                if masks.len() == self.count() * choices && masks.chunks(*choices).all(|row| row.contains(&true)) =>
-            {
-                Ok(())
+        let Some(masks) = self.action_masks() else { return Ok(()) };
+        let are_masks_valid = match self.spaces.actions {
+            Actions::Discrete(choices) => {
+                masks.len() == self.count() * choices && masks.chunks(choices).all(|row| row.contains(&true))
             }
-            _ => Err("an action mask needs a flag for each discrete action, and must allow one".into()),
+            Actions::Continuous(_) => false,
+        };
+        if !are_masks_valid {
+            return Err("an action mask needs a flag for each discrete action, and must allow one".into());
         }
+        Ok(())
     }
 
     fn check_observations(&self, what: &str, observations: &Observations, rows: usize) -> Result<(), Failure> {
@@ -144,7 +157,8 @@ impl Envs {
         if found != wanted {
             return Err(format!("its {what} have {found} numbers, not {wanted}").into());
         }
-        if found > 0 && matches!(observations, Observations::Bytes(_)) != self.spaces.has_bytes {
+        let has_bytes = matches!(observations, Observations::Bytes(_));
+        if found > 0 && has_bytes != self.spaces.has_bytes {
             return Err(format!("its {what} have another type than its spaces").into());
         }
         Ok(())
@@ -200,7 +214,10 @@ pub(crate) fn with_instances<S, T>(
     mut work: impl FnMut(&mut S) -> Result<T>,
 ) -> Result<T> {
     let mut attempt = || {
-        let mut instances = kept.take().map_or_else(&create, Ok)?;
+        let mut instances = match kept.take() {
+            Some(instances) => instances,
+            None => create()?,
+        };
         let result = work(&mut instances)?;
         *kept = Some(instances);
         Ok(result)

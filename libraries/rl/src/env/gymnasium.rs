@@ -101,7 +101,9 @@ impl Gymnasium {
         if actions.iter().any(|action| action.is_nan()) {
             return Err("an action is not a number".into());
         }
-        Ok(actions.iter().zip(bounds.iter().cycle()).map(|(action, (low, high))| action.max(*low).min(*high)).collect())
+        let clipped =
+            actions.iter().zip(bounds.iter().cycle()).map(|(action, (low, high))| action.max(*low).min(*high));
+        Ok(clipped.collect())
     }
 }
 
@@ -110,12 +112,16 @@ impl BatchEnv for Gymnasium {
         if request.id().is_empty() {
             return Err("its name needs an id, as in `gymnasium:Hopper-v5`".into());
         }
-        let args = (request.id().to_owned(), request.instances(), request.settings::<Map<String, Value>>()?);
+        let settings: Map<String, Value> = request.settings()?;
+        let args = (request.id().to_owned(), request.instances(), settings);
         // Each actor has a process, so the threads of NumPy would only compete with other actors.
         let python = Python::source(include_str!("gymnasium/instances.py"), "Gymnasium").args(args).threads(1);
         let mut process = PythonProcess::start(&python)?;
         let Description { shape, ranges, choices, bounds } = process.try_call("describe", ())?;
-        let actions = choices.map_or_else(|| Actions::Continuous(pairs(&bounds)), Actions::Discrete);
+        let actions = match choices {
+            Some(choices) => Actions::Discrete(choices),
+            None => Actions::Continuous(pairs(&bounds)),
+        };
         let spaces = match ranges {
             Some(ranges) => Spaces::floats(shape, actions).with_ranges(pairs(&ranges)),
             None => Spaces::bytes(shape, actions),
@@ -128,7 +134,11 @@ impl BatchEnv for Gymnasium {
     }
 
     fn reset(&mut self, seed: u64) -> Result<Observations, Failure> {
-        Ok(if self.spaces.has_bytes { self.reset_as::<u8>(seed)?.into() } else { self.reset_as::<f32>(seed)?.into() })
+        if self.spaces.has_bytes {
+            self.reset_as::<u8>(seed).map(Observations::Bytes)
+        } else {
+            self.reset_as::<f32>(seed).map(Observations::Floats)
+        }
     }
 
     fn step(&mut self, actions: &[f32]) -> Result<Step, Failure> {

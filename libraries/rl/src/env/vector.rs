@@ -180,11 +180,14 @@ impl VectorEnv {
     /// # Errors
     /// For other environments, or if the index or the length is wrong.
     pub fn set_state(&mut self, index: usize, state: &[f32]) -> Result<()> {
-        let is_set = index < self.count() && self.batch.set_state(index, state, &mut self.observations);
+        if index < self.count() {
+            let is_set = self.batch.set_state(index, state, &mut self.observations);
+            if is_set {
+                return Ok(());
+            }
+        }
         let name = self.spec.name;
-        is_set
-            .then_some(())
-            .ok_or_else(|| Error::Invalid(format!("cannot set instance {index} of {name} to {state:?}")))
+        Err(Error::Invalid(format!("cannot set instance {index} of {name} to {state:?}")))
     }
 }
 
@@ -219,7 +222,13 @@ fn mask(flags: &[bool]) -> u64 {
     let Some(flags) = flags.first_chunk::<64>() else {
         return flags.iter().rev().fold(0, |mask, flag| mask << 1 | u64::from(*flag));
     };
-    // The product moves the lowest bit of each of eight bytes into the highest byte.
-    let pack = |eight: &[bool; 8]| u64::from_le_bytes(eight.map(u8::from)).wrapping_mul(0x0102_0408_1020_4080) >> 56;
-    flags.as_chunks().0.iter().rev().fold(0, |mask, eight| mask << 8 | pack(eight))
+    let (octets, _) = flags.as_chunks::<8>();
+    let mut mask = 0;
+    for octet in octets.iter().rev() {
+        let bytes = u64::from_le_bytes(octet.map(u8::from));
+        // The product moves the lowest bit of each of eight bytes into the highest byte.
+        let bits = bytes.wrapping_mul(0x0102_0408_1020_4080) >> 56;
+        mask = mask << 8 | bits;
+    }
+    mask
 }

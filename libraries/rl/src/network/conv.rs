@@ -90,7 +90,9 @@ impl Layer {
 
     /// `[images × patches of an image, numbers of a patch]`.
     fn patches(self, images: &[f32]) -> Array2<f32> {
-        let rows = images.len() / size(&self.input) * size(&self.output()[..2]);
+        let image_count = images.len() / size(&self.input);
+        let patches_per_image = size(&self.output()[..2]);
+        let rows = image_count * patches_per_image;
         let mut patches = Vec::with_capacity(rows * self.patch_len());
         self.for_each_line(images.len(), |line| patches.extend_from_slice(&images[line]));
         Array2::from_shape_vec((rows, self.patch_len()), patches).expect("invariant: all patches are complete")
@@ -98,20 +100,23 @@ impl Layer {
 }
 
 fn row_major(matrix: &Array2<f32>) -> Vec<f32> {
-    matrix.as_slice().map_or_else(|| matrix.iter().copied().collect(), <[f32]>::to_vec)
+    match matrix.as_slice() {
+        Some(values) => values.to_vec(),
+        None => matrix.iter().copied().collect(),
+    }
 }
 
 impl Conv {
     /// The input of each layer, then the outputs.
     fn forward(&self, parameters: &[f32], features: ArrayView2<'_, f32>) -> Result<Vec<Vec<f32>>, Failure> {
         let [height, width, channels] = self.layers[0].input;
-        let mut images = vec![match self.has_channels_first {
-            true => {
-                let planes = features.to_shape((features.nrows(), channels, height * width))?;
-                planes.permuted_axes([0, 2, 1]).iter().copied().collect()
-            }
-            false => features.iter().copied().collect::<Vec<_>>(),
-        }];
+        let channels_last: Vec<f32> = if self.has_channels_first {
+            let planes = features.to_shape((features.nrows(), channels, height * width))?;
+            planes.permuted_axes([0, 2, 1]).iter().copied().collect()
+        } else {
+            features.iter().copied().collect()
+        };
+        let mut images = vec![channels_last];
         for (at, layer) in self.layers.iter().enumerate() {
             let mut result = layer.patches(&images[at]).dot(&layer.matrix(parameters));
             result += &aview1(&parameters[layer.biases()]);
@@ -137,12 +142,15 @@ impl Network for Conv {
         let dense = settings.hidden.iter().copied().chain([request.outputs()]).map(|width| (width, None, 1));
         let mut layers: Vec<Layer> = Vec::new();
         for (filters, side, stride) in convolutions.chain(dense) {
-            let kernel = [side.unwrap_or(input[0]), side.unwrap_or(input[1]), input[2], filters];
-            if kernel.contains(&0) || stride == 0 || kernel[0] > input[0] || kernel[1] > input[1] {
+            let [height, width, channels] = input;
+            let kernel = [side.unwrap_or(height), side.unwrap_or(width), channels, filters];
+            let exceeds_input = kernel[0] > height || kernel[1] > width;
+            if kernel.contains(&0) || stride == 0 || exceeds_input {
                 let at = layers.len();
                 return Err(format!("layer {at} has a size of 0, or its kernel exceeds its input {input:?}").into());
             }
-            let layer = Layer { input, kernel, stride, start: layers.last().map_or(0, |last| last.biases().end) };
+            let start = layers.last().map_or(0, |last| last.biases().end);
+            let layer = Layer { input, kernel, stride, start };
             input = layer.output();
             layers.push(layer);
         }
@@ -150,10 +158,13 @@ impl Network for Conv {
     }
 
     fn layout(&self) -> Layout {
-        let tensors = |(at, Layer { kernel, .. }): (usize, &Layer)| {
-            [(format!("layers.{at}.weight"), kernel.to_vec()), (format!("layers.{at}.bias"), vec![kernel[3]])]
-        };
-        self.layers.iter().enumerate().flat_map(tensors).collect()
+        let mut layout = Layout::with_capacity(2 * self.layers.len());
+        for (at, layer) in self.layers.iter().enumerate() {
+            let [.., filters] = layer.kernel;
+            layout.push((format!("layers.{at}.weight"), layer.kernel.to_vec()));
+            layout.push((format!("layers.{at}.bias"), vec![filters]));
+        }
+        layout
     }
 
     fn initialize(&self, output_gain: f32, rng: &mut Rng) -> Vec<f32> {
@@ -168,7 +179,8 @@ impl Network for Conv {
     }
 
     fn outputs(&self, parameters: &[f32], features: ArrayView2<'_, f32>) -> Result<Vec<f32>, Failure> {
-        Ok(self.forward(parameters, features)?.pop().unwrap_or_default())
+        let mut images = self.forward(parameters, features)?;
+        Ok(images.pop().unwrap_or_default())
     }
 
     fn gradient(
@@ -189,15 +201,19 @@ impl Network for Conv {
             if at == 0 {
                 break;
             }
-            let mut by_patches = row_major(&by_result.dot(&layer.matrix(parameters).t())).into_iter();
+            let by_patches = by_result.dot(&layer.matrix(parameters).t());
+            let mut by_patches = row_major(&by_patches).into_iter();
             slopes = vec![0.0; input.len()];
             layer.for_each_line(input.len(), |line| {
                 for (sum, slope) in slopes[line].iter_mut().zip(&mut by_patches) {
                     *sum += slope;
                 }
             });
-            for (slope, _) in slopes.iter_mut().zip(input).filter(|(_, value)| *value <= 0.0) {
-                *slope = 0.0;
+            // The derivative of ReLU.
+            for (slope, value) in slopes.iter_mut().zip(input) {
+                if value <= 0.0 {
+                    *slope = 0.0;
+                }
             }
         }
         Ok(gradient)

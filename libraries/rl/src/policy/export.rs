@@ -38,9 +38,12 @@ fn to_bytes(values: impl IntoIterator<Item = f32>) -> Vec<u8> {
 }
 
 fn read(tensors: &SafeTensors<'_>, name: &str, shape: &[usize]) -> Result<Vec<f32>, Failure> {
-    let tensor = tensors.tensor(name).ok().filter(|tensor| tensor.dtype() == Dtype::F32 && tensor.shape() == shape);
-    let tensor = tensor.ok_or_else(|| format!("it has no tensor `{name}` of f32 with the shape {shape:?}"))?;
-    Ok(tensor.data().as_chunks().0.iter().copied().map(f32::from_le_bytes).collect())
+    let tensor = match tensors.tensor(name) {
+        Ok(tensor) if tensor.dtype() == Dtype::F32 && tensor.shape() == shape => tensor,
+        _ => return Err(format!("it has no tensor `{name}` of f32 with the shape {shape:?}").into()),
+    };
+    let (numbers, _) = tensor.data().as_chunks();
+    Ok(numbers.iter().copied().map(f32::from_le_bytes).collect())
 }
 
 impl Policy {
@@ -54,7 +57,9 @@ impl Policy {
     /// # Errors
     /// [`Error::File`](crate::Error::File).
     pub fn save(&self, path: impl AsRef<Path>) -> Result<()> {
-        replace(path.as_ref(), &self.encode().map_err(|error| file_error(path.as_ref(), error))?)
+        let path = path.as_ref();
+        let bytes = self.encode().map_err(|error| file_error(path, error))?;
+        replace(path, &bytes)
     }
 
     /// Reads a file of [`Self::save`]. The policy acts without its environment or a runtime.
@@ -69,7 +74,8 @@ impl Policy {
 
     fn encode(&self) -> Result<Vec<u8>, Failure> {
         let ranges = to_bytes(self.ranges.iter().flat_map(|(low, high)| [*low, *high]));
-        let mut tensors = vec![(RANGES.to_owned(), TensorView::new(Dtype::F32, vec![self.ranges.len(), 2], &ranges)?)];
+        let ranges = TensorView::new(Dtype::F32, vec![self.ranges.len(), 2], &ranges)?;
+        let mut tensors = vec![(RANGES.to_owned(), ranges)];
         let parameters = to_bytes(self.parameters.as_slice().iter().copied());
         let mut rest = &parameters[..];
         for (name, shape) in self.function().layout() {
@@ -77,11 +83,13 @@ impl Policy {
                 return Err(format!("the network has two tensors with the name `{name}`").into());
             }
             let bytes = rest.split_off(..4 * size(&shape)).ok_or("the policy has too few parameters")?;
-            tensors.push((name, TensorView::new(Dtype::F32, shape, bytes)?));
+            let tensor = TensorView::new(Dtype::F32, shape, bytes)?;
+            tensors.push((name, tensor));
         }
         let Self { env, actions, network, extension, .. } = self.clone();
         let description = serde_json::to_string(&Description { format: FORMAT, env, actions, network, extension })?;
-        Ok(safetensors::serialize(tensors, Some(HashMap::from([(METADATA_KEY.to_owned(), description)])))?)
+        let metadata = HashMap::from([(METADATA_KEY.to_owned(), description)]);
+        Ok(safetensors::serialize(tensors, Some(metadata))?)
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, Failure> {
@@ -94,20 +102,28 @@ impl Policy {
             return Err(format!("it has format {format}, and this build reads formats up to {FORMAT}; {advice}").into());
         }
         let Description { env, actions, network, extension, .. } = serde_json::from_str(json)?;
-        let (inputs, outputs) = match (&extension.network, &widths(&network)[..]) {
-            (Some(named), _) => (size(named.request.shape()), named.request.outputs()),
-            (None, [inputs, .., outputs]) => (*inputs, *outputs),
-            (None, _) => (0, 0),
+        let widths = widths(&network);
+        let (inputs, outputs) = if let Some(named) = &extension.network {
+            (size(named.request.shape()), named.request.outputs())
+        } else if let [inputs, .., outputs] = widths[..] {
+            (inputs, outputs)
+        } else {
+            (0, 0)
         };
         let has_valid_limit = extension.feature_max.is_none_or(|limit| limit > 0.0);
         if inputs == 0 || outputs == 0 || outputs != actions.outputs() || !has_valid_limit {
             return Err("its network does not fit its observations and actions".into());
         }
         let ranges = read(&tensors, RANGES, &[inputs, 2])?;
-        let ranges = ranges.as_chunks().0.iter().map(|&[low, high]| (low, high)).collect();
+        let (pairs, _) = ranges.as_chunks();
+        let ranges = pairs.iter().map(|&[low, high]| (low, high)).collect();
         let mut policy = Self { env, ranges, actions, network, parameters: Vec::new().into(), extension };
-        let parts = policy.function().layout().into_iter().map(|(name, shape)| read(&tensors, &name, &shape));
-        policy.parameters = parts.collect::<Result<Vec<_>, _>>()?.concat().into();
+        let mut parts = Vec::new();
+        for (name, shape) in policy.function().layout() {
+            let part = read(&tensors, &name, &shape)?;
+            parts.push(part);
+        }
+        policy.parameters = parts.concat().into();
         Ok(policy)
     }
 }

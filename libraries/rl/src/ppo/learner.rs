@@ -93,14 +93,14 @@ impl Learner {
         let spaces = Spaces::of(&settings.env)?;
         let mut rng = Rng::with_seed(settings.seed);
         let model = Model::new(settings, options, &spaces, &mut rng)?;
-        let statistics = Statistics {
-            steps: 0,
-            observations: (options.normalizes_observations && !spaces.has_bytes).then(|| Moments::new(spaces.width())),
-            discounted_returns: options
-                .normalizes_rewards
-                .unwrap_or(settings.reward_scale == super::REWARD_SCALE)
-                .then(|| Moments::new(1)),
-        };
+        let mut statistics = Statistics::default();
+        if options.normalizes_observations && !spaces.has_bytes {
+            statistics.observations = Some(Moments::new(spaces.width()));
+        }
+        let has_default_scale = settings.reward_scale == super::REWARD_SCALE;
+        if options.normalizes_rewards.unwrap_or(has_default_scale) {
+            statistics.discounted_returns = Some(Moments::new(1));
+        }
         Ok(Self {
             policy_optimizer: Adam::new(model.policy.parameters.len()),
             deviation_optimizer: Adam::new(model.log_deviations.len()),
@@ -132,7 +132,10 @@ impl Learner {
     /// # Panics
     /// If [`Self::try_update`] fails. With valid settings and a perceptron, it does not.
     pub fn update(&mut self, settings: &PpoSettings, rollouts: &[Rollout]) -> Iteration {
-        self.try_update(settings, &PpoOptions::default(), rollouts).unwrap_or_else(|error| panic!("{error}")).0
+        match self.try_update(settings, &PpoOptions::default(), rollouts) {
+            Ok((iteration, _metrics)) => iteration,
+            Err(error) => panic!("{error}"),
+        }
     }
 
     /// Learns from rollouts of this model or of earlier ones. Also returns the [metrics](super#metrics) of the update.
@@ -157,13 +160,19 @@ impl Learner {
         };
         self.measure(rollouts);
         let mut samples = Vec::new();
-        rollouts.iter().try_for_each(|rollout| self.estimate_advantages(settings, rollout, &mut samples))?;
+        for rollout in rollouts {
+            self.estimate_advantages(settings, rollout, &mut samples)?;
+        }
         let explained_variance = standardize_advantages(&mut samples);
         let count = samples.len() as f32;
         let mut rng = Rng::with_seed(self.seed);
         let mut losses = Losses::default();
         let mut epochs = 0;
-        while epochs < settings.epochs && options.kl_max.is_none_or(|kl_max| losses.kl / count <= kl_max) {
+        while epochs < settings.epochs {
+            let is_within_kl_max = options.kl_max.is_none_or(|kl_max| losses.kl / count <= kl_max);
+            if !is_within_kl_max {
+                break;
+            }
             rng.shuffle(&mut samples);
             losses = self.run_epoch(samples.chunks(settings.minibatch), rates)?;
             epochs += 1;
@@ -189,7 +198,9 @@ impl Learner {
         let width = self.model.policy.observation_width();
         for rollout in rollouts {
             statistics.steps += rollout.rewards.len() as u64;
-            if let (Some(moments), Observations::Floats(all)) = (&mut statistics.observations, &rollout.observations) {
+            if let Some(moments) = &mut statistics.observations
+                && let Observations::Floats(all) = &rollout.observations
+            {
                 moments.add(&all[..rollout.rewards.len() * width]);
             }
             if let Some(moments) = &mut statistics.discounted_returns {
@@ -208,9 +219,12 @@ impl Learner {
         let len = batch.saturating_mul(model.policy.observation_width());
         for start in (0..observations.len()).step_by(len) {
             let mut rows = Vec::new();
-            observations.read(start..start.saturating_add(len).min(observations.len()), &mut rows);
-            let outputs = model.critic().outputs(model.critic_parameters.as_slice(), model.policy.scale(rows).view());
-            values.extend(outputs.map_err(Error::Network)?);
+            let end = start.saturating_add(len).min(observations.len());
+            observations.read(start..end, &mut rows);
+            let features = model.policy.scale(rows);
+            let outputs =
+                model.critic().outputs(model.critic_parameters.as_slice(), features.view()).map_err(Error::Network)?;
+            values.extend(outputs);
         }
         Ok(values)
     }
@@ -222,9 +236,13 @@ impl Learner {
         samples: &mut Vec<Sample<'a>>,
     ) -> Result<()> {
         let PpoSettings { discount, lambda, minibatch, .. } = *settings;
-        let (scale, limit) = match self.statistics.discounted_returns.iter().flat_map(Moments::columns).next() {
-            // Equal returns have no deviation, so their magnitude sets the scale.
-            Some((mean, deviation)) => ((1.0 / deviation.max(0.01 * mean.abs()).max(1e-12)) as f32, REWARD_MAX),
+        let return_moments = self.statistics.discounted_returns.as_ref().and_then(|moments| moments.columns().next());
+        let (scale, limit) = match return_moments {
+            Some((mean, deviation)) => {
+                // Equal returns have no deviation, so their magnitude sets the scale.
+                let spread = deviation.max(0.01 * mean.abs()).max(1e-12);
+                ((1.0 / spread) as f32, REWARD_MAX)
+            }
             None => (settings.reward_scale, f32::INFINITY),
         };
         let values = self.values(&rollout.observations, minibatch)?;
@@ -275,17 +293,22 @@ impl Learner {
         let mut by_deviations = vec![0.0; log_deviations.len()];
         let mut loss = |outputs: &mut [f32]| {
             for (row, &Sample { rollout, at, advantage, .. }) in outputs.chunks_exact_mut(choices).zip(batch) {
-                apply_masks(row, rollout.masks.get(at * choices..).unwrap_or_default());
+                let masks = rollout.masks.get(at * choices..).unwrap_or_default();
+                apply_masks(row, masks);
                 let action = &rollout.actions[at * width..][..width];
-                let log_ratio = (distribution.log_probability(row, action) - rollout.log_probabilities[at]).min(2.0);
+                let log_probability = distribution.log_probability(row, action);
+                let log_ratio = (log_probability - rollout.log_probabilities[at]).min(2.0);
                 let ratio = log_ratio.exp();
                 let clipped = ratio.max(1.0 - rates.clip).min(1.0 + rates.clip);
-                let weight = if clipped * advantage < ratio * advantage { 0.0 } else { -ratio * advantage };
+                let is_clip_binding = clipped * advantage < ratio * advantage;
+                let weight = if is_clip_binding { 0.0 } else { -ratio * advantage };
                 let weights = (share * weight, share * rates.entropy);
                 losses.entropy += distribution.differentiate(row, action, weights, &mut by_deviations);
                 losses.policy -= (ratio * advantage).min(clipped * advantage);
                 losses.kl += ratio - 1.0 - log_ratio;
-                losses.clipped += f32::from(clipped != ratio);
+                if clipped != ratio {
+                    losses.clipped += 1.0;
+                }
             }
         };
         let gradient = policy.function().gradient(policy.parameters.as_slice(), features, &mut loss);

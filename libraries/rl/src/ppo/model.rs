@@ -33,25 +33,29 @@ pub struct Model {
 
 impl Model {
     pub(super) fn new(settings: &PpoSettings, options: &PpoOptions, spaces: &Spaces, rng: &mut Rng) -> Result<Self> {
-        let named = |outputs: usize| {
-            let request = options.network.as_ref().map(|name| NetworkRequest::new(name, &spaces.shape, outputs));
-            request.map(NamedNetwork::try_from).transpose()
+        let outputs = match spaces.actions {
+            Actions::Discrete(choices) => choices,
+            Actions::Continuous(_) => spaces.actions.width(),
         };
-        let outputs = if let Actions::Discrete(choices) = spaces.actions { choices } else { spaces.actions.width() };
-        let policy = Policy::random(&settings.env, spaces, (&settings.hidden, Activation::Tanh), named(outputs)?, rng)?;
+        let named_policy = named_network(options, spaces, outputs)?;
+        let policy = Policy::random(&settings.env, spaces, (&settings.hidden, Activation::Tanh), named_policy, rng)?;
         let log_deviations = match policy.actions() {
             ActionSpace::Discrete(_) => Vec::new(),
             ActionSpace::Continuous { width, .. } => vec![-0.5; width],
         };
         let critic = Mlp::new(spaces.width(), &settings.hidden, 1, Activation::Tanh);
-        let mut model =
-            Self { policy, log_deviations, critic, critic_parameters: Vec::new().into(), named_critic: named(1)? };
-        model.critic_parameters = initial_parameters(model.critic(), 0.5, rng).map_err(Error::Network)?.into();
+        let named_critic = named_network(options, spaces, 1)?;
+        let mut model = Self { policy, log_deviations, critic, critic_parameters: Vec::new().into(), named_critic };
+        let critic_parameters = initial_parameters(model.critic(), 0.5, rng).map_err(Error::Network)?;
+        model.critic_parameters = critic_parameters.into();
         Ok(model)
     }
 
     pub(super) fn critic(&self) -> &dyn Network {
-        self.named_critic.as_ref().map_or(&self.critic, |named| named as &dyn Network)
+        match &self.named_critic {
+            Some(named) => named,
+            None => &self.critic,
+        }
     }
 
     pub(super) fn distribution(&self) -> Distribution {
@@ -63,6 +67,13 @@ impl Model {
             },
         }
     }
+}
+
+/// Creates the network that the options name, if they name one.
+fn named_network(options: &PpoOptions, spaces: &Spaces, outputs: usize) -> Result<Option<NamedNetwork>> {
+    let Some(name) = &options.network else { return Ok(None) };
+    let network = NamedNetwork::try_from(NetworkRequest::new(name, &spaces.shape, outputs))?;
+    Ok(Some(network))
 }
 
 /// The distribution of actions around one row of outputs. Continuous actions are in the units of outputs, and not clipped.
@@ -77,8 +88,12 @@ impl Distribution {
         match self {
             Self::Categorical => {
                 // The Gumbel-max trick.
-                let noisy = outputs.iter().map(|logit| logit - (-rng.f32().max(f32::MIN_POSITIVE).ln()).ln());
-                actions.push(noisy.enumerate().max_by(|a, b| a.1.total_cmp(&b.1)).map_or(0.0, |(at, _)| at as f32));
+                let noisy = outputs.iter().map(|logit| {
+                    let uniform = rng.f32().max(f32::MIN_POSITIVE);
+                    logit - (-uniform.ln()).ln()
+                });
+                let largest = noisy.enumerate().max_by(|(_, a), (_, b)| a.total_cmp(b));
+                actions.push(largest.map_or(0.0, |(at, _)| at as f32));
             }
             Self::Normal { deviations, .. } => {
                 actions.extend(outputs.iter().zip(deviations).map(|(mean, deviation)| mean + deviation * normal(rng)));

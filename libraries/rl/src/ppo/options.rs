@@ -36,14 +36,20 @@ impl Decay {
             Self::None => 1.0,
             Self::Linear { steps, end } => end + (1.0 - end) * (1.0 - share(steps)),
             Self::Cosine { steps, end } => {
-                end + (1.0 - end) * 0.5 * (1.0 + (std::f32::consts::PI * share(steps)).cos())
+                let angle = std::f32::consts::PI * share(steps);
+                end + (1.0 - end) * 0.5 * (1.0 + angle.cos())
             }
         }
     }
 
     fn check(self) -> Result<()> {
-        let (Self::Linear { steps, end } | Self::Cosine { steps, end }) = self else { return Ok(()) };
-        check_positive(&[], &[("steps", steps as f32)]).and_then(|()| check_fractions(&[("end", end)]))
+        match self {
+            Self::None => Ok(()),
+            Self::Linear { steps, end } | Self::Cosine { steps, end } => {
+                check_positive(&[], &[("steps", steps as f32)])?;
+                check_fractions(&[("end", end)])
+            }
+        }
     }
 }
 
@@ -152,6 +158,8 @@ impl PpoOptions {
         if !(0.0..f32::INFINITY).contains(&self.entropy) {
             return Err(Error::Invalid(format!("the setting `entropy` is {}; it must be 0 or more", self.entropy)));
         }
-        [self.rate_decay, self.clip_decay, self.entropy_decay].into_iter().try_for_each(Decay::check)
+        self.rate_decay.check()?;
+        self.clip_decay.check()?;
+        self.entropy_decay.check()
     }
 }

@@ -121,11 +121,13 @@ impl Sampler {
         rollout.rewards.extend(&step.rewards);
         rollout.discounted.extend(&self.discounted);
         for (row, episode) in self.envs.episodes().iter().enumerate() {
-            let mut end = End::Terminated;
-            if !step.terminated[episode.index] {
-                end = End::Truncated(rollout.final_observations.len() / width);
+            let end = if step.terminated[episode.index] {
+                End::Terminated
+            } else {
+                let final_row = rollout.final_observations.len() / width;
                 rollout.final_observations.append(&step.final_observations, row * width..(row + 1) * width);
-            }
+                End::Truncated(final_row)
+            };
             rollout.ends.push((first + episode.index, end));
             rollout.returns.push(episode.total_reward);
             self.discounted[episode.index] = 0.0;

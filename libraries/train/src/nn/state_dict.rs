@@ -33,10 +33,10 @@ impl Mlp {
         let mismatch = |name: &str, reason: String| WeightsError::Mismatch { name: name.to_owned(), reason };
         let mut layers = BTreeSet::new();
         for name in weights.names() {
-            let index = name.strip_suffix(".weight").or_else(|| name.strip_suffix(".bias"));
-            let index = index.and_then(|text| Some((text.parse::<usize>().ok()?, text)));
-            layers
-                .insert(index.ok_or_else(|| mismatch(name, "belongs to no linear layer of an nn.Sequential".into()))?);
+            let Some(layer) = layer_of(name) else {
+                return Err(mismatch(name, "belongs to no linear layer of an nn.Sequential".into()));
+            };
+            layers.insert(layer);
         }
         if layers.is_empty() {
             return Err(WeightsError::Missing("0.weight".to_owned()));
@@ -47,18 +47,33 @@ impl Mlp {
             let name = format!("{layer}.weight");
             let matrix = weights.to_f32(&name)?;
             let biases = weights.to_f32(&format!("{layer}.bias"))?;
-            match (matrix.shape(), biases.shape(), widths.last()) {
-                ([outputs, inputs], [len], None) if outputs == len => widths.extend([*inputs, *outputs]),
-                ([outputs, inputs], [len], Some(before)) if outputs == len && inputs == before => widths.push(*outputs),
-                (shape, biases, before) => {
-                    let before = before.map(|width| format!(" and to {width} inputs")).unwrap_or_default();
-                    let reason = format!("has the shape {shape:?}, which does not fit to biases of {biases:?}{before}");
-                    return Err(mismatch(&name, reason));
+            let width_before = widths.last().copied();
+            let follows_layer_before = |inputs: usize| width_before.is_none_or(|width| width == inputs);
+            if let &[outputs, inputs] = matrix.shape()
+                && biases.shape() == [outputs]
+                && follows_layer_before(inputs)
+            {
+                if widths.is_empty() {
+                    widths.push(inputs);
                 }
+                widths.push(outputs);
+            } else {
+                let shape = matrix.shape();
+                let biases = biases.shape();
+                let before = width_before.map(|width| format!(" and to {width} inputs")).unwrap_or_default();
+                let reason = format!("has the shape {shape:?}, which does not fit to biases of {biases:?}{before}");
+                return Err(mismatch(&name, reason));
             }
             parameters.extend(matrix.view().t());
             parameters.extend(biases.as_slice());
         }
         Ok((Self { widths, activation }, parameters))
     }
+}
+
+/// The index in a name such as `2.weight` or `2.bias`, as a number and as it is written.
+fn layer_of(name: &str) -> Option<(usize, &str)> {
+    let text = name.strip_suffix(".weight").or_else(|| name.strip_suffix(".bias"))?;
+    let index = text.parse().ok()?;
+    Some((index, text))
 }

@@ -42,21 +42,31 @@ impl<'a> Reader<'a> {
     }
 
     fn samples(&self, name: &str) -> Result<&'a Samples, Failure> {
-        let known = self.datasets.0.keys();
-        let missing = || format!("the loop has no dataset `{name}`, only {known:?}; add it with `PythonLoop::dataset`");
-        Ok(self.datasets.0.get(name).ok_or_else(missing)?)
+        let Datasets(by_name) = self.datasets;
+        let Some(samples) = by_name.get(name) else {
+            let known = by_name.keys();
+            return Err(
+                format!("the loop has no dataset `{name}`, only {known:?}; add it with `PythonLoop::dataset`").into()
+            );
+        };
+        Ok(samples)
     }
 
     pub(super) fn rows(&self, name: &str) -> Result<Value, Failure> {
-        Ok(Value::of(self.samples(name)?.rows())?)
+        let samples = self.samples(name)?;
+        Ok(Value::of(samples.rows())?)
     }
 
     /// The rows as a stream of Arrow, and their weight.
     pub(super) fn batch(&mut self, worker: &Worker, key: EpochKey, step: usize) -> Result<Value, Failure> {
-        let found = self.open.iter().position(|(other, _)| *other == key).and_then(|at| self.open.remove(at));
+        let position = self.open.iter().position(|(other, _)| *other == key);
+        let found = position.and_then(|at| self.open.remove(at));
         let mut epoch = match found {
             Some((_, epoch)) => epoch,
-            None => worker.epoch(self.samples(&key.dataset)?, key.batch.get(), key.seed),
+            None => {
+                let samples = self.samples(&key.dataset)?;
+                worker.epoch(samples, key.batch.get(), key.seed)
+            }
         };
         let batch = epoch.batch(step)?;
         if step + 1 < epoch.len() {

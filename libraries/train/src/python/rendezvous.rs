@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Failure, Worker};
 
-/// What a rank tells the others.
+/// The data that each rank sends to the others.
 #[derive(Serialize, Deserialize)]
 struct Member {
     node: NodeId,
@@ -25,32 +25,46 @@ struct Member {
 fn master_address(runtime: &Runtime) -> Result<(String, u16), Failure> {
     let nodes = actinic::library::node_records(runtime)?;
     let own = nodes.iter().find(|node| node.spec.id == runtime.node_id());
-    let host = own
-        .and_then(|node| node.spec.address.rsplit_once(':'))
-        .map_or("127.0.0.1", |(host, _)| host.trim_matches(['[', ']']));
+    let host = if let Some(own) = own
+        && let Some((host, _port)) = own.spec.address.rsplit_once(':')
+    {
+        host.trim_matches(['[', ']'])
+    } else {
+        "127.0.0.1"
+    };
     let listener = TcpListener::bind((host, 0)).or_else(|_| TcpListener::bind("127.0.0.1:0"))?;
-    Ok((host.to_owned(), listener.local_addr()?.port()))
+    let port = listener.local_addr()?.port();
+    Ok((host.to_owned(), port))
 }
 
 /// The GPUs of all ranks of a node, if each has exactly one, and no other rank has the same.
 fn shared_gpus(neighbours: &[&Member]) -> Option<String> {
-    let gpus = neighbours.iter().map(|member| member.gpus.as_deref().filter(|gpus| !gpus.contains(',')));
-    let gpus: Vec<&str> = gpus.collect::<Option<_>>()?;
-    gpus.iter().enumerate().all(|(at, gpu)| !gpus[..at].contains(gpu)).then(|| gpus.join(","))
+    let mut gpus = Vec::new();
+    for member in neighbours {
+        let gpu = member.gpus.as_deref()?;
+        let has_several = gpu.contains(',');
+        if has_several || gpus.contains(&gpu) {
+            return None;
+        }
+        gpus.push(gpu);
+    }
+    Some(gpus.join(","))
 }
 
-/// A collective operation.
+/// Exchanges a [`Member`] with all ranks, and sets the variables of `torchrun`. All ranks must call it.
 pub(super) fn meet(worker: &mut Worker, mut python: Python) -> Result<Python, Failure> {
     let runtime = Runtime::current()?;
     let rank = worker.rank();
-    let master = (rank == 0).then(|| master_address(&runtime)).transpose()?;
+    let master = if rank == 0 { Some(master_address(&runtime)?) } else { None };
     let own = Member { node: runtime.node_id(), gpus: visible_gpus(), master };
-    let all = worker.all_gather(&Tensor::from(codec::to_vec(&own)?))?;
-    let members = all.iter().map(|bytes| codec::from_slice(bytes.as_slice())).collect::<Result<Vec<Member>, _>>()?;
+    let encoded = codec::to_vec(&own)?;
+    let all = worker.all_gather(&Tensor::from(encoded))?;
+    let members: Vec<Member> = all.iter().map(|bytes| codec::from_slice(bytes.as_slice())).collect::<Result<_, _>>()?;
 
     let is_neighbour = |member: &&Member| member.node == own.node;
     let neighbours: Vec<&Member> = members.iter().filter(is_neighbour).collect();
-    let earlier_nodes = members.iter().map(|member| member.node).take_while(|node| *node != own.node);
+    let earlier_nodes: BTreeSet<NodeId> =
+        members.iter().map(|member| member.node).take_while(|node| *node != own.node).collect();
     let (host, port) = members[0].master.clone().unwrap_or_default();
     let nodes: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
     let numbers = [
@@ -58,7 +72,7 @@ pub(super) fn meet(worker: &mut Worker, mut python: Python) -> Result<Python, Fa
         ("WORLD_SIZE", members.len()),
         ("LOCAL_RANK", members[..rank].iter().filter(is_neighbour).count()),
         ("LOCAL_WORLD_SIZE", neighbours.len()),
-        ("GROUP_RANK", earlier_nodes.collect::<BTreeSet<_>>().len()),
+        ("GROUP_RANK", earlier_nodes.len()),
         ("GROUP_WORLD_SIZE", nodes.len()),
         ("ROLE_RANK", rank),
         ("ROLE_WORLD_SIZE", members.len()),

@@ -6,7 +6,7 @@ use actinic::{data::RecordBatch, library::codec, prelude::*};
 use arrow::{
     array::{new_null_array, Array, ArrayRef, RecordBatch as Table},
     compute::{cast, concat_batches, interleave_record_batch},
-    datatypes::{FieldRef, SchemaRef},
+    datatypes::SchemaRef,
     error::ArrowError,
 };
 
@@ -72,10 +72,11 @@ impl Worker {
     #[must_use]
     pub fn epoch(&self, samples: &Samples, batch: usize, seed: u64) -> Epoch {
         assert!(batch > 0, "a batch needs at least one sample");
+        let row_bytes = samples.bytes.div_ceil(samples.rows);
         Epoch {
             samples: samples.clone(),
             batch_rows: batch,
-            window_rows: (WINDOW_BYTES / samples.bytes.div_ceil(samples.rows)).max(1) as usize,
+            window_rows: (WINDOW_BYTES / row_bytes).max(1) as usize,
             seed,
             rank: self.rank(),
             size: self.size(),
@@ -93,14 +94,19 @@ fn unreadable(error: impl fmt::Display) -> TrainError {
 
 /// An early chunk can have narrower types than the last one.
 fn with_schema(chunk: &Table, schema: &SchemaRef) -> Result<Table, ArrowError> {
-    let convert = |field: &FieldRef| -> Result<ArrayRef, ArrowError> {
-        let values = chunk.column(chunk.schema_ref().index_of(field.name())?);
-        if values.logical_null_count() == values.len() {
-            return Ok(new_null_array(field.data_type(), values.len()));
-        }
-        cast(values, field.data_type())
-    };
-    Table::try_new(schema.clone(), schema.fields().iter().map(convert).collect::<Result<_, _>>()?)
+    let mut columns: Vec<ArrayRef> = Vec::with_capacity(schema.fields().len());
+    for field in schema.fields() {
+        let index = chunk.schema_ref().index_of(field.name())?;
+        let values = chunk.column(index);
+        let is_all_null = values.logical_null_count() == values.len();
+        let column = if is_all_null {
+            new_null_array(field.data_type(), values.len())
+        } else {
+            cast(values, field.data_type())?
+        };
+        columns.push(column);
+    }
+    Table::try_new(schema.clone(), columns)
 }
 
 impl Lane {
@@ -113,7 +119,7 @@ impl Lane {
             return;
         }
         let chunks: Vec<usize> = order.pieces(lane, window).iter().map(|piece| piece.chunk).collect();
-        self.requested = (!chunks.is_empty()).then(|| (window, samples.spool.read(chunks)));
+        self.requested = if chunks.is_empty() { None } else { Some((window, samples.spool.read(chunks))) };
     }
 
     fn load(&mut self, samples: &Samples, order: &Order, lane: usize, window: usize) -> Result<&Window, TrainError> {
@@ -122,10 +128,12 @@ impl Lane {
             let (_, chunks) = self.requested.take().expect("invariant: the window of a position has rows");
             let schema = samples.schema();
             let mut tables = Vec::new();
-            for (piece, encoded) in order.pieces(lane, window).into_iter().zip(chunks.get()?) {
+            let encoded_chunks = chunks.get()?;
+            for (piece, encoded) in order.pieces(lane, window).into_iter().zip(encoded_chunks) {
                 let chunk: RecordBatch = codec::from_slice(&encoded).map_err(unreadable)?;
-                tables
-                    .push(with_schema(&chunk.slice(piece.rows.start, piece.rows.len()), &schema).map_err(unreadable)?);
+                let piece_rows = chunk.slice(piece.rows.start, piece.rows.len());
+                let table = with_schema(&piece_rows, &schema).map_err(unreadable)?;
+                tables.push(table);
             }
             let rows = concat_batches(&schema, &tables).map_err(unreadable)?;
             self.loaded = Some(Window { number: window, rows, places: order.places(lane, window) });
@@ -147,24 +155,27 @@ impl Epoch {
         let order = match &mut self.order {
             Some(order) => order,
             None => {
-                self.order.insert(Order::new(samples.spool.chunk_rows().get()?.as_slice(), self.window_rows, self.seed))
+                let chunk_rows = samples.spool.chunk_rows().get()?;
+                self.order.insert(Order::new(chunk_rows.as_slice(), self.window_rows, self.seed))
             }
         };
         let start = step.saturating_mul(self.batch_rows);
-        let rows = start..start.saturating_add(self.batch_rows).min(samples.rows as usize);
+        let end = start.saturating_add(self.batch_rows).min(samples.rows as usize);
+        let rows = start..end;
         if rows.is_empty() {
             return Err(TrainError::Samples(format!("the epoch has no step {step}")));
         }
         let (positions, weight) = share(rows, self.window_rows, self.size, self.rank);
         // All lanes wait for their windows at the same time.
-        for first in positions.chunk_by(|one, next| one.lane == next.lane).map(|of_lane| of_lane[0]) {
+        for of_lane in positions.chunk_by(|one, next| one.lane == next.lane) {
+            let first = of_lane[0];
             if !self.lanes[first.lane].has(first.window) {
                 self.lanes[first.lane].request(samples, order, first.lane, first.window);
             }
         }
         let mut tables = Vec::new();
         let mut indices = Vec::new();
-        for of_window in positions.chunk_by(|one, next| (one.lane, one.window) == (next.lane, next.window)) {
+        for of_window in positions.chunk_by(|one, next| one.lane == next.lane && one.window == next.window) {
             let first = of_window[0];
             let window = self.lanes[first.lane].load(samples, order, first.lane, first.window)?;
             indices.extend(of_window.iter().map(|position| (tables.len(), window.places[position.place])));

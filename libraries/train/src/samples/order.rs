@@ -61,7 +61,8 @@ pub(super) fn share(step: Range<usize>, window_rows: usize, size: usize, rank: u
     all.sort_unstable();
     let own = segment(all.len(), size, rank);
     let weight = own.len() as f32 / all.len() as f32;
-    (all[if own.is_empty() { 0..1 } else { own }].to_vec(), weight)
+    let own = if own.is_empty() { 0..1 } else { own };
+    (all[own].to_vec(), weight)
 }
 
 impl Order {
@@ -69,7 +70,8 @@ impl Order {
         let mut random = Rng::with_seed(seed);
         let chunks = shuffled(chunk_rows.iter().map(|rows| *rows as usize), &mut random);
         let rows = chunks.last().map_or(0, |(_, rows)| rows.end);
-        let mut lanes = shuffled((0..LANES).map(|lane| segment(rows, LANES, lane).len()), &mut random);
+        let lane_lengths = (0..LANES).map(|lane| segment(rows, LANES, lane).len());
+        let mut lanes = shuffled(lane_lengths, &mut random);
         lanes.sort_by_key(|(lane, _)| *lane);
         let lanes = lanes.into_iter().map(|(_, rows)| rows).collect();
         Self { seed: random.u64(..), window_rows, chunks, lanes }
@@ -92,7 +94,8 @@ impl Order {
             if shared.is_empty() {
                 break;
             }
-            pieces.push(Piece { chunk: *chunk, rows: shared.start - rows.start..shared.end - rows.start });
+            let in_chunk = (shared.start - rows.start)..(shared.end - rows.start);
+            pieces.push(Piece { chunk: *chunk, rows: in_chunk });
         }
         pieces
     }

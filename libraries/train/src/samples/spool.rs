@@ -30,13 +30,15 @@ fn in_temporary_folder(error: io::Error) -> io::Error {
 #[remote]
 impl Spool {
     pub(super) fn new() -> Result<Self, io::Error> {
-        Ok(Self { file: tempfile::tempfile().map_err(in_temporary_folder)?, offsets: vec![0], rows: Vec::new() })
+        let file = tempfile::tempfile().map_err(in_temporary_folder)?;
+        Ok(Self { file, offsets: vec![0], rows: Vec::new() })
     }
 
     /// Returns the size of all chunks so far.
     pub(super) fn append(&mut self, batch: RecordBatch) -> Result<u64, Failure> {
         let chunk_bytes = CHUNK_BYTES.max(COLUMN_BYTES_MIN * batch.num_columns());
-        let chunks = codec::to_vec(&batch)?.len().div_ceil(chunk_bytes);
+        let batch_bytes = codec::to_vec(&batch)?.len();
+        let chunks = batch_bytes.div_ceil(chunk_bytes);
         let chunk_rows = batch.num_rows().div_ceil(chunks);
         let mut end = self.offsets[self.rows.len()];
         for start in (0..batch.num_rows()).step_by(chunk_rows) {
@@ -45,7 +47,8 @@ impl Spool {
             self.file.write_all_at(&encoded, end).map_err(in_temporary_folder)?;
             end += encoded.len() as u64;
             self.offsets.push(end);
-            self.rows.push(u32::try_from(rows)?);
+            let rows = u32::try_from(rows)?;
+            self.rows.push(rows);
         }
         Ok(end)
     }

@@ -52,7 +52,10 @@ impl TrainLoop for Replica {
         let Sgd { workers, batch, epochs, learning_rate, seed, .. } = self.settings;
         let data = self.data.get()?;
         let mut state = worker.restore()?.unwrap_or_else(|| self.first.clone());
-        let server = self.settings.shards().map(|count| Server::start(self, count, &state, worker)).transpose()?;
+        let server = match self.settings.shards() {
+            Some(count) => Some(Server::start(self, count, &state, worker)?),
+            None => None,
+        };
         let mut gradient = Tensor::zeros([state.parameters.len()]);
         worker.barrier()?;
         let earlier = state.elapsed;
@@ -61,8 +64,8 @@ impl TrainLoop for Replica {
             // Gradients are summed, so the rate contains the division by their number.
             let rate = learning_rate * (1.0 - epoch as f32 / epochs as f32) / workers as f32;
             let mut loss = 0.0;
-            for own in worker.batches(data.len(), batch * workers, seed.wrapping_add(epoch as u64 + 1)).take(self.steps)
-            {
+            let epoch_seed = seed.wrapping_add(epoch as u64 + 1);
+            for own in worker.batches(data.len(), batch * workers, epoch_seed).take(self.steps) {
                 let mut samples = data.select(&own.samples);
                 if let Some(scaling) = &self.scaling {
                     scaling.apply(&mut samples);
@@ -75,8 +78,12 @@ impl TrainLoop for Replica {
                     state.optimizers[0].step(state.parameters.make_mut(), gradient.as_slice(), rate);
                 }
             }
-            let loss = worker.sum((loss / self.steps as f32).into())? as f32 / workers as f32;
-            if let (Some(server), 0) = (&server, worker.rank()) {
+            let own_mean = loss / self.steps as f32;
+            let sum_of_means = worker.sum(own_mean.into())?;
+            let loss = sum_of_means as f32 / workers as f32;
+            if worker.rank() == 0
+                && let Some(server) = &server
+            {
                 server.read(&mut state)?;
             }
             state.losses.push(loss);
@@ -108,7 +115,8 @@ impl Server {
             let here = SchedulingStrategy::NodeAffinity { node: runtime.node_id(), soft: true };
             let options =
                 Shard::options().name(name(shard)).scheduling_strategy(here).max_concurrency(2 * worker.size());
-            let parameters = state.parameters.as_slice()[segment(state.parameters.len(), count, shard)].to_vec();
+            let range = segment(state.parameters.len(), count, shard);
+            let parameters = state.parameters.as_slice()[range].to_vec();
             let handle = options.remote(Tensor::from(parameters), state.optimizers[shard].clone(), quorum);
             started.push(handle.state());
             own.push(KillOnDrop::new(handle));
@@ -119,22 +127,27 @@ impl Server {
             (0..count).map(|shard| runtime.get_actor(&name(shard))).collect();
         // A name is missing if its rank was lost. The barrier reports that as a loss.
         worker.barrier()?;
-        Ok(Self { shards: shards?, _own: own })
+        let shards = shards?;
+        Ok(Self { shards, _own: own })
     }
 
     fn push(&self, rank: usize, gradient: &[f32], rate: f32, parameters: &mut [f32]) -> Result<(), TaskError> {
         let range = |shard: usize| segment(gradient.len(), self.shards.len(), shard);
-        let part = |shard: usize| Tensor::from(gradient[range(shard)].to_vec());
-        let pushed: Vec<_> =
-            self.shards.iter().enumerate().map(|(at, shard)| shard.push(rank, part(at), rate)).collect();
-        for (shard, updated) in actinic::get(&pushed)?.iter().enumerate() {
+        let mut pushed = Vec::with_capacity(self.shards.len());
+        for (at, shard) in self.shards.iter().enumerate() {
+            let part = Tensor::from(gradient[range(at)].to_vec());
+            pushed.push(shard.push(rank, part, rate));
+        }
+        let updated_parts = actinic::get(&pushed)?;
+        for (shard, updated) in updated_parts.iter().enumerate() {
             parameters[range(shard)].copy_from_slice(updated.as_slice());
         }
         Ok(())
     }
 
     fn read(&self, state: &mut State) -> Result<(), TaskError> {
-        let parts = actinic::get(&self.shards.iter().map(ShardHandle::state).collect::<Vec<_>>())?;
+        let calls: Vec<_> = self.shards.iter().map(ShardHandle::state).collect();
+        let parts = actinic::get(&calls)?;
         state.parameters = parts.iter().flat_map(|(parameters, _)| parameters.as_slice()).copied().collect();
         state.optimizers = parts.into_iter().map(|(_, optimizer)| optimizer).collect();
         Ok(())

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Dataset;
 
-/// Features stay as they are if none has a larger root mean square, and one has at least the deviation below.
+/// Features stay unscaled if none has a root mean square above this, and one has a deviation of at least [`DEVIATION_MIN`].
 const MAGNITUDE_MAX: f64 = 4.0;
 const DEVIATION_MIN: f64 = 0.02;
 /// A rare feature, such as a pixel at the border, gets a smaller factor, so that its values span at most this.
@@ -25,6 +25,18 @@ struct Column {
     variance: f64,
     min: f32,
     max: f32,
+}
+
+impl Column {
+    fn scale(&self) -> f32 {
+        let span = f64::from(self.max) - f64::from(self.min);
+        if span > 0.0 {
+            self.variance.sqrt().max(span / SPAN_MAX) as f32
+        } else {
+            // The weights of a constant are not trained, and must not amplify its rounding.
+            self.max.abs().max(1.0)
+        }
+    }
 }
 
 impl Scaling {
@@ -49,15 +61,12 @@ impl Scaling {
         }
         let is_large = columns.iter().any(|column| column.mean.hypot(column.variance.sqrt()) > MAGNITUDE_MAX);
         let is_small = columns.iter().all(|column| column.variance.sqrt() < DEVIATION_MIN);
-        let scale = |column: &Column| match f64::from(column.max) - f64::from(column.min) {
-            span if span > 0.0 => column.variance.sqrt().max(span / SPAN_MAX) as f32,
-            // The weights of a constant are not trained, and must not amplify its rounding.
-            _ => column.max.abs().max(1.0),
-        };
-        (is_large || is_small).then(|| Self {
-            means: columns.iter().map(|column| column.mean as f32).collect(),
-            scales: columns.iter().map(scale).collect(),
-        })
+        if !is_large && !is_small {
+            return None;
+        }
+        let means = columns.iter().map(|column| column.mean as f32).collect();
+        let scales = columns.iter().map(Column::scale).collect();
+        Some(Self { means, scales })
     }
 
     pub(super) fn apply(&self, batch: &mut Dataset) {

@@ -50,12 +50,13 @@ impl Shard {
 
 impl State {
     fn update(&mut self, rate: f32) {
-        let (gradients, senders): (Vec<_>, Vec<_>) = std::mem::take(&mut self.waiting).into_values().unzip();
+        let waiting = std::mem::take(&mut self.waiting);
+        let (gradients, senders): (Vec<_>, Vec<_>) = waiting.into_values().unzip();
         if let Some(sum) = gradients.into_iter().reduce(|sum, gradient| &sum + &gradient) {
             self.optimizer.step(self.parameters.make_mut(), sum.as_slice(), rate);
         }
         for sender in senders {
-            drop(sender.send(self.parameters.clone()));
+            let _ = sender.send(self.parameters.clone());
         }
     }
 }
