@@ -241,10 +241,10 @@ impl fmt::Debug for TrainError {
 
 /// Fails if the current task is interrupted. A wait for a call that was made after the interruption would not fail by itself.
 fn check_cancel() -> Result<(), TaskError> {
-    match actinic::is_cancelled() {
-        true => Err(TaskErrorKind::Cancelled { task: "training".to_owned() }.into()),
-        false => Ok(()),
+    if actinic::is_cancelled() {
+        return Err(TaskErrorKind::Cancelled { task: "training".to_owned() }.into());
     }
+    Ok(())
 }
 
 impl Trainer {
@@ -346,7 +346,8 @@ impl Trainer {
         mut progress: impl FnMut(&Report) -> ControlFlow<()>,
     ) -> Result<Finished<L::Output>, TrainError> {
         self.check().map_err(TrainError::Settings)?;
-        run::Run::open(self, &mut progress)?.complete(program, &mut started)
+        let run = run::Run::open(self, &mut progress)?;
+        run.complete(program, &mut started)
     }
 
     fn check(&self) -> Result<(), String> {

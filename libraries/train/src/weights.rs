@@ -65,8 +65,11 @@ const ELEMENTS: [Dtype; 12] = {
 
 impl From<Entry> for EncodedEntry {
     fn from(Entry { dtype, shape, bytes }: Entry) -> Self {
-        let code = ELEMENTS.iter().position(|element| *element == dtype);
-        Self(code.map_or(EncodedDtype::Other(dtype), EncodedDtype::Code), shape, bytes)
+        let dtype = match ELEMENTS.iter().position(|element| *element == dtype) {
+            Some(code) => EncodedDtype::Code(code),
+            None => EncodedDtype::Other(dtype),
+        };
+        Self(dtype, shape, bytes)
     }
 }
 
@@ -161,8 +164,8 @@ impl Weights {
         let entry = self.tensors.get(name).ok_or_else(|| WeightsError::Missing(name.to_owned()))?;
         let mismatch = |reason: String| WeightsError::Mismatch { name: name.to_owned(), reason };
         if entry.dtype != dtype_of::<T>() {
-            let is_off = matches!(entry.dtype, Dtype::F16 | Dtype::BF16) && !cfg!(feature = "half");
-            let hint = if is_off { "; turn on the feature `half` of actinic-train" } else { "" };
+            let lacks_feature = matches!(entry.dtype, Dtype::F16 | Dtype::BF16) && !cfg!(feature = "half");
+            let hint = if lacks_feature { "; turn on the feature `half` of actinic-train" } else { "" };
             return Err(mismatch(format!("has elements of type {}, not {}{hint}", entry.dtype, dtype_of::<T>())));
         }
         let tensor = Tensor::from_bytes(&entry.shape[..], entry.bytes.clone().into());
@@ -195,10 +198,10 @@ impl Weights {
         }
         let mut views = Vec::new();
         for (name, Entry { dtype, shape, bytes }) in &self.tensors {
-            views
-                .push((name, TensorView::new(*dtype, shape.clone(), bytes).map_err(|error| unfit(error.to_string()))?));
+            let view = TensorView::new(*dtype, shape.clone(), bytes).map_err(|error| unfit(error.to_string()))?;
+            views.push((name, view));
         }
-        let metadata = (!self.metadata.is_empty()).then(|| self.metadata.clone().into_iter().collect());
+        let metadata = if self.metadata.is_empty() { None } else { Some(self.metadata.clone().into_iter().collect()) };
         safetensors::serialize(views, metadata).map(Bytes::from).map_err(|error| unfit(error.to_string()))
     }
 
@@ -214,11 +217,13 @@ impl Weights {
         if header.data_len() != data.len() {
             return Err(refuse(SafeTensorError::MetadataIncompleteBuffer));
         }
-        let tensors = header.tensors().into_iter().map(|(name, info)| {
-            let bytes = data.slice(info.data_offsets.0..info.data_offsets.1);
-            (name, Entry { dtype: info.dtype, shape: info.shape.clone(), bytes })
-        });
-        Ok(Self { tensors: tensors.collect(), metadata: header.metadata().clone().into_iter().flatten().collect() })
+        let mut tensors = BTreeMap::new();
+        for (name, info) in header.tensors() {
+            let (start, end) = info.data_offsets;
+            tensors.insert(name, Entry { dtype: info.dtype, shape: info.shape.clone(), bytes: data.slice(start..end) });
+        }
+        let metadata = header.metadata().clone().unwrap_or_default();
+        Ok(Self { tensors, metadata: metadata.into_iter().collect() })
     }
 
     /// Writes a safetensors file. A crash leaves the former file as it was.
@@ -228,7 +233,8 @@ impl Weights {
     pub fn save(&self, path: impl AsRef<Path>) -> Result<(), WeightsError> {
         let path = path.as_ref();
         let temporary = path.with_file_name(format!(".weights-{:016x}.tmp", fastrand::u64(..)));
-        let written = files::replace(path, &temporary, &self.to_bytes()?);
+        let bytes = self.to_bytes()?;
+        let written = files::replace(path, &temporary, &bytes);
         written.map_err(|source| WeightsError::File { action: "save", path: path.to_owned(), source })
     }
 
@@ -237,28 +243,36 @@ impl Weights {
     /// # Errors
     /// If the file cannot be read, is cut, or has another format.
     pub fn load(path: impl AsRef<Path>) -> Result<Self, WeightsError> {
-        let parse = |bytes| Self::from_bytes(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error));
-        let loaded = fs::read(&path).and_then(parse);
-        loaded.map_err(|source| WeightsError::File { action: "load", path: path.as_ref().to_owned(), source })
+        let path = path.as_ref();
+        let cannot_load = |source| WeightsError::File { action: "load", path: path.to_owned(), source };
+        let bytes = fs::read(path).map_err(cannot_load)?;
+        Self::from_bytes(bytes).map_err(|error| cannot_load(io::Error::new(io::ErrorKind::InvalidData, error)))
     }
 }
 
 /// Why `bytes` are no safetensors, and what to do.
 fn explain(bytes: &[u8], error: &SafeTensorError) -> String {
     let has_header = bytes.get(size_of::<u64>()) == Some(&b'{');
-    let cause = match (bytes, error) {
-        (_, SafeTensorError::HeaderTooSmall) => "it is empty or cut; copy it again",
-        (_, SafeTensorError::InvalidHeaderLength | SafeTensorError::MetadataIncompleteBuffer) if has_header => {
+    let cause = match error {
+        SafeTensorError::HeaderTooSmall => "it is empty or cut; copy it again",
+        SafeTensorError::InvalidHeaderLength | SafeTensorError::MetadataIncompleteBuffer if has_header => {
             "its size differs from that in its header, so it is cut or damaged; copy it again"
         }
         _ if has_header => return format!("invalid safetensors: {error}"),
-        ([b'P', b'K', 3, 4, ..] | [0x80, 2..=5, ..], _) => {
-            "it is a ZIP archive or a pickle, as `torch.save` writes; convert it with `safetensors.torch.save_file`"
-        }
-        ([0x1f, 0x8b, ..], _) => "it is compressed with gzip; unpack it",
-        ([b'{', ..], _) => "it is JSON; if it is the index of a model in several files, load each of them",
-        _ if bytes.starts_with(b"version https://git-lfs") => "it is a pointer of Git LFS; run `git lfs pull`",
-        _ => "it has another format",
+        _ => explain_other_format(bytes),
     };
     format!("invalid safetensors: {cause}")
+}
+
+/// Names the format of a file by its first bytes.
+fn explain_other_format(bytes: &[u8]) -> &'static str {
+    match bytes {
+        [b'P', b'K', 3, 4, ..] | [0x80, 2..=5, ..] => {
+            "it is a ZIP archive or a pickle, as `torch.save` writes; convert it with `safetensors.torch.save_file`"
+        }
+        [0x1f, 0x8b, ..] => "it is compressed with gzip; unpack it",
+        [b'{', ..] => "it is JSON; if it is the index of a model in several files, load each of them",
+        _ if bytes.starts_with(b"version https://git-lfs") => "it is a pointer of Git LFS; run `git lfs pull`",
+        _ => "it has another format",
+    }
 }

@@ -36,7 +36,8 @@ impl Trainer {
     /// One update. The score is the mean return.
     fn step(&mut self) -> actinic_rl::Result<f64> {
         self.ppo.iterate()?;
-        Ok(self.ppo.policy().evaluate(20, 0)?.0.into())
+        let (mean_return, _) = self.ppo.policy().evaluate(20, 0)?;
+        Ok(mean_return.into())
     }
 
     fn save(&self) -> Result<Bytes, rmp_serde::encode::Error> {
@@ -54,6 +55,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     let results = tuner.run(actors(Trainer::remote, TrainerHandle::step, TrainerHandle::save))?;
     println!("{results}");
-    assert!(results.best().and_then(|trial| trial.score()) > Some(200.0), "some settings should learn");
+    let best_score = results.best().and_then(|trial| trial.score());
+    assert!(best_score.is_some_and(|score| score > 200.0), "some settings should learn");
     Ok(())
 }

@@ -41,7 +41,8 @@ impl Checkpoint {
     /// The step at which the state was saved.
     #[must_use]
     pub fn step(&self) -> u64 {
-        u64::from_le_bytes(*self.0[STEP_AT..].first_chunk().expect("invariant: a checkpoint has a whole header"))
+        let step = self.0[STEP_AT..].first_chunk().expect("invariant: a checkpoint has a whole header");
+        u64::from_le_bytes(*step)
     }
 
     /// Decodes the state.
@@ -71,8 +72,10 @@ impl Checkpoint {
         let is_whole = bytes.len() >= STATE_AT
             && bytes[0] == FORMAT.0
             && bytes[1..STEP_AT] == crc32c::crc32c(&bytes[STEP_AT..]).to_le_bytes();
-        let damaged = || TrainError::Checkpoint("it is cut or damaged; restore it, or remove it to start again".into());
-        is_whole.then_some(Self(bytes)).ok_or_else(damaged)
+        if !is_whole {
+            return Err(TrainError::Checkpoint("it is cut or damaged; restore it, or remove it to start again".into()));
+        }
+        Ok(Self(bytes))
     }
 
     /// A copy on the heap. A view of the object store would depend on its node.

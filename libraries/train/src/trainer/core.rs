@@ -25,48 +25,66 @@ pub(super) enum Verdict {
     Failed(TrainError),
 }
 
-/// `ends` has `None` for a rank that runs. A rank that another has interrupted decides nothing until that other one has ended.
+/// Decides the state of a group from the ends of its ranks. `ends` has `None` for a rank that still runs.
+///
+/// If a rank was interrupted because another one has left, the verdict waits for the end of that other rank.
 pub(super) fn judge<O>(ends: &[Option<Result<Ended<O>, TaskError>>]) -> Verdict {
     let mut own_loss = None;
     let mut group_loss = None;
     let mut misuse = None;
     for (rank, end) in ends.iter().enumerate() {
+        let Some(end) = end else { continue };
         match end {
-            None | Some(Ok(Ended::Returned(_))) => {}
-            Some(Err(error)) if is_loss(error) => own_loss = Some(format!("rank {rank} was lost: {error}")),
-            Some(Err(error)) => return Verdict::Failed(TrainError::Failed { rank, source: error.clone() }),
-            Some(Ok(Ended::Lost(reason))) => own_loss = Some(format!("rank {rank} failed: {reason}")),
-            Some(Ok(Ended::Interrupted(failure))) => match failure {
-                CollectiveError::RankLost { rank: left, .. } => match ends.get(*left) {
-                    Some(None) => {}
-                    Some(Some(Ok(Ended::Returned(_)))) => {
+            Ok(Ended::Returned(_)) => {}
+            Err(error) if is_loss(error) => own_loss = Some(format!("rank {rank} was lost: {error}")),
+            Err(error) => return Verdict::Failed(TrainError::Failed { rank, source: error.clone() }),
+            Ok(Ended::Lost(reason)) => own_loss = Some(format!("rank {rank} failed: {reason}")),
+            Ok(Ended::Interrupted(failure)) => match failure {
+                CollectiveError::RankLost { rank: left, .. } => {
+                    let is_still_running = matches!(ends.get(*left), Some(None));
+                    let has_returned = matches!(ends.get(*left), Some(Some(Ok(Ended::Returned(_)))));
+                    if has_returned {
                         misuse = Some(TrainError::Uneven { ended: *left, waiting: rank });
+                    } else if !is_still_running {
+                        group_loss = Some(failure.to_string());
                     }
-                    _ => group_loss = Some(failure.to_string()),
-                },
+                }
                 CollectiveError::Unavailable(_) => group_loss = Some(failure.to_string()),
                 _ => misuse = Some(failure.clone().into()),
             },
         }
     }
-    match (own_loss.or(group_loss), misuse) {
-        (Some(reason), _) => Verdict::Lost(reason),
-        (None, Some(error)) => Verdict::Failed(error),
-        (None, None) if ends.iter().all(Option::is_some) => Verdict::Complete,
-        (None, None) => Verdict::Running,
+    if let Some(reason) = own_loss.or(group_loss) {
+        Verdict::Lost(reason)
+    } else if let Some(error) = misuse {
+        Verdict::Failed(error)
+    } else if ends.iter().all(Option::is_some) {
+        Verdict::Complete
+    } else {
+        Verdict::Running
     }
 }
 
 /// How many workers fit into the resources of one node.
 pub(super) fn fit(demand: &ResourceSet, resources: &ResourceSet) -> usize {
-    let of_one = |name: &str, needed: f64| {
-        let times = |units: f64| (units / needed + 1e-9).floor();
+    let mut workers = usize::MAX;
+    for (name, needed) in demand.iter() {
+        let needed = needed.units();
         let units = resources.of(name).units();
-        // A fraction does not span two GPUs.
-        let is_split = name == GPU && needed < 1.0;
-        (if is_split { units.floor() * times(1.0) + times(units.fract()) } else { times(units) }) as usize
-    };
-    demand.iter().map(|(name, needed)| of_one(name, needed.units())).min().unwrap_or(usize::MAX)
+        let fitting = if name == GPU && needed < 1.0 {
+            // A fraction does not span two GPUs.
+            units.floor() * times_within(needed, 1.0) + times_within(needed, units.fract())
+        } else {
+            times_within(needed, units)
+        };
+        workers = workers.min(fitting as usize);
+    }
+    workers
+}
+
+/// How many whole times `needed` fits into `units`, with a tolerance for rounding.
+fn times_within(needed: f64, units: f64) -> f64 {
+    (units / needed + 1e-9).floor()
 }
 
 /// A node that takes new work, counted in workers.
@@ -107,7 +125,7 @@ pub(super) struct Losses {
 
 impl Losses {
     pub(super) fn on_checkpoint(&mut self, step: u64) {
-        if Some(step) > self.step_max {
+        if self.step_max.is_none_or(|step_max| step > step_max) {
             *self = Self { step_max: Some(step), in_a_row: 0 };
         }
     }

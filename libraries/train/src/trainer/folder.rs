@@ -38,8 +38,10 @@ impl Folder {
     /// Opens or creates the folder. Also returns its checkpoints, if it has any.
     pub(super) fn open(path: &Path) -> Result<(Self, Option<Kept>), TrainError> {
         actinic::library::check_local_folder(path).map_err(|reason| error(path, reason))?;
-        let open = || File::options().append(true).create(true).open(path.join("lock"));
-        let lock = FileLock::from(fs::create_dir_all(path).and_then(|()| open()).map_err(|cause| error(path, cause))?);
+        fs::create_dir_all(path).map_err(|cause| error(path, cause))?;
+        let lock_file =
+            File::options().append(true).create(true).open(path.join("lock")).map_err(|cause| error(path, cause))?;
+        let lock = FileLock::from(lock_file);
         if matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock)) {
             return Err(error(path, "another training is running in it"));
         }
@@ -56,7 +58,8 @@ impl Folder {
             );
         }
         let events = EventFile::create(path).map_err(|cause| error(path, cause))?;
-        Ok((Self { path: path.to_owned(), events, _lock: lock }, checkpoint.map(|last| Kept::new(Some(last), finite))))
+        let kept = checkpoint.map(|last| Kept::new(Some(last), finite));
+        Ok((Self { path: path.to_owned(), events, _lock: lock }, kept))
     }
 
     /// A group starts from this checkpoint. Marks the metrics of later steps in the event file as void.
@@ -65,15 +68,15 @@ impl Folder {
         self.events.start_at(step).map_err(|cause| error(&self.path, cause))
     }
 
-    /// `kept` has seen the report. The finite checkpoint is written before the last one, and removed after it.
+    /// Writes the metrics and the checkpoint of a report, which `kept` has recorded already. The finite checkpoint is written before the
+    /// last one, and removed after it.
     pub(super) fn on_report(&mut self, report: &Report, kept: &Kept, has_diverged: bool) -> Result<(), TrainError> {
         let metrics = report.metrics.iter().map(|(name, value)| (name, *value));
         self.events.scalars(report.step, metrics).map_err(|cause| error(&self.path, cause))?;
         let Some(checkpoint) = &report.checkpoint else { return Ok(()) };
-        kept.finite
-            .iter()
-            .filter(|_| has_diverged)
-            .try_for_each(|finite| self.write(FINITE_CHECKPOINT, &finite.to_bytes()))?;
+        if has_diverged && let Some(finite) = &kept.finite {
+            self.write(FINITE_CHECKPOINT, &finite.to_bytes())?;
+        }
         self.write(CHECKPOINT, &checkpoint.to_bytes())?;
         if kept.finite.is_none() {
             let _ = fs::remove_file(self.path.join(FINITE_CHECKPOINT));

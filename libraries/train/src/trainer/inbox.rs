@@ -22,7 +22,11 @@ impl Inbox {
     /// Records the error of a rank. The inbox keeps the first error that cannot be an effect of another rank's failure, or else the first
     /// error of all.
     pub(super) fn blame(&mut self, rank: usize, error: TaskError, may_be_an_effect: bool) {
-        if self.culprit.as_ref().is_none_or(|(is_effect, ..)| *is_effect && !may_be_an_effect) {
+        let is_better_culprit = match &self.culprit {
+            Some((kept_may_be_an_effect, ..)) => *kept_may_be_an_effect && !may_be_an_effect,
+            None => true,
+        };
+        if is_better_culprit {
             self.culprit = Some((may_be_an_effect, rank, error));
         }
     }
@@ -42,7 +46,8 @@ impl Inbox {
 
     pub(super) fn next_report(&mut self, reply: Reply<Report>) {
         if let Some(report) = self.unread.take() {
-            return reply.send(report);
+            reply.send(report);
+            return;
         }
         self.reader = Some(reply);
         if let Some(sender) = self.sender.take() {

@@ -36,11 +36,17 @@ impl Pulses {
     }
 
     pub(super) fn show_a_stall<O: Data>(&mut self, runtime: &Runtime, ranks: &[Rank<O>]) -> bool {
-        let Some(pulses) = self.asked.iter().map(|pulse| pulse.try_get()?.ok()).collect::<Option<Vec<_>>>() else {
-            return false;
-        };
+        let mut pulses = Vec::new();
+        for asked in &self.asked {
+            let Some(Ok(pulse)) = asked.try_get() else { return false };
+            pulses.push(pulse);
+        }
         self.asked = ranks.iter().map(|rank| (rank.pulse)()).collect();
-        if pulses.is_empty() || !self.stall.on_pulses(self.began.elapsed(), pulses, self.timeout) {
+        if pulses.is_empty() {
+            return false;
+        }
+        let is_stalled = self.stall.on_pulses(self.began.elapsed(), pulses, self.timeout);
+        if !is_stalled {
             return false;
         }
         let loops: Vec<String> = ranks.iter().map(|rank| rank.ended.id().task.to_string()).collect();
@@ -53,15 +59,21 @@ impl Pulses {
 
     /// Whether a task of one of these calls runs, or has started since the last look. On a cluster, such a task has its own process.
     fn have_working_tasks(&mut self, runtime: &Runtime, loops: &[String]) -> bool {
-        let children = |states: &str| {
-            let query =
-                StateQuery::new().filter(format!("parent={}", loops.join("|"))).filter(format!("state={states}"));
-            // This call is a rank's membership in its group, so it always runs.
-            let query = query.filter("name!=Exchange.join");
-            let page = runtime.state().list::<TaskRow>(&query.sort("-started_at_us").limit(1));
-            page.map(|page| page.rows.into_iter().map(|task| task.id).collect::<Vec<_>>()).unwrap_or_default()
-        };
-        let before = std::mem::replace(&mut self.latest_tasks, children("finished"));
-        !children("running").is_empty() || before != self.latest_tasks
+        let finished = latest_child(runtime, loops, "finished");
+        let has_new_task = finished != self.latest_tasks;
+        self.latest_tasks = finished;
+        let running = latest_child(runtime, loops, "running");
+        !running.is_empty() || has_new_task
+    }
+}
+
+/// The child task of these calls that has started last among those in `state`. Empty if there is none, or if the query fails.
+fn latest_child(runtime: &Runtime, loops: &[String], state: &str) -> Vec<TaskId> {
+    let query = StateQuery::new().filter(format!("parent={}", loops.join("|"))).filter(format!("state={state}"));
+    // This call is a rank's membership in its group, so it always runs.
+    let query = query.filter("name!=Exchange.join");
+    match runtime.state().list::<TaskRow>(&query.sort("-started_at_us").limit(1)) {
+        Ok(page) => page.rows.into_iter().map(|task| task.id).collect(),
+        Err(_) => Vec::new(),
     }
 }

@@ -65,7 +65,8 @@ macro_rules! register {
                             options_ = options_.resource(name_, quantity_.units());
                         }
                         let actor_ = options_.remote();
-                        let (node_, ended_) = (actor_.node(), actor_.train(program_, seat_));
+                        let node_ = actor_.node();
+                        let ended_ = actor_.train(program_, seat_);
                         $crate::__private::Rank::new(node_, ended_, actor_, |actor_| actor_.pulse())
                     }
                 }
@@ -159,7 +160,10 @@ impl Seat {
     /// That of the loop, unless it follows from a failure elsewhere.
     pub fn run<L: TrainLoop>(self, program: &L, activity: &Activity) -> Result<Ended<L::Output>, Failure> {
         let rank = self.rank;
-        let checkpoint = self.checkpoint.as_ref().map(ObjectRef::get).transpose()?;
+        let checkpoint = match &self.checkpoint {
+            Some(checkpoint) => Some(checkpoint.get()?),
+            None => None,
+        };
         let mut worker = Worker::new(self, checkpoint, activity.clone());
         let result = panic::catch_unwind(AssertUnwindSafe(|| program.run(&mut worker)));
         if let Some(failure) = worker.leave() {
@@ -170,7 +174,8 @@ impl Seat {
             return Ok(Ended::Lost("its actor was killed".to_owned()));
         }
         match result.unwrap_or_else(|payload| panic::resume_unwind(payload)) {
-            Ok(output) => Ok(Ended::Returned((rank == 0).then_some(output))),
+            Ok(output) if rank == 0 => Ok(Ended::Returned(Some(output))),
+            Ok(_) => Ok(Ended::Returned(None)),
             Err(error) if comes_from_a_loss(error.as_ref()) => Ok(Ended::Lost(error.to_string())),
             Err(error) => Err(error),
         }
@@ -178,15 +183,19 @@ impl Seat {
 }
 
 fn comes_from_a_loss(error: &(dyn Error + 'static)) -> bool {
-    std::iter::successors(Some(error), |error| (*error).source()).take(32).any(|error| {
-        // A transparent variant is not among the sources.
-        match (error.downcast_ref(), error.downcast_ref(), error.downcast_ref()) {
-            (Some(task), ..) | (_, Some(actinic::Error::Task(task)), _) | (.., Some(TrainError::Task(task))) => {
-                is_loss(task.origin())
-            }
-            _ => false,
-        }
-    })
+    let chain = std::iter::successors(Some(error), |error| (*error).source());
+    chain.take(32).filter_map(as_task_error).any(|task| is_loss(task.origin()))
+}
+
+/// The error itself if it is a [`TaskError`], or the one in its transparent variant, which is not among its sources.
+fn as_task_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a TaskError> {
+    if let Some(actinic::Error::Task(task)) = error.downcast_ref() {
+        return Some(task);
+    }
+    if let Some(TrainError::Task(task)) = error.downcast_ref() {
+        return Some(task);
+    }
+    error.downcast_ref()
 }
 
 /// A started rank. Its drop ends the actor.
@@ -221,6 +230,7 @@ impl KillOnDrop {
 
 impl Drop for KillOnDrop {
     fn drop(&mut self) {
-        self.0();
+        let Self(kill) = self;
+        kill();
     }
 }

@@ -43,7 +43,9 @@ struct Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        if let (Some(bundles), Ok(runtime)) = (&self.bundles, Runtime::current()) {
+        if let Ok(runtime) = Runtime::current()
+            && let Some(bundles) = &self.bundles
+        {
             runtime.remove_placement_group(bundles);
         }
     }
@@ -71,8 +73,14 @@ impl<'a> Run<'a> {
         progress: &'a mut dyn FnMut(&Report) -> ControlFlow<()>,
     ) -> Result<Self, TrainError> {
         let runtime = Runtime::current()?;
-        let (folder, saved) = settings.folder.as_deref().map(Folder::open).transpose()?.unzip();
-        let kept = saved.flatten().unwrap_or_else(|| Kept::new(settings.start.clone(), None));
+        let (folder, saved) = match &settings.folder {
+            Some(path) => {
+                let (folder, saved) = Folder::open(path)?;
+                (Some(folder), saved)
+            }
+            None => (None, None),
+        };
+        let kept = saved.unwrap_or_else(|| Kept::new(settings.start.clone(), None));
         Ok(Self { settings, progress, runtime, folder, kept, losses: Losses::default() })
     }
 
@@ -87,10 +95,11 @@ impl<'a> Run<'a> {
             let team = self.start(&program, attempt)?;
             started();
             let end = match self.follow(&team) {
-                Err(error @ TrainError::Failed { .. }) if L::HAS_OWN_CONNECTIONS => self.find_cause(&team, error),
-                end => end,
+                Ok(end) => end,
+                Err(error @ TrainError::Failed { .. }) if L::HAS_OWN_CONNECTIONS => self.find_cause(&team, error)?,
+                Err(error) => return Err(error),
             };
-            match end? {
+            match end {
                 End::Finished(output) => {
                     if let Some(folder) = &self.folder
                         && let Some((name, content)) = self.kept.last.as_ref().and_then(L::exported_state)
@@ -110,8 +119,10 @@ impl<'a> Run<'a> {
                     if groups > self.settings.failures_max {
                         return Err(TrainError::Lost { groups, reason });
                     }
-                    let from =
-                        self.kept.last.as_ref().map_or("its start".to_owned(), |last| format!("step {}", last.step()));
+                    let from = match &self.kept.last {
+                        Some(last) => format!("step {}", last.step()),
+                        None => "its start".to_owned(),
+                    };
                     warn(&format!("a training has lost its group, and continues from {from}: {reason}"));
                 }
             }
@@ -128,7 +139,10 @@ impl<'a> Run<'a> {
         if let Some(folder) = &mut self.folder {
             folder.on_start(self.kept.last.as_ref())?;
         }
-        let checkpoint = self.kept.last.clone().map(|checkpoint| self.runtime.put(checkpoint)).transpose()?;
+        let checkpoint = match &self.kept.last {
+            Some(last) => Some(self.runtime.put(last.clone())?),
+            None => None,
+        };
         let group = Group::new(reservation.size).timeout(self.settings.timeout);
         let here = SchedulingStrategy::NodeAffinity { node: self.runtime.node_id(), soft: true };
         let inbox = Inbox::options().scheduling_strategy(here).remote();
@@ -147,7 +161,7 @@ impl<'a> Run<'a> {
         if let Some(bundles) = &reservation.bundles {
             let nodes = self.nodes_of_bundles(reservation).unwrap_or_default();
             let mut order: Vec<usize> = (0..size).collect();
-            order.sort_by_key(|bundle| nodes.iter().position(|node| Some(node) == nodes.get(*bundle)));
+            order.sort_by_key(|bundle| first_bundle_on_same_node(&nodes, *bundle));
             return order.into_iter().map(|bundle| bundles.strategy(Some(bundle as u32))).collect();
         }
         let mut nodes: Vec<NodeId> = self.runtime.available_resources_per_node().into_keys().collect();
@@ -156,9 +170,12 @@ impl<'a> Run<'a> {
         }
         // Otherwise the small groups of a search would all choose the same nodes.
         fastrand::shuffle(&mut nodes);
-        (0..size)
-            .map(|rank| SchedulingStrategy::NodeAffinity { node: nodes[rank * nodes.len() / size], soft: true })
-            .collect()
+        let mut places = Vec::with_capacity(size);
+        for rank in 0..size {
+            let node = nodes[rank * nodes.len() / size];
+            places.push(SchedulingStrategy::NodeAffinity { node, soft: true });
+        }
+        places
     }
 
     /// Warns if idle actors hold resources that the workers need, and returns whether it has warned. Unlike the ranks of other trainings,
@@ -167,7 +184,7 @@ impl<'a> Run<'a> {
         let demand = &self.settings.demand;
         let idle = StateQuery::new().filter("state=alive").filter("running=0").filter("waiting=0");
         let mut holders = self.runtime.state().list::<ActorRow>(&idle).map(|page| page.rows).unwrap_or_default();
-        holders.retain(|actor| demand.iter().any(|(name, _)| !actor.resources.of(name).is_zero()));
+        holders.retain(|actor| holds_any_of(&actor.resources, demand));
         let Some(ActorRow { class, id, resources, .. }) = holders.first() else { return false };
         warn(&format!(
             "a training waits for {demand} for each worker, while {} idle actors hold such resources, among them `{class}` ({:.8}) with \
@@ -188,10 +205,15 @@ impl<'a> Run<'a> {
         let mut reservation = self.request(capacity.clamp(workers_min, workers))?;
         let mut feasible_at = Instant::now();
         let mut warns_at = Some(Instant::now() + HOLDERS_WARNING);
-        while !reservation.bundles.as_ref().map_or(Ok(true), |bundles| bundles.wait(START_CHECK))? {
+        while let Some(bundles) = &reservation.bundles {
+            let is_ready = bundles.wait(START_CHECK)?;
+            if is_ready {
+                break;
+            }
             check_cancel()?;
             if warns_at.is_some_and(|due| Instant::now() >= due) {
-                warns_at = (!self.warn_of_idle_holders()).then(|| Instant::now() + HOLDERS_WARNING);
+                let has_warned = self.warn_of_idle_holders();
+                warns_at = if has_warned { None } else { Some(Instant::now() + HOLDERS_WARNING) };
             }
             let Some(nodes) = self.nodes(&[]) else { continue };
             let possible = core::capacity(&nodes);
@@ -210,12 +232,15 @@ impl<'a> Run<'a> {
     }
 
     fn request(&self, size: usize) -> Result<Reservation, TrainError> {
-        let bundles = self.runtime.placement_group(vec![self.settings.demand.clone(); size], PlacementStrategy::Pack);
-        let bundles = bundles.map_err(|error| match self.nodes(&[]).map(|nodes| core::capacity(&nodes)) {
-            Some(possible) if possible < size => TrainError::Resources { needed: size, possible },
-            _ => TrainError::Settings(error.to_string()),
-        })?;
-        Ok(Reservation { size, bundles: Some(bundles) })
+        let demands = vec![self.settings.demand.clone(); size];
+        let error = match self.runtime.placement_group(demands, PlacementStrategy::Pack) {
+            Ok(bundles) => return Ok(Reservation { size, bundles: Some(bundles) }),
+            Err(error) => error,
+        };
+        match self.nodes(&[]).map(|nodes| core::capacity(&nodes)) {
+            Some(possible) if possible < size => Err(TrainError::Resources { needed: size, possible }),
+            _ => Err(TrainError::Settings(error.to_string())),
+        }
     }
 
     /// The nodes that take new work. `held` has the node of each rank. `None` if the cluster gives no answer.
@@ -223,12 +248,17 @@ impl<'a> Run<'a> {
         let demand = &self.settings.demand;
         let free = self.runtime.available_resources_per_node();
         let known = if demand.is_empty() { Vec::new() } else { actinic::library::node_records(&self.runtime).ok()? };
-        let rooms = free.iter().map(|(id, free)| {
-            let total = known.iter().find(|node| node.spec.id == *id).map_or(&free.sum, |node| &node.spec.resources);
+        if free.is_empty() {
+            return None;
+        }
+        let mut rooms = Vec::with_capacity(free.len());
+        for (id, free) in &free {
+            let record = known.iter().find(|node| node.spec.id == *id);
+            let total = record.map_or(&free.sum, |node| &node.spec.resources);
             let held = held.iter().filter(|node| *node == id).count();
-            Room { total: core::fit(demand, total), free: core::fit(demand, &free.sum), held }
-        });
-        (!free.is_empty()).then(|| rooms.collect())
+            rooms.push(Room { total: core::fit(demand, total), free: core::fit(demand, &free.sum), held });
+        }
+        Some(rooms)
     }
 
     fn follow<O: Data>(&mut self, team: &Team<O>) -> Result<End<O>, TrainError> {
@@ -243,9 +273,13 @@ impl<'a> Run<'a> {
             let is_starting = team.nodes().is_none();
             let patience = if is_starting { START_CHECK } else { pulses.interval() };
             let ready = self.runtime.wait_any((&next, &running[..]), 1, Some(patience))?;
-            // A rank that has not started reports no loss. It would wait for a new node.
             let is_quiet = !ready.contains(&true);
-            if is_quiet && is_starting && self.nodes(&[]).is_some_and(|nodes| core::capacity(&nodes) < size) {
+            // A rank that has not started reports no loss. It would wait for a new node.
+            if is_quiet
+                && is_starting
+                && let Some(nodes) = self.nodes(&[])
+                && core::capacity(&nodes) < size
+            {
                 return Ok(End::Lost("a node was lost while the group started".to_owned()));
             }
             if is_quiet && !is_starting && pulses.show_a_stall(&self.runtime, &team.ranks) {
@@ -262,7 +296,8 @@ impl<'a> Run<'a> {
                     Err(error) if core::is_loss(&error) => return Ok(End::Lost(format!("a report was lost: {error}"))),
                     Err(error) => return Err(error.into()),
                 };
-                if self.on_report(&report)?.is_break() {
+                let flow = self.on_report(&report)?;
+                if flow.is_break() {
                     return Ok(End::Finished(None));
                 }
                 next = team.inbox.next_report();
@@ -296,14 +331,19 @@ impl<'a> Run<'a> {
             let _ = self.runtime.cancel(&rank.ended);
         }
         for (number, rank) in team.ranks.iter().enumerate() {
-            // The cancel can hide the loss from the first of these calls.
-            let errors = [rank.ended.get().err(), (rank.pulse)().get().err()];
+            // The cancel can hide a loss from the call of the loop, but not from a new call.
+            let loop_error = rank.ended.get().err();
+            let pulse_error = (rank.pulse)().get().err();
             check_cancel()?;
-            if let Some(loss) = errors.into_iter().flatten().find(core::is_loss) {
+            if let Some(loss) = [loop_error, pulse_error].into_iter().flatten().find(core::is_loss) {
                 return Ok(End::Lost(format!("rank {number} was lost: {loss}")));
             }
         }
-        Err(team.inbox.culprit().get()?.map_or(failure, |(rank, source)| TrainError::Failed { rank, source }))
+        let culprit = team.inbox.culprit().get()?;
+        match culprit {
+            Some((rank, source)) => Err(TrainError::Failed { rank, source }),
+            None => Err(failure),
+        }
     }
 
     fn on_report(&mut self, report: &Report) -> Result<ControlFlow<()>, TrainError> {
@@ -312,7 +352,9 @@ impl<'a> Run<'a> {
         if let Some(folder) = &mut self.folder {
             folder.on_report(&report, &self.kept, diverged.is_some())?;
         }
-        if let Some((name, finite)) = diverged.zip(self.kept.finite.as_ref()) {
+        if let Some(name) = diverged
+            && let Some(finite) = &self.kept.finite
+        {
             warn(&format!(
                 "the metric `{name}` of the training is not finite at step {}; the checkpoint of step {} stays as \
                  `Finished::finite_checkpoint`, and as finite-checkpoint.bin in a folder",
@@ -330,19 +372,21 @@ impl<'a> Run<'a> {
         let Trainer { workers, workers_min, .. } = *self.settings;
         let Some(nodes) = team.nodes().and_then(|held| self.nodes(&held)) else { return false };
         let size = team.ranks.len();
+        if core::should_move(&nodes, size, workers_min, workers) {
+            return true;
+        }
+        if !core::is_on_drained_node(&nodes, size) {
+            return false;
+        }
         // The bundle of a rank leaves a drained node before the rank does. A new group can use its resources.
-        let fits_in_bundles = || {
-            let nodes = self.nodes_of_bundles(&team.reservation).and_then(|held| self.nodes(&held));
-            nodes.is_some_and(|nodes| core::available(&nodes) >= workers_min)
-        };
-        core::should_move(&nodes, size, workers_min, workers)
-            || (core::is_on_drained_node(&nodes, size) && fits_in_bundles())
+        let Some(held) = self.nodes_of_bundles(&team.reservation) else { return false };
+        self.nodes(&held).is_some_and(|nodes| core::available(&nodes) >= workers_min)
     }
 
     fn nodes_of_bundles(&self, reservation: &Reservation) -> Option<Vec<NodeId>> {
         let id = reservation.bundles.as_ref()?.id();
-        let group =
-            actinic::library::group_records(&self.runtime).ok()?.into_iter().find(|group| group.spec.id == id)?;
+        let groups = actinic::library::group_records(&self.runtime).ok()?;
+        let group = groups.into_iter().find(|group| group.spec.id == id)?;
         Some(group.nodes.into_iter().flatten().collect())
     }
 }
@@ -350,6 +394,21 @@ impl<'a> Run<'a> {
 impl<O: Data> Team<O> {
     /// The node of each rank, once all have started.
     fn nodes(&self) -> Option<Vec<NodeId>> {
-        self.ranks.iter().map(|rank| rank.node.try_get()?.ok()).collect()
+        let mut nodes = Vec::new();
+        for rank in &self.ranks {
+            let Some(Ok(node)) = rank.node.try_get() else { return None };
+            nodes.push(node);
+        }
+        Some(nodes)
     }
+}
+
+/// `nodes` has the node of each bundle.
+fn first_bundle_on_same_node(nodes: &[NodeId], bundle: usize) -> Option<usize> {
+    let node = nodes.get(bundle)?;
+    nodes.iter().position(|other| other == node)
+}
+
+fn holds_any_of(held: &ResourceSet, demand: &ResourceSet) -> bool {
+    demand.iter().any(|(name, _)| !held.of(name).is_zero())
 }

@@ -16,6 +16,21 @@ fn is_starved(before: ThreadTimes, after: ThreadTimes, timeout: Duration) -> boo
     running + waiting > timeout / 2 && running >= COMPUTING_TURN_MIN.mul_f64(turns as f64)
 }
 
+/// Whether a rank has made no progress between two of its pulses.
+fn is_idle(before: &Pulse, after: &Pulse, timeout: Duration) -> bool {
+    let has_computed = match (before.cpu_time, after.cpu_time) {
+        (Some(before), Some(after)) => after > before + timeout / 10,
+        // Without a measurement, the rank counts as working.
+        _ => true,
+    };
+    let has_starved_thread = after.threads.iter().any(|(thread, times_after)| {
+        let times_before = before.threads.get(thread).copied().unwrap_or_default();
+        is_starved(times_before, *times_after, timeout)
+    });
+    let has_used_worker = before.events != after.events || after.is_in_operation();
+    !has_used_worker && !has_computed && !has_starved_thread
+}
+
 /// The pulses of all ranks at their last progress, with the time of that.
 #[derive(Default)]
 pub(super) struct Stall(Option<(Duration, Vec<Pulse>)>);
@@ -23,21 +38,14 @@ pub(super) struct Stall(Option<(Duration, Vec<Pulse>)>);
 impl Stall {
     /// Returns whether no rank has made progress for the timeout.
     pub(super) fn on_pulses(&mut self, now: Duration, pulses: Vec<Pulse>, timeout: Duration) -> bool {
-        let is_idle = |(before, after): (&Pulse, &Pulse)| {
-            let has_computed =
-                before.cpu_time.zip(after.cpu_time).is_none_or(|(before, after)| after > before + timeout / 10);
-            let has_tried = after.threads.iter().any(|(thread, after)| {
-                is_starved(before.threads.get(thread).copied().unwrap_or_default(), *after, timeout)
-            });
-            before.events == after.events && !after.is_in_operation() && !has_computed && !has_tried
-        };
-        match &self.0 {
-            Some((since, before)) if before.iter().zip(&pulses).all(is_idle) => now >= *since + timeout,
-            _ => {
-                self.0 = Some((now, pulses));
-                false
+        if let Some((since, earlier)) = &self.0 {
+            let are_all_idle = earlier.iter().zip(&pulses).all(|(before, after)| is_idle(before, after, timeout));
+            if are_all_idle {
+                return now >= *since + timeout;
             }
         }
+        self.0 = Some((now, pulses));
+        false
     }
 }
 
@@ -60,17 +68,20 @@ impl Kept {
     /// that metric.
     pub(super) fn on_report(&mut self, report: &Report) -> Option<String> {
         for (name, value) in &report.metrics {
-            match value.is_finite() {
-                true => self.not_finite.remove(name),
-                false => self.not_finite.insert(name.clone()),
-            };
+            if value.is_finite() {
+                self.not_finite.remove(name);
+            } else {
+                self.not_finite.insert(name.clone());
+            }
         }
-        let before = self.last.replace(report.checkpoint.clone()?);
-        let was_finite = std::mem::replace(&mut self.is_last_finite, self.not_finite.is_empty());
+        let checkpoint = report.checkpoint.clone()?;
+        let before = self.last.replace(checkpoint);
+        let was_finite = self.is_last_finite;
+        self.is_last_finite = self.not_finite.is_empty();
         if self.is_last_finite {
             self.finite = None;
-        } else if was_finite {
-            self.finite = Some(before?);
+        } else if was_finite && before.is_some() {
+            self.finite = before;
             return self.not_finite.first().cloned();
         }
         None

@@ -106,7 +106,8 @@ impl Worker {
         let mut order: Vec<usize> = (0..len).collect();
         Rng::with_seed(seed).shuffle(&mut order);
         (0..len).step_by(batch).map(move |start| {
-            let step = &order[start..len.min(start.saturating_add(batch))];
+            let end = start.saturating_add(batch).min(len);
+            let step = &order[start..end];
             let own = &step[segment(step.len(), size, rank)];
             let samples = if own.is_empty() { &step[..1] } else { own };
             Batch { samples: samples.to_vec(), weight: own.len() as f32 / step.len() as f32 }
@@ -200,7 +201,8 @@ impl Worker {
         self.activity.operation(|| {
             if self.rank() == 0 {
                 let metrics = metrics.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
-                self.inbox.deliver(Report { step, metrics, checkpoint: checkpoint()?, workers: self.size() }).get()?;
+                let checkpoint = checkpoint()?;
+                self.inbox.deliver(Report { step, metrics, checkpoint, workers: self.size() }).get()?;
             }
             Ok(())
         })
@@ -209,7 +211,7 @@ impl Worker {
     /// Tells the caller of an error of this rank, before the other ranks can notice it.
     #[cfg(feature = "python")]
     pub(crate) fn blame(&self, error: actinic::TaskError, may_be_an_effect: bool) {
-        drop(self.inbox.blame(self.rank(), error, may_be_an_effect).get());
+        let _ = self.inbox.blame(self.rank(), error, may_be_an_effect).get();
     }
 
     fn collective<R>(
@@ -217,6 +219,9 @@ impl Worker {
         operation: impl FnOnce(&mut Communicator) -> Result<R, CollectiveError>,
     ) -> Result<R, TrainError> {
         let result = self.activity.operation(|| operation(&mut self.communicator));
-        result.map_err(|failure| self.failure.insert(failure).clone().into())
+        if let Err(failure) = &result {
+            self.failure = Some(failure.clone());
+        }
+        Ok(result?)
     }
 }
