@@ -28,7 +28,7 @@ use self::{
 };
 use crate::{
     blank::is_blank,
-    execute::{Block, Blocks, Input, Inputs, Order, Plan},
+    execute::{Block, Blocks, Inputs, Order, Plan},
     manifest::TableColumns,
     plan::Demand,
     store::StoreOptions,
