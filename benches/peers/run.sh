@@ -5,6 +5,7 @@ set -euo pipefail
 
 ray_version=2.60.0
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+source "$here/../harness/peers.sh"
 home=${XDG_CACHE_HOME:-$HOME/.cache}/actinic-peers/ray-$ray_version
 only=${ONLY:-}
 quick=
@@ -30,8 +31,7 @@ command -v "$python" >/dev/null || { echo "run.sh: Python 3.10 or later is neede
 if [[ ! -e $home/complete ]]; then
     echo "installing Ray $ray_version (once, about 300 MB)" >&2
     rm -rf "$home"
-    "$python" -m venv "$home"
-    "$home/bin/pip" install --quiet --disable-pip-version-check "ray==$ray_version" numpy
+    create_environment "$python" "$home" "ray==$ray_version" numpy
     touch "$home/complete"
 fi
 

@@ -20,6 +20,8 @@ use std::error::Error;
 use std::hint::black_box;
 use std::time::Instant;
 
+use actinic_bench_harness::machine::resident_bytes;
+
 use crate::row::{Goal, Outcome, Reference, Row};
 
 /// Every floor and peer, in the order of the table.
@@ -106,9 +108,9 @@ where
 
 /// The memory for each of the `count` things that `make` creates. They exist until the memory is measured.
 pub(crate) fn resident_each<T>(count: usize, make: impl FnOnce() -> Outcome<T>) -> Outcome<f64> {
-    let before = crate::machine::resident_bytes().ok_or(NoMemoryFigure)?;
+    let before = resident_bytes().ok_or(NoMemoryFigure)?;
     let alive = make()?;
-    let after = crate::machine::resident_bytes().ok_or(NoMemoryFigure)?;
+    let after = resident_bytes().ok_or(NoMemoryFigure)?;
     drop(alive);
     Ok(after.saturating_sub(before) as f64 / count as f64)
 }

@@ -1,8 +1,10 @@
-//! The state of the machine: load, running compilers, and the memory of this process.
+//! The state of the machine: its load, and running compilers.
 //!
 //! The information comes from `/proc`. Without it the result is "unknown", and never an error.
 
 use std::fs;
+
+use actinic_bench_harness::machine::cores;
 
 /// Programs that use whole cores during a measurement.
 const COMPILERS: [&str; 8] = ["rustc", "cc1plus", "cc1", "clang", "lld", "ld", "cargo", "clippy-driver"];
@@ -28,24 +30,11 @@ pub(crate) fn warnings() -> Vec<String> {
     warnings
 }
 
-/// The number of cores that this process may use.
-pub(crate) fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
-}
-
 /// The load average of the last minute.
 pub(crate) fn load() -> Option<f64> {
     let averages = fs::read_to_string("/proc/loadavg").ok()?;
     let last_minute = averages.split(' ').next()?;
     last_minute.parse().ok()
-}
-
-/// The resident memory of this process in bytes.
-pub(crate) fn resident_bytes() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kib * 1024)
 }
 
 /// The running compilers, without repetitions.
@@ -82,11 +71,6 @@ fn running(folder: &std::path::Path) -> Option<String> {
 #[cfg(target_os = "linux")]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_memory_of_this_process_is_measured() {
-        assert!(resident_bytes().expect("there is a /proc") > 4096);
-    }
 
     #[test]
     fn only_a_process_has_a_name() {

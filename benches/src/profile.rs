@@ -9,6 +9,8 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use actinic_bench_harness::stats::upper_median;
+
 use crate::row::{Ctx, Outcome, Row};
 use crate::run;
 
@@ -41,7 +43,7 @@ pub(crate) fn run(row: &Row, folder: &Path) -> Outcome<()> {
         let figure = run::caught(row.measure, &mut ctx)?;
         figures.push(figure);
     }
-    figures.sort_by(f64::total_cmp);
-    println!("{}: {:.3e} {} in {} runs", row.name, figures[figures.len() / 2], row.unit.sign(), figures.len());
+    let runs = figures.len();
+    println!("{}: {:.3e} {} in {runs} runs", row.name, upper_median(figures), row.unit.sign());
     Ok(())
 }

@@ -11,10 +11,11 @@ use std::{
     fs::{self, OpenOptions},
     io::Write as _,
     path::{Path, PathBuf},
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
 use actinic::{cluster::Cluster, prelude::*};
+use actinic_bench_harness::{cluster::connect, timing::since_epoch};
 
 pub(crate) use self::overhead::task_events;
 use crate::row::Outcome;
@@ -36,7 +37,7 @@ fn cluster_of(nodes: usize, cpus: f64) -> Outcome<(Cluster, Runtime)> {
     for _ in 0..nodes {
         add_node(&mut cluster, cpus)?;
     }
-    let rt = Runtime::builder().address(cluster.address()).init()?;
+    let rt = connect(&cluster)?;
     // Each node fetches the executable and starts a worker before the measurement.
     let mut warm_ups = Vec::new();
     let records = actinic::library::node_records(&rt)?;
@@ -52,10 +53,6 @@ fn cluster_of(nodes: usize, cpus: f64) -> Outcome<(Cluster, Runtime)> {
 fn add_node(cluster: &mut Cluster, cpus: f64) -> Outcome<()> {
     cluster.add_node_apart(&[("CPU", cpus), ("object_store_memory", 2e9)])?;
     Ok(())
-}
-
-fn since_epoch() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// One execution of a task or call.

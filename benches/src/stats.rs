@@ -1,5 +1,7 @@
 //! The median and the range of a few runs.
 
+use actinic_bench_harness::stats::{median, sorted};
+
 /// A summary of a few runs.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Summary {
@@ -16,11 +18,8 @@ impl Summary {
         if runs.is_empty() || runs.iter().any(|run| !run.is_finite()) {
             return None;
         }
-        let mut sorted = runs.to_vec();
-        sorted.sort_by(f64::total_cmp);
-        let middle = sorted.len() / 2;
-        let median = if sorted.len() % 2 == 1 { sorted[middle] } else { (sorted[middle - 1] + sorted[middle]) / 2.0 };
-        Some(Self { median, min: sorted[0], max: sorted[sorted.len() - 1], runs: sorted.len() })
+        let runs = sorted(runs.to_vec());
+        Some(Self { min: runs[0], max: runs[runs.len() - 1], runs: runs.len(), median: median(runs) })
     }
 
     /// The difference between the highest and the lowest run, in percent of the median.

@@ -113,14 +113,6 @@ fn carry(mut from: TcpStream, mut to: TcpStream, lane: &Lane) {
     let _ = to.shutdown(Shutdown::Both);
 }
 
-/// A free address on loopback.
-///
-/// # Errors
-/// That of the system.
-pub(crate) fn free_address() -> io::Result<SocketAddr> {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

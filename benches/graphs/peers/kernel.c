@@ -1,4 +1,4 @@
-/* The work of a task, as in ../src/graph.rs. */
+/* The work of a task, as in ../src/graph.rs and ../../harness/src/work.rs. */
 #include <stdint.h>
 
 static const uint64_t FACTOR = 0x9e3779b97f4a7c15;

@@ -5,6 +5,8 @@
 
 use std::fmt::Write;
 
+use actinic_bench_harness::work::{churn, FACTOR};
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pattern {
     Independent,
@@ -135,8 +137,6 @@ impl Graph {
     }
 }
 
-const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
-
 fn words(bytes: &[u8]) -> impl Iterator<Item = u64> + '_ {
     let (words, _rest) = bytes.as_chunks();
     words.iter().map(|word| u64::from_le_bytes(*word))
@@ -155,12 +155,6 @@ pub(crate) fn work(
     }
     let word = churn(state, rounds).to_le_bytes();
     vec![word; bytes / 8].into_flattened()
-}
-
-/// Each round needs the result of the one before, so no compiler makes it faster.
-#[inline(never)]
-pub(crate) fn churn(state: u64, rounds: u64) -> u64 {
-    (0..rounds).fold(state, |state, _| (state ^ (state >> 29)).wrapping_mul(FACTOR))
 }
 
 pub(crate) fn result_of(outputs: impl IntoIterator<Item = impl AsRef<[u8]>>) -> u64 {

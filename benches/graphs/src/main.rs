@@ -6,8 +6,9 @@ mod graph;
 mod report;
 mod systems;
 
-use std::{hint::black_box, iter, num::NonZeroUsize, path::PathBuf, time::Instant};
+use std::{iter, num::NonZeroUsize, path::PathBuf};
 
+use actinic_bench_harness::{work, Outcome};
 use clap::{Parser, ValueEnum};
 
 use self::{
@@ -15,8 +16,6 @@ use self::{
     report::Curve,
     systems::{on_one_thread, Runner, Timed},
 };
-
-type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
 const LENGTHS_US: [f64; 9] = [1.0, 3.0, 10.0, 30.0, 100.0, 300.0, 1e3, 3e3, 1e4];
 /// The work of a graph for each core, unless it would have fewer or more rows than [`ROWS`].
@@ -75,7 +74,7 @@ struct Sample {
 
 fn sorted(runs: &[Timed]) -> Vec<Timed> {
     let mut runs = runs.to_vec();
-    runs.sort_by(|(seconds, _), (other_seconds, _)| seconds.total_cmp(other_seconds));
+    runs.sort_by_key(|(time, _)| *time);
     runs
 }
 
@@ -88,13 +87,11 @@ fn serial(graph: &Graph) -> Outcome<Timed> {
 /// One for each length that suffices to read the inputs and to write the output.
 fn samples(shape: &Shape, lengths_us: &[f64], cpus: usize) -> Outcome<Vec<Sample>> {
     const PROBE_ROUNDS: u64 = 5_000_000;
-    let began = Instant::now();
-    black_box(graph::churn(black_box(1), black_box(PROBE_ROUNDS)));
-    let round_us = began.elapsed().as_secs_f64() * 1e6 / PROBE_ROUNDS as f64;
+    let round_us = work::round_us(PROBE_ROUNDS);
     let (rows_min, rows_max) = ROWS;
     let empty = Graph::new(shape, 2 * rows_min, 0);
-    let (empty_seconds, _) = serial(&empty)?;
-    let data_us = empty_seconds * 1e6 / empty.tasks.len() as f64;
+    let (empty_time, _) = serial(&empty)?;
+    let data_us = empty_time.as_secs_f64() * 1e6 / empty.tasks.len() as f64;
     let mut samples = Vec::new();
     for &intended_us in lengths_us.iter().filter(|us| **us > data_us) {
         let rows = (WORK_US * cpus as f64 / intended_us / shape.width as f64) as usize;
@@ -128,13 +125,14 @@ fn measure(
     let mut curves: Vec<Curve> =
         shapes.iter().map(|shape| Curve { runner, shape: shape.name, points: Vec::new() }).collect();
     for (sample, runs) in samples.iter().zip(measured_runs.chunks(count)) {
-        let (serial_seconds, expected) = sample.serial;
+        let (serial_time, expected) = sample.serial;
+        let serial_seconds = serial_time.as_secs_f64();
         if let Some((_, wrong)) = runs.iter().find(|(_, result)| *result != expected) {
             return Err(format!("{}, {}: the result is {wrong}, not {expected}", runner.name(), sample.shape).into());
         }
-        let (median_seconds, _) = sorted(runs)[count / 2];
+        let (median_time, _) = sorted(runs)[count / 2];
         let length_us = serial_seconds * 1e6 / sample.graph.tasks.len() as f64;
-        let efficiency_percent = 100.0 * serial_seconds / (cpus as f64 * median_seconds);
+        let efficiency_percent = 100.0 * serial_seconds / (cpus as f64 * median_time.as_secs_f64());
         for curve in curves.iter_mut().filter(|curve| curve.shape == sample.shape) {
             curve.points.push((length_us, efficiency_percent));
         }

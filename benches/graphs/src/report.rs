@@ -1,5 +1,6 @@
 //! The tables and the plot.
 
+use actinic_bench_harness::table;
 use actinic_plot::{Line, Plot};
 
 use crate::{graph::Shape, systems::Runner, Outcome};
@@ -44,11 +45,11 @@ pub(crate) fn print_tables(shapes: &[Shape], runners: &[Runner], curves: &[Curve
     let tables: [(&str, Cell); 2] = [("METG(50 %)", metg), ("efficiency at 100 µs", efficiency_at_100_us)];
     let names: Vec<&str> = runners.iter().map(|runner| runner.name()).collect();
     for (title, cell) in tables {
-        println!("\n| {title} | {} |\n|---|{}", names.join(" | "), "--:|".repeat(names.len()));
+        table::print_header(title, &names);
         for shape in shapes {
             let row = curves.iter().filter(|curve| curve.shape == shape.name);
             let cells: Vec<String> = row.map(|curve| cell(&curve.points).unwrap_or_default()).collect();
-            println!("| {} | {} |", shape.name, cells.join(" | "));
+            table::print_row(shape.name, &cells);
         }
     }
 }

@@ -8,10 +8,10 @@ use std::{
         atomic::{AtomicUsize, Ordering::AcqRel},
         RwLock,
     },
-    time::Instant,
 };
 
 use actinic::{cluster::Cluster, prelude::*, Bytes};
+use actinic_bench_harness::{cluster::connect, peers::with_local_ray, timing::timed};
 
 use crate::{
     graph::{result_of, work, Graph},
@@ -21,8 +21,8 @@ use crate::{
 /// After this pause a graph must get its own workers, and does not inherit those of the one before.
 const LEASES_END: Duration = Duration::from_millis(300);
 
-/// The seconds and the result of one run.
-pub(crate) type Timed = (f64, u64);
+/// The time and the result of one run.
+pub(crate) type Timed = (Duration, u64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Runner {
@@ -72,7 +72,7 @@ impl Runner {
                 let nodes = if self == Self::Workers { 1 } else { 2 };
                 let resources: &[_] = &[("CPU", (cpus / nodes) as f64)];
                 let cluster = Cluster::builder().start(&vec![resources; nodes])?;
-                let rt = Runtime::builder().address(cluster.address()).init()?;
+                let rt = connect(&cluster)?;
                 in_runtime(&rt, graphs, LEASES_END)
             }
             Self::Rayon => {
@@ -90,20 +90,13 @@ impl Runner {
                 in_program(command.arg(cpus.to_string()).arg(peers.join("ranks")), graphs)
             }
             Self::Ray | Self::Dask => {
-                let scripts = ["../local_ray.py", "peers/futures.py"]
-                    .map(|file| Path::new(env!("CARGO_MANIFEST_DIR")).join(file));
-                let mut command = Command::new(peers.join("bin/python"));
-                command.args(scripts).env("KERNEL", peers.join("kernel.so"));
+                let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("peers/futures.py");
+                let mut command = with_local_ray(peers, &script);
+                command.env("KERNEL", peers.join("kernel.so"));
                 in_program(command.arg(self.name()).arg(cpus.to_string()), graphs)
             }
         }
     }
-}
-
-fn timed(run: impl FnOnce() -> Outcome<u64>) -> Outcome<Timed> {
-    let began = Instant::now();
-    let result = run()?;
-    Ok((began.elapsed().as_secs_f64(), result))
 }
 
 /// Sleeps for `pause` before each new graph, but not between the repetitions of one.
@@ -213,5 +206,6 @@ fn parse_run(line: &str) -> Option<Timed> {
     let (seconds, result) = line.split_once(' ')?;
     let seconds = seconds.parse().ok()?;
     let result = result.parse().ok()?;
-    Some((seconds, result))
+    let time = Duration::try_from_secs_f64(seconds).ok()?;
+    Some((time, result))
 }

@@ -10,6 +10,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_bench_harness::stats::percentile;
+
 use crate::Outcome;
 
 /// The sleep between two looks at the connections. The operating system adds 50 µs or more, which count as latency.
@@ -89,6 +91,6 @@ pub(crate) fn p99_ms(url: &str, rate: f64, connections: u32, duration: Duration)
         }
     }
     latencies.sort_unstable();
-    let p99 = latencies.get(latencies.len() * 99 / 100).ok_or("no request was sent")?;
+    let p99 = percentile(&latencies, 99).ok_or("no request was sent")?;
     Ok(p99.as_secs_f64() * 1e3)
 }

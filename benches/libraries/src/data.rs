@@ -1,11 +1,12 @@
 //! Three pipelines on the flights from New York in 2013. `peers/tables.py` runs the same ones, and all results must agree.
 
-use std::{path::Path, time::Instant};
+use std::path::Path;
 
 use actinic::prelude::*;
+use actinic_bench_harness::figures::record;
 use actinic_data::{col, Aggregate, Dataset, JoinKind};
 
-use crate::{figures::record, script, Options, Outcome};
+use crate::{median_of_three, script, Options, Outcome};
 
 const PIPELINES: [&str; 3] = ["CSV: filter, group", "Parquet: filter, add a column, write", "Parquet: join, group"];
 
@@ -66,14 +67,7 @@ pub(crate) fn run(options: &Options) -> Outcome {
     };
     let mut ours = Vec::new();
     for (number, name) in PIPELINES.iter().enumerate() {
-        let mut runs = Vec::new();
-        for _ in 0..3 {
-            let began = Instant::now();
-            let result = pipeline(number, &folder)?;
-            runs.push((began.elapsed(), result));
-        }
-        runs.sort();
-        let (median, result) = runs[1];
+        let (median, result) = median_of_three(|| pipeline(number, &folder))?;
         println!("{name:<38} {:<11} {:>6.2} s", "Actinic", median.as_secs_f64());
         record(name, median.as_secs_f64(), "s")?;
         ours.push((median, result));

@@ -6,8 +6,6 @@
 
 mod arrivals;
 mod data;
-#[path = "../../figures.rs"]
-mod figures;
 mod pool;
 mod serve;
 mod tpch;
@@ -16,9 +14,10 @@ use std::{
     num::NonZeroUsize,
     path::{Path, PathBuf},
     process::Command,
+    time::Duration,
 };
 
-type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
+use actinic_bench_harness::{peers::with_local_ray, timing::timed, Outcome};
 
 #[derive(Default)]
 struct Options {
@@ -44,9 +43,14 @@ fn output_of(command: &mut Command) -> Outcome<String> {
 
 /// The command for a script in `peers/`.
 fn script(peers: &Path, name: &str) -> Command {
-    let mut command = Command::new(peers.join("bin/python"));
-    command.arg(peer("../../local_ray.py")).arg(peer(name));
-    command
+    with_local_ray(peers, &peer(name))
+}
+
+/// The time and the result of the run that is neither the fastest nor the slowest of three.
+fn median_of_three<T>(work: impl Fn() -> Outcome<T>) -> Outcome<(Duration, T)> {
+    let mut runs = (0..3).map(|_| timed(&work)).collect::<Outcome<Vec<_>>>()?;
+    runs.sort_by_key(|(time, _)| *time);
+    Ok(runs.remove(1))
 }
 
 fn main() -> Outcome {

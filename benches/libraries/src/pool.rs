@@ -5,16 +5,16 @@ use std::{
     io::{BufWriter, Write},
     path::Path,
     process::Command,
-    time::{SystemTime, UNIX_EPOCH},
 };
 
 use actinic::prelude::*;
+use actinic_bench_harness::{cluster::connect, figures::record, machine::status_bytes, timing::since_epoch};
 use actinic_data::{
     arrow::{array, error::ArrowError},
     col, Dataset, RecordBatch,
 };
 
-use crate::{figures::record, output_of, script, Options, Outcome};
+use crate::{output_of, script, Options, Outcome};
 
 const ACTORS: usize = 4;
 const BATCH_ROWS: usize = 64;
@@ -22,7 +22,7 @@ const BATCH_ROWS: usize = 64;
 const BATCH_TIME: Duration = Duration::from_millis(20);
 
 fn now() -> f64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+    since_epoch().as_secs_f64()
 }
 
 fn column_of(time: f64) -> array::ArrayRef {
@@ -73,9 +73,8 @@ pub(crate) fn convert(prompts: &Path) -> Outcome {
     let target = tempfile::tempdir()?;
     Dataset::read_csv(prompts).filter(col("id").gt(0)).progress(false).write_parquet(target)?;
     let status = fs::read_to_string("/proc/self/status")?;
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next());
-    let kib: u64 = peak.ok_or("the peak of the memory is unknown")?.parse()?;
-    println!("{}", kib * 1_024);
+    let peak = status_bytes(&status, "VmHWM").ok_or("the peak of the memory is unknown")?;
+    println!("{peak}");
     Ok(())
 }
 
@@ -88,7 +87,7 @@ pub(crate) fn run(options: &Options) -> Outcome {
     let mut shares = vec![("embedded".to_owned(), share)];
     drop(rt);
     let cluster = actinic::cluster::Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]])?;
-    let rt = Runtime::builder().address(cluster.address()).init()?;
+    let rt = connect(&cluster)?;
     let share = busy_share(&prompts)?;
     shares.push(("on two nodes".to_owned(), share));
     drop(rt);

@@ -4,10 +4,17 @@ use std::{
     io::{BufRead, BufReader},
     net::TcpListener,
     process::{Command, Stdio},
-    time::Instant,
 };
 
-use actinic::{cluster::Cluster, prelude::*, web::Requests};
+use actinic::{prelude::*, web::Requests};
+use actinic_bench_harness::{
+    cluster::Connected,
+    figures::record,
+    machine::free_address,
+    peers::is_installed,
+    stats::upper_median,
+    timing::{self, in_turns},
+};
 use actinic_serve::{Api, Autoscaling, Deployment, Version};
 use actix_web::{
     web::{post, Json},
@@ -15,7 +22,7 @@ use actix_web::{
 };
 use futures::{executor::block_on, stream, StreamExt, TryStreamExt};
 
-use crate::{arrivals, figures::record, script, Options, Outcome};
+use crate::{arrivals, script, Options, Outcome};
 
 const CONNECTIONS: u32 = 64;
 /// On a shared machine, one run of `wrk` can differ from the next by a third.
@@ -71,11 +78,6 @@ fn wrk(url: &str, connections: u32, delay_ms: u32, seconds: u32) -> Outcome<(f64
     }
 }
 
-fn median(mut figures: Vec<f64>) -> f64 {
-    figures.sort_by(f64::total_cmp);
-    figures[figures.len() / 2]
-}
-
 /// The rate of a route at full load. Then the 99th percentile at half of that: with random arrivals, and with the bursts of `wrk`.
 fn rate_and_latencies(url: &str, seconds: u32) -> Outcome<[f64; 3]> {
     let (full, _) = wrk(url, CONNECTIONS, 0, seconds)?;
@@ -104,17 +106,14 @@ fn over_http(rows: &[(String, String)], (rounds, seconds): (usize, u32), options
         }
         return Ok(());
     }
-    let mut runs_by_row = vec![Vec::new(); rows.len()];
-    for _ in 0..rounds {
-        for ((_, url), runs) in rows.iter().zip(&mut runs_by_row) {
-            let run = rate_and_latencies(url, seconds)?;
-            runs.push(run);
-        }
-    }
+    let runs_by_row = in_turns(rounds, rows.len(), |row| {
+        let (_, url) = &rows[row];
+        rate_and_latencies(url, seconds)
+    })?;
     for ((row, _), runs) in rows.iter().zip(runs_by_row) {
-        let full = median(runs.iter().map(|&[full, _, _]| full).collect());
-        let random_ms = median(runs.iter().map(|&[_, random_ms, _]| random_ms).collect());
-        let bursts_ms = median(runs.iter().map(|&[_, _, bursts_ms]| bursts_ms).collect());
+        let full = upper_median(runs.iter().map(|&[full, _, _]| full).collect());
+        let random_ms = upper_median(runs.iter().map(|&[_, random_ms, _]| random_ms).collect());
+        let bursts_ms = upper_median(runs.iter().map(|&[_, _, bursts_ms]| bursts_ms).collect());
         let worst_ms = runs.iter().map(|&[_, random_ms, _]| random_ms).fold(0.0, f64::max);
         let latency = format!("p99 {random_ms:.2} ms ({worst_ms:.2} in the worst round), {bursts_ms:.2} ms in bursts");
         println!("{row:<44} {full:>9.0}/s   at half: {latency}");
@@ -138,14 +137,16 @@ macro_rules! serve {
 }
 
 fn through_handle(row: &str, deployment: &Deployment<u64, u64>, options: &Options) -> Outcome {
-    let began = Instant::now();
     let count = if options.is_quick { 1_000 } else { 200_000 };
-    let answers = stream::iter(0..count).map(|number| deployment.call(number)).buffer_unordered(CONNECTIONS as usize);
-    let sum = block_on(answers.try_fold(0, |sum, answer| async move { Ok(sum + answer) }))?;
-    if sum != count * (count - 1) {
-        return Err("the answers are wrong".into());
-    }
-    let rate = count as f64 / began.elapsed().as_secs_f64();
+    let rate = timing::rate(count, || {
+        let answers =
+            stream::iter(0..count).map(|number| deployment.call(number)).buffer_unordered(CONNECTIONS as usize);
+        let sum = block_on(answers.try_fold(0, |sum, answer| async move { Ok(sum + answer) }))?;
+        if sum != count * (count - 1) {
+            return Err("the answers are wrong".into());
+        }
+        Ok(())
+    })?;
     println!("{row:<44} {rate:>9.0}/s");
     record(row, rate, "1/s")
 }
@@ -155,7 +156,7 @@ fn measure(place: &str, rt: &Runtime, options: &Options) -> Outcome {
     let batches = Deployment::builder("batched", batched()).replicas(2).start()?;
     through_handle(&format!("{place}, handle, 64 at a time"), &single_calls, options)?;
     through_handle(&format!("{place}, handle, in batches"), &batches, options)?;
-    if Command::new("wrk").arg("--version").output().is_err() {
+    if !is_installed("wrk") {
         println!("HTTP is skipped: wrk is not installed");
         return Ok(());
     }
@@ -200,16 +201,14 @@ pub(crate) fn run(options: &Options) -> Outcome {
     let rt = Runtime::init()?;
     measure("embedded", &rt, options)?;
     drop(rt);
-    let cluster = Cluster::local(1)?;
-    let rt = Runtime::builder().address(cluster.address()).init()?;
-    measure("cluster", &rt, options)?;
-    drop(rt);
+    let cluster = Connected::local(1)?;
+    measure("cluster", &cluster.runtime, options)?;
     drop(cluster);
     let Some(peers) = &options.peers else { return Ok(()) };
     if options.is_without_ray {
         return Ok(());
     }
-    let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let address = free_address()?;
     let mut ray = script(peers, "ray_serve.py")
         .arg(address.port().to_string())
         .stdin(Stdio::piped())

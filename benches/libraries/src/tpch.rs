@@ -5,9 +5,10 @@
 use std::{collections::BTreeMap, fs, path::Path, process::Command, time::Instant};
 
 use actinic::{cluster::Cluster, prelude::*};
+use actinic_bench_harness::{cluster::connect, figures::record};
 use actinic_data::{sql, Dataset};
 
-use crate::{figures::record, output_of, peer, script, Options, Outcome};
+use crate::{median_of_three, output_of, peer, script, Options, Outcome};
 
 const TABLES: [&str; 8] = ["customer", "lineitem", "nation", "orders", "part", "partsupp", "region", "supplier"];
 /// On the cluster, a node is killed during this query, which scans the largest table three times.
@@ -89,7 +90,7 @@ fn check(place: &str, folder: &Path, mut before: impl FnMut(usize) -> Outcome) -
 fn check_on_cluster(folder: &Path) -> Outcome {
     let resources: &[_] = &[("CPU", 1.0)];
     let mut cluster = Cluster::builder().gcs_replicas(3).start(&[resources; 3])?;
-    let rt = Runtime::builder().address(cluster.address()).init()?;
+    let rt = connect(&cluster)?;
     let victim = &mut cluster.nodes()[2];
     std::thread::scope(|scope| {
         let (start, started) = std::sync::mpsc::channel();
@@ -133,14 +134,11 @@ fn times_of(tool: &str, peers: &Path, folder: &Path) -> Outcome<BTreeMap<usize, 
 fn own_times(folder: &Path) -> Outcome<BTreeMap<usize, f64>> {
     let mut times = BTreeMap::new();
     for number in 1..=QUERIES.len() {
-        let mut runs = Vec::new();
-        for _ in 0..3 {
-            let began = Instant::now();
+        let (median, ()) = median_of_three(|| {
             query(number, folder)?.collect()?;
-            runs.push(began.elapsed());
-        }
-        runs.sort();
-        times.insert(number, runs[1].as_secs_f64());
+            Ok(())
+        })?;
+        times.insert(number, median.as_secs_f64());
     }
     Ok(times)
 }

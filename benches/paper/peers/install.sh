@@ -2,16 +2,8 @@
 # Installs the tools that `make paper` measures beside Actinic, into the given folder. What cannot be installed is named, and the
 # page marks it as not measured. PyTorch takes several gigabytes. OpenMPI and Fashion-MNIST are Debian's packages.
 set -uo pipefail
-here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+source "$(dirname "${BASH_SOURCE[0]}")/../../harness/peers.sh"
 mkdir -p "${1:?usage: install.sh FOLDER}" && cd "$1" || exit 1
-
-as_root() { if [[ $(id -u) == 0 ]]; then "$@"; else sudo "$@"; fi; }
-
-open_mpi() {
-    command -v mpicc >/dev/null || as_root apt-get install -y --no-install-recommends openmpi-bin libopenmpi-dev ||
-        { as_root apt-get update && as_root apt-get install -y --no-install-recommends openmpi-bin libopenmpi-dev; }
-    mpicc -O2 -o allreduce "$here/allreduce.c"
-}
 
 fashion_mnist() {
     apt-get download dataset-fashion-mnist && dpkg -x dataset-fashion-mnist_*.deb package &&
@@ -19,10 +11,9 @@ fashion_mnist() {
 }
 
 python_tools() {
-    python3 -m venv environment && environment/bin/pip install --quiet --disable-pip-version-check gymnasium numpy optuna torch &&
-        ln -s environment python
+    create_environment python3 environment gymnasium numpy optuna torch && ln -s environment python
 }
 
-open_mpi || echo "OpenMPI is not installed" >&2
+{ install_open_mpi && build_allreduce .; } || echo "OpenMPI is not installed" >&2
 [[ -e fashion-mnist ]] || fashion_mnist || echo "Fashion-MNIST is not installed" >&2
 [[ -e python ]] || python_tools || echo "Gymnasium, Optuna and PyTorch are not installed" >&2

@@ -7,10 +7,10 @@ use actinic::{
     collective::{CollectiveError, Communicator, Group, ReduceOp},
     prelude::*,
 };
+use actinic_bench_harness::{cluster::connect, stats::median};
 use actinic_plot::{short, Line, Plot};
 
 use crate::{
-    median,
     page::Block,
     programs::{output, NOT_MEASURED},
     Options, Outcome,
@@ -64,7 +64,7 @@ fn actinic(ranks: usize, is_tcp: bool, sizes: &[usize], repetitions: impl Fn(usi
     while cluster.nodes().len() < ranks {
         cluster.add_node_apart(&[])?;
     }
-    let rt = Runtime::builder().address(cluster.address()).init()?;
+    let rt = connect(&cluster)?;
     let group = Group::new(ranks);
     let mut all = Vec::new();
     for (rank, node) in cluster.nodes().iter().enumerate() {

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use actinic::{cluster::Cluster, prelude::*};
+use actinic_bench_harness::{cluster::connect, machine, stats::median};
 use actinic_plot::{short, Line, Plot};
 use actinic_rl::{
     dqn::{Dqn, DqnSettings},
@@ -13,7 +14,7 @@ use actinic_rl::{
     Algorithm, Curve, Point, Rng, Training,
 };
 
-use crate::{median, page::Block, programs::NOT_MEASURED, Options, Outcome};
+use crate::{page::Block, programs::NOT_MEASURED, Options, Outcome};
 
 const ENVS: [&str; 5] = ["CartPole-v1", "Pendulum-v1", "Acrobot-v1", "MountainCar-v0", "Crane-v0"];
 /// The mean return at which each of them counts as solved here.
@@ -23,7 +24,7 @@ const SOLVED_HEADER: [&str; 6] = ["", "target", "seeds that reach it", "median s
 
 /// 1, 2, 4, … up to the cores of this machine.
 fn cpu_counts() -> impl Iterator<Item = usize> {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let cores = machine::cores();
     (0..usize::BITS).map(|power| 1 << power).take_while(move |cpus| *cpus <= cores)
 }
 
@@ -296,7 +297,7 @@ pub(crate) fn algorithms(options: &Options) -> Outcome {
 /// PPO on three nodes. With `loses_node`, one is killed after the fourth evaluation.
 fn on_cluster(training: &Training, seed: u64, loses_node: bool) -> Outcome<Curve> {
     let mut cluster = Cluster::local(3)?;
-    let _rt = Runtime::builder().address(cluster.address()).init()?;
+    let _rt = connect(&cluster)?;
     let mut ppo = Ppo::new(PpoSettings { seed, actors: 3, rollouts: 3, ..PpoSettings::for_env(ENVS[1]) })?;
     let mut evaluations = 0;
     let mut killed = Ok(());

@@ -12,13 +12,13 @@ mod serving;
 mod sgd;
 mod tuning;
 
-use std::{error::Error, path::PathBuf, process::ExitCode};
+use std::{path::PathBuf, process::ExitCode};
 
 use clap::Parser;
 
 use self::page::{Block, Section, Source::*};
 
-type Outcome<T = Vec<Block>> = Result<T, Box<dyn Error>>;
+type Outcome<T = Vec<Block>> = actinic_bench_harness::Outcome<T>;
 
 /// The figures and tables of the Ray paper with Actinic, as one HTML page
 #[derive(Parser)]
@@ -139,11 +139,6 @@ const SECTIONS: [Section; 17] = [
     Section { id: "envs", title: "Environments", paper: "", parts: &[(Measured, learning::environments)] },
     Section { id: "tune", title: "Hyperparameter search", paper: "", parts: &[(Measured, tuning::table)] },
 ];
-
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    (values[(values.len() - 1) / 2] + values[values.len() / 2]) / 2.0
-}
 
 fn main() -> Outcome<ExitCode> {
     let options = Options::parse();

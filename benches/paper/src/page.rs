@@ -2,6 +2,7 @@
 
 use std::{fmt::Write as _, fs};
 
+use actinic_bench_harness::machine::cores;
 use actinic_plot::Plot;
 use comfy_table::{presets::ASCII_MARKDOWN, Table};
 
@@ -105,7 +106,7 @@ fn field(path: &str, name: &str) -> String {
 }
 /// Describes this machine, and its load before the measurements.
 pub(crate) fn machine(is_quick: bool) -> String {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let cores = cores();
     let kib: f64 = field("/proc/meminfo", "MemTotal").trim_end_matches(" kB").parse().unwrap_or(0.0);
     let gib = kib / f64::from(1 << 20);
     format!(

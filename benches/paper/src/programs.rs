@@ -5,6 +5,7 @@ use std::{
     process::{Command, Stdio},
 };
 
+use actinic_bench_harness::peers;
 use serde::de::DeserializeOwned;
 
 use crate::{Options, Outcome};
@@ -46,7 +47,7 @@ impl Options {
     /// Runs Python code that prints JSON. `None` if the peers in Python are not installed.
     pub(crate) fn python<T: DeserializeOwned>(&self, script: &str, arguments: &[String]) -> Outcome<Option<T>> {
         let Some(environment) = self.peer("python") else { return Ok(None) };
-        let printed = output(Command::new(environment.join("bin/python")).args(["-c", script]).args(arguments))?;
+        let printed = output(peers::python(&environment).args(["-c", script]).args(arguments))?;
         let last_line = printed.lines().last().unwrap_or_default();
         let result = serde_json::from_str(last_line)?;
         Ok(Some(result))

@@ -2,7 +2,8 @@
 
 use std::{net::TcpListener, time::Instant};
 
-use actinic::{cluster::Cluster, prelude::*};
+use actinic::prelude::*;
+use actinic_bench_harness::cluster::Connected;
 use actinic_plot::short;
 use actinic_rl::Rng;
 use actinic_train::nn::{argmax, Activation, Mlp};
@@ -102,8 +103,7 @@ fn rates(width: usize, duration: Duration) -> Outcome<Vec<f64>> {
 }
 
 pub(crate) fn table(options: &Options) -> Outcome {
-    let cluster = Cluster::local(1)?;
-    let _rt = Runtime::builder().address(cluster.address()).init()?;
+    let _cluster = Connected::local(1)?;
     let mut rows = Vec::new();
     for (bytes, name) in [(4_000, "4 KB"), (100_000, "100 KB")] {
         let rates = rates(bytes / 4, Duration::from_millis(options.size(20, 3_000)))?;

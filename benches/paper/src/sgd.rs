@@ -1,6 +1,6 @@
 //! Figure 13: samples for each second and accuracy of data-parallel SGD, beside PyTorch's DDP.
 
-use actinic::{cluster::Cluster, prelude::*};
+use actinic_bench_harness::cluster::Connected;
 use actinic_plot::short;
 use actinic_train::{
     sgd::{Sgd, Strategy},
@@ -31,10 +31,9 @@ fn ddp(options: &Options, settings: &Sgd, (train, test): &(Dataset, Dataset)) ->
 }
 
 fn table(options: &Options, name: &str, settings: &Sgd, data: &(Dataset, Dataset)) -> Outcome {
-    let cluster = Cluster::local(2)?;
-    let rt = Runtime::builder().address(cluster.address()).init()?;
+    let cluster = Connected::local(2)?;
     let (train_data, test_data) = data;
-    let train = rt.put(train_data.clone())?;
+    let train = cluster.runtime.put(train_data.clone())?;
     let mut rows = Vec::new();
     for workers in [1, 2] {
         // The samples in a step stay the same, so the accuracy should, too.

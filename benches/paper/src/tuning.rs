@@ -2,16 +2,14 @@
 //!
 //! The test functions are from Surjanovic and Bingham's *Virtual Library of Simulation Experiments*, minus their minima.
 
-use std::{
-    f64::consts::{PI, TAU},
-    time::Instant,
-};
+use std::f64::consts::{PI, TAU};
 
-use actinic::{cluster::Cluster, prelude::*};
+use actinic::prelude::*;
+use actinic_bench_harness::{cluster::Connected, stats::median, timing};
 use actinic_plot::short;
 use actinic_tune::{function, Config, Search, Space, Tuner};
 
-use crate::{median, page::Block, programs::NOT_MEASURED, Options, Outcome};
+use crate::{page::Block, programs::NOT_MEASURED, Options, Outcome};
 
 const TRIALS: usize = 100;
 const HARTMANN: [(f64, [f64; 6], [f64; 6]); 4] = [
@@ -73,10 +71,12 @@ fn lowest(problem: usize, settings: impl FnOnce(Tuner) -> Tuner) -> Outcome<f64>
 fn rates(options: &Options, concurrency: usize) -> Outcome<Vec<String>> {
     let mut rates = Vec::new();
     for (search, trials) in [(Search::Random, 200_000), (Search::Tpe, 20_000)] {
-        let began = Instant::now();
         let trials = options.size(50, trials);
-        lowest(0, |tuner| tuner.search(search).trials(trials).concurrency(concurrency))?;
-        rates.push(short(trials as f64 / began.elapsed().as_secs_f64()));
+        let rate = timing::rate(trials as u64, || {
+            lowest(0, |tuner| tuner.search(search).trials(trials).concurrency(concurrency))?;
+            Ok(())
+        })?;
+        rates.push(short(rate));
     }
     Ok(rates)
 }
@@ -119,8 +119,7 @@ pub(crate) fn table(options: &Options) -> Outcome {
             quality.push(vec![name, format!("{random:.4}"), format!("{tpe:.4}"), optuna]);
         }
     }
-    let cluster = Cluster::local(1)?;
-    let _rt = Runtime::builder().address(cluster.address()).init()?;
+    let _cluster = Connected::local(1)?;
     let in_workers = rates(options, 64)?;
     speed.push(row("in worker processes, 64 at a time", in_workers));
     if let Some((version, rates, _)) = peer {

@@ -5,6 +5,7 @@ mod systems;
 
 use std::{fmt::Display, hint::black_box, time::Instant};
 
+use actinic_bench_harness::table::{print_header, print_row};
 use serde::{Deserialize, Serialize};
 
 use self::{
@@ -93,11 +94,9 @@ fn table(effort: Effort, only: &str, work_us: u32, systems: &[(&str, Runner)]) -
     let steps = (f64::from(work_us) * steps_per_us()) as u64;
     let divisor_min = if work_us == 0 { 1 } else { WORK_DIVISOR };
     let divisor = effort.divisor.max(divisor_min);
-    let names = systems.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(" | ");
-    println!(
-        "\n| {work_us} µs of work | {names} | ratio to the best peer |\n|---|{}",
-        "--:|".repeat(systems.len() + 1)
-    );
+    let mut columns: Vec<&str> = systems.iter().map(|(name, _)| *name).collect();
+    columns.push("ratio to the best peer");
+    print_header(&format!("{work_us} µs of work"), &columns);
     let mut rows = Vec::new();
     for (name, program, size) in PROGRAMS.into_iter().filter(|(name, ..)| name.contains(only)) {
         let medians = effort.medians(systems.len(), |system| {
@@ -110,13 +109,13 @@ fn table(effort: Effort, only: &str, work_us: u32, systems: &[(&str, Runner)]) -
         let own_ms = row[0];
         let best_peer_ms = row[1..].iter().copied().reduce(f64::min).unwrap_or(own_ms);
         let ratio = best_peer_ms / own_ms;
-        print_row(name, &medians, ratio);
+        print_times(name, &medians, ratio);
         row.push(ratio);
         rows.push(row);
     }
     let means: Vec<f64> = (0..systems.len()).map(|column| geometric_mean(&rows, column)).collect();
     let mean_ratio = geometric_mean(&rows, systems.len());
-    print_row("geometric mean", &means, mean_ratio);
+    print_times("geometric mean", &means, mean_ratio);
     Ok(())
 }
 
@@ -125,7 +124,8 @@ fn geometric_mean(rows: &[Vec<f64>], column: usize) -> f64 {
     (sum_of_logarithms / rows.len() as f64).exp()
 }
 
-fn print_row(name: &str, times_ms: &[impl Display], ratio: f64) {
-    let cells: Vec<String> = times_ms.iter().map(|ms| format!("{ms:.0} ms")).collect();
-    println!("| {name} | {} | {ratio:.2} |", cells.join(" | "));
+fn print_times(name: &str, times_ms: &[impl Display], ratio: f64) {
+    let mut cells: Vec<String> = times_ms.iter().map(|ms| format!("{ms:.0} ms")).collect();
+    cells.push(format!("{ratio:.2}"));
+    print_row(name, &cells);
 }

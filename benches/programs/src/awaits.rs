@@ -6,6 +6,7 @@ use std::{
 };
 
 use actinic::{remote, Runtime};
+use actinic_bench_harness::{table, timing::in_turns};
 use actix::{Actor, Addr, Context, Handler, Supervised, System};
 use rustix::time::{clock_gettime, ClockId};
 
@@ -227,7 +228,7 @@ pub(crate) fn run(effort: Effort, only: &str, only_system: &str) -> Outcome<()> 
     let mut rows = Vec::new();
     for (operation, name, count) in OPERATIONS.into_iter().filter(|(_, name, _)| name.contains(only)) {
         let count = u64::from(count / effort.divisor).next_multiple_of(BURST);
-        let runs = effort.in_turns(systems.len(), |system| {
+        let runs = in_turns(effort.runs, systems.len(), |system| {
             let (_, run) = systems[system];
             run(operation, count)
         })?;
@@ -241,10 +242,10 @@ pub(crate) fn run(effort: Effort, only: &str, only_system: &str) -> Outcome<()> 
 
 /// A row has the runs of each system.
 fn print(title: &str, systems: &[&str], rows: &[(&str, Vec<Vec<Cost>>)], part: fn(&Cost) -> f64) {
-    println!("\n| {title} | {} |\n|---|{}", systems.join(" | "), "--:|".repeat(systems.len()));
+    table::print_header(title, systems);
     for (name, runs) in rows {
         let medians = runs.iter().map(|runs| Median::of(runs.iter().map(part).collect()));
         let cells: Vec<_> = medians.map(|median| format!("{median:.0} ns")).collect();
-        println!("| {name} | {} |", cells.join(" | "));
+        table::print_row(name, &cells);
     }
 }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use actinic_bench_harness::{stats::sorted, timing::in_turns};
+
 use crate::Outcome;
 
 /// If the middle half of the runs differ by more than this part of their median, their spread is wide.
@@ -15,25 +17,9 @@ pub(crate) struct Effort {
 }
 
 impl Effort {
-    /// Measures the systems in turns, and returns the runs of each.
-    pub(crate) fn in_turns<T: Clone>(
-        self,
-        systems: usize,
-        mut measure: impl FnMut(usize) -> Outcome<T>,
-    ) -> Outcome<Vec<Vec<T>>> {
-        let mut all = vec![Vec::new(); systems];
-        for _ in 0..self.runs {
-            for (system, runs) in all.iter_mut().enumerate() {
-                let run = measure(system)?;
-                runs.push(run);
-            }
-        }
-        Ok(all)
-    }
-
     /// Measures the systems in turns, and returns the median of each.
     pub(crate) fn medians(self, systems: usize, measure: impl FnMut(usize) -> Outcome<f64>) -> Outcome<Vec<Median>> {
-        let runs = self.in_turns(systems, measure)?;
+        let runs = in_turns(self.runs, systems, measure)?;
         Ok(runs.into_iter().map(Median::of).collect())
     }
 }
@@ -46,8 +32,8 @@ pub(crate) struct Median {
 }
 
 impl Median {
-    pub(crate) fn of(mut runs: Vec<f64>) -> Self {
-        runs.sort_by(f64::total_cmp);
+    pub(crate) fn of(runs: Vec<f64>) -> Self {
+        let runs = sorted(runs);
         let value = runs[runs.len() / 2];
         let spread = runs[3 * runs.len() / 4] - runs[runs.len() / 4];
         Self { value, is_uncertain: spread > SPREAD_MAX * value }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fs, path::PathBuf, thread::sleep};
 
 use actinic::{cluster::Cluster, prelude::*};
+use actinic_bench_harness::cluster::connect;
 
 use crate::{Effort, Outcome};
 
@@ -38,7 +39,7 @@ pub(crate) fn run(effort: Effort) -> Outcome<()> {
     for (name, nodes) in [("one node", 1), ("four nodes, three with replicas", 4)] {
         let default_resources: &[_] = &[];
         let mut cluster = Cluster::builder().gcs_replicas(3).start(&vec![default_resources; nodes])?;
-        let rt = Runtime::builder().address(cluster.address()).init()?;
+        let rt = connect(&cluster)?;
         rt.put(Tensor::<u8>::zeros([1 << 20]))?;
         drop(rt);
         sleep(duration);

@@ -7,6 +7,7 @@ use actinic::{
     prelude::*,
     state::{JobRow, StateQuery},
 };
+use actinic_bench_harness::{cluster::connect, machine};
 
 use crate::Outcome;
 
@@ -28,22 +29,14 @@ pub(crate) fn run_one(address: &str) -> Outcome<()> {
     Ok(())
 }
 
-/// The size of the files in a folder and below it. Those that are deleted meanwhile do not count.
 fn megabytes_in(folder: &Path) -> f64 {
-    let Ok(entries) = fs::read_dir(folder) else { return 0.0 };
-    let mut megabytes = 0.0;
-    for entry in entries.flatten() {
-        let Ok(metadata) = entry.metadata() else { continue };
-        megabytes += if metadata.is_dir() { megabytes_in(&entry.path()) } else { metadata.len() as f64 / 1e6 };
-    }
-    megabytes
+    machine::bytes_in(folder) as f64 / 1e6
 }
 
 fn resident_megabytes(process: u32) -> Outcome<f64> {
     let status = fs::read_to_string(format!("/proc/{process}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).ok_or("/proc has an unknown format")?;
-    let kib: f64 = line.trim_end_matches("kB").trim().parse()?;
-    Ok(kib * 1_024.0 / 1e6)
+    let bytes = machine::status_bytes(&status, "RssAnon").ok_or("/proc has an unknown format")?;
+    Ok(bytes as f64 / 1e6)
 }
 
 pub(crate) fn run(count: u32) -> Outcome<()> {
@@ -69,7 +62,7 @@ pub(crate) fn run(count: u32) -> Outcome<()> {
             let history = megabytes_in(&history);
             let memory = resident_megabytes(node)?;
             let files = fs::read_dir(format!("/proc/{node}/fd"))?.count();
-            let rt = Runtime::builder().address(cluster.address()).init()?;
+            let rt = connect(&cluster)?;
             let rows = rt.state().list::<JobRow>(&StateQuery::new())?.total;
             drop(rt);
             println!("| {job} | {exe:.0} MB | {store:.1} MB | {history:.1} MB | {memory:.0} MB | {files} | {rows} |");

@@ -11,11 +11,10 @@ mod shards;
 
 use std::num::NonZeroUsize;
 
+use actinic_bench_harness::Outcome;
 use clap::{Parser, Subcommand};
 
 use self::effort::Effort;
-
-type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
 #[derive(Parser)]
 struct Arguments {

@@ -7,6 +7,7 @@ use actinic::{
     prelude::*,
     state::{ShardRow, StateQuery},
 };
+use actinic_bench_harness::cluster::connect;
 
 use crate::{Effort, Outcome};
 
@@ -63,7 +64,7 @@ pub(crate) fn run(effort: Effort) -> Outcome<()> {
         let builder = Cluster::builder().gcs_replicas(3).gcs_shards(shards).gcs_folder(folder.path());
         let resources: &[_] = &[("CPU", 0.0)];
         let cluster = builder.start(&vec![resources; nodes])?;
-        let rt = Runtime::builder().address(cluster.address()).init()?;
+        let rt = connect(&cluster)?;
         settle(&rt)?;
         let before = replicas(&rt)?;
         // One at a time, so that each write is one entry.

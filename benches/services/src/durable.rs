@@ -7,6 +7,7 @@ use std::{
 };
 
 use actinic::prelude::*;
+use actinic_bench_harness::timing;
 use futures::{executor::block_on, stream, StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
@@ -63,12 +64,13 @@ fn load(count: u64, clients: usize, mut call: impl FnMut(u64) -> ObjectRef<()>) 
 /// Records of 32 bytes per second in a file that is synced after each `batch` of them.
 fn synced_appends(folder: &std::path::Path, batch: usize, syncs: u64) -> Outcome<f64> {
     let mut file = std::fs::File::create(folder.join("floor"))?;
-    let began = Instant::now();
-    for _ in 0..syncs {
-        file.write_all(&vec![1; 32 * batch])?;
-        file.sync_data()?;
-    }
-    Ok((syncs * batch as u64) as f64 / began.elapsed().as_secs_f64())
+    timing::rate(syncs * batch as u64, || {
+        for _ in 0..syncs {
+            file.write_all(&vec![1; 32 * batch])?;
+            file.sync_data()?;
+        }
+        Ok(())
+    })
 }
 
 pub(crate) fn calls(scale: Scale) -> Outcome {

@@ -1,8 +1,9 @@
 //! Entities in memory, beside actors.
 
-use std::{collections::HashMap, sync::RwLock, time::Instant};
+use std::{collections::HashMap, sync::RwLock};
 
 use actinic::{cluster::Cluster, prelude::*, RuntimeBuilder};
+use actinic_bench_harness::timing;
 
 use crate::{compare, record, record_rates, resident_bytes, Outcome, Scale};
 
@@ -53,17 +54,18 @@ impl Counter {
 
 /// Calls per second, with `window` calls at a time.
 fn rate(count: u64, window: u64, mut call: impl FnMut() -> ObjectRef<u64>) -> Outcome<f64> {
-    let began = Instant::now();
     let rounds = count.div_ceil(window);
-    for _ in 0..rounds {
-        if window == 1 {
-            call().get()?;
-        } else {
-            let calls: Vec<_> = (0..window).map(|_| call()).collect();
-            actinic::get(calls)?;
+    timing::rate(rounds * window, || {
+        for _ in 0..rounds {
+            if window == 1 {
+                call().get()?;
+            } else {
+                let calls: Vec<_> = (0..window).map(|_| call()).collect();
+                actinic::get(calls)?;
+            }
         }
-    }
-    Ok((rounds * window) as f64 / began.elapsed().as_secs_f64())
+        Ok(())
+    })
 }
 
 pub(crate) fn activations(scale: Scale) -> Outcome {

@@ -7,16 +7,17 @@
 
 mod durable;
 mod entities;
-#[path = "../../figures.rs"]
-mod figures;
 mod postgres;
 mod web;
 
 use std::{num::NonZeroU64, time::Duration};
 
-use figures::record;
-
-type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
+use actinic_bench_harness::{
+    figures::record,
+    machine,
+    stats::{percentile, upper_median, Interval},
+    Outcome,
+};
 
 /// The pairs of measurements in a block, and the blocks of a row.
 const PAIRS: u64 = 15;
@@ -50,9 +51,9 @@ impl Scale {
         }
         let [rates, floor_rates] = rates;
         let ratios = rates.iter().zip(&floor_rates).map(|(rate, floor)| rate / floor).collect();
-        let [_, ratio, _] = median(ratios);
-        let [_, rate, _] = median(rates);
-        let [_, floor_rate, _] = median(floor_rates);
+        let ratio = upper_median(ratios);
+        let rate = upper_median(rates);
+        let floor_rate = upper_median(floor_rates);
         Ok(Block { ratio, rate, floor_rate })
     }
 
@@ -64,17 +65,15 @@ impl Scale {
     }
 
     /// Prints the median ratio of several blocks, with its 95 % confidence interval. The pairs within a block are not independent.
-    ///
-    /// The interval comes from order statistics (Le Boudec, *Performance Evaluation of Computer and Communication Systems*, theorem 2.1).
     fn compare_blocks(self, row: &str, floor: &str, block: impl Fn() -> Outcome<Block>) -> Outcome {
         if std::env::var("ROW").is_ok_and(|part| !row.contains(&part)) {
             return Ok(());
         }
         let count = self.blocks(BLOCKS)?;
         let blocks: Vec<Block> = (0..count).map(|_| block()).collect::<Outcome<_>>()?;
-        let [low, ratio, high] = median(blocks.iter().map(|block| block.ratio).collect());
-        let [_, rate, _] = median(blocks.iter().map(|block| block.rate).collect());
-        let [_, floor_rate, _] = median(blocks.iter().map(|block| block.floor_rate).collect());
+        let Interval { low, median: ratio, high } = Interval::of(blocks.iter().map(|block| block.ratio).collect());
+        let rate = upper_median(blocks.iter().map(|block| block.rate).collect());
+        let floor_rate = upper_median(blocks.iter().map(|block| block.floor_rate).collect());
         println!("{row:<52} {rate:>10.0}/s   {ratio:.3} × {floor} ({floor_rate:.0}/s); 95 %: {low:.3} to {high:.3}");
         record_rates(row, rate, floor_rate)?;
         record(&format!("{row} / ratio"), ratio, "")
@@ -86,16 +85,6 @@ struct Block {
     ratio: f64,
     rate: f64,
     floor_rate: f64,
-}
-
-/// The median, between the ends of its 95 % confidence interval.
-fn median(mut figures: Vec<f64>) -> [f64; 3] {
-    figures.sort_by(f64::total_cmp);
-    let middle = figures.len() / 2;
-    let ranks = (0.98 * (figures.len() as f64).sqrt()).ceil() as usize;
-    let low = middle.saturating_sub(ranks);
-    let high = (middle + ranks).min(figures.len() - 1);
-    [figures[low], figures[middle], figures[high]]
 }
 
 /// Prints a rate beside that of its floor.
@@ -111,17 +100,14 @@ fn record_rates(row: &str, rate: f64, floor_rate: f64) -> Outcome {
 /// The median and the 99th percentile. Records the latter.
 fn percentiles(row: &str, mut times: Vec<Duration>) -> Outcome<String> {
     times.sort_unstable();
-    let at = |part: usize| times.get(times.len() * part / 100).copied().unwrap_or_default();
+    let at = |percent| percentile(&times, percent).unwrap_or_default();
     record(&format!("{row}, p99"), at(99).as_secs_f64(), "s")?;
     Ok(format!("p50 {:.2?}, p99 {:.2?}", at(50), at(99)))
 }
 
 /// The resident memory of this process. Zero where `/proc` is missing.
 fn resident_bytes() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let kib =
-        status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse::<u64>().ok());
-    kib.unwrap_or(0) * 1_024
+    machine::resident_bytes().unwrap_or(0)
 }
 
 fn main() -> Outcome {

@@ -8,15 +8,16 @@ mod calls;
 mod server;
 mod workflows;
 
-use std::{future::Future, io::ErrorKind, time::Instant};
+use std::{future::Future, io::ErrorKind};
 
 use actinic::prelude::*;
+use actinic_bench_harness::{stats::upper_median, timing};
 use deadpool_postgres::{Manager, Pool};
 use futures::{stream, StreamExt, TryStreamExt};
 use tokio_postgres::NoTls;
 
 use self::server::Postgres;
-use crate::{median, Outcome, Scale};
+use crate::{Outcome, Scale};
 
 const IN_FLIGHT: usize = 256;
 const ROUNDS: u64 = 5;
@@ -65,14 +66,12 @@ impl Database {
         E: std::error::Error + Send + 'static,
         F: Future<Output = Result<(), E>> + Send + 'static,
     {
-        let began = Instant::now();
         let tasks = stream::iter(0..count).map(|number| tokio::spawn(request(number))).buffer_unordered(IN_FLIGHT);
         let outcomes = tasks.map(|joined| -> Outcome {
             let outcome = joined?;
             Ok(outcome?)
         });
-        self.tokio.block_on(outcomes.try_collect::<()>())?;
-        Ok(count as f64 / began.elapsed().as_secs_f64())
+        timing::rate(count, || self.tokio.block_on(outcomes.try_collect::<()>()))
     }
 }
 
@@ -111,15 +110,9 @@ fn best_setting(settings: &[usize], trial: impl Fn(usize) -> Outcome<f64>) -> Ou
 
 /// The median rates of measurements that take turns.
 fn in_turns<const N: usize>(scale: Scale, measures: [&dyn Fn() -> Outcome<f64>; N]) -> Outcome<[f64; N]> {
-    let mut rates = [const { Vec::new() }; N];
     let rounds = scale.blocks(ROUNDS)?;
-    for _ in 0..rounds {
-        for (rates, measure) in rates.iter_mut().zip(measures) {
-            let rate = measure()?;
-            rates.push(rate);
-        }
-    }
-    Ok(rates.map(|rates| median(rates)[1]))
+    let rates = timing::in_turns(rounds as usize, N, |at| measures[at]())?;
+    Ok(std::array::from_fn(|at| upper_median(rates[at].clone())))
 }
 
 fn check(what: &str, found: u64, expected: u64) -> Outcome {

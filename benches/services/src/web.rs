@@ -15,6 +15,7 @@ use actinic::{
     prelude::*,
     web::{self, Actor, Named, Requests},
 };
+use actinic_bench_harness::peers::is_installed;
 use actix_web::{
     dev::ServerHandle,
     rt::time::sleep,
@@ -199,7 +200,7 @@ impl Loaded {
 }
 
 pub(crate) fn handlers(scale: Scale) -> Outcome {
-    if Command::new("wrk").arg("--version").output().is_err() {
+    if !is_installed("wrk") {
         println!("web handlers are skipped: wrk is not installed");
         return Ok(());
     }

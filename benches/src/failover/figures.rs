@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use actinic_actors::gcs::REPLICA_TICK;
+use actinic_bench_harness::stats::{percentile, sorted};
 use actinic_gcs::replica::{ReplicaConfig, ReplicaId};
 use serde::{Deserialize, Serialize};
 
@@ -55,13 +56,12 @@ fn is_soon((at, wait): (f64, f64), moment: f64) -> bool {
 
 /// Prints the statistics of one kind of failure.
 pub(super) fn report(trouble: Trouble, measured: &Measured) {
-    let mut sorted: Vec<f64> = measured.waits.iter().map(|(_, wait)| *wait).collect();
-    sorted.sort_by(f64::total_cmp);
-    let percentile_ms = |percent: usize| sorted.get(sorted.len() * percent / 100).unwrap_or(&0.0) * 1e3;
+    let waits = sorted(measured.waits.iter().map(|(_, wait)| *wait).collect());
+    let percentile_ms = |percent| percentile(&waits, percent).unwrap_or(0.0) * 1e3;
     println!(
         "{}: {} writes, p50 {:.2} ms, p99 {:.2} ms",
         trouble.name(),
-        sorted.len(),
+        waits.len(),
         percentile_ms(50),
         percentile_ms(99)
     );

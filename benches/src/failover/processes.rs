@@ -3,7 +3,6 @@
 //! A replica ends with its parent, because its standard input is closed then.
 
 use std::io::Read;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -19,6 +18,7 @@ use actinic_actors::{
         Membership, NetLimits,
     },
 };
+use actinic_bench_harness::machine::free_address;
 use actinic_gcs::{
     replica::{Addresses, Bootstrap, ReplicaConfig, ReplicaId},
     store::{RocksOptions, StoreIdentity},
@@ -67,8 +67,7 @@ impl Processes {
             let address = if network.is_some() {
                 format!("{}:{PORT}", Network::address(id))
             } else {
-                let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-                listener.local_addr()?.to_string()
+                free_address()?.to_string()
             };
             addresses.insert(ReplicaId(id), address);
         }

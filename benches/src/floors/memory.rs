@@ -5,10 +5,10 @@
 
 use std::hint::black_box;
 
+use actinic_bench_harness::machine;
 use shared_memory::{Shmem, ShmemConf};
 
 use super::{each, rate};
-use crate::machine;
 use crate::row::{Ctx, Outcome, Reference, Unit};
 
 /// The size of the large object: 100 Mi 64-bit numbers, as in Ray's microbenchmark.

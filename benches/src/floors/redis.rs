@@ -4,9 +4,11 @@
 //! `redis-server` the rows have no peer.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+
+use actinic_bench_harness::{machine::free_address, peers::is_installed};
 
 use super::{each, rate};
 use crate::row::{Ctx, Outcome, Reference, Unit};
@@ -32,8 +34,7 @@ pub(crate) static READ: Reference = Reference { name: "Redis, GET", unit: Unit::
 
 /// The given references if `redis-server` is installed, otherwise none.
 pub(crate) fn if_installed(references: &[&'static Reference]) -> Vec<&'static Reference> {
-    let installed = Command::new("redis-server").arg("--version").stdout(Stdio::null()).status().is_ok();
-    if installed {
+    if is_installed("redis-server") {
         references.to_vec()
     } else {
         Vec::new()
@@ -57,7 +58,7 @@ impl Drop for Redis {
 impl Redis {
     fn start(fsync: &str) -> Outcome<Self> {
         let folder = tempfile::tempdir()?;
-        let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
+        let port = free_address()?.port();
         let child = Command::new("redis-server")
             .args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", "", "--appendonly", "yes"])
             .args(["--appendfsync", fsync, "--dir"])

@@ -6,11 +6,11 @@
 use std::collections::VecDeque;
 use std::fs;
 use std::io::{Read, Write as _};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actinic_actors::gcs::{Pending, ShardStore};
+use actinic_bench_harness::machine::{self, bytes_in};
 use actinic_gcs::{
     shard::Request,
     spec::{Limit, SchedulingStrategy, TaskArg, TaskKind, TaskSpec},
@@ -21,7 +21,6 @@ use actinic_gcs::{
 
 use super::{Kind, Sample, Series};
 use crate::gcs_group::{on_disk, Group};
-use crate::machine;
 use crate::row::Outcome;
 
 /// The number of tasks in one write.
@@ -201,17 +200,6 @@ impl<'a> Load<'a> {
         println!("{}", sample.to_line());
         Ok(std::io::stdout().flush()?)
     }
-}
-
-/// The size of all files in a folder. Files that vanish meanwhile are ignored.
-fn bytes_in(folder: &Path) -> u64 {
-    let Ok(entries) = fs::read_dir(folder) else { return 0 };
-    let mut bytes = 0;
-    for entry in entries.flatten() {
-        let Ok(metadata) = entry.metadata() else { continue };
-        bytes += if metadata.is_dir() { bytes_in(&entry.path()) } else { metadata.len() };
-    }
-    bytes
 }
 
 /// No-op tasks, each with the result of the previous one as its argument.

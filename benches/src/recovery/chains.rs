@@ -10,8 +10,9 @@ use std::{
 };
 
 use actinic::{cluster::Cluster, prelude::*};
+use actinic_bench_harness::timing::since_epoch;
 
-use super::{add_node, cluster_of, record, since_epoch, ExecutionLog};
+use super::{add_node, cluster_of, record, ExecutionLog};
 use crate::{plot::Plot, row::Outcome};
 
 const PLOT: &str = "recovery.svg";

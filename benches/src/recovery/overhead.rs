@@ -4,6 +4,10 @@ use std::time::Instant;
 
 use actinic::{cluster::Cluster, prelude::*, RuntimeBuilder};
 use actinic_actors::runtime::observer::TASK_EVENTS_DEFAULT;
+use actinic_bench_harness::{
+    stats::{sorted, Interval},
+    timing::in_turns,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::row::Outcome;
@@ -105,16 +109,10 @@ pub(crate) fn task_events(quick: bool) -> Outcome<()> {
                 let of_round = costs_of_events(&builders, (recording, events / divisor), count / divisor)?;
                 costs.extend(of_round);
             }
-            costs.sort_by(f64::total_cmp);
-            // The rank of the median is binomial: its standard deviation is half the root of the number of values.
-            let middle = costs.len() / 2;
-            let ranks = (0.98 * (costs.len() as f64).sqrt()).ceil() as usize;
-            let median = costs[middle];
-            let low = costs[middle - ranks];
-            let high = costs[middle + ranks];
+            let pairs = costs.len();
+            let Interval { low, median, high } = Interval::of(costs);
             println!(
-                "  empty tasks {place:10}, {budget:18} {median:+5.1} % ({low:+.1} to {high:+.1} %, {} pairs)",
-                costs.len()
+                "  empty tasks {place:10}, {budget:18} {median:+5.1} % ({low:+.1} to {high:+.1} %, {pairs} pairs)"
             );
         }
     }
@@ -160,26 +158,19 @@ fn costs_of_events(
 
 /// Prints the rates of a load on a runtime without a feature, and on one with it.
 fn compare(name: &str, load: Load, count: usize, runtimes: &[Runtime; 2], runs: usize) -> Outcome<()> {
-    let rate_on = |rt: &Runtime, recovers: bool| -> Outcome<f64> {
+    let rate_on = |at: usize| -> Outcome<f64> {
+        let rt = &runtimes[at];
+        let recovers = at == 1;
         let began = Instant::now();
         let _entered = rt.enter();
         load(rt, count, recovers)?;
         Ok(count as f64 / began.elapsed().as_secs_f64() / 1e3)
     };
-    let [plain, recovering] = runtimes;
-    // The first run starts the workers.
-    rate_on(plain, false)?;
-    rate_on(recovering, true)?;
-    let mut rates_without = Vec::new();
-    let mut rates_with = Vec::new();
-    for _ in 0..runs {
-        let without = rate_on(plain, false)?;
-        rates_without.push(without);
-        let with = rate_on(recovering, true)?;
-        rates_with.push(with);
-    }
-    rates_without.sort_by(f64::total_cmp);
-    rates_with.sort_by(f64::total_cmp);
+    // The first round starts the workers.
+    in_turns(1, runtimes.len(), rate_on)?;
+    let rates = in_turns(runs, runtimes.len(), rate_on)?;
+    let rates_without = sorted(rates[0].clone());
+    let rates_with = sorted(rates[1].clone());
     let without = rates_without[runs / 2];
     let with = rates_with[runs / 2];
     let spread = 100.0 * (rates_without[runs - 1] - rates_without[0]) / without;

@@ -10,6 +10,7 @@ use std::{
 
 use actinic::cluster::{Cluster, NodeTls};
 use actinic::prelude::*;
+use actinic_bench_harness::cluster::Connected;
 
 use super::node::get_all;
 use super::remote::empty;
@@ -66,45 +67,37 @@ pub(super) fn rows() -> Vec<Row> {
     ]
 }
 
-/// A cluster and its driver. The driver ends first.
-struct Running {
-    runtime: Runtime,
-    _cluster: Cluster,
-}
-
 /// The cluster of the current rows. There is only one at a time, because a program's calls use the most recently started runtime.
 #[derive(Default)]
 struct Kept {
     on: Option<Where>,
-    running: Option<Running>,
+    running: Option<Connected>,
 }
 
-impl Running {
-    /// For work near the driver there is only one node. Otherwise tasks would spill to a second node on the same machine, and use
-    /// the CPUs of the measurement.
-    fn start(on: Where) -> Outcome<Self> {
-        let tls = NodeTls { always: on == Encrypted, files: None };
-        let mut cluster = Cluster::builder().tls(tls).start(&[&[("CPU", WORKERS as f64)]])?;
-        if on != Near {
-            cluster.add_node_apart(&[("CPU", WORKERS as f64), (FAR, WORKERS as f64)])?;
-        }
-        let runtime = Runtime::builder().address(cluster.address()).init()?;
-        // Waits until every worker has started.
-        for _ in 0..100 {
-            get_all(&runtime, &[near(), near(), near()])?;
-            if on != Near {
-                get_all(&runtime, &[beyond(), beyond(), beyond()])?;
-            }
-        }
-        Ok(Self { runtime, _cluster: cluster })
+/// For work near the driver there is only one node. Otherwise tasks would spill to a second node on the same machine, and use
+/// the CPUs of the measurement.
+fn start(on: Where) -> Outcome<Connected> {
+    let tls = NodeTls { always: on == Encrypted, files: None };
+    let mut cluster = Cluster::builder().tls(tls).start(&[&[("CPU", WORKERS as f64)]])?;
+    if on != Near {
+        cluster.add_node_apart(&[("CPU", WORKERS as f64), (FAR, WORKERS as f64)])?;
     }
+    let connected = Connected::to(cluster)?;
+    // Waits until every worker has started.
+    for _ in 0..100 {
+        get_all(&connected.runtime, &[near(), near(), near()])?;
+        if on != Near {
+            get_all(&connected.runtime, &[beyond(), beyond(), beyond()])?;
+        }
+    }
+    Ok(connected)
 }
 
 fn at(ctx: &mut Ctx, on: Where) -> Outcome<&Runtime> {
     let kept = ctx.kept(|_| Ok(Kept::default()))?;
     if kept.on != Some(on) {
         kept.running = None;
-        let running = Running::start(on)?;
+        let running = start(on)?;
         kept.running = Some(running);
         kept.on = Some(on);
     }

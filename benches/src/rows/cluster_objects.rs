@@ -1,8 +1,10 @@
 //! Large objects in a cluster: read in place on one machine, and fetched by other nodes.
 
+use std::hint::black_box;
+
 use actinic::cluster::Cluster;
 use actinic::prelude::*;
-use std::hint::black_box;
+use actinic_bench_harness::cluster::Connected;
 
 use super::cluster::{kept, kept_encrypted, FAR};
 use super::node::PATIENCE;
@@ -156,19 +158,12 @@ fn to_another(ctx: &mut Ctx, on: fn(&mut Ctx) -> Outcome<&Runtime>) -> Outcome<f
     })
 }
 
-/// A cluster of two nodes on one machine.
-struct Two {
-    runtime: Runtime,
-    _cluster: Cluster,
-}
-
 /// The seconds of a task on another node of the machine with an object from its driver's node. Each time another object.
 fn beside(ctx: &mut Ctx, there: fn(&ObjectRef<Tensor<i64>>) -> ObjectRef<i64>) -> Outcome<f64> {
     let numbers = ctx.size(OBJECT_BYTES / 8);
-    let Two { runtime, .. } = ctx.kept(|_| {
+    let Connected { runtime, .. } = ctx.kept(|_| {
         let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0), (FAR, 1.0)]])?;
-        let runtime = Runtime::builder().address(cluster.address()).init()?;
-        Ok(Two { runtime, _cluster: cluster })
+        Ok(Connected::to(cluster)?)
     })?;
     let objects = (0..OBJECTS).map(|_| runtime.put(Tensor::full([numbers], 7))).collect::<Result<Vec<_>, _>>()?;
     // A first task starts the worker and maps the memory.
@@ -183,23 +178,16 @@ fn beside(ctx: &mut Ctx, there: fn(&ObjectRef<Tensor<i64>>) -> ObjectRef<i64>) -
     })
 }
 
-/// A cluster of four nodes.
-struct Four {
-    runtime: Runtime,
-    _cluster: Cluster,
-}
-
 /// The bytes for each second that arrive on three nodes which need an object at the same time, as a sum. The nodes are processes of
 /// one machine without separate network cards. So the limit is the throughput of three concurrent streams.
 fn to_three(ctx: &mut Ctx) -> Outcome<f64> {
     let numbers = ctx.size(MOVED_BYTES / 8);
-    let Four { runtime, .. } = ctx.kept(|_| {
+    let Connected { runtime, .. } = ctx.kept(|_| {
         let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)]])?;
         for name in EACH {
             cluster.add_node_apart(&[("CPU", 1.0), (name, 1.0)])?;
         }
-        let runtime = Runtime::builder().address(cluster.address()).init()?;
-        Ok(Four { runtime, _cluster: cluster })
+        Ok(Connected::to(cluster)?)
     })?;
     let everywhere = |x: &ObjectRef<Tensor<i64>>| -> Vec<ObjectRef<i64>> {
         EACH.iter().map(|name| first.options().num_cpus(0.0).resource(name, 1.0).remote(x)).collect()

@@ -19,10 +19,11 @@ use std::thread;
 
 use actinic::cluster::{LocalNode, NodeSettings, NodeTls, WorkerLimits, IDLE_WORKER_TIMEOUT};
 use actinic::prelude::*;
+use actinic_bench_harness::machine::free_address;
 
 use crate::floors::each;
 use crate::row::{Ctx, Goal, Measure, Outcome, Reference, Row, Unit, WORKERS};
-use crate::throttle::{free_address, Link};
+use crate::throttle::Link;
 
 /// 1 Gbit/s.
 const LINK_BYTES_A_SECOND: f64 = 125e6;

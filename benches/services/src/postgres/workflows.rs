@@ -1,17 +1,12 @@
 //! Workflows of three steps that only add, each from its start to its stored result, beside DBOS.
 
-use std::{
-    cell::Cell,
-    convert::Infallible,
-    io,
-    path::Path,
-    process::{Command, Stdio},
-};
+use std::{cell::Cell, convert::Infallible, io, path::Path, process::Stdio};
 
 use actinic::{
     prelude::*,
     workflow::{Status, StepError, Steps},
 };
+use actinic_bench_harness::peers::python;
 use futures::{
     future::{ready, Ready},
     stream, StreamExt, TryStreamExt,
@@ -41,7 +36,7 @@ fn dbos(database: &Database, peers: &Path, count: u64, threads: usize) -> Outcom
     let cores = std::thread::available_parallelism()?.get();
     let processes = cores.min(DBOS_PROCESSES_MAX).min(threads);
     let schema = &database.name;
-    let mut command = Command::new(peers.join("bin/python"));
+    let mut command = python(peers);
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("peers/dbos_workflows.py")).arg(schema);
     command.args([count, (threads / processes) as u64, processes as u64].map(|number| number.to_string()));
     // Some variables would connect DBOS to its cloud.
