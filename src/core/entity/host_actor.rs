@@ -15,13 +15,7 @@ use actinic_actors::{
             lease::{with_margin, LeaseCore, LEASE},
         },
     },
-    runtime::{
-        cancel, context,
-        engine::Engine,
-        observer::Ending,
-        task::{Task, TaskKind},
-        task_registry,
-    },
+    runtime::{cancel, context, engine::Engine, observer::Ending, task::TaskKind, task_registry},
 };
 
 use super::{
@@ -54,11 +48,12 @@ impl EntityHost {
     /// `peers` is the number of hosts that the job starts together, including this one.
     fn new(url: StorageUrl, peers: usize) -> Result<Self> {
         let engine = context::with_thread(|thread| thread.engine().clone())?;
-        let (Some(TaskKind::Creation(actor)), Access::Routed(client), Some(cluster)) =
-            (context::current_task().map(|task| task.head().kind()), system::access(&engine)?, &engine.config.cluster)
-        else {
-            return Err(Error::Unsupported("a host of entities needs a cluster".to_owned()));
-        };
+        let needs_cluster = || Error::Unsupported("a host of entities needs a cluster".to_owned());
+        let task_kind = context::current_task().map(|task| task.head().kind());
+        let access = system::access(&engine)?;
+        let Some(TaskKind::Creation(actor)) = task_kind else { return Err(needs_cluster()) };
+        let Access::Routed(client) = access else { return Err(needs_cluster()) };
+        let cluster = engine.config.cluster.as_ref().ok_or_else(needs_cluster)?;
         let build = own_build(&engine);
         let release = directory::release_of_environment().unwrap_or_else(|| directory::release_of(build.executable));
         let entry = core::Member {
@@ -66,8 +61,9 @@ impl EntityHost {
             build,
             ..directory::entry(actor, engine.config.job, &url, release)
         };
+        let member = Member::start(&engine, client, url, (&entry, Roster::ControlStore), peers)?;
         // Its drop closes the host if the start fails.
-        let state = Self { member: Member::start(&engine, client, url, (&entry, Roster::ControlStore), peers)? };
+        let state = Self { member };
         let member = state.member.clone();
         member.host.open()?;
         directory::update(&engine, |directory| directory.join(entry.clone()))?;
@@ -111,12 +107,12 @@ impl Drop for EntityHost {
         const REASON: &str = "its host has ended";
         // The calls have not failed: their job ends, or their senders repeat them.
         if let Some(engine) = self.member.host.engine() {
-            let is_of_entity = |call: &&Arc<dyn Task>| match call.head().kind() {
-                TaskKind::Method(actor) => engine.actors.get(actor).is_some_and(|cell| cell.companion().is_some()),
-                _ => false,
-            };
-            for call in task_registry::snapshot(engine.tag).iter().filter(is_of_entity) {
-                engine.observer.on_end_elsewhere(call.head(), Ending::Abandoned(REASON));
+            for call in &task_registry::snapshot(engine.tag) {
+                let TaskKind::Method(actor) = call.head().kind() else { continue };
+                let is_of_entity = engine.actors.get(actor).is_some_and(|cell| cell.companion().is_some());
+                if is_of_entity {
+                    engine.observer.on_end_elsewhere(call.head(), Ending::Abandoned(REASON));
+                }
             }
         }
         self.member.end(REASON, Instant::now() + LEASE);
@@ -146,10 +142,14 @@ impl Component for Renewal {
             return Next::Now;
         };
         member.on_view(view);
-        let dead = directory.successor(member.actor).filter(|next| directory::is_dead(engine, next).unwrap_or(false));
-        match dead.map(|dead| directory::update(engine, |directory| directory.remove(dead.actor))) {
-            Some(Ok(_)) => Next::Now,
-            _ => Next::Sleep(TICK),
+        if let Some(successor) = directory.successor(member.actor)
+            && directory::is_dead(engine, successor).unwrap_or(false)
+        {
+            let removed = directory::update(engine, |directory| directory.remove(successor.actor));
+            if removed.is_ok() {
+                return Next::Now;
+            }
         }
+        Next::Sleep(TICK)
     }
 }

@@ -20,11 +20,15 @@ use crate::runtime::services::Services;
 pub(crate) use crate::runtime::simulator::simulator;
 
 pub(crate) fn wall() -> SystemTime {
-    simulator().map_or_else(SystemTime::now, |simulator| simulator.wall())
+    match simulator() {
+        Some(simulator) => simulator.wall(),
+        None => SystemTime::now(),
+    }
 }
 
 pub(crate) fn unix_ms(time: SystemTime) -> UnixMs {
-    time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    let Ok(since) = time.duration_since(SystemTime::UNIX_EPOCH) else { return 0 };
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 pub(crate) fn now_ms() -> UnixMs {
@@ -33,7 +37,11 @@ pub(crate) fn now_ms() -> UnixMs {
 
 /// Tokio's clock, which a simulation advances.
 pub(crate) fn instant() -> Instant {
-    simulator().map_or_else(Instant::now, |_| tokio::time::Instant::now().into_std())
+    if simulator().is_some() {
+        tokio::time::Instant::now().into_std()
+    } else {
+        Instant::now()
+    }
 }
 
 /// The monotonic time of leases and moves. Each call of an entity reads it, so on Linux it is the coarse clock, which lags by up to 10 ms.
@@ -61,22 +69,27 @@ pub(super) fn random_bits() -> u128 {
         Some(simulator) => simulator.random_bits(),
         None => getrandom::u64().expect("the operating system gives no random numbers"),
     };
-    u128::from(half()) << 64 | u128::from(half())
+    let high = u128::from(half());
+    let low = u128::from(half());
+    high << 64 | low
 }
 
 /// Blocks until `holds`. Outside of a simulation, `wait` does that.
 pub(super) fn block(mut holds: impl FnMut() -> bool, wait: impl FnOnce()) {
     match simulator() {
-        Some(simulator) => _ = simulator.block(None, &mut holds),
+        Some(simulator) => {
+            simulator.block(None, &mut holds);
+        }
         None => wait(),
     }
 }
 
 /// Blocks until `holds`, and lends the CPU meanwhile.
 pub(super) fn poll_until(engine: &Arc<Engine>, mut holds: impl FnMut() -> bool) {
-    match simulator() {
-        Some(simulator) => _ = simulator.block(Some(Duration::from_millis(100)), &mut holds),
-        None => _ = blocking::blocked(engine, || shutdown::wait_until(None, holds)),
+    if let Some(simulator) = simulator() {
+        simulator.block(Some(Duration::from_millis(100)), &mut holds);
+    } else {
+        blocking::blocked(engine, || shutdown::wait_until(None, holds));
     }
 }
 
@@ -85,14 +98,20 @@ pub(super) fn pause(time: Duration) -> bool {
     let until = instant() + time;
     match simulator() {
         Some(simulator) => simulator.block(Some(time), &mut || instant() >= until),
-        None => !shutdown::wait_until(Some(until), || false),
+        None => {
+            let has_ended_early = shutdown::wait_until(Some(until), || false);
+            !has_ended_early
+        }
     }
 }
 
 pub(super) fn start(engine: &Arc<Engine>, name: &str, bell: &Arc<Bell>, part: impl Component) -> Result<(), TaskError> {
     match simulator() {
         Some(simulator) => simulator.start(engine, bell.clone(), Box::new(part)),
-        None => components(engine)?.add(engine, name, bell.clone(), Box::new(part)).map_err(no_thread)?,
+        None => {
+            let components = components(engine)?;
+            components.add(engine, name, bell.clone(), Box::new(part)).map_err(no_thread)?;
+        }
     }
     Ok(())
 }

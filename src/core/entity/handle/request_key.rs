@@ -131,12 +131,16 @@ impl Calls {
     fn go_on(&mut self, next: &str) -> Vec<FailedCall> {
         let mut failed = Vec::new();
         self.open.retain(|(target, number)| {
-let (to, method) = target;
-let calls = self.numbered.get_mut(target).expect("invariant: an open call has a number");
-let call = &mut calls[*number];
-let Some(result) = &call.result else { return true };
-if call.is_failure_stored { return false; }
-if let Some(error) = result.read_error() && self.stores_failures {
+            let (to, method) = target;
+            let calls = self.numbered.get_mut(target).expect("invariant: an open call has a number");
+            let call = &mut calls[*number];
+            let Some(result) = &call.result else { return true };
+            if call.is_failure_stored {
+                return false;
+            }
+            if let Some(error) = result.read_error()
+                && self.stores_failures
+            {
                 call.is_failure_stored = true;
                 failed.push(FailedCall { to: to.clone(), method, key: call.key, error });
             } else if result.is_unanswered() {

@@ -338,11 +338,8 @@ impl Activation {
             let mut passivations = self.host.passivations.lock();
             // Checked under the lock, so that `on_gone` removes the entry afterwards.
             if !self.gone.is_ready() {
-                passivations.on_closed(
-                    self.cell.id(),
-                    self.address.clone(),
-                    self.class.has_stopping_hook.then_some(cause),
-                );
+                let cause_of_hook = if self.class.has_stopping_hook { Some(cause) } else { None };
+                passivations.on_closed(self.cell.id(), self.address.clone(), cause_of_hook);
             }
         }
     }
@@ -360,7 +357,8 @@ impl Activation {
             return callers & CLOSED != 0;
         }
         // The mailbox decides, since a handle that has kept the actor does not enter.
-        if !self.cell.close_if_idle() {
+        let is_mailbox_closed = self.cell.close_if_idle();
+        if !is_mailbox_closed {
             self.callers.store(0, Ordering::Release);
             return false;
         }
@@ -386,7 +384,8 @@ impl Activation {
 
     /// Whether no call waits or runs, also in the earlier activations.
     pub(crate) fn is_idle(&self) -> bool {
-        self.cell.load() == (0, 0) && self.earlier.lock().iter().all(|earlier| earlier.cell.load() == (0, 0))
+        let has_no_calls = |activation: &Self| activation.cell.load() == (0, 0);
+        has_no_calls(self) && self.earlier.lock().iter().all(|earlier| has_no_calls(earlier))
     }
 
     /// Whether a call has waited or run since the last check.
@@ -394,7 +393,9 @@ impl Activation {
         let latest = self.cell.latest_call();
         let is_busy = !self.is_idle();
         // A call that runs now counts as a use at the next check, since it ends later.
-        self.checked_call.swap(if is_busy { IN_USE } else { latest }, Ordering::Relaxed) != latest || is_busy
+        let checked = if is_busy { IN_USE } else { latest };
+        let checked_before = self.checked_call.swap(checked, Ordering::Relaxed);
+        is_busy || checked_before != latest
     }
 
     pub(super) fn is_or_follows(&self, actor: ActorId) -> bool {
@@ -414,13 +415,16 @@ impl Activation {
         }
         let mut guard = CloseUnlessBuilt(Some(self));
         self.earlier.lock().clear();
-        if !self.host.wait_for_lease() {
+        let has_lease = self.host.wait_for_lease();
+        if !has_lease {
             return Err(self.load_error("its host has no lease"));
         }
-        let state = match (self.take_carried(), &self.class.settings().durability) {
-            (Some(state), _) => state,
-            (None, Some(durability)) => self.load(durability)?,
-            (None, None) => self.new_state()?,
+        let state = if let Some(carried) = self.take_carried() {
+            carried
+        } else if let Some(durability) = &self.class.settings().durability {
+            self.load(durability)?
+        } else {
+            self.new_state()?
         };
         guard.0 = None;
         Ok(state)
@@ -448,16 +452,13 @@ impl Activation {
         let ticket = self.saved.lock().ticket;
         self.host.journal.wait_for(ticket);
         let tenure = self.host.tenure(self.address.partition())?;
+        let storage = tenure.storage()?;
+        let keys = rows::range(STATE, self.address.as_bytes(), 0..u64::MAX);
         let mut rows = Vec::new();
-        each_row(
-            &*tenure.storage()?,
-            tenure.partition,
-            rows::range(STATE, self.address.as_bytes(), 0..u64::MAX),
-            |row| {
-                rows.push(row);
-                Ok::<(), StorageError>(())
-            },
-        )?;
+        each_row(&*storage, tenure.partition, keys, |row| {
+            rows.push(row);
+            Ok::<(), StorageError>(())
+        })?;
         Ok((tenure, rows))
     }
 
@@ -468,7 +469,8 @@ impl Activation {
         let is_refused = former.chain.as_ref().is_some_and(|chain| chain.is_refused());
         let acks = if is_written && !is_refused { std::mem::take(&mut former.acks) } else { Acks::new() };
         drop(former);
-        let chain = self.class.settings().table.as_ref().map(|_| WriteChain::of(Arc::downgrade(self)));
+        let has_table = self.class.settings().table.is_some();
+        let chain = if has_table { Some(WriteChain::of(Arc::downgrade(self))) } else { None };
         let mut saved = Saved { tenure: Some(tenure), chain, acks, ..Saved::default() };
         let Some(((_, snapshot), events)) = rows.split_first() else {
             *self.saved.lock() = saved;
@@ -476,7 +478,9 @@ impl Activation {
             // Otherwise the constructor would postpone its reminder at each activation.
             if self.saved.lock().has_reminded {
                 self.store_snapshot(&*state)?;
-                self.saved.lock().snapshot.take_if(|_| self.class.has_started_hook);
+                if self.class.has_started_hook {
+                    self.saved.lock().snapshot = None;
+                }
             }
             return Ok(state);
         };
@@ -484,10 +488,11 @@ impl Activation {
             self.class.load_snapshot(durability, snapshot).map_err(|why| self.unloadable(&why))?;
         saved.unknown = unknown;
         // A replay would lack the changes of the hook, so the first write is a snapshot.
-        saved.snapshot = (is_current && !self.class.has_started_hook).then(|| {
+        if is_current && !self.class.has_started_hook {
             // In a simulation, the order of a `HashMap` must not decide whether the next call writes.
-            (snapshot.len(), if crate::entity::pace::simulator().is_some() { 0 } else { xxh3_128(snapshot) })
-        });
+            let hash = if crate::entity::pace::simulator().is_some() { 0 } else { xxh3_128(snapshot) };
+            saved.snapshot = Some((snapshot.len(), hash));
+        }
         for (key, event) in events {
             self.class.replay(durability, &mut *state, event).map_err(|why| self.unloadable(&why))?;
             saved.events = rows::number_of(key).unwrap_or_default();
@@ -537,7 +542,8 @@ impl Activation {
                     self.address
                 )
             };
-            return warn(self.host.is_on_cluster(), text);
+            warn(self.host.is_on_cluster(), text);
+            return;
         };
         snapshot.splice(START.., merged);
         self.saved.lock().unknown = unknown;
@@ -549,13 +555,10 @@ impl Activation {
         let link = self.saved.lock().link(false);
         let mut transaction = Transaction { entity: Some(self.address.clone()), link, ..Transaction::default() };
         self.snapshot(state, &mut transaction.changes)?;
-        transaction.changes.extend(super::table_rows::row_change(
-            &self.host,
-            &tenure,
-            self.class,
-            &self.address,
-            Some(state),
-        )?);
+        let row_change = super::table_rows::row_change(&self.host, &tenure, self.class, &self.address, Some(state))?;
+        if let Some(change) = row_change {
+            transaction.changes.push(change);
+        }
         let ticket = tenure.commit(&self.host, transaction)?;
         self.saved.lock().ticket = ticket;
         Ok(())
@@ -572,18 +575,24 @@ impl Activation {
             return None;
         }
         let effects = &mut self.saved.lock().effects;
-        let at = effects.iter().position(|(of, _)| *of == call).unwrap_or_else(|| {
-            effects.push((call, Effects::default()));
-            effects.len() - 1
-        });
-        Some(change(&mut effects[at].1))
+        let at = match effects.iter().position(|(of, _)| *of == call) {
+            Some(at) => at,
+            None => {
+                effects.push((call, Effects::default()));
+                effects.len() - 1
+            }
+        };
+        let (_, of_call) = &mut effects[at];
+        Some(change(of_call))
     }
 
     /// The row of an event, without its arguments.
     pub(crate) fn event_header(&self, method: &str) -> Vec<u8> {
         let version = self.class.version();
         let mut header = Vec::with_capacity(64);
-        header.extend(version.to_be_bytes().into_iter().chain([method.len() as u8]).chain(method.bytes()));
+        header.extend(version.to_be_bytes());
+        header.push(method.len() as u8);
+        header.extend(method.bytes());
         header
     }
 
@@ -591,8 +600,12 @@ impl Activation {
     #[cfg(feature = "topics")]
     pub(crate) fn acked(&self, call: TaskId, subscriber: &(String, String)) -> Option<u64> {
         let saved = self.saved.lock();
-        let own = saved.effects.iter().find(|(of, _)| *of == call).map(|(_, effects)| &effects.acks);
-        own.and_then(|acks| acks.get(subscriber)).or(saved.acks.get(subscriber)).copied()
+        if let Some((_, effects)) = saved.effects.iter().find(|(of, _)| *of == call)
+            && let Some(offset) = effects.acks.get(subscriber)
+        {
+            return Some(*offset);
+        }
+        saved.acks.get(subscriber).copied()
     }
 
     /// The key of a row of the entity's log.
@@ -614,7 +627,9 @@ impl Activation {
         self.host.journal.wait_for(ticket);
         let tenure = self.host.tenure(self.address.partition())?;
         let keys = rows::range(rows::LOG, self.address.as_bytes(), offset..u64::MAX);
-        Ok(tenure.storage()?.scan(tenure.partition, &keys.start[..]..&keys.end[..], limit)?.rows)
+        let storage = tenure.storage()?;
+        let page = storage.scan(tenure.partition, &keys.start[..]..&keys.end[..], limit)?;
+        Ok(page.rows)
     }
 
     /// Calls `then` when all changes of the entity so far are decided, including those of a call that still runs.
@@ -625,7 +640,8 @@ impl Activation {
     ) {
         let mut saved = self.saved.lock();
         if let Some(held) = &mut saved.held {
-            return held.push(Box::new(then));
+            held.push(Box::new(then));
+            return;
         }
         let written = saved.written();
         drop(saved);
@@ -648,9 +664,10 @@ impl Companion for Activation {
     /// Replaces the events by a snapshot, so that the code of a later build does not replay them.
     fn before_stopping(&self, state: &dyn Any) {
         let saved = self.saved.lock();
-        let Some((snapshot_bytes, _)) = saved.snapshot.filter(|_| saved.events > 0 && !saved.is_spoiled) else {
+        let Some((snapshot_bytes, _)) = saved.snapshot else { return };
+        if saved.events == 0 || saved.is_spoiled {
             return;
-        };
+        }
         let is_wasteful = snapshot_bytes >= LARGE_SNAPSHOT_BYTES && saved.event_bytes < snapshot_bytes / 16;
         drop(saved);
         let keeps_events = self.class.settings().keeps_events || self.class.has_shared_changes();
@@ -686,7 +703,8 @@ impl Companion for Activation {
         let partition = self.host.partitions[usize::from(self.address.partition())].lock();
         self.callers.fetch_or(CLOSED, Ordering::AcqRel);
         drop(partition);
-        let (Some(engine), ticket) = (self.host.engine(), self.saved.lock().ticket) else { return };
+        let Some(engine) = self.host.engine() else { return };
+        let ticket = self.saved.lock().ticket;
         self.host.clone().journal.after(&engine, ticket, move |_| {
             self.gone.fill(Ok(Stored::Live(())));
             let has_waiter = self.host.passivations.lock().on_gone(self.cell.id());

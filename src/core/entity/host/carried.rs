@@ -80,8 +80,10 @@ fn delete_rows(host: &Host, tenure: &Arc<Tenure>) {
 fn write_rows(host: &Host, tenure: &Arc<Tenure>, shipment: &Shipment) -> Result<(), TaskError> {
     let bytes = stored_record(shipment)?;
     delete_rows(host, tenure);
-    for (number, part) in (0..).zip(bytes.chunks((tenure.write_bytes_max / 2).clamp(1, ROW_BYTES_MAX))) {
-        queue(host, tenure, Change::Put(rows::numbered(CARRIED, &tenure.epoch.to_be_bytes(), number), part.to_vec()))?;
+    let row_bytes = (tenure.write_bytes_max / 2).clamp(1, ROW_BYTES_MAX);
+    for (number, part) in (0..).zip(bytes.chunks(row_bytes)) {
+        let key = rows::numbered(CARRIED, &tenure.epoch.to_be_bytes(), number);
+        queue(host, tenure, Change::Put(key, part.to_vec()))?;
     }
     Ok(())
 }
@@ -98,35 +100,33 @@ impl Carried {
     /// Reads the states that the former host has left.
     pub(crate) fn load(&self, host: &Host, tenure: &Arc<Tenure>, first: Page) -> Result<(), StorageError> {
         let former = self.0.lock().first_epoch.unwrap_or(tenure.epoch).saturating_sub(1);
-        let valid = [CARRIED, &former.to_be_bytes()].concat();
+        let valid_prefix = [CARRIED, &former.to_be_bytes()].concat();
         let mut bytes = Vec::new();
         let mut has_rows = false;
         if former > 0 && !self.is_loaded() {
-            each_row_from(
-                first,
-                &*tenure.storage()?,
-                tenure.partition,
-                rows::starting_with(CARRIED),
-                |(key, value)| {
-                    has_rows = true;
-                    if key.starts_with(&valid) {
-                        bytes.extend(value);
-                    }
-                    Ok::<(), StorageError>(())
-                },
-            )?;
+            let storage = tenure.storage()?;
+            each_row_from(first, &*storage, tenure.partition, rows::starting_with(CARRIED), |(key, value)| {
+                has_rows = true;
+                if key.starts_with(&valid_prefix) {
+                    bytes.extend(value);
+                }
+                Ok::<(), StorageError>(())
+            })?;
         }
         if has_rows {
             delete_rows(host, tenure);
         }
         // The rows are incomplete if their host was lost while it wrote them.
-        let shipment = from_stored::<Shipment>(&bytes)
-            .ok()
-            .filter(|found| found.hosts.iter().any(|known| host.directory.lock().member(*known).is_some()));
+        let shipment = from_stored::<Shipment>(&bytes).ok();
+        let is_member = |known: &ActorId| host.directory.lock().member(*known).is_some();
+        let shipment = shipment.filter(|shipment| shipment.hosts.iter().any(is_member));
         let mut states = self.0.lock();
-        if !std::mem::replace(&mut states.is_loaded, true) {
-            states.by_address.extend(shipment.into_iter().flat_map(|found| found.states));
+        if !states.is_loaded
+            && let Some(shipment) = shipment
+        {
+            states.by_address.extend(shipment.states);
         }
+        states.is_loaded = true;
         Ok(())
     }
 
@@ -136,7 +136,10 @@ impl Carried {
     }
 
     pub(crate) fn keep(&self, entity: &Address, bytes: Bytes, idle_timeout: Option<Duration>) {
-        let left_ms = idle_timeout.and_then(|left| u64::try_from(left.as_millis()).ok()).unwrap_or(u64::MAX);
+        let left_ms = match idle_timeout {
+            Some(left) => u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
+            None => u64::MAX,
+        };
         let mut states = self.0.lock();
         states.by_address.insert(
             Bytes::copy_from_slice(entity.as_bytes()),
@@ -152,10 +155,15 @@ impl Carried {
     pub(crate) fn take(&self, host: &Host, entity: &Address) -> Option<Bytes> {
         let mut states = self.0.lock();
         let state = states.by_address.remove(entity.as_bytes())?;
-        if states.written.take().is_some() {
-            host.partitions[usize::from(entity.partition())].tenure().inspect(|tenure| delete_rows(host, tenure));
+        let was_written = states.written.take().is_some();
+        if was_written && let Some(tenure) = host.partitions[usize::from(entity.partition())].tenure() {
+            delete_rows(host, &tenure);
         }
-        (now_ms() < state.expires_ms).then_some(state.bytes)
+        if now_ms() < state.expires_ms {
+            Some(state.bytes)
+        } else {
+            None
+        }
     }
 
     /// Queues the write of the states for the next host, unless the tenure has it.
@@ -165,7 +173,8 @@ impl Carried {
             report::warn_once(text);
         }
         let mut states = self.0.lock();
-        if states.by_address.is_empty() || tenure.is_some_and(|tenure| states.written == Some(tenure.epoch)) {
+        let is_up_to_date = tenure.is_some_and(|tenure| states.written == Some(tenure.epoch));
+        if states.by_address.is_empty() || is_up_to_date {
             return;
         }
         states.written = tenure.map(|tenure| tenure.epoch);
@@ -174,7 +183,11 @@ impl Carried {
         let living: Vec<_> = living.map(|(entity, state)| (entity.clone(), state.clone())).collect();
         let count = living.len();
         let hosts = host.directory.lock().members.iter().map(|member| member.actor).chain([successor]).collect();
-        if tenure.is_none_or(|tenure| write_rows(host, tenure, &Shipment { hosts, states: living }).is_err()) {
+        let is_queued = match tenure {
+            Some(tenure) => write_rows(host, tenure, &Shipment { hosts, states: living }).is_ok(),
+            None => false,
+        };
+        if !is_queued {
             warn(host.is_on_cluster(), || {
                 format!("{count} entities lose their states in a move, since the storage has failed")
             });

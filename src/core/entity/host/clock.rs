@@ -60,7 +60,8 @@ pub(crate) struct Clock {
 impl Clock {
     /// The clock wakes at this time, or earlier.
     pub(super) fn wake_at(&self, time: UnixMs) {
-        if self.next.fetch_min(time, Ordering::SeqCst) > time {
+        let planned = self.next.fetch_min(time, Ordering::SeqCst);
+        if time < planned {
             self.bell.ring();
         }
     }
@@ -72,20 +73,26 @@ impl Clock {
 
     /// Passivates the activation as soon as no call waits or runs. An accepted call may wait for a later one, so none is held back.
     pub(crate) fn stop_when_idle(&self, activation: &Arc<Activation>, cause: Cause) {
-        if activation.has_room(cause) && activation.close_if_idle(cause) {
-            return;
+        if activation.has_room(cause) {
+            let is_closed = activation.close_if_idle(cause);
+            if is_closed {
+                return;
+            }
         }
+        let was_requested = activation.must_stop.swap(true, Ordering::Relaxed);
         // An earlier stop may wait for room.
-        if !activation.must_stop.swap(true, Ordering::Relaxed) || cause == Cause::Forced {
+        if !was_requested || cause == Cause::Forced {
             self.check_later(activation, Check::Stop(Duration::ZERO, cause));
         }
     }
 
     fn check_later(&self, activation: &Arc<Activation>, check: Check) {
-        let period = match (check, activation.class.settings().idle_timeout) {
-            (Check::Idle(_), None) => return,
-            (Check::Idle(_), Some(timeout)) => timeout / IDLE_CHECKS,
-            (Check::Stop(period, _), _) => period,
+        let period = match check {
+            Check::Idle(_) => {
+                let Some(timeout) = activation.class.settings().idle_timeout else { return };
+                timeout / IDLE_CHECKS
+            }
+            Check::Stop(period, _) => period,
         };
         let period = period.max(Duration::from_millis(1));
         let Some(at) = pace::instant().checked_add(period) else { return };
@@ -99,7 +106,7 @@ impl Clock {
     fn check_idle(&self, host: &Host) -> Option<Duration> {
         let now = pace::instant();
         let due = {
-            let checks = &mut self.idle_checks.lock().0;
+            let (checks, _) = &mut *self.idle_checks.lock();
             let later = checks.split_off(&(now, u64::MAX));
             std::mem::replace(checks, later)
         };
@@ -109,40 +116,61 @@ impl Clock {
             let Some(activation) = activation.upgrade() else { continue };
             let next = match check {
                 Check::Stop(period, cause) => {
-                    Check::Stop((2 * period + Duration::from_millis(1)).min(STOP_CHECK_MAX), cause)
+                    let longer = 2 * period + Duration::from_millis(1);
+                    Check::Stop(longer.min(STOP_CHECK_MAX), cause)
                 }
-                Check::Idle(checks) => Check::Idle(if activation.check_use() { 0 } else { checks + 1 }),
+                Check::Idle(checks) => {
+                    let was_used = activation.check_use();
+                    Check::Idle(if was_used { 0 } else { checks + 1 })
+                }
             };
-            let cause = if let Check::Stop(_, cause) = next { cause } else { Cause::Idle };
-            let must_wait = || {
-                activation.class.has_stopping_hook
-                    && !host.passivations.lock().admit(cause, (Arc::downgrade(&activation), next))
+            let cause = match next {
+                Check::Idle(checks) if checks < IDLE_CHECKS => {
+                    self.check_later(&activation, next);
+                    continue;
+                }
+                Check::Idle(_) => Cause::Idle,
+                Check::Stop(_, cause) => cause,
             };
-            if matches!(next, Check::Idle(..IDLE_CHECKS)) || !(must_wait() || activation.close_if_idle(cause)) {
+            if activation.class.has_stopping_hook {
+                let is_admitted = host.passivations.lock().admit(cause, (Arc::downgrade(&activation), next));
+                if !is_admitted {
+                    continue;
+                }
+            }
+            let is_closed = activation.close_if_idle(cause);
+            if !is_closed {
                 self.check_later(&activation, next);
             }
         }
-        self.idle_checks.lock().0.keys().next().map(|(at, _)| at.saturating_duration_since(pace::instant()))
+        let (checks, _) = &*self.idle_checks.lock();
+        let (first_due, _) = checks.keys().next()?;
+        Some(first_due.saturating_duration_since(pace::instant()))
     }
 
     /// Does all that is due.
     fn tick(&self, host: &Arc<Host>, engine: &Arc<Engine>) {
         self.next.store(u64::MAX, Ordering::SeqCst);
-        if let Some(Err(error)) = host.needs_open().then(|| host.open()).filter(|_| !host.is_closed()) {
+        if host.needs_open()
+            && let Err(error) = host.open()
+            && !host.is_closed()
+        {
             warn(host.is_on_cluster(), || format!("reminders and messages of entities wait: {error}"));
             self.next.store(now_ms() + SLEEP_MAX.as_millis() as u64, Ordering::SeqCst);
         }
         let now = now_ms();
-        let mut next = self
-            .check_idle(host)
-            .map_or(u64::MAX, |wait| now.saturating_add(wait.as_millis() as u64).saturating_add(1));
+        let mut next = match self.check_idle(host) {
+            Some(wait) => now.saturating_add(wait.as_millis() as u64).saturating_add(1),
+            None => u64::MAX,
+        };
         // Reminders would keep a drain from ending, but a reply may need one.
-        let exempt = engine.actors.port.is_draining().then(|| partitions_with_replies(engine));
+        let exempt = if engine.actors.port.is_draining() { Some(partitions_with_replies(engine)) } else { None };
         for tenure in host.partitions.iter().filter_map(Partition::tenure) {
             tenure.resume();
             let is_drained = exempt.as_ref().is_some_and(|exempt| !exempt.contains(&tenure.partition));
             let is_paused = !host.has_lease() || host.journal.is_full() || is_drained;
-            next = next.min(if is_paused { now + PAUSE_MS } else { tenure.on_time(host, now) });
+            let next_of_tenure = if is_paused { now + PAUSE_MS } else { tenure.on_time(host, now) };
+            next = next.min(next_of_tenure);
             if is_drained {
                 tenure.retry_for_drain(now);
             }
@@ -172,13 +200,14 @@ impl Component for Ticks {
         let routine = SLEEP_MAX.saturating_sub(now - self.latest);
         let next = clock.next.load(Ordering::SeqCst);
         let now_ms = now_ms();
-        let step_back_ms = std::mem::replace(&mut self.latest_ms, now_ms).saturating_sub(now_ms);
+        let step_back_ms = self.latest_ms.saturating_sub(now_ms);
+        self.latest_ms = now_ms;
         if step_back_ms > 0 {
             for tenure in self.host.partitions.iter().filter_map(Partition::tenure) {
                 tenure.on_clock_back(step_back_ms, now_ms);
             }
         } else if next > now_ms && !routine.is_zero() {
-            let due = (next < u64::MAX).then(|| Duration::from_millis(next - now_ms));
+            let due = if next < u64::MAX { Some(Duration::from_millis(next - now_ms)) } else { None };
             return Next::Wait { due, routine: Some(routine) };
         }
         if routine.is_zero() {
@@ -194,7 +223,8 @@ impl Component for Ticks {
 fn partitions_with_replies(engine: &Arc<Engine>) -> SortedSet<u16> {
     let calls = engine.actors.port.deferred_calls();
     let waiting = calls.iter().filter(|call| call.head().state() != TaskState::Done);
-    let partitions = waiting.filter_map(|call| Some(Activation::of_task(&**call)?.address.partition())).collect();
+    let activations = waiting.filter_map(|call| Activation::of_task(&**call));
+    let partitions = activations.map(|activation| activation.address.partition()).collect();
     // The drop of a call can run user code.
     if !calls.is_empty() {
         engine.call_back("the drop of a call", move |_| drop(calls));

@@ -81,15 +81,23 @@ struct Purges {
 impl Purges {
     /// After the last answer, it returns what the next step needs.
     fn on_answer(&mut self, partition: u16, answer: Answer) -> Option<(Result<Dropped, TaskError>, OnEnd)> {
-        let numbers = answer.and_then(|results| results.first().map_or(Ok(Vec::new()), Opaque::decode::<Vec<u64>>));
-        match (&mut self.dropped, numbers) {
-            (Ok(dropped), Ok(numbers)) => dropped.extend(numbers.into_iter().map(|number| (partition, number))),
-            (Ok(_), Err(error)) => self.dropped = Err(error),
-            (Err(_), _) => {}
+        let numbers = answer.and_then(|results| match results.first() {
+            Some(numbers) => numbers.decode::<Vec<u64>>(),
+            None => Ok(Vec::new()),
+        });
+        if let Ok(dropped) = &mut self.dropped {
+            match numbers {
+                Ok(numbers) => dropped.extend(numbers.into_iter().map(|number| (partition, number))),
+                Err(error) => self.dropped = Err(error),
+            }
         }
         self.left -= 1;
-        let on_end = self.on_end.take_if(|_| self.left == 0)?;
-        Some((std::mem::replace(&mut self.dropped, Ok(Vec::new())), on_end))
+        if self.left > 0 {
+            return None;
+        }
+        let on_end = self.on_end.take()?;
+        let dropped = std::mem::replace(&mut self.dropped, Ok(Vec::new()));
+        Some((dropped, on_end))
     }
 }
 
@@ -104,19 +112,23 @@ pub(crate) fn begin(engine: &Arc<Engine>, send: &SendRequest, entity: &Address, 
         let entity = entity.clone();
         let send_next = send.clone();
         request(send, to, PURGE, input, move |answer| {
-            let last = purges.lock().on_answer(partition, answer);
-            match last {
-                Some((Ok(dropped), on_end)) => engine.call_back("an erasure", move |engine| {
-                    let input = Opaque::of(&dropped).expect("invariant: numbers are plain data");
-                    request(&send_next, entity, ERASE, input, |answer| on_end(answer.map(drop)));
-                    flush(engine);
-                }),
-                Some((Err(error), on_end)) => on_end(Err(error)),
-                None => {}
+            let Some((dropped, on_end)) = purges.lock().on_answer(partition, answer) else { return };
+            match dropped {
+                Ok(dropped) => request_erase(&engine, send_next, entity, dropped, on_end),
+                Err(error) => on_end(Err(error)),
             }
         });
     }
     flush(engine);
+}
+
+/// The second step, after all partitions have purged.
+fn request_erase(engine: &Arc<Engine>, send: SendRequest, entity: Address, dropped: Dropped, on_end: OnEnd) {
+    engine.call_back("an erasure", move |engine| {
+        let input = Opaque::of(&dropped).expect("invariant: numbers are plain data");
+        request(&send, entity, ERASE, input, |answer| on_end(answer.map(drop)));
+        flush(engine);
+    });
 }
 
 fn flush(engine: &Engine) {
@@ -141,15 +153,20 @@ pub(crate) fn accept(
     let tenure = host.tenure(to.partition()).map_err(|error| to.not_run(NAME, error))?;
     let host = host.clone();
     if method == PURGE {
-        let target = Target { host, tenure, entity: input.decode()?, delivery };
+        let entity = input.decode()?;
+        let target = Target { host, tenure, entity, delivery };
         engine.call_back("an erasure", move |engine| target.purge(engine));
         return Ok(());
     }
     let dropped = input.decode()?;
     let target = Target { host, tenure, entity: to, delivery };
-    let end = ObjectCell::pending(context::next_put(engine).1);
+    let (_, end_id) = context::next_put(engine);
+    let end = ObjectCell::pending(end_id);
     let (activation, earlier) = target.partition().begin_erasure(&target.entity, end.clone());
-    let mut awaited = Vec::from_iter(earlier);
+    let mut awaited = Vec::new();
+    if let Some(earlier) = earlier {
+        awaited.push(earlier);
+    }
     if let Some(activation) = activation {
         activation.close(Cause::Forced);
         awaited.extend(activation.ends());
@@ -186,7 +203,8 @@ impl Target {
         let read = || {
             let storage = self.tenure.storage()?;
             let mut rows = Vec::new();
-            for (scan, first) in scans.iter().zip(storage.scan_many(&scans)?) {
+            let first_pages = storage.scan_many(&scans)?;
+            for (scan, first) in scans.iter().zip(first_pages) {
                 each_row_from(first, &*storage, partition, scan.keys.clone(), |row| {
                     rows.push(row);
                     Ok::<(), StorageError>(())
@@ -199,7 +217,8 @@ impl Target {
 
     /// The changes that empty the answers of these days which concern the entity. It blocks.
     fn erased_answers(&self, days: Vec<u64>) -> Result<Vec<Change>, TaskError> {
-        let marks = self.read(days.into_iter().map(|day| answers::marks(day, self.entity.owner())).collect())?;
+        let ranges = days.into_iter().map(|day| answers::marks(day, self.entity.owner())).collect();
+        let marks = self.read(ranges)?;
         Ok(marks.into_iter().filter_map(CallId::erase_answer).flatten().collect())
     }
 
@@ -207,9 +226,11 @@ impl Target {
         let entity = self.entity.clone();
         let delivery = self.delivery.clone();
         self.host.when_stored(engine, Some(Written::of_ledger(self.tenure.clone(), ticket)), move |_, stored| {
-            delivery.end(
-                stored.map_or_else(|why| Outcome::Failed(why.into_error(&entity, NAME)), |()| Outcome::Done(answer)),
-            );
+            let outcome = match stored {
+                Ok(()) => Outcome::Done(answer),
+                Err(why) => Outcome::Failed(why.into_error(&entity, NAME)),
+            };
+            delivery.end(outcome);
         });
     }
 
@@ -227,7 +248,8 @@ impl Target {
     fn delete_row(&self) -> Result<(), TaskError> {
         let Self { host, tenure, entity, .. } = self;
         let Some(class) = class::named(entity.class_name()) else { return Ok(()) };
-        let Some(change) = row_change(host, tenure, class, entity, None)? else { return Ok(()) };
+        let change = row_change(host, tenure, class, entity, None)?;
+        let Some(change) = change else { return Ok(()) };
         let chain = Arc::<WriteChain>::default();
         let link = Some(Link { chain: chain.clone(), needs_row: true });
         let ticket = tenure.commit(host, Transaction { changes: vec![change], link, ..Transaction::default() })?;
@@ -261,9 +283,10 @@ struct Erasure {
 
 impl Dependent for Erasure {
     fn dependency_ready(self: Arc<Self>) {
-        let next = || self.awaited.lock().pop();
-        while let Some(end) = next() {
-            if end.register(Waiter::Dependent(self.clone())).is_some() {
+        loop {
+            let Some(end) = self.awaited.lock().pop() else { break };
+            let is_registered = end.register(Waiter::Dependent(self.clone())).is_some();
+            if is_registered {
                 return;
             }
         }

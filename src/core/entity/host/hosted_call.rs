@@ -42,7 +42,10 @@ use crate::{
             wire::{from_stored, opaque_args, stored_record, Answer, Delivery, Input, Outcome},
         },
     },
-    task::task_cell::{args::Params, errors, AnyFuture, AnyValue, Body, Given},
+    task::{
+        reply::Deferred,
+        task_cell::{args::Params, errors, AnyFuture, AnyValue, Body, Given},
+    },
 };
 use futures::future::BoxFuture;
 
@@ -84,11 +87,12 @@ pub(crate) fn deliver(
     input: Input,
     delivery: &Arc<Delivery>,
 ) {
-    let route =
-        route(activation, delivery.id.get().copied(), Source::Message(Mutex::new(Some(input)), delivery.clone()));
+    let source = Source::Message(Mutex::new(Some(input)), delivery.clone());
+    let route = route(activation, delivery.id.get().copied(), source);
     let (call, _) = submit::create(thread, activation.cell.id(), route, &mut method);
     let is_of_outbox = Run::of(&call).hosted.is_of_outbox();
-    if (activation.host.is_routed() || delivery.has_waiter()) && !is_of_outbox {
+    let has_sender_call = activation.host.is_routed() || delivery.has_waiter();
+    if has_sender_call && !is_of_outbox {
         // The call of its sender is counted, and owns the error.
         call.head().keep_here();
     }
@@ -126,7 +130,8 @@ impl Hosted {
 
     /// Whether it is a stored message, for which no caller waits.
     fn is_of_outbox(&self) -> bool {
-        self.delivery().and_then(|delivery| delivery.receipt.as_ref()).is_some_and(|receipt| receipt.is_of_outbox())
+        let receipt = self.delivery().and_then(|delivery| delivery.receipt.as_ref());
+        receipt.is_some_and(|receipt| receipt.is_of_outbox())
     }
 
     /// Whether an `Err` undoes the call.
@@ -150,17 +155,20 @@ impl Hosted {
         {
             attempt.remember(state);
         }
-        let method = call.cell().observed_later(run.method.start(state.clone(), Params::Resolved(params)));
+        let started = run.method.start(state.clone(), Params::Resolved(params));
+        let method = call.cell().observed_later(started);
         let given = match run.within_time_limit(method).await {
             Ok(given) => given,
             Err(error) => {
                 attempt.undo();
-                return run.fail(error);
+                run.fail(error);
+                return;
             }
         };
         // The call still counts as running, so no other one has the lock.
-        let slot = run.method.info.exclusive.then(|| state.slot().write());
-        run.commit(attempt, None, slot.as_ref().and_then(|slot| slot.state()), Body::Now(given));
+        let slot = if run.method.info.exclusive { Some(state.slot().write()) } else { None };
+        let changed_state = slot.as_ref().and_then(|slot| slot.state());
+        run.commit(attempt, None, changed_state, Body::Now(given));
     }
 }
 
@@ -185,33 +193,46 @@ impl AttemptRoute for Hosted {
 
     fn run(&self, call: Arc<dyn AnyCall>, state: StateRef<'_>) -> Ran {
         let run = Run::of(&call);
-        let earlier = run.hosted.earlier_version().filter(|_| run.method.info.exclusive);
+        let earlier = if run.method.info.exclusive { run.hosted.earlier_version() } else { None };
         let Some((mut attempt, params, event)) = run.begin() else { return Ran::Done };
         let method =
             |state: StateRef<'_>, params| call.cell().observed(|| run.method.run(state, Params::Resolved(params)));
         let ran = panics::catch(|| {
             let state = match state {
-                StateRef::Shared(shared) => return run.commit(attempt, None, Some(shared), method(state, params)),
+                StateRef::Shared(shared) => {
+                    let body = method(state, params);
+                    run.commit(attempt, None, Some(shared), body);
+                    return;
+                }
                 StateRef::Exclusive(state) => state,
             };
             if run.hosted.is_atomic() {
                 attempt.remember(state);
             }
-            match earlier.map_or(Ok(false), |version| run.upcast(state, version, &params)) {
-                Ok(false) => {}
-                Ok(true) => return run.commit_upcast(attempt, state),
-                // As for a message, the panic rolls the state back.
-                Err(why) => panic!("{why}"),
+            if let Some(version) = earlier {
+                match run.upcast(state, version, &params) {
+                    Ok(false) => {}
+                    Ok(true) => {
+                        run.commit_upcast(attempt, state);
+                        return;
+                    }
+                    // As for a message, the panic rolls the state back.
+                    Err(why) => panic!("{why}"),
+                }
             }
             let body = method(StateRef::Exclusive(state), params);
             run.commit(attempt, event, Some(state), body);
         });
-        ran.map_or_else(|panic| Ran::Crashed(panic.into()), |()| Ran::Done)
+        match ran {
+            Ok(()) => Ran::Done,
+            Err(panic) => Ran::Crashed(panic.into()),
+        }
     }
 
     fn on_reply(&self, call: Arc<dyn AnyCall>, engine: &Arc<Engine>, given: Given<AnyValue>) {
         let run = Run::of(&call);
-        run.hosted.activation.when_stored(engine, run.answer_with(run.ended(given)));
+        let ended = run.ended(given);
+        run.hosted.activation.when_stored(engine, run.answer_with(ended));
     }
 
     fn start(&self, call: Arc<dyn AnyCall>, state: Arc<dyn AnyState>) -> BoxFuture<'static, ()> {
@@ -261,11 +282,16 @@ impl<'a> Run<'a> {
 
     /// Runs user code. `None` if the call must not start.
     fn params(&self) -> Option<Result<AnyValue, TaskError>> {
+        if self.call.head().is_withdrawn() {
+            return None;
+        }
         let input = match &self.hosted.source {
-            _ if self.call.head().is_withdrawn() => return None,
             Source::Handle => return self.call.cell().resolved_params(false),
             Source::Message(input, _) => input.lock().take()?,
-            Source::Direct(args) => Input::Live(opaque_args(args.lock().take()?.into())),
+            Source::Direct(args) => {
+                let args = args.lock().take()?;
+                Input::Live(opaque_args(args.into()))
+            }
         };
         Some(self.method.codec().decode(&input))
     }
@@ -374,10 +400,8 @@ impl<'a> Run<'a> {
     fn upcast(&self, state: &mut dyn Any, version: u32, params: &AnyValue) -> Result<bool, String> {
         // No event or message can have such arguments.
         let Ok(bytes) = self.method.codec().store(params, Vec::new()) else { return Ok(false) };
-        self.hosted
-            .activation
-            .class
-            .upcast_event(state, Stored { version, method: self.method.own_name(), bytes: &bytes })
+        let event = Stored { version, method: self.method.own_name(), bytes: &bytes };
+        self.hosted.activation.class.upcast_event(state, event)
     }
 
     /// Encodes the result if the call is a message or idempotent. Runs user code.
@@ -397,24 +421,39 @@ impl<'a> Run<'a> {
     /// Ends the call once the changes before its answer are decided.
     fn answer_with(&self, ended: Ended) -> impl FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send + 'static + use<> {
         let call = self.call.clone();
-        move |engine, stored| {
-            let run = Run::of(&call);
-            match (stored, ended, run.hosted.delivery()) {
-                _ if call.head().state() == TaskState::Done => {}
-                (Err(why), ..) => run.fail(why.into_error(&run.hosted.activation.address, run.method.info.name)),
-                (Ok(()), Ended::Given(given), _) => call.finish(engine, given),
-                (Ok(()), Ended::Encoded(answer), None) => {
-                    let forms =
-                        answer.map(|results| results.into_iter().map(|result| WireForm::Inline(result.0)).collect());
-                    call.end(engine, forms.and_then(|forms| call.output().store_encoded(forms)));
-                }
-                (Ok(()), Ended::Encoded(answer), Some(delivery)) => {
-                    let result = answer.as_ref().map(drop).map_err(Clone::clone);
-                    delivery.end(Outcome::Done(answer));
-                    call.end(engine, result);
-                }
-            }
+        move |engine, stored| Run::of(&call).answer(engine, stored, ended)
+    }
+
+    fn answer(&self, engine: &Arc<Engine>, stored: Result<(), NotStored>, ended: Ended) {
+        let Self { call, method, hosted, .. } = *self;
+        if call.head().state() == TaskState::Done {
+            return;
         }
+        if let Err(why) = stored {
+            self.fail(why.into_error(&hosted.activation.address, method.info.name));
+            return;
+        }
+        match ended {
+            Ended::Given(given) => call.finish(engine, given),
+            Ended::Encoded(answer) => self.answer_encoded(engine, answer),
+        }
+    }
+
+    fn answer_encoded(&self, engine: &Arc<Engine>, answer: Answer) {
+        if let Some(delivery) = self.hosted.delivery() {
+            let result = match &answer {
+                Ok(_) => Ok(()),
+                Err(error) => Err(error.clone()),
+            };
+            delivery.end(Outcome::Done(answer));
+            self.call.end(engine, result);
+            return;
+        }
+        let stored = answer.and_then(|results| {
+            let forms = results.into_iter().map(|result| WireForm::Inline(result.0)).collect();
+            self.call.output().store_encoded(forms)
+        });
+        self.call.end(engine, stored);
     }
 
     /// As [`Run::commit`], for a call that `upcast_event` has applied. That gives no result, so only `()` can be answered.
@@ -423,7 +462,8 @@ impl<'a> Run<'a> {
             "the call of an earlier version has taken effect by `upcast_event`, which gives no result";
         // An interrupted call does not use its result.
         if (self.method.of_entity().returns_nothing)() || attempt.is_interrupted(self.engine) {
-            return self.commit(attempt, None, Some(state), Body::Now(Ok(Box::new(()))));
+            self.commit(attempt, None, Some(state), Body::Now(Ok(Box::new(()))));
+            return;
         }
         let answer = self.answer_with(Ended::Encoded(Err(self.unavailable(NO_RESULT))));
         match attempt.commit(Some(state), None, Bytes::new) {
@@ -434,48 +474,76 @@ impl<'a> Run<'a> {
 
     /// The method has returned. Queues its effects, and plans its answer. Runs user code.
     fn commit(&self, attempt: Attempt, event: Option<Vec<u8>>, state: Option<&dyn Any>, body: Body<AnyValue>) {
-        let Self { call, hosted, engine, .. } = *self;
-        if attempt.is_interrupted(engine) {
+        if attempt.is_interrupted(self.engine) {
             drop(attempt);
-            return self.fail(self.unavailable("the runtime was shut down while it ran"));
+            self.fail(self.unavailable("the runtime was shut down while it ran"));
+            return;
         }
-        let answer_after =
-            |written, ended| hosted.activation.host.when_stored(engine, written, self.answer_with(ended));
-        let is_sent_again = || {
-            hosted.activation.class.settings().is_atomic || (self.method.of_entity().policy)().max_attempts.is_some()
-        };
         let committed = match body {
-            Body::Now(Err(error)) if hosted.is_of_outbox() && is_sent_again() => {
+            Body::Now(Err(error)) if self.is_message_undone_by_err() => {
                 attempt.undo();
                 // Converted to text, so that the error of an inner call counts as a failure of this message.
-                Err(errors::failed(call.head(), engine, sentence(&*error).into()))
+                Err(errors::failed(self.call.head(), self.engine, sentence(&*error).into()))
             }
-            // As for any actor, a panic while the result is stored is a crash. A direct call writes nothing, so its answer need not wait.
-            Body::Now(given) if matches!(hosted.source, Source::Direct(_)) && !self.method.info.is_async => {
-                attempt.commit(state, event, Bytes::new).map(|_| call.end(engine, call.cell().fill(engine, given)))
-            }
-            Body::Now(given) => {
-                let is_undone = given.is_err() && hosted.is_atomic();
-                let ended = self.ended(given);
-                let answer = || match &ended {
-                    Ended::Encoded(answer) => stored_record(answer).unwrap_or_default(),
-                    Ended::Given(_) => Bytes::new(),
-                };
-                let written =
-                    if is_undone { attempt.refuse(state, answer) } else { attempt.commit(state, event, answer) };
-                written.map(|written| answer_after(written, ended))
-            }
-            Body::Deferred(deferred) => {
-                attempt.commit(state, event, Bytes::new).map(|written| match hosted.is_of_outbox() {
-                    // No caller waits for the reply.
-                    true => answer_after(written, Ended::Encoded(Ok(Vec::new()))),
-                    false => call.clone().defer(engine, deferred),
-                })
-            }
-            Body::Later(_) => Err(errors::dropped_reply(call.head())),
+            Body::Now(given) => self.commit_result(attempt, event, state, given),
+            Body::Deferred(deferred) => self.commit_deferred(attempt, event, state, deferred),
+            Body::Later(_) => Err(errors::dropped_reply(self.call.head())),
         };
         if let Err(error) = committed {
             self.fail(error);
         }
+    }
+
+    /// Whether it is a stored message that an `Err` undoes, so that its outbox decides on a further attempt.
+    fn is_message_undone_by_err(&self) -> bool {
+        if !self.hosted.is_of_outbox() {
+            return false;
+        }
+        self.hosted.activation.class.settings().is_atomic || (self.method.of_entity().policy)().max_attempts.is_some()
+    }
+
+    fn commit_result(
+        &self,
+        attempt: Attempt,
+        event: Option<Vec<u8>>,
+        state: Option<&dyn Any>,
+        given: Given<AnyValue>,
+    ) -> Result<(), TaskError> {
+        let Self { call, method, hosted, engine } = *self;
+        if matches!(hosted.source, Source::Direct(_)) && !method.info.is_async {
+            // A direct call writes nothing, so its answer need not wait.
+            attempt.commit(state, event, Bytes::new)?;
+            // As for any actor, a panic while the result is stored is a crash.
+            let filled = call.cell().fill(engine, given);
+            call.end(engine, filled);
+            return Ok(());
+        }
+        let is_undone = given.is_err() && hosted.is_atomic();
+        let ended = self.ended(given);
+        let answer = || match &ended {
+            Ended::Encoded(answer) => stored_record(answer).unwrap_or_default(),
+            Ended::Given(_) => Bytes::new(),
+        };
+        let written = if is_undone { attempt.refuse(state, answer)? } else { attempt.commit(state, event, answer)? };
+        hosted.activation.host.when_stored(engine, written, self.answer_with(ended));
+        Ok(())
+    }
+
+    fn commit_deferred(
+        &self,
+        attempt: Attempt,
+        event: Option<Vec<u8>>,
+        state: Option<&dyn Any>,
+        deferred: Deferred<AnyValue>,
+    ) -> Result<(), TaskError> {
+        let written = attempt.commit(state, event, Bytes::new)?;
+        if self.hosted.is_of_outbox() {
+            // No caller waits for the reply.
+            let answer = self.answer_with(Ended::Encoded(Ok(Vec::new())));
+            self.hosted.activation.host.when_stored(self.engine, written, answer);
+        } else {
+            self.call.clone().defer(self.engine, deferred);
+        }
+        Ok(())
     }
 }

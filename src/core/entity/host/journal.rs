@@ -72,15 +72,20 @@ struct Suspect {
 
 impl Entry {
     fn row(&self) -> Option<(&str, &str)> {
-        self.link.as_ref().and_then(|_| self.changes.iter().find_map(row_of))
+        if self.link.is_some() {
+            self.changes.iter().find_map(row_of)
+        } else {
+            None
+        }
     }
 
     fn as_suspect(&self) -> Option<Suspect> {
         let (table, key) = self.row()?;
+        let link = self.link.clone()?;
         Some(Suspect {
             ticket: self.ticket,
             tenure: self.tenure.clone(),
-            link: self.link.clone()?,
+            link,
             table: table.to_owned(),
             key: key.to_owned(),
         })
@@ -149,7 +154,8 @@ impl Writer {
             if commit.batches.is_empty() {
                 return Ok(Ok(Vec::new()));
             }
-            match self.storage.commit_with_tables(&commit.batches)? {
+            let written = self.storage.commit_with_tables(&commit.batches)?;
+            match written {
                 // The earlier attempt may have taken effect, so nothing can be undone.
                 Err(refusal) if is_repeated => Err(StorageError::new("of this runtime", refusal.message)),
                 written => Ok(written),
@@ -159,12 +165,17 @@ impl Writer {
             self.host.slowness.writes_since.lock().get_or_insert_with(pace::instant);
         }
         let attempted = self.host.attempt(&mut commit.patience, request);
-        self.host
-            .slowness
-            .writes_since
-            .lock()
-            .take_if(|_| matches!(attempted, Ok(Ok(_))) && !commit.batches.is_empty());
-        let next = attempted.map(|written| commit.written = Some(written)).map_or_else(Next::Sleep, |()| Next::Now);
+        let has_progressed = matches!(attempted, Ok(Ok(_))) && !commit.batches.is_empty();
+        if has_progressed {
+            *self.host.slowness.writes_since.lock() = None;
+        }
+        let next = match attempted {
+            Ok(written) => {
+                commit.written = Some(written);
+                Next::Now
+            }
+            Err(pause) => Next::Sleep(pause),
+        };
         self.commit = Some(commit);
         next
     }
@@ -176,8 +187,10 @@ impl Writer {
         host.journal.put_back(commit.entries);
         self.parts.push(commit.ticket);
         let is_of_one_table = suspects.windows(2).all(|pair| pair[0].table == pair[1].table);
-        if suspects.len() > 1 && !(refusal.cause == RefusalCause::LockedTable && is_of_one_table) {
-            self.parts.push(suspects[suspects.len() / 2].ticket - 1);
+        let are_all_refused = refusal.cause == RefusalCause::LockedTable && is_of_one_table;
+        if suspects.len() > 1 && !are_all_refused {
+            let middle = &suspects[suspects.len() / 2];
+            self.parts.push(middle.ticket - 1);
             return;
         }
         for Suspect { ticket, tenure, link, table, key } in suspects {
@@ -192,8 +205,13 @@ impl Writer {
 
     fn next_commit(&mut self) -> Option<Commit> {
         let journal = &self.host.journal;
-        while self.parts.pop_if(|last| journal.is_decided(*last)).is_some() {}
-        journal.next_commit(self.parts.last().copied().unwrap_or(u64::MAX))
+        while let Some(last) = self.parts.last()
+            && journal.is_decided(*last)
+        {
+            self.parts.pop();
+        }
+        let ticket_max = self.parts.last().copied().unwrap_or(u64::MAX);
+        journal.next_commit(ticket_max)
     }
 
     fn on_written(&self, engine: &Arc<Engine>, commit: &Commit, written: &Result<Vec<bool>, StorageError>) {
@@ -223,14 +241,15 @@ impl Component for Writer {
     fn step(&mut self, engine: &Arc<Engine>) -> Next {
         // Read first, since no entry follows the close.
         let is_closed = self.host.journal.queue.lock().is_closed;
-        let Some(mut commit) = self.commit.take().or_else(|| self.next_commit()) else {
+        let commit = self.commit.take().or_else(|| self.next_commit());
+        let Some(mut commit) = commit else {
             return if is_closed { Next::End } else { Next::RING };
         };
-        match commit.written.take() {
-            None => return self.write(commit),
-            Some(Ok(Ok(written))) => self.on_written(engine, &commit, &Ok(written)),
-            Some(Ok(Err(refusal))) => self.on_refused(commit, &refusal),
-            Some(Err(error)) => self.on_written(engine, &commit, &Err(error)),
+        let Some(written) = commit.written.take() else { return self.write(commit) };
+        match written {
+            Ok(Ok(written)) => self.on_written(engine, &commit, &Ok(written)),
+            Ok(Err(refusal)) => self.on_refused(commit, &refusal),
+            Err(error) => self.on_written(engine, &commit, &Err(error)),
         }
         Next::Now
     }
@@ -272,7 +291,8 @@ impl Journal {
         if !self.is_decided(ticket) {
             let mut queue = self.queue.lock();
             if !self.is_decided(ticket) {
-                return queue.waiting.push((ticket, Box::new(then)));
+                queue.waiting.push((ticket, Box::new(then)));
+                return;
             }
         }
         then(engine);
@@ -295,7 +315,10 @@ impl Journal {
     }
 
     fn wait_until(&self, holds: impl Fn(&Queue) -> bool) {
-        let wait = || self.has_progress.wait_while(&mut self.queue.lock(), |queue| !holds(queue));
+        let wait = || {
+            let mut queue = self.queue.lock();
+            self.has_progress.wait_while(&mut queue, |queue| !holds(queue));
+        };
         pace::block(|| holds(&self.queue.lock()), wait);
     }
 
@@ -339,23 +362,28 @@ impl Journal {
     pub(super) fn after_queue(&self, tenure: &Arc<Tenure>, key: &Vec<u8>, stored: Option<Vec<u8>>) -> Option<Vec<u8>> {
         let queue = self.queue.lock();
         let own = queue.entries.iter().filter(|entry| Arc::ptr_eq(&entry.tenure, tenure));
-        let latest = own.flat_map(|entry| &entry.changes).rev().find_map(|change| match change {
-            Change::Put(other, value) => (other == key).then(|| Some(value.clone())),
-            Change::Delete(keys) => keys.contains(key).then_some(None),
-        });
-        latest.unwrap_or(stored)
+        for change in own.flat_map(|entry| &entry.changes).rev() {
+            match change {
+                Change::Put(other, value) if other == key => return Some(value.clone()),
+                Change::Delete(keys) if keys.contains(key) => return None,
+                _ => {}
+            }
+        }
+        stored
     }
 
     /// The queued entries up to a ticket, as far as they fit into one commit.
     fn next_commit(&self, ticket_max: u64) -> Option<Commit> {
         let mut queue = self.queue.lock();
         let mut bytes = 0;
-        let fits = |entry: &&Entry| {
-            let fits = bytes < COMMIT_BYTES_MAX && entry.ticket <= ticket_max;
-            bytes += if fits { entry.bytes } else { 0 };
-            fits
-        };
-        let len = queue.entries.iter().take_while(fits).count();
+        let mut len = 0;
+        for entry in &queue.entries {
+            if bytes >= COMMIT_BYTES_MAX || entry.ticket > ticket_max {
+                break;
+            }
+            bytes += entry.bytes;
+            len += 1;
+        }
         let mut entries: Vec<Entry> = queue.entries.drain(..len).collect();
         drop(queue);
         let last = entries.last()?.ticket;
@@ -373,10 +401,11 @@ impl Journal {
             part.outbox_end = *outbox_end;
         }
         let mut parts: Vec<Part> = parts.into_values().filter(|part| !part.tenure.is_lost()).collect();
-        let batch = |part: &mut Part| {
-            rows::batch_of(part.tenure.partition, part.tenure.epoch, std::mem::take(&mut part.changes))
-        };
-        let batches = parts.iter_mut().map(batch).collect();
+        let mut batches = Vec::with_capacity(parts.len());
+        for part in &mut parts {
+            let changes = std::mem::take(&mut part.changes);
+            batches.push(rows::batch_of(part.tenure.partition, part.tenure.epoch, changes));
+        }
         Some(Commit {
             parts,
             batches,

@@ -44,13 +44,18 @@ impl Orders {
             Order::Erase(entity) => {
                 let host = self.host.clone();
                 let send: erasure::SendRequest = Arc::new(move |message, delivery| host.submit(message, delivery));
-                erasure::begin(engine, &send, &entity, Box::new(move |erased| on_end(erased.map(|()| true))));
+                let on_erased = move |erased: Result<(), _>| on_end(erased.map(|()| true));
+                erasure::begin(engine, &send, &entity, Box::new(on_erased));
             }
             Order::Resolve { to, number, retries } => {
                 let message = Message { to: to.clone(), action: Action::Resolve { number, retries } };
                 let on_outcome = move |outcome: Outcome| {
                     let results = outcome.into_answer(&to, "a message");
-                    on_end(results.and_then(|results| results.first().map_or(Ok(false), |found| found.decode())));
+                    let found = results.and_then(|results| match results.first() {
+                        Some(found) => found.decode(),
+                        None => Ok(false),
+                    });
+                    on_end(found);
                 };
                 self.host.submit(message, Delivery::of_call(None, Urgency::default(), Box::new(on_outcome)));
             }
@@ -68,15 +73,14 @@ impl Orders {
         for (key, row) in rows {
             // A later build may know further orders.
             let Ok(InboxRow::Open(order)) = from_stored(&row) else { continue };
-            match self.begun.get(&key).map(|outcome| outcome.lock().clone()) {
-                None => self.begin(engine, key, order),
-                Some(None) => {}
-                Some(Some(found)) => {
-                    let done = stored_record(&InboxRow::Done(found))
-                        .map_err(|error| StorageError::new("of the service", error))?;
-                    inbox.set(&key, Some(&done))?;
-                }
-            }
+            let Some(outcome) = self.begun.get(&key) else {
+                self.begin(engine, key, order);
+                continue;
+            };
+            let Some(found) = outcome.lock().clone() else { continue };
+            let done =
+                stored_record(&InboxRow::Done(found)).map_err(|error| StorageError::new("of the service", error))?;
+            inbox.set(&key, Some(&done))?;
         }
         self.host.flush(engine);
         Ok(())
@@ -88,10 +92,14 @@ impl Component for Orders {
         if self.host.is_closed() {
             return Next::End;
         }
-        let tenure =
-            self.host.partitions[0].tenure().filter(|_| self.host.has_lease() && !engine.actors.port.is_draining());
-        if let Some(Err(error)) = tenure.map(|tenure| self.serve(engine, &*tenure.storage()?)) {
-            log!(debug, %error, "the orders for this service cannot be read or answered");
+        if let Some(tenure) = self.host.partitions[0].tenure()
+            && self.host.has_lease()
+            && !engine.actors.port.is_draining()
+        {
+            let served = tenure.storage().and_then(|storage| self.serve(engine, &*storage));
+            if let Err(error) = served {
+                log!(debug, %error, "the orders for this service cannot be read or answered");
+            }
         }
         Next::Wait { due: None, routine: Some(HOST_PAUSE) }
     }

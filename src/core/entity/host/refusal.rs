@@ -75,9 +75,10 @@ impl WriteChain {
 
     /// Fails if a write up to `ticket` was refused. For `is_own`, see [`Written::is_own`].
     pub(crate) fn check(&self, ticket: u64, is_own: bool) -> Result<(), NotStored> {
-        let Some((first, Refusal { cause, message })) = self.refusal.get().filter(|(first, _)| *first <= ticket) else {
+        let Some((first, Refusal { cause, message })) = self.refusal.get() else { return Ok(()) };
+        if ticket < *first {
             return Ok(());
-        };
+        }
         Err(match cause {
             RefusalCause::Row if is_own && ticket == *first => {
                 NotStored::Refused(format!("{}, so the call is undone: {message}", KnownCause::RefusedRow.mark()))

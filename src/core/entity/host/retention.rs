@@ -48,7 +48,8 @@ pub struct Retention(pub &'static str, pub fn() -> Duration);
 inventory::collect!(Retention);
 
 fn retention_ms(workflow: &str) -> Option<u64> {
-    let Retention(_, retention) = inventory::iter::<Retention>.into_iter().find(|own| own.0 == workflow)?;
+    let Retention(_, retention) =
+        inventory::iter::<Retention>.into_iter().find(|Retention(name, _)| *name == workflow)?;
     Some(u64::try_from(retention().as_millis()).unwrap_or(u64::MAX))
 }
 
@@ -67,7 +68,8 @@ pub(super) struct Sweeper {
 impl Sweeper {
     /// `None` if no workflow has a retention.
     pub(crate) fn new(host: Arc<Host>) -> Option<Self> {
-        let shortest = inventory::iter::<Retention>.into_iter().map(|Retention(_, retention)| retention()).min()?;
+        let retentions = inventory::iter::<Retention>.into_iter().map(|Retention(_, retention)| retention());
+        let shortest = retentions.min()?;
         let interval = (shortest / SWEEPS_PER_RETENTION).clamp(INTERVAL_MIN, INTERVAL_MAX);
         let swept = SortedMap::new();
         Some(Self { host, interval, began: pace::instant(), swept, due: Vec::new(), open: Arc::default() })
@@ -75,14 +77,18 @@ impl Sweeper {
 
     fn read(&mut self, tenures: &[Arc<Tenure>]) -> crate::Result<()> {
         let Some(first) = tenures.first() else { return Ok(()) };
-        let store = Store::reading(first.storage()?);
-        for rows in store.entity_rows(CLASS, tenures.iter().map(|tenure| tenure.partition).collect()) {
+        let storage = first.storage()?;
+        let store = Store::reading(storage);
+        let partitions = tenures.iter().map(|tenure| tenure.partition).collect();
+        for rows in store.entity_rows(CLASS, partitions) {
             if self.host.is_closed() {
                 break;
             }
             let rows = rows?;
             let Some(((workflow, _), run)) = state_of_run(&rows) else { continue };
-            if let Some(retention) = retention_ms(&workflow).filter(|ms| run.expiry(*ms, now_ms()).is_some()) {
+            if let Some(retention) = retention_ms(&workflow)
+                && run.expiry(retention, now_ms()).is_some()
+            {
                 self.due.push((rows.address, retention));
             }
         }
@@ -96,7 +102,8 @@ impl Sweeper {
         let bell = self.host.sweeper.clone();
         open.fetch_add(1, Ordering::AcqRel);
         let on_outcome = move |_| {
-            if open.fetch_sub(1, Ordering::AcqRel) == 1 {
+            let was_last = open.fetch_sub(1, Ordering::AcqRel) == 1;
+            if was_last {
                 bell.ring();
             }
         };
@@ -114,7 +121,8 @@ impl Component for Sweeper {
             return Next::RING;
         }
         if !self.due.is_empty() {
-            for (run, retention_ms) in self.due.split_off(self.due.len().saturating_sub(OPEN_MAX)) {
+            let batch = self.due.split_off(self.due.len().saturating_sub(OPEN_MAX));
+            for (run, retention_ms) in batch {
                 self.expire(run, retention_ms);
             }
             self.host.flush(engine);
@@ -126,7 +134,10 @@ impl Component for Sweeper {
             self.swept.clear();
         }
         let mut tenures: Vec<_> = self.host.partitions.iter().filter_map(Partition::tenure).collect();
-        tenures.retain(|tenure| self.swept.insert(tenure.partition, tenure.epoch) != Some(tenure.epoch));
+        tenures.retain(|tenure| {
+            let swept_epoch = self.swept.insert(tenure.partition, tenure.epoch);
+            swept_epoch != Some(tenure.epoch)
+        });
         if tenures.is_empty() {
             return Next::within(self.interval.saturating_sub(pace::instant() - self.began));
         }
@@ -134,7 +145,9 @@ impl Component for Sweeper {
             warn(self.host.is_on_cluster(), || format!("expired runs stay until the next search for them: {error}"));
         }
         // A search can take longer than the interval.
-        self.began = self.began.max(pace::instant().checked_sub(self.interval / 2).unwrap_or(self.began));
+        if let Some(half_interval_ago) = pace::instant().checked_sub(self.interval / 2) {
+            self.began = self.began.max(half_interval_ago);
+        }
         Next::Now
     }
 }

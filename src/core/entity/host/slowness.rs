@@ -31,16 +31,16 @@ impl Host {
         let timed = || {
             let began = pace::instant();
             let result = read();
-            is_slow.store(pace::instant() - began > READ_MAX, Relaxed);
+            let elapsed = pace::instant() - began;
+            is_slow.store(elapsed > READ_MAX, Relaxed);
             result
         };
         // A simulated read can run other turns, and cannot lend a CPU.
         let is_real = pace::simulator().is_none();
-        let lends = lenders.fetch_add(1, Relaxed) < LENDERS_MAX && is_slow.load(Relaxed) && is_real;
-        let result = match lends.then(|| self.engine()).flatten() {
-            Some(engine) => blocking::blocked(&engine, timed),
-            None => timed(),
-        };
+        let other_lenders = lenders.fetch_add(1, Relaxed);
+        let lends = other_lenders < LENDERS_MAX && is_slow.load(Relaxed) && is_real;
+        let result =
+            if lends && let Some(engine) = self.engine() { blocking::blocked(&engine, timed) } else { timed() };
         lenders.fetch_sub(1, Relaxed);
         result
     }
@@ -48,13 +48,17 @@ impl Host {
     /// Why the entities of this host have made no progress for longer than `time`. `None` if they are not stalled.
     #[cfg(feature = "web")]
     pub(crate) fn standstill(&self, time: Duration) -> Option<&'static str> {
-        if self.routed.iter().any(|(_, lease)| !lease.is_valid(time)) {
+        if let Some((_, lease)) = &self.routed
+            && !lease.is_valid(time)
+        {
             return Some("this host has no lease");
         }
-        let since = *self.slowness.writes_since.lock();
-        since
-            .filter(|_| !self.journal.is_idle() || self.needs_open())
-            .filter(|since| pace::instant() - *since > time)
-            .map(|_| "it completes no write")
+        let writes_since = *self.slowness.writes_since.lock();
+        let since = writes_since?;
+        let has_work = !self.journal.is_idle() || self.needs_open();
+        if has_work && pace::instant() - since > time {
+            return Some("it completes no write");
+        }
+        None
     }
 }

@@ -35,5 +35,6 @@ pub(super) fn row_change(
     // Also without tables, so that a call fails on each storage alike.
     let change = table.change(RowAction::Put, claim(tenure.partition, tenure.epoch), entity, state);
     let change = change.map_err(|why| TaskErrorKind::codec(&entity.to_string(), why))?;
-    Ok(host.tables.exist.load(Ordering::Acquire).then_some(change))
+    let has_tables = host.tables.exist.load(Ordering::Acquire);
+    Ok(if has_tables { Some(change) } else { None })
 }

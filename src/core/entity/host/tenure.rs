@@ -89,8 +89,16 @@ fn policy(message: &[u8], error: &TaskError) -> CallPolicy {
 
 fn retention_of(message: &[u8]) -> Option<u64> {
     let Message { to, .. } = from_stored(message).ok()?;
-    let retention = class::named(to.class_name())?.settings().set_aside_retention?;
+    let class = class::named(to.class_name())?;
+    let retention = class.settings().set_aside_retention?;
     Some(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX))
+}
+
+fn earliest(one: Option<UnixMs>, other: Option<UnixMs>) -> Option<UnixMs> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        _ => one.or(other),
+    }
 }
 
 fn damaged(partition: u16, key: &[u8]) -> StorageError {
@@ -183,7 +191,8 @@ impl Tenure {
     /// See [`Storage::revocation`].
     pub(super) fn revocation(&self) -> Option<String> {
         let storage = self.storage.upgrade()?;
-        Some(panics::catch(|| storage.revocation(self.partition, self.epoch)).ok()??.to_string())
+        let revocation = panics::catch(|| storage.revocation(self.partition, self.epoch)).ok()?;
+        revocation.map(|reason| reason.to_string())
     }
 
     pub(crate) fn is_lost(&self) -> bool {
@@ -206,9 +215,12 @@ impl Tenure {
 
     /// Whether the changes up to a decided ticket are certainly written.
     pub(super) fn check_stored(&self, ticket: u64) -> Result<(), &str> {
-        match ticket <= self.stored.load(Ordering::Acquire) {
-            true => Ok(()),
-            false => Err(self.lost.get().map_or("the runtime was shut down", String::as_str)),
+        if ticket <= self.stored.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        match self.lost.get() {
+            Some(reason) => Err(reason),
+            None => Err("the runtime was shut down"),
         }
     }
 
@@ -257,8 +269,11 @@ impl Tenure {
     fn scan(&self, keys: Range<Vec<u8>>, limit: usize) -> Result<Page, StorageError> {
         let storage = self.storage()?;
         let page = panics::catch(|| storage.scan(self.partition, &keys.start[..]..&keys.end[..], limit));
-        page.unwrap_or_else(|panic| Err(StorageError::new("of the program", panic.message)))
-            .inspect_err(|_| gauges::count_storage_error())
+        let page = page.unwrap_or_else(|panic| Err(StorageError::new("of the program", panic.message)));
+        if page.is_err() {
+            gauges::count_storage_error();
+        }
+        page
     }
 
     /// The schedules of the reminders on which steps depend, with the read that keeps them valid. A failure ends the tenure, as
@@ -271,21 +286,34 @@ impl Tenure {
         }
         let mut ledger = self.ledger.lock();
         let (far, known): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| ledger.reminders.needs_read(name));
-        schedules.extend(
-            known.into_iter().filter_map(|name| Some((name.clone(), ledger.reminders.schedule_of(name, None)?))),
-        );
+        for name in known {
+            if let Some(schedule) = ledger.reminders.schedule_of(name, None) {
+                schedules.insert(name.clone(), schedule);
+            }
+        }
         let read = ledger.reminders.begin_read();
         drop(ledger);
-        let looked_up = far.into_iter().try_for_each(|name| {
+        if let Err(error) = self.read_schedules(far, &mut schedules) {
+            host.lose(self, &error.to_string());
+        }
+        (Some(read), schedules)
+    }
+
+    /// Adds the stored schedules of these reminders. The caller must not hold the lock of the ledger.
+    fn read_schedules(
+        &self,
+        names: Vec<&Bytes>,
+        schedules: &mut SortedMap<Bytes, Schedule>,
+    ) -> Result<(), StorageError> {
+        for name in names {
             let key = [REMINDER, name].concat();
-            for (_, value) in self.scan(key.clone()..successor(&key), 1)?.rows {
+            let page = self.scan(key.clone()..successor(&key), 1)?;
+            for (_, value) in page.rows {
                 let (schedule, _) = reminders::split_row(&value).ok_or_else(|| damaged(self.partition, &key))?;
                 schedules.insert(name.clone(), schedule);
             }
-            Ok::<(), StorageError>(())
-        });
-        looked_up.unwrap_or_else(|error| host.lose(self, &error.to_string()));
-        (Some(read), schedules)
+        }
+        Ok(())
     }
 
     /// Loads a page of the reminders that have come near, if a sweep is due.
@@ -297,7 +325,8 @@ impl Tenure {
             for (key, value) in &rows {
                 ledger.reminders.load(key, value, now).ok_or_else(|| damaged(self.partition, key))?;
             }
-            ledger.reminders.end_page(rows.last().filter(|_| has_more).map(|(key, _)| successor(key)), now);
+            let next_key = if has_more { rows.last().map(|(key, _)| successor(key)) } else { None };
+            ledger.reminders.end_page(next_key, now);
             Ok(())
         });
         ledger.reminders.end_read(read, now);
@@ -316,9 +345,11 @@ impl Tenure {
         let exceeds = |what: String, limit| {
             Err(TaskErrorKind::LimitExceeded { what: format!("{what}; the call has had no effect"), limit }.into())
         };
-        let steps: Vec<Step> =
-            messages.into_iter().map(|message| Step::of(self.partition, message)).collect::<Result<_, _>>()?;
-        let bytes = changes.iter().map(Change::size_bytes).chain(steps.iter().map(Step::size_bytes)).sum::<usize>();
+        let steps = messages.into_iter().map(|message| Step::of(self.partition, message));
+        let steps: Vec<Step> = steps.collect::<Result<_, _>>()?;
+        let change_bytes: usize = changes.iter().map(Change::size_bytes).sum();
+        let step_bytes: usize = steps.iter().map(Step::size_bytes).sum();
+        let bytes = change_bytes + step_bytes;
         if bytes > self.write_bytes_max {
             return exceeds(
                 format!("state and messages of one call have {bytes} bytes, too many for this storage"),
@@ -332,14 +363,21 @@ impl Tenure {
         // Under this lock, so that no write joins a chain after its refusal.
         let mut ledger = self.ledger.lock();
         let first_due = ledger.reminders.first_due();
-        let admitted = link.as_ref().map_or(Ok(()), |link| link.chain.check(u64::MAX, false));
-        for step in steps.into_iter().filter(|_| admitted.is_ok()) {
-            step.apply(&mut ledger, &schedules, link.is_some(), &mut changes);
+        let admitted = match &link {
+            Some(link) => link.chain.check(u64::MAX, false),
+            None => Ok(()),
+        };
+        if admitted.is_ok() {
+            for step in steps {
+                step.apply(&mut ledger, &schedules, link.is_some(), &mut changes);
+            }
         }
         if let Some(read) = read {
             ledger.reminders.end_read(read, now_ms());
         }
-        if let Some((why, entity)) = admitted.err().zip(entity.as_ref()) {
+        if let Err(why) = admitted
+            && let Some(entity) = &entity
+        {
             return Err(why.into_error(entity, "a call"));
         }
         for change in &changes {
@@ -352,7 +390,7 @@ impl Tenure {
         }
         let ticket = self.append(host, &mut ledger, changes, link);
         let earlier_due = ledger.reminders.first_due().filter(|due| Some(*due) != first_due);
-        let next = ledger.answers.next_expiry().into_iter().chain(earlier_due).min();
+        let next = earliest(ledger.answers.next_expiry(), earlier_due);
         drop(ledger);
         if let Some(next) = next {
             host.clock.wake_at(next);
@@ -375,7 +413,7 @@ impl Tenure {
             let first_due = ledger.reminders.first_due();
             ledger.reminders.on_stored(self.stored.load(Ordering::Acquire), now_ms());
             let earlier_due = ledger.reminders.first_due().filter(|due| Some(*due) != first_due);
-            let next = ledger.reminders.next_sweep().into_iter().chain(earlier_due).min();
+            let next = earliest(ledger.reminders.next_sweep(), earlier_due);
             self.queue(ledger, |ledger| ledger.release(outbox_end));
             if let Some(next) = next {
                 host.clock.wake_at(next);
@@ -386,7 +424,8 @@ impl Tenure {
 
     /// Queues the messages that were loaded, unless they were sent.
     pub(super) fn resume(&self) {
-        if !self.is_resumed.swap(true, Ordering::Relaxed) {
+        let was_resumed = self.is_resumed.swap(true, Ordering::Relaxed);
+        if !was_resumed {
             self.queue(self.ledger.lock(), |ledger| ledger.release(self.loaded_end));
         }
     }
@@ -400,7 +439,9 @@ impl Tenure {
         let mut missed_ticks = Vec::new();
         self.change(host, |ledger, changes| {
             if ledger.next_due(now) <= now {
-                self.unsent.lock().extend(ledger.on_time(now, changes));
+                let mut unsent = self.unsent.lock();
+                let released = ledger.on_time(now, changes);
+                unsent.extend(released);
             }
             next = ledger.next_due(now);
             missed_ticks = std::mem::take(&mut ledger.missed_ticks);
@@ -428,7 +469,8 @@ impl Tenure {
         if scans.is_empty() {
             return Ok(None);
         }
-        let pages = self.storage()?.scan_many(&scans)?;
+        let storage = self.storage()?;
+        let pages = storage.scan_many(&scans)?;
         Ok(pages.into_iter().map(|page| page.rows).find(|rows| !rows.is_empty()))
     }
 
@@ -439,7 +481,9 @@ impl Tenure {
 
     /// Queues the messages that the ledger releases, under its lock, so that they keep their order.
     fn queue(&self, mut ledger: MutexGuard<'_, LedgerCore>, release: impl FnOnce(&mut LedgerCore) -> Vec<Outgoing>) {
-        self.unsent.lock().extend(release(&mut ledger));
+        let mut unsent = self.unsent.lock();
+        let released = release(&mut ledger);
+        unsent.extend(released);
     }
 
     /// For the threads of the journal and of the clock.
@@ -464,12 +508,17 @@ impl Tenure {
         if self.is_lost() {
             return;
         }
-        let to = || {
-            from_stored::<Message>(message).map_or_else(|_| "an entity".to_owned(), |message| message.to.to_string())
+        let to = || match from_stored::<Message>(message) {
+            Ok(message) => message.to.to_string(),
+            Err(_) => "an entity".to_owned(),
         };
         if let Outcome::Done(answer) = outcome {
             // The journal sends the released messages after this change.
-            self.change(host, |ledger, changes| self.unsent.lock().extend(ledger.on_delivered(number, changes)));
+            self.change(host, |ledger, changes| {
+                let mut unsent = self.unsent.lock();
+                let released = ledger.on_delivered(number, changes);
+                unsent.extend(released);
+            });
             if let Err(error) = answer {
                 warn(host.is_on_cluster(), || format!("a message to {} has returned an error: {error}", to()));
             }
@@ -493,20 +542,24 @@ impl Tenure {
         let mut is_repeated = false;
         let mut next = 0;
         self.change(host, |ledger, changes| {
-            let released;
-            (is_repeated, released) = match (&outcome, failure) {
-                (Outcome::Failed(error), Failure::OfMessage) => {
-                    ledger.on_own_failure(number, policy(message, error), &error.to_string(), now, changes)
-                }
-                _ => ledger.on_failed(number, failure, now),
+            let (is_sent_again, released) = if let Outcome::Failed(error) = &outcome
+                && matches!(failure, Failure::OfMessage)
+            {
+                ledger.on_own_failure(number, policy(message, error), &error.to_string(), now, changes)
+            } else {
+                ledger.on_failed(number, failure, now)
             };
+            is_repeated = is_sent_again;
             next = if released.is_empty() { ledger.next_due(now) } else { now };
             self.unsent.lock().extend(released);
         });
         host.clock.wake_at(next);
+        let is_ending = host.is_closed() || host.engine().is_none_or(|engine| engine.actors.port.is_ending());
+        if is_ending {
+            return;
+        }
         let then = if is_repeated { "it is sent again" } else { "it is set aside, see `actinic store messages`" };
         match outcome {
-            _ if host.is_closed() || host.engine().is_none_or(|engine| engine.actors.port.is_ending()) => {}
             // The failure of the earlier message is reported.
             Outcome::Failed(error) if KnownCause::EarlyMessage.explains(error.kind()) => {}
             Outcome::Failed(error) => {
@@ -539,19 +592,24 @@ enum Step {
 impl Step {
     fn of(own_partition: u16, message: Message) -> Result<Self, TaskError> {
         let partition = message.to.partition();
+        let is_own = partition == own_partition;
         let name_of = |name: &str| Bytes::from([message.to.as_bytes(), name.as_bytes()].concat());
         Ok(match &message.action {
             Action::Post(inner) => Self::Post(partition, inner.clone()),
-            &Action::Remind { ref name, due, period_ms, ref message, keeps_ticks, if_absent }
-                if partition == own_partition =>
-            {
+            &Action::Remind { ref name, due, period_ms, ref message, keeps_ticks, if_absent } if is_own => {
                 Self::Remind { name: name_of(name), due, period_ms, message: message.clone(), keeps_ticks, if_absent }
             }
-            Action::CancelReminder { answers, .. } if partition == own_partition && !answers.is_empty() => {
-                Self::Forget(answers.clone())
+            Action::CancelReminder { name, answers } if is_own => {
+                if answers.is_empty() {
+                    Self::Cancel(name_of(name))
+                } else {
+                    Self::Forget(answers.clone())
+                }
             }
-            Action::CancelReminder { name, .. } if partition == own_partition => Self::Cancel(name_of(name)),
-            _ => Self::Post(partition, stored_record(&message)?),
+            _ => {
+                let record = stored_record(&message)?;
+                Self::Post(partition, record)
+            }
         })
     }
 
@@ -566,9 +624,15 @@ impl Step {
         match self {
             Self::Post(partition, message) => ledger.post(partition, message, now_ms(), changes),
             Self::Remind { name, due, period_ms, message, keeps_ticks, if_absent } => {
-                let due = match ledger.reminders.schedule_of(&name, schedules.get(&name).copied()) {
-                    Some(_) if if_absent => return,
-                    Some((due, period)) if keeps_ticks && period == period_ms && period > 0 => due,
+                let existing = ledger.reminders.schedule_of(&name, schedules.get(&name).copied());
+                if if_absent && existing.is_some() {
+                    return;
+                }
+                let may_keep_ticks = keeps_ticks && period_ms > 0;
+                let due = match existing {
+                    Some((existing_due, existing_period_ms)) if may_keep_ticks && existing_period_ms == period_ms => {
+                        existing_due
+                    }
                     _ => due,
                 };
                 if !keeps_ticks && !if_absent {
@@ -589,22 +653,24 @@ impl Step {
 
     /// The name of the reminder whose current schedule decides the effect of this step.
     fn depends_on(&self) -> Option<&Bytes> {
-        match self {
-            Self::Remind { name, if_absent: true, .. }
-            | Self::Remind { name, keeps_ticks: true, period_ms: 1.., .. } => Some(name),
-            _ => None,
+        let Self::Remind { name, if_absent, keeps_ticks, period_ms, .. } = self else { return None };
+        let may_keep_ticks = *keeps_ticks && *period_ms > 0;
+        if *if_absent || may_keep_ticks {
+            Some(name)
+        } else {
+            None
         }
     }
 
     fn size_bytes(&self) -> usize {
         /// The key and the numbers of a row.
         const ROW_BYTES: usize = 24;
-        ROW_BYTES
-            + match self {
-                Self::Post(_, message) => message.len(),
-                Self::Remind { name, message, .. } => name.len() + message.len(),
-                Self::Cancel(name) => 2 * name.len(),
-                Self::Forget(answers) => size_of_val(&answers[..]),
-            }
+        let content_bytes = match self {
+            Self::Post(_, message) => message.len(),
+            Self::Remind { name, message, .. } => name.len() + message.len(),
+            Self::Cancel(name) => 2 * name.len(),
+            Self::Forget(answers) => size_of_val(&answers[..]),
+        };
+        ROW_BYTES + content_bytes
     }
 }

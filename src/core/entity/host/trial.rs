@@ -75,16 +75,27 @@ impl Trial {
     ) -> Result<Self, TaskError> {
         let key = rows::numbered(TRIAL, &receipt.sender.to_be_bytes(), receipt.number);
         host.journal.wait_for(tenure.last_ticket());
-        let read = host.patiently(|| tenure.storage()?.scan(tenure.partition, &key[..]..&successor(&key)[..], 1));
-        let rows = read.map_err(|error| to.not_run(method, error))?.rows;
-        let crashes = rows.first().and_then(|(_, count)| count.first().copied()).unwrap_or(0);
+        let read = host.patiently(|| {
+            let storage = tenure.storage()?;
+            storage.scan(tenure.partition, &key[..]..&successor(&key)[..], 1)
+        });
+        let page = read.map_err(|error| to.not_run(method, error))?;
+        let crashes = match page.rows.first() {
+            Some((_, count)) => count.first().copied().unwrap_or(0),
+            None => 0,
+        };
         if crashes >= CRASHES_MAX {
             write(host, tenure, Change::delete(key))?;
             let what = KnownCause::RepeatedCrashes.mark().to_owned();
             return Err(TaskErrorKind::LimitExceeded { what, limit: CRASHES_MAX.into() }.into());
         }
-        let busy = || to.unavailable(method, "the messages of a crashed process run one at a time");
-        let turn = (crashes > 0).then(|| host.trials.turn.try_lock_arc_for(TURN_MAX).ok_or_else(busy)).transpose()?;
+        let mut turn = None;
+        if crashes > 0 {
+            turn = host.trials.turn.try_lock_arc_for(TURN_MAX);
+            if turn.is_none() {
+                return Err(to.unavailable(method, "the messages of a crashed process run one at a time"));
+            }
+        }
         let mut open = host.trials.open.lock();
         if host.is_closed() {
             return Err(to.not_run(method, "its host has ended"));
@@ -94,7 +105,8 @@ impl Trial {
         drop(open);
         let trial = Self { host: host.clone(), key, _turn: turn };
         host.journal.wait_for(ticket);
-        tenure.check_stored(ticket).map(|()| trial).map_err(|why| to.not_run(method, why))
+        tenure.check_stored(ticket).map_err(|why| to.not_run(method, why))?;
+        Ok(trial)
     }
 }
 

@@ -56,23 +56,32 @@ impl Address {
 
     /// The address at the start of `bytes`, and the rest.
     pub(crate) fn split(bytes: &[u8]) -> Option<(Self, &[u8])> {
-        let class_end = 1 + usize::from(*bytes.first()?);
-        let key_len = u16::from_be_bytes(*bytes.get(class_end..)?.first_chunk()?);
+        let class_len = *bytes.first()?;
+        let class_end = 1 + usize::from(class_len);
+        let after_class = bytes.get(class_end..)?;
+        let key_len = after_class.first_chunk()?;
+        let key_len = u16::from_be_bytes(*key_len);
         let (own, rest) = bytes.split_at_checked(class_end + 2 + usize::from(key_len))?;
         Some((Self::from_bytes(own), rest))
     }
 
     /// An address that leads a request to the ledger of a partition.
     pub(crate) fn within(partition: u16) -> Option<Self> {
-        static OF_PARTITIONS: std::sync::LazyLock<Vec<Option<Address>>> = std::sync::LazyLock::new(|| {
-            let all = || {
-                (0..u16::MAX).filter_map(|key| Address::new("actinic.Ledger", |bytes| to_stored_key(&key, bytes)).ok())
-            };
-            (0..super::rows::PARTITIONS)
-                .map(|partition| all().find(|address| address.partition() == partition))
-                .collect()
-        });
+        static OF_PARTITIONS: std::sync::LazyLock<Vec<Option<Address>>> =
+            std::sync::LazyLock::new(|| (0..PARTITIONS).map(Address::search_within).collect());
         OF_PARTITIONS.get(usize::from(partition))?.clone()
+    }
+
+    /// Tries the keys of the ledger's class in turn, until one falls into this partition.
+    fn search_within(partition: u16) -> Option<Self> {
+        for key in 0..u16::MAX {
+            if let Ok(address) = Self::new("actinic.Ledger", |bytes| to_stored_key(&key, bytes))
+                && address.partition() == partition
+            {
+                return Some(address);
+            }
+        }
+        None
     }
 
     fn class_end(&self) -> usize {
@@ -80,7 +89,8 @@ impl Address {
     }
 
     pub(crate) fn class_name(&self) -> &str {
-        self.0.get(1..self.class_end()).and_then(|name| std::str::from_utf8(name).ok()).unwrap_or_default()
+        let name = self.0.get(1..self.class_end()).unwrap_or_default();
+        std::str::from_utf8(name).unwrap_or_default()
     }
 
     /// The encoded key.

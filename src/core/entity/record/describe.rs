@@ -13,19 +13,21 @@ const CHARS_MAX: usize = 500;
 
 fn value(of: &Address, bytes: &[u8]) -> String {
     let text = json_of(of, bytes).map(|value| value.to_string()).unwrap_or_default();
-    let cut = text.char_indices().nth(CHARS_MAX).map(|(end, _)| format!("{}…", &text[..end]));
-    cut.unwrap_or(text)
+    match text.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    }
 }
 
 fn arguments(of: &Address, bytes: &[u8]) -> String {
-    value(of, bytes).strip_prefix('[').map(|all| all.strip_suffix(']').unwrap_or(all).to_owned()).unwrap_or_default()
+    let list = value(of, bytes);
+    let Some(items) = list.strip_prefix('[') else { return String::new() };
+    items.strip_suffix(']').unwrap_or(items).to_owned()
 }
 
 fn call(message: &[u8]) -> Option<String> {
-    let Message { to, action: Action::Call { method, input: Input::Stored(args), .. } } = from_stored(message).ok()?
-    else {
-        return None;
-    };
+    let Message { to, action } = from_stored(message).ok()?;
+    let Action::Call { method, input: Input::Stored(args), .. } = action else { return None };
     Some(format!("{to}.{method}({})", arguments(&to, &args)))
 }
 
@@ -33,8 +35,10 @@ fn call(message: &[u8]) -> Option<String> {
 pub(crate) fn row(key: &[u8], stored: &[u8]) -> Option<String> {
     if let Some(entity) = key.strip_prefix(STATE) {
         let (entity, _) = Address::split(entity)?;
-        if rows::number_of(key)? == 0 {
-            return Some(format!("stores {entity} = {}", value(&entity, stored.get(size_of::<u32>()..)?)));
+        let number = rows::number_of(key)?;
+        if number == 0 {
+            let snapshot = stored.get(size_of::<u32>()..)?;
+            return Some(format!("stores {entity} = {}", value(&entity, snapshot)));
         }
         let (_, method, args) = rows::split_event(stored)?;
         return Some(format!(
@@ -44,8 +48,14 @@ pub(crate) fn row(key: &[u8], stored: &[u8]) -> Option<String> {
         ));
     }
     if key.starts_with(OUTBOX) {
-        return Some(format!("stores the message {}", call(stored.get(size_of::<u16>()..)?)?));
+        let message = stored.get(size_of::<u16>()..)?;
+        let call = call(message)?;
+        return Some(format!("stores the message {call}"));
     }
-    let name = String::from_utf8_lossy(Address::split(key.strip_prefix(REMINDER)?)?.1);
-    Some(format!("stores the reminder {name:?} for {}", call(split_row(stored)?.1)?))
+    let reminder = key.strip_prefix(REMINDER)?;
+    let (_, name) = Address::split(reminder)?;
+    let name = String::from_utf8_lossy(name);
+    let (_, message) = split_row(stored)?;
+    let call = call(message)?;
+    Some(format!("stores the reminder {name:?} for {call}"))
 }

@@ -86,7 +86,8 @@ pub(crate) fn hash(parts: &[&[u8]]) -> u128 {
 
 /// As JSON, the order within a map does not count.
 fn json_of(record: Option<Bytes>) -> Option<Value> {
-    let mut json = json(&record?)?;
+    let record = record?;
+    let mut json = json(&record)?;
     json.sort_all_objects();
     Some(json)
 }
@@ -95,7 +96,11 @@ fn unordered_hash(seed: u64, value: &Value) -> u64 {
     let inner = match value {
         Value::Array(items) => items.iter().map(|item| unordered_hash(0, item)).fold(0, u64::wrapping_add),
         Value::Object(fields) => {
-            fields.iter().fold(0, |hash, (name, value)| unordered_hash(hash ^ xxh3_64(name.as_bytes()), value))
+            let mut hash = 0;
+            for (name, value) in fields {
+                hash = unordered_hash(hash ^ xxh3_64(name.as_bytes()), value);
+            }
+            hash
         }
         plain => xxh3_64(plain.to_string().as_bytes()),
     };
@@ -116,7 +121,14 @@ pub(crate) fn has_set(method: &MethodEntry, params: &AnyValue) -> bool {
     let codec = method.codec();
     let Ok(stored) = codec.store(params, Vec::new()) else { return false };
     let own = json_of(codec.record(params));
-    (0..COPIES).any(|_| codec.load(&stored).is_ok_and(|copy| json_of(codec.record(&copy)) != own))
+    for _ in 0..COPIES {
+        if let Ok(copy) = codec.load(&stored)
+            && json_of(codec.record(&copy)) != own
+        {
+            return true;
+        }
+    }
+    false
 }
 
 impl CallId {
@@ -133,15 +145,13 @@ impl CallId {
     }
 
     pub(crate) fn of_key(to: &Address, method: &str, key: CallKey) -> Self {
-        let of = |key: u128| hash(&[to.as_bytes(), method.as_bytes(), &key.to_be_bytes()]);
-        let own = Self::new(of(key.hash));
-        Self {
-            is_idempotent: true,
-            request: key.request,
-            rules: key.rules,
-            shown: key.first.map_or(own.hash, of),
-            ..own
-        }
+        let hash_of = |key: u128| hash(&[to.as_bytes(), method.as_bytes(), &key.to_be_bytes()]);
+        let own = Self::new(hash_of(key.hash));
+        let shown = match key.first {
+            Some(first) => hash_of(first),
+            None => own.hash,
+        };
+        Self { is_idempotent: true, request: key.request, rules: key.rules, shown, ..own }
     }
 
     /// The id of a request that stores a failure for this call, instead of running it.
@@ -169,28 +179,40 @@ impl CallId {
 
     /// Runs user code.
     pub(crate) fn with_arguments(self, record: impl FnOnce() -> Option<Bytes>) -> Self {
-        let Some(json) = self.is_idempotent.then(|| json_of(record())).flatten() else {
+        if !self.is_idempotent {
             return self;
-        };
+        }
+        let Some(json) = json_of(record()) else { return self };
         let text = json.to_string();
-        let unordered =
-            json.as_array().filter(|_| text[1..].contains('[')).map(|all| all.iter().fold(0, unordered_hash));
+        let unordered = match json.as_array() {
+            // The first bracket is that of the list of all arguments.
+            Some(all) if text[1..].contains('[') => Some(all.iter().fold(0, unordered_hash)),
+            _ => None,
+        };
         let arguments = xxh3_64(text.as_bytes());
-        let shown = match self.rules.names_arguments {
-            true => hash(&[&self.shown.to_be_bytes(), &unordered.unwrap_or(arguments).to_be_bytes()]),
-            false => self.shown,
+        let shown = if self.rules.names_arguments {
+            hash(&[&self.shown.to_be_bytes(), &unordered.unwrap_or(arguments).to_be_bytes()])
+        } else {
+            self.shown
         };
         Self { arguments: arguments.to_be_bytes(), unordered, shown, ..self }
     }
 
     /// `None` if the rows belong to another request with other arguments.
     pub(crate) fn answer_in(self, rows: &[Row], has_set: &dyn Fn() -> bool) -> Option<Bytes> {
-        let (arguments, answer) = rows.first()?.1.split_first_chunk()?;
-        let is_same = |hash: Option<u64>| rows.get(1).is_some_and(|(key, _)| rows::number_of(key) == hash);
-        ([self.arguments, FAILURE].contains(arguments)
-            || is_same(self.request)
-            || (is_same(self.unordered) && has_set()))
-        .then(|| Bytes::copy_from_slice(answer))
+        let (_, value) = rows.first()?;
+        let (arguments, answer) = value.split_first_chunk()?;
+        let is_in_second_key = |hash: Option<u64>| match rows.get(1) {
+            Some((key, _)) => rows::number_of(key) == hash,
+            None => false,
+        };
+        let fits_arguments = *arguments == self.arguments || *arguments == FAILURE;
+        let differs_only_in_sets = || is_in_second_key(self.unordered) && has_set();
+        if fits_arguments || is_in_second_key(self.request) || differs_only_in_sets() {
+            Some(Bytes::copy_from_slice(answer))
+        } else {
+            None
+        }
     }
 
     /// Whether the answer of a successful call is stored.
@@ -204,7 +226,11 @@ impl CallId {
     }
 
     fn lasting_day(self) -> Option<u64> {
-        self.rules.is_lasting.then_some(LAST_DAY)
+        if self.rules.is_lasting {
+            Some(LAST_DAY)
+        } else {
+            None
+        }
     }
 
     /// Deletes the lasting rows of the call with this hash.
@@ -215,7 +241,8 @@ impl CallId {
     /// Empties the answer that has this mark, and deletes the mark. A repetition of its call still has no effect.
     pub(crate) fn erase_answer((mark, id): Row) -> Option<[Change; 2]> {
         let (day, _) = answers::split_key(&mark)?;
-        let answer = answers::key(day, u128::from_be_bytes(id.try_into().ok()?));
+        let id = id.try_into().ok()?;
+        let answer = answers::key(day, u128::from_be_bytes(id));
         Some([Change::Put(answer, FAILURE.to_vec()), Change::delete(mark)])
     }
 
@@ -228,11 +255,14 @@ impl CallId {
     /// Stores an answer. It is erased with each of its `owners`.
     pub(crate) fn write_answer(self, answer: &[u8], owners: &[u64], now: UnixMs) -> Vec<Change> {
         let mut changes = Vec::new();
-        for day in [now / DAY_MS].into_iter().chain(self.lasting_day()) {
+        let today = now / DAY_MS;
+        for day in std::iter::once(today).chain(self.lasting_day()) {
             let row = answers::key(day, self.hash);
             let of_request = self.request.or(self.unordered).map(|request| rows::numbered(&row, &[], request));
             changes.push(Change::Put(row, [&self.arguments, answer].concat()));
-            changes.extend(of_request.map(|key| Change::Put(key, Vec::new())));
+            if let Some(key) = of_request {
+                changes.push(Change::Put(key, Vec::new()));
+            }
             for owner in owners {
                 let mark = answers::key(day, answers::mark(*owner, self.hash));
                 changes.push(Change::Put(mark, self.hash.to_be_bytes().to_vec()));

@@ -9,7 +9,8 @@ use serde_json::Value;
 use super::{address::Address, key_text, wire::from_stored};
 
 pub(crate) fn json(stored: &[u8]) -> Option<Value> {
-    from_stored(stored).map(|Json::<AS_NUMBERS>(value)| value).ok()
+    let Json::<AS_NUMBERS>(value) = from_stored(stored).ok()?;
+    Some(value)
 }
 
 /// Whether all bytes within the values of this entity are stored values themselves. A run of a workflow keeps its input and results so.
@@ -18,15 +19,17 @@ pub(crate) fn nests_values(entity: &Address) -> bool {
 }
 
 pub(crate) fn json_of(entity: &Address, stored: &[u8]) -> Option<Value> {
-    match nests_values(entity) {
-        true => from_stored(stored).map(|Json::<AS_VALUES>(value)| value).ok(),
-        false => json(stored),
+    if !nests_values(entity) {
+        return json(stored);
     }
+    let Json::<AS_VALUES>(value) = from_stored(stored).ok()?;
+    Some(value)
 }
 
 /// As [`json`], for a key.
 pub(crate) fn readable_json(stored: &[u8]) -> Option<Value> {
-    from_stored(stored).map(|Json::<AS_UUIDS>(value)| value).ok()
+    let Json::<AS_UUIDS>(value) = from_stored(stored).ok()?;
+    Some(value)
 }
 
 // The ways to show bytes.
@@ -84,15 +87,18 @@ impl<'de, const BYTES: u8> Visitor<'de> for JsonVisitor<BYTES> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        std::iter::from_fn(|| items.next_element().transpose())
-            .map(|item| item.map(|Json::<BYTES>(item)| item))
-            .collect()
+        let mut array = Vec::new();
+        while let Some(Json::<BYTES>(item)) = items.next_element()? {
+            array.push(item);
+        }
+        Ok(Value::Array(array))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
-        let named = |(Json::<BYTES>(key), Json::<BYTES>(value))| {
-            (key.as_str().map_or_else(|| key.to_string(), str::to_owned), value)
-        };
-        std::iter::from_fn(|| entries.next_entry().transpose()).map(|entry| entry.map(named)).collect()
+        let mut object = serde_json::Map::new();
+        while let Some((Json::<BYTES>(key), Json::<BYTES>(value))) = entries.next_entry()? {
+            object.insert(key_text::unquoted(key), value);
+        }
+        Ok(Value::Object(object))
     }
 }

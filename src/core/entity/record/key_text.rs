@@ -12,7 +12,8 @@ use super::{json::readable_json, wire::from_stored};
 
 /// Runs user code.
 pub(crate) fn of_type<K: Serialize + DeserializeOwned>(stored: &[u8]) -> Option<String> {
-    serde_json::to_string(&from_stored::<K>(stored).ok()?).ok()
+    let key = from_stored::<K>(stored).ok()?;
+    serde_json::to_string(&key).ok()
 }
 
 /// The readable form of a result of [`of_type`]. Its fields have the order that a `Value` gives them.
@@ -47,7 +48,10 @@ pub(crate) fn unquoted(key: Value) -> String {
 
 /// The form that releases up to 44262130 have written into tables.
 pub(crate) fn of_releases(stored: &[u8]) -> String {
-    rmp_serde::from_slice(stored).map_or_else(|_| format!("{stored:02x?}"), unquoted)
+    match rmp_serde::from_slice(stored) {
+        Ok(key) => unquoted(key),
+        Err(_) => format!("{stored:02x?}"),
+    }
 }
 
 /// The usual text of a UUID.
@@ -63,5 +67,10 @@ pub(super) fn uuid(bytes: &[u8; 16]) -> String {
 /// The number in the text of a UUID, in small or capital letters.
 pub(crate) fn parse_uuid(text: &str) -> Option<u128> {
     let number = u128::from_str_radix(&text.replace('-', ""), 16).ok()?;
-    uuid(&number.to_be_bytes()).eq_ignore_ascii_case(text).then_some(number)
+    let has_usual_form = uuid(&number.to_be_bytes()).eq_ignore_ascii_case(text);
+    if has_usual_form {
+        Some(number)
+    } else {
+        None
+    }
 }

@@ -32,7 +32,9 @@ pub(crate) fn batch_of(partition: u16, epoch: u64, changes: Vec<Change>) -> Batc
     let mut puts = SortedMap::new();
     for change in changes {
         match change {
-            Change::Put(key, value) => drop(puts.insert(key, value)),
+            Change::Put(key, value) => {
+                puts.insert(key, value);
+            }
             Change::Delete(keys) => {
                 let covered: Vec<Vec<u8>> = puts.range(keys.clone()).map(|(key, _)| Vec::clone(key)).collect();
                 for key in &covered {

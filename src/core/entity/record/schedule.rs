@@ -71,23 +71,24 @@ impl Schedule {
             return Err(invalid(&"its pattern exceeds 1 KiB"));
         }
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
-        let schedule = Self {
-            cron: parser.parse(pattern).map_err(|error| invalid(&error))?,
-            zone: TimeZone::get(zone).map_err(|error| invalid(&error))?,
-            text: text.clone(),
-        };
-        schedule
-            .next_after(pace::wall())
-            .map(|_| schedule)
-            .ok_or_else(|| invalid(&"no future date matches its pattern"))
+        let cron = parser.parse(pattern).map_err(|error| invalid(&error))?;
+        let zone = TimeZone::get(zone).map_err(|error| invalid(&error))?;
+        let schedule = Self { cron, zone, text: text.clone() };
+        if schedule.next_after(pace::wall()).is_none() {
+            return Err(invalid(&"no future date matches its pattern"));
+        }
+        Ok(schedule)
     }
 
     /// The first date after `time`, if there is one.
     #[must_use]
     pub fn next_after(&self, time: SystemTime) -> Option<SystemTime> {
-        let second = Timestamp::from_second(Timestamp::try_from(time).ok()?.as_second()).ok()?;
-        let next = self.cron.find_next_occurrence(&second.to_zoned_datetime(self.zone.clone()), false).ok()?;
-        Some(SystemTime::UNIX_EPOCH + Duration::from_secs(next.timestamp().as_second().try_into().ok()?))
+        let time = Timestamp::try_from(time).ok()?;
+        let whole_second = Timestamp::from_second(time.as_second()).ok()?;
+        let local_time = whole_second.to_zoned_datetime(self.zone.clone());
+        let next = self.cron.find_next_occurrence(&local_time, false).ok()?;
+        let unix_seconds = u64::try_from(next.timestamp().as_second()).ok()?;
+        Some(SystemTime::UNIX_EPOCH + Duration::from_secs(unix_seconds))
     }
 
     /// See [`BY_CALENDAR`].
@@ -105,12 +106,14 @@ impl fmt::Display for Schedule {
 
 /// The next date of the reminder with this message.
 pub(crate) fn next_date(message: &[u8], now: UnixMs) -> Option<UnixMs> {
-    let Message { to, action: Action::Call { schedule: Some(schedule), .. } } = from_stored(message).ok()? else {
-        return None;
-    };
+    let Message { to, action } = from_stored(message).ok()?;
+    let Action::Call { schedule: Some(schedule), .. } = action else { return None };
     let (pattern, zone) = schedule.rsplit_once(' ')?;
-    let schedule = Schedule::new(pattern, zone).inspect_err(|error| {
-        crate::entity::warning::warn(false, || format!("a reminder of {to} fires no more: {error}"))
-    });
-    schedule.ok()?.next_after(SystemTime::UNIX_EPOCH + Duration::from_millis(now)).map(unix_ms)
+    match Schedule::new(pattern, zone) {
+        Ok(schedule) => schedule.next_after(SystemTime::UNIX_EPOCH + Duration::from_millis(now)).map(unix_ms),
+        Err(error) => {
+            crate::entity::warning::warn(false, || format!("a reminder of {to} fires no more: {error}"));
+            None
+        }
+    }
 }

@@ -115,7 +115,7 @@ impl Outcome {
     /// As [`Outcome::into_answer`], for [`Task::settle`].
     pub(crate) fn into_results(self, to: &Address, method: &str) -> Vec<Result<WireForm, TaskError>> {
         match self.into_answer(to, method) {
-            Ok(results) => results.into_iter().map(|result| Ok(WireForm::Inline(result.0))).collect(),
+            Ok(results) => results.into_iter().map(|Opaque(parts)| Ok(WireForm::Inline(parts))).collect(),
             Err(error) => vec![Err(error)],
         }
     }
@@ -170,6 +170,12 @@ impl Delivery {
 
     pub(crate) fn is_awaited_by(&self, call: &dyn Task) -> bool {
         self.waiter.get().is_some_and(|waiter| std::ptr::addr_eq(waiter.as_ptr(), call))
+    }
+
+    /// The call that runs the message, if the delivery and that call still exist.
+    pub(crate) fn call_of(delivery: &Weak<Self>) -> Option<Arc<dyn Task>> {
+        let delivery = delivery.upgrade()?;
+        delivery.task.get().and_then(Weak::upgrade)
     }
 
     /// Records that `call` forwards or runs the message, so that the search for deadlocks can follow the waiter to it.

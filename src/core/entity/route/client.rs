@@ -129,24 +129,26 @@ impl Dependent for Sent {
     fn dependency_ready(self: Arc<Self>) {
         let Some(outcome) = self.outcome.lock().take() else { return };
         let is_large = outcome.as_object().remote().is_some();
-        let engine = self.client.engine.upgrade();
+        let Some(engine) = self.client.engine.upgrade() else { return };
         let read = move |_: &Arc<Engine>| self.client.on_outcome(self.partition, self.number, outcome.get());
-        match engine {
+        if is_large {
             // This may be the thread that reads the connections, and a large value must be fetched.
-            Some(engine) if is_large => engine.call_back("the answer of an entity", read),
-            Some(engine) => read(&engine),
-            None => {}
+            engine.call_back("the answer of an entity", read);
+        } else {
+            read(&engine);
         }
     }
 }
 
 impl Client {
     pub(crate) fn start(engine: &Arc<Engine>, replica: Option<Arc<Replica>>) -> Result<Arc<Self>, TaskError> {
-        let of_process = || RandomState::new().hash_one(std::process::id());
-        let random = u128::from(replica.as_ref().map_or_else(of_process, |replica| replica.job.0.into()));
+        let random: u64 = match &replica {
+            Some(replica) => replica.job.0.into(),
+            None => RandomState::new().hash_one(std::process::id()),
+        };
         let client = Arc::new(Self {
             engine: Arc::downgrade(engine),
-            session: (engine.id.0 ^ random) | 1 << 127,
+            session: (engine.id.0 ^ u128::from(random)) | 1 << 127,
             lanes: (0..PARTITIONS).map(|_| Lane::default()).collect(),
             stalled: Mutex::default(),
             any_is_stalled: AtomicBool::new(false),
@@ -183,9 +185,8 @@ impl Client {
 
     /// Sends the calls at the front of a queue that are ready. Runs user code.
     pub(super) fn send_stalled(&self, key: QueueKey, engine: &Arc<Engine>) {
-        let front = || self.stalled.lock().get(&key)?.front().filter(|call| call.claim_if_ready()).cloned();
         // A call stays in the queue while it is sent, so that no later one overtakes it.
-        while let Some(call) = front() {
+        while let Some(call) = self.claim_first_stalled(key) {
             call.clone().send(engine);
             let mut stalled = self.stalled.lock();
             if let Entry::Occupied(mut queue) = stalled.entry(key) {
@@ -195,6 +196,19 @@ impl Client {
                 }
             }
             self.any_is_stalled.store(!stalled.is_empty(), Ordering::Release);
+        }
+    }
+
+    /// Claims the call at the front of a queue, if it is ready.
+    fn claim_first_stalled(&self, key: QueueKey) -> Option<Arc<dyn StalledCall>> {
+        let stalled = self.stalled.lock();
+        let queue = stalled.get(&key)?;
+        let first = queue.front()?;
+        let is_claimed = first.claim_if_ready();
+        if is_claimed {
+            Some(first.clone())
+        } else {
+            None
         }
     }
 
@@ -208,22 +222,28 @@ impl Client {
         let mut frame = lane.sending.lock();
         let mut core = lane.core.lock();
         if self.is_closed.load(Ordering::Acquire) || core.len() >= MAX_PENDING_CALLS_DEFAULT {
-            drop((core, frame));
-            let actor = call.0.to.to_string();
+            drop(core);
+            drop(frame);
+            let (message, delivery) = &*call;
+            let actor = message.to.to_string();
             let method = "a call".to_owned();
             let limit = MAX_PENDING_CALLS_DEFAULT;
             let is_closed = self.is_closed.load(Ordering::Acquire);
-            call.1.end(if is_closed {
+            let outcome = if is_closed {
                 Outcome::Rejected
             } else {
                 Outcome::Failed(TaskErrorKind::PendingCallsLimitExceeded { actor, method, limit }.into())
-            });
+            };
+            delivery.end(outcome);
             return u64::MAX;
         }
         let (number, route) = core.submit(call.clone(), may_repeat);
         let floor = core.floor(number);
         drop(core);
-        let outcome = route.and_then(|route| self.in_frame(&mut frame, || self.send(&route, number, floor, &call)));
+        let outcome = match route {
+            Some(route) => self.in_frame(&mut frame, || self.send(&route, number, floor, &call)),
+            None => None,
+        };
         drop(frame);
         match outcome {
             Some(outcome) => self.watch(partition, number, outcome),
@@ -236,17 +256,25 @@ impl Client {
     #[inline]
     pub(super) fn route_direct(&self, partition: u16) -> Option<(u64, Arc<RemoteActor>, u64)> {
         let mut core = self.lanes[usize::from(partition)].core.lock();
-        let (number, (host, generation)) = (core.len() < MAX_PENDING_CALLS_DEFAULT).then(|| core.submit_direct())??;
-        let Some(Ok(Place::There(host))) = host.actor().map(|host| host.raw().place()) else {
-            core.on_direct_answer();
+        if core.len() >= MAX_PENDING_CALLS_DEFAULT {
             return None;
-        };
-        Some((number, host.clone(), *generation))
+        }
+        let (number, (peer, generation)) = core.submit_direct()?;
+        if let Some(handle) = peer.actor()
+            && let Ok(Place::There(host)) = handle.raw().place()
+        {
+            return Some((number, host.clone(), *generation));
+        }
+        core.on_direct_answer();
+        None
     }
 
     /// The actor of the host to which the calls for a partition go.
     pub(super) fn host_of(&self, partition: u16) -> Option<ActorId> {
-        self.lanes[usize::from(partition)].core.lock().route()?.0.actor()?.raw().id().ok()
+        let core = self.lanes[usize::from(partition)].core.lock();
+        let (peer, _) = core.route()?;
+        let host = peer.actor()?;
+        host.raw().id().ok()
     }
 
     #[inline]
@@ -270,11 +298,15 @@ impl Client {
 
     /// `None` if the runtime has ended.
     fn in_frame<R>(&self, frame: &mut Option<Frame>, send: impl FnOnce() -> R) -> Option<R> {
-        let new = || {
-            let engine = self.engine.upgrade()?;
-            Some(Frame::of_callback(context::next_child(&engine).1, "entities"))
+        let current = match frame.take() {
+            Some(kept) => kept,
+            None => {
+                let engine = self.engine.upgrade()?;
+                let (_, id) = context::next_child(&engine);
+                Frame::of_callback(id, "entities")
+            }
         };
-        context::push_frame(frame.take().or_else(new)?);
+        context::push_frame(current);
         let sent = send();
         *frame = context::pop_frame();
         Some(sent)
@@ -292,12 +324,14 @@ impl Client {
         floor: Floor,
         call: &Outbound,
     ) -> Option<ObjectRef<Outcome>> {
-        let receipt =
-            call.1.receipt.clone().unwrap_or(Receipt { sender: self.session, number, floor, previous: Vec::new() });
+        let (message, delivery) = &**call;
+        let receipt = match &delivery.receipt {
+            Some(of_outbox) => of_outbox.clone(),
+            None => Receipt { sender: self.session, number, floor, previous: Vec::new() },
+        };
         let id = (self.session, number);
-        let urgency = call.1.urgency;
-        let message = call.0.clone();
-        let request = Request { generation: *generation, id, receipt, urgency, message };
+        let urgency = delivery.urgency;
+        let request = Request { generation: *generation, id, receipt, urgency, message: message.clone() };
         let outcome = match peer {
             // The message has its own trace. This thread may be in another one.
             Peer::Actor(host) => crate::task::trace::within(None, || host.call(request)),
@@ -307,7 +341,7 @@ impl Client {
             }
         };
         if let Some(request) = outcome.as_object().producer() {
-            call.1.continue_in(Arc::downgrade(&request));
+            delivery.continue_in(Arc::downgrade(&request));
         }
         Some(outcome)
     }
@@ -316,7 +350,8 @@ impl Client {
         let Some(outcome) = outcome else { return };
         let object = outcome.as_object();
         let sent = Arc::new(Sent { client: self.clone(), partition, number, outcome: Mutex::new(Some(outcome)) });
-        if object.register(Waiter::Dependent(sent.clone())).is_none() {
+        let is_registered = object.register(Waiter::Dependent(sent.clone())).is_some();
+        if !is_registered {
             sent.dependency_ready();
         }
     }
@@ -345,15 +380,15 @@ impl Client {
         if has_waiting {
             self.wait_for_route(partition);
         }
-        match (ended, outcome) {
+        let Some(ended) = ended else { return };
+        match outcome {
             // An earlier attempt may have taken effect, although this one has not.
-            (Some(ended), Outcome::Failed(error)) if ended.may_have_run && is_refusal(&error) => abandon(ended),
-            (Some(ended), outcome) if attempted == Attempted::Answered => ended.call.1.end(outcome),
-            (ended, _) => {
-                if let Some(call) = ended {
-                    abandon(call);
-                }
+            Outcome::Failed(error) if ended.may_have_run && is_refusal(&error) => abandon(ended),
+            Outcome::Done(_) | Outcome::Failed(_) => {
+                let (_, delivery) = &*ended.call;
+                delivery.end(outcome);
             }
+            Outcome::Rejected | Outcome::Lost => abandon(ended),
         }
     }
 
@@ -378,15 +413,16 @@ impl Client {
     ) {
         let lane = &self.lanes[usize::from(partition)];
         let mut frame = lane.sending.lock();
-        let cancelled = lane.core.lock().cancel(number);
+        let Some(cancelled) = lane.core.lock().cancel(number) else { return };
         match cancelled {
-            Some(Err((Peer::Actor(host), _))) => drop(self.in_frame(&mut frame, || at_host(host))),
-            Some(Err((Peer::Replica(link), _))) => self.with_exchange(|replica| replica.exchange.send(link, packet)),
-            Some(Ok(waiting)) => {
+            Ok(waiting) => {
                 drop(frame);
                 abandon(waiting);
             }
-            None => {}
+            Err((Peer::Actor(host), _)) => {
+                self.in_frame(&mut frame, || at_host(host));
+            }
+            Err((Peer::Replica(link), _)) => self.with_exchange(|replica| replica.exchange.send(link, packet)),
         }
     }
 
@@ -401,10 +437,16 @@ impl Client {
         let mut waiting = self.waiting.lock();
         waiting.retain(|partition| {
             let core = self.lanes[usize::from(*partition)].core.lock();
-            partitions.extend(core.needs_route().then_some(*partition));
+            if core.needs_route() {
+                partitions.push(*partition);
+            }
             core.has_waiting()
         });
-        (!waiting.is_empty()).then_some(partitions)
+        if waiting.is_empty() {
+            None
+        } else {
+            Some(partitions)
+        }
     }
 
     /// Ends the requests that have waited too long for a host.
@@ -428,8 +470,13 @@ impl Client {
         let calls = core.on_route(route.clone());
         let calls: Vec<_> = calls.into_iter().map(|(number, call)| (number, core.floor(number), call)).collect();
         drop(core);
-        let send = |(number, floor, call): (u64, Floor, Outbound)| (number, self.send(route, number, floor, &call));
-        let sent: Vec<_> = self.in_frame(&mut frame, || calls.into_iter().map(send).collect()).unwrap_or_default();
+        let mut sent = Vec::with_capacity(calls.len());
+        self.in_frame(&mut frame, || {
+            for (number, floor, call) in calls {
+                let outcome = self.send(route, number, floor, &call);
+                sent.push((number, outcome));
+            }
+        });
         drop(frame);
         for (number, outcome) in sent {
             self.watch(partition, number, outcome);
@@ -438,10 +485,16 @@ impl Client {
 
     /// The partition and the id of the sent request for which `call` waits.
     pub(super) fn request_of(&self, call: &dyn Task) -> Option<(u16, RequestId)> {
-        (0..).zip(&self.lanes).find_map(|(partition, lane)| {
-            let number = lane.core.lock().find_sent(|request| request.1.is_awaited_by(call))?;
-            Some((partition, (self.session, number)))
-        })
+        let is_awaited = |request: &Outbound| {
+            let (_, delivery) = &**request;
+            delivery.is_awaited_by(call)
+        };
+        for (partition, lane) in (0..).zip(&self.lanes) {
+            if let Some(number) = lane.core.lock().find_sent(is_awaited) {
+                return Some((partition, (self.session, number)));
+            }
+        }
+        None
     }
 
     /// Whether a request has no outcome.
@@ -469,7 +522,8 @@ fn is_refusal(error: &TaskError) -> bool {
 }
 
 fn abandon(Abandoned { call, may_have_run }: Abandoned<Outbound>) {
-    call.1.end(if may_have_run { Outcome::Lost } else { Outcome::Rejected });
+    let (_, delivery) = &*call;
+    delivery.end(if may_have_run { Outcome::Lost } else { Outcome::Rejected });
 }
 
 impl Peers for Client {

@@ -75,13 +75,15 @@ impl<'a> DirectHeader<'a> {
     /// The bytes are written in place. `SmallVec::extend_from_slice` for each part takes three times as long.
     fn encode(&self, params: &[u8], bytes: &mut Payload) {
         let len = FIXED_BYTES + self.method.len() + self.to.len() + params.len();
-        *bytes = match len <= PAYLOAD_INLINE_BYTES {
-            true => Payload::from_buf_and_len([0; PAYLOAD_INLINE_BYTES], len),
-            false => vec![0; len].into(),
+        *bytes = if len <= PAYLOAD_INLINE_BYTES {
+            Payload::from_buf_and_len([0; PAYLOAD_INLINE_BYTES], len)
+        } else {
+            vec![0; len].into()
         };
+        let origin = self.origin.map_or(0, |partition| partition + 1);
         let (fixed, rest) = bytes.split_at_mut(FIXED_BYTES);
         fixed[..8].copy_from_slice(&self.generation.to_be_bytes());
-        fixed[8..10].copy_from_slice(&self.origin.map_or(0, |partition| partition + 1).to_be_bytes());
+        fixed[8..10].copy_from_slice(&origin.to_be_bytes());
         fixed[10..12].copy_from_slice(&(self.method.len() as u16).to_be_bytes());
         fixed[12..].copy_from_slice(&(self.to.len() as u16).to_be_bytes());
         let (method, rest) = rest.split_at_mut(self.method.len());
@@ -97,7 +99,9 @@ impl<'a> DirectHeader<'a> {
     #[inline]
     fn decode(mut bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let generation = bytes.try_get_u64().ok()?;
-        let origin = bytes.try_get_u16().ok()?.checked_sub(1);
+        let origin = bytes.try_get_u16().ok()?;
+        // Zero stands for no origin.
+        let origin = origin.checked_sub(1);
         let method_len = bytes.try_get_u16().ok()?;
         let to_len = bytes.try_get_u16().ok()?;
         let (method, rest) = bytes.split_at_checked(method_len.into())?;
@@ -134,9 +138,10 @@ impl DirectArgs {
 impl From<Encoded> for DirectArgs {
     #[inline]
     fn from(args: Encoded) -> Self {
-        match args.buffers.is_empty() && args.refs.is_empty() {
-            true => Self::Plain(args.meta),
-            false => Self::Full(Box::new(args)),
+        if args.buffers.is_empty() && args.refs.is_empty() {
+            Self::Plain(args.meta)
+        } else {
+            Self::Full(Box::new(args))
         }
     }
 }
@@ -190,15 +195,17 @@ pub(crate) fn import(mut args: ReceivedArgs<'_>, host: ActorId, run: &RunTask) -
     let call = ReceivedCall { header, params, full, run };
     context::with_thread(|thread| {
         let entities = EntitySystem::of(thread.engine());
-        let later;
-        let member = match entities.first_member.get().filter(|member| member.actor == host && !member.has_ended()) {
-            Some(first) => first,
-            None => {
-                later = entities.member.lock().upgrade().filter(|member| member.actor == host);
-                later.as_ref().ok_or_else(rejection)?
-            }
-        };
-        member.admit_direct(thread, &call)
+        if let Some(first) = entities.first_member.get()
+            && first.actor == host
+            && !first.has_ended()
+        {
+            return first.admit_direct(thread, &call);
+        }
+        let latest = entities.member.lock().upgrade();
+        match latest {
+            Some(member) if member.actor == host => member.admit_direct(thread, &call),
+            _ => Err(rejection()),
+        }
     })?
 }
 
@@ -214,7 +221,10 @@ pub(super) struct ReceivedCall<'a> {
 impl ReceivedCall<'_> {
     #[inline]
     pub(crate) fn args(&self) -> EncodedArg {
-        self.full.clone().map_or_else(|| EncodedArg::Plain(self.params.into()), EncodedArg::Parts)
+        match &self.full {
+            Some(parts) => EncodedArg::Parts(parts.clone()),
+            None => EncodedArg::Plain(self.params.into()),
+        }
     }
 }
 
@@ -237,7 +247,10 @@ impl LatestTarget {
                 && !activation.is_closed()
         };
         if !self.0.as_ref().is_some_and(is_target) {
-            let activation = partition.find(header.to).filter(|found| !found.class.is_durable())?;
+            let activation = partition.find(header.to)?;
+            if activation.class.is_durable() {
+                return None;
+            }
             self.0 = activation.class.direct_method(header.method).map(|method| (activation, method));
         }
         self.0.as_ref()
@@ -268,7 +281,10 @@ pub(super) fn park(
     );
     call.cell().on_imported(run);
     call.head().set_run_mark(RunMark::Elsewhere);
-    let _ = call.head().mark_queued() && call.head().claim();
+    let is_queued = call.head().mark_queued();
+    if is_queued {
+        call.head().claim();
+    }
     let received = ReceivedTask { objects: call.clone().objects(), task: call.clone() };
     let engine = engine.clone();
     let id = Member::id_of_direct(call.head().id);

@@ -50,7 +50,8 @@ impl Roster {
 }
 
 pub(crate) fn release_of_environment() -> Option<String> {
-    actinic_actors::environment::variable(RELEASE_VARIABLE)?.into_string().ok().filter(|name| !name.is_empty())
+    let value = actinic_actors::environment::variable(RELEASE_VARIABLE)?;
+    value.into_string().ok().filter(|name| !name.is_empty())
 }
 
 /// The default release name of a build, from the hash of its executable.
@@ -78,12 +79,16 @@ pub(crate) fn entry(actor: ActorId, job: JobId, url: &StorageUrl, release: Strin
 
 fn row(engine: &Engine) -> Result<(Directory, Option<Bytes>)> {
     let bytes = engine.gcs.kv_get(NAMESPACE, engine.config.kv_namespace.clone())?;
-    let directory = bytes.as_deref().map(crate::entity::record::wire::from_stored).transpose()?;
-    Ok((directory.unwrap_or_default(), bytes))
+    let directory = match &bytes {
+        Some(bytes) => crate::entity::record::wire::from_stored(bytes)?,
+        None => Directory::default(),
+    };
+    Ok((directory, bytes))
 }
 
 pub(crate) fn read(engine: &Engine) -> Result<Directory> {
-    Ok(row(engine)?.0)
+    let (directory, _) = row(engine)?;
+    Ok(directory)
 }
 
 /// Applies `change` to the current directory. Returns the new one.
@@ -94,7 +99,11 @@ pub(crate) fn update(engine: &Engine, mut change: impl FnMut(&mut Directory)) ->
         change(&mut directory);
         let key = engine.config.kv_namespace.clone();
         let new = crate::entity::record::wire::stored_record(&directory)?;
-        if directory == before || engine.gcs.kv_compare_and_swap(NAMESPACE, key, expected, Some(new))? {
+        if directory == before {
+            return Ok(directory);
+        }
+        let is_swapped = engine.gcs.kv_compare_and_swap(NAMESPACE, key, expected, Some(new))?;
+        if is_swapped {
             return Ok(directory);
         }
     }
@@ -103,20 +112,33 @@ pub(crate) fn update(engine: &Engine, mut change: impl FnMut(&mut Directory)) ->
 
 /// Whether the control store has the end of a member's actor, node or job.
 pub(crate) fn is_dead(engine: &Engine, member: &Member) -> Result<bool, GcsError> {
-    Ok(engine.gcs.actor(member.actor)?.is_none_or(|actor| actor.state == ActorState::Dead)
-        || matches!(engine.gcs.read(NodeRead::Get(member.node))?, Reply::Node(Some(engine)) if !engine.is_alive())
-        || has_ended(engine, member.job)?)
+    let actor = engine.gcs.actor(member.actor)?;
+    if actor.is_none_or(|actor| actor.state == ActorState::Dead) {
+        return Ok(true);
+    }
+    let reply = engine.gcs.read(NodeRead::Get(member.node))?;
+    if let Reply::Node(Some(node)) = reply
+        && !node.is_alive()
+    {
+        return Ok(true);
+    }
+    has_ended(engine, member.job)
 }
 
 pub(crate) fn has_ended(engine: &Engine, job: JobId) -> Result<bool, GcsError> {
-    let Reply::Job(row) = engine.gcs.read(JobRead::Get(job))? else { return Ok(false) };
-    // The row of an ended job expires, and the job of detached actors never has one.
-    Ok(row.map_or(job == job.origin(), |row| row.state != JobState::Running))
+    let reply = engine.gcs.read(JobRead::Get(job))?;
+    let Reply::Job(row) = reply else { return Ok(false) };
+    match row {
+        Some(row) => Ok(row.state != JobState::Running),
+        // The row of an ended job expires, and the job of detached actors never has one.
+        None => Ok(job == job.origin()),
+    }
 }
 
 /// A handle to a host. `None` if it has ended or cannot be reached.
 pub(super) fn handle_of(engine: &Arc<Engine>, actor: ActorId) -> Option<EntityHostHandle> {
-    let host =
-        found(ClassEntry::of::<EntityHost>(), &CoreWorker::of(engine)?, engine.gcs.actor(actor).ok()??).ok()??;
+    let core = CoreWorker::of(engine)?;
+    let Ok(Some(row)) = engine.gcs.actor(actor) else { return None };
+    let Ok(Some(host)) = found(ClassEntry::of::<EntityHost>(), &core, row) else { return None };
     Some(EntityHostHandle::from_raw(host.cast()))
 }

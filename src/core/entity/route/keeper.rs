@@ -14,7 +14,7 @@ use actinic_actors::{
     core_worker::CoreWorker,
     entities::{
         component::{Component, Next},
-        core::directory::{Build, Directory, Member},
+        core::directory::{Build, Member},
     },
     error::{KnownCause, TaskError},
     options::SchedulingStrategy,
@@ -81,7 +81,10 @@ impl Component for Rounds {
         if keeper.is_closed.load(Ordering::Acquire) || engine.is_down() {
             return Next::End;
         }
-        *is_recorded = *is_recorded || directory::update(engine, |directory| directory.keep(engine.config.job)).is_ok();
+        if !*is_recorded {
+            let updated = directory::update(engine, |directory| directory.keep(engine.config.job));
+            *is_recorded = updated.is_ok();
+        }
         // After a failure, such as an election in the control store, the next tick tries again.
         let _ = keeper.tick(engine);
         // Another job can start during a drain.
@@ -99,12 +102,15 @@ pub(super) fn class_names() -> SortedSet<String> {
 
 pub(crate) fn own_build(engine: &Arc<Engine>) -> Build {
     let class_count = class::of_program().count();
-    let core = CoreWorker::of(engine).filter(|_| class_count > 0);
+    let executable = match CoreWorker::of(engine) {
+        Some(core) if class_count > 0 => xxh3_64(&core.link.executable().0),
+        _ => 0,
+    };
     Build {
         class_count,
         versions: class::of_program().map(|class| u64::from(class.version())).sum(),
         interface: class::of_program().map(class::EntityType::interface_hash).fold(0, u64::wrapping_add),
-        executable: core.map_or(0, |core| xxh3_64(&core.link.executable().0)),
+        executable,
     }
 }
 
@@ -113,10 +119,11 @@ impl Keeper {
     pub(super) fn wait_for_takeover(engine: &Arc<Engine>) {
         let build = own_build(engine);
         let is_done = || {
-            directory::read(engine)
-                .is_ok_and(|directory| directory.selected().is_some() || !directory.has_older_owner(build))
+            let Ok(directory) = directory::read(engine) else { return false };
+            directory.selected().is_some() || !directory.has_older_owner(build)
         };
-        if !wait_until(Some(Instant::now() + TAKEOVER_WAIT), is_done) {
+        let is_in_time = wait_until(Some(Instant::now() + TAKEOVER_WAIT), is_done);
+        if !is_in_time {
             warn(false, || {
                 "an older build still hosts entities; until they move, calls of new methods and versions fail"
                     .to_owned()
@@ -131,7 +138,8 @@ impl Keeper {
         crate::entity::store::schema::check(&storage, url, Self::successor(engine).is_some())?;
         crate::entity::class::table::prepare(&*storage, url)?;
         let classes = class_names();
-        for member in directory::read(engine)?.members.iter().filter(|member| !member.is_leaving) {
+        let current = directory::read(engine)?;
+        for member in current.members.iter().filter(|member| !member.is_leaving) {
             let difference = if member.storage != url.to_string() {
                 format!("in the storage {}", member.storage)
             } else if !member.classes.is_subset(&classes) && !classes.is_subset(&member.classes) {
@@ -139,7 +147,8 @@ impl Keeper {
             } else {
                 continue;
             };
-            if !directory::is_dead(engine, member)? {
+            let is_dead = directory::is_dead(engine, member)?;
+            if !is_dead {
                 let hint = format!(
                     "job {} has entities in this namespace {difference}; end that job, or set another namespace",
                     member.job
@@ -157,28 +166,30 @@ impl Keeper {
             requests_until: OnceLock::new(),
             is_closed: AtomicBool::new(false),
         });
-        let is_recorded = !engine.config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver());
+        let is_driver = engine.config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver());
+        let is_recorded = !is_driver;
         pace::start(engine, "keeper", &Arc::default(), Rounds { keeper: keeper.clone(), is_recorded })?;
         Ok(keeper)
     }
 
     fn tick(&self, engine: &Arc<Engine>) -> Result<()> {
-        let (Some(core), Some(url)) = (CoreWorker::of(engine), &self.url) else { return Ok(()) };
-        let (draining, staying): (Vec<_>, Vec<_>) =
-            core.link.status()?.nodes.into_iter().partition(|node| node.load.draining.is_some());
+        let Some(core) = CoreWorker::of(engine) else { return Ok(()) };
+        let Some(url) = &self.url else { return Ok(()) };
+        let nodes = core.link.status()?.nodes;
+        let (draining, staying): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| node.load.draining.is_some());
         let mut hosts = self.hosts.lock();
         let is_lost = |(id, started): (&NodeId, &Started)| {
             started.host.is_dead() || staying.iter().all(|node| node.spec.id != *id)
         };
         if hosts.iter().any(is_lost) {
-            let waiting = hosts
-                .values_mut()
-                .filter_map(|started| std::mem::take(&mut started.has_peers).then(|| started.host.clone()));
-            Self::call_hosts(
-                engine,
-                waiting.filter(|host| !host.is_dead()).collect(),
-                EntityHostHandle::expect_no_peers,
-            );
+            let mut waiting = Vec::new();
+            for started in hosts.values_mut() {
+                if started.has_peers && !started.host.is_dead() {
+                    waiting.push(started.host.clone());
+                }
+                started.has_peers = false;
+            }
+            Self::call_hosts(engine, waiting, EntityHostHandle::expect_no_peers);
         }
         if self.is_closed.load(Ordering::Acquire) || engine.actors.port.is_ending() {
             return Ok(());
@@ -188,22 +199,21 @@ impl Keeper {
         let chosen = if lasting.is_empty() { autoscaled } else { lasting };
         // A later host must not wait for peers: one of them may leave meanwhile.
         let peers = if hosts.is_empty() { chosen.len() } else { 1 };
-        hosts.retain(|id, _| staying.iter().chain(&draining).any(|node| node.spec.id == *id));
+        let exists = |id: &NodeId| staying.iter().chain(&draining).any(|node| node.spec.id == *id);
+        hosts.retain(|id, _| exists(id));
         for id in chosen.iter().map(|node| node.spec.id) {
-            let backoff = match hosts.get(&id) {
-                Some(started) if !started.host.is_dead() || started.at.elapsed() < started.backoff => continue,
-                Some(started) if started.at.elapsed() < 2 * BACKOFF_MAX => (2 * started.backoff).min(BACKOFF_MAX),
-                _ => TICK,
-            };
-            hosts.insert(
-                id,
-                Started {
-                    host: Self::start_host(engine, url, id, peers),
-                    at: Instant::now(),
-                    backoff,
-                    has_peers: peers > 1,
-                },
-            );
+            let mut backoff = TICK;
+            if let Some(started) = hosts.get(&id) {
+                if !started.host.is_dead() || started.at.elapsed() < started.backoff {
+                    continue;
+                }
+                let keeps_failing = started.at.elapsed() < 2 * BACKOFF_MAX;
+                if keeps_failing {
+                    backoff = (2 * started.backoff).min(BACKOFF_MAX);
+                }
+            }
+            let host = Self::start_host(engine, url, id, peers);
+            hosts.insert(id, Started { host, at: Instant::now(), backoff, has_peers: peers > 1 });
         }
         if let Some(cluster) = &engine.config.cluster {
             cluster.flush();
@@ -220,19 +230,17 @@ impl Keeper {
     }
 
     fn start_host(engine: &Engine, url: &StorageUrl, on: NodeId, peers: usize) -> EntityHostHandle {
-        let options = EntityHost::options().namespace(NAMESPACE).name(format!(
-            "job {} on node {}",
-            engine.config.job,
-            on.short()
-        ));
+        let name = format!("job {} on node {}", engine.config.job, on.short());
+        let strategy = SchedulingStrategy::NodeAffinity { node: on, soft: false };
         let options =
-            options.get_if_exists(true).scheduling_strategy(SchedulingStrategy::NodeAffinity { node: on, soft: false });
+            EntityHost::options().namespace(NAMESPACE).name(name).get_if_exists(true).scheduling_strategy(strategy);
         let host = options.remote(url.clone(), peers);
-        host.after_death(move |exit| match exit {
-            Exit::Failed(reason) if KnownCause::FailedConstructor.is_in(&reason) => {
-                warn(true, || format!("node {} cannot host entities: {reason}", on.short()))
+        host.after_death(move |exit| {
+            if let Exit::Failed(reason) = exit
+                && KnownCause::FailedConstructor.is_in(&reason)
+            {
+                warn(true, || format!("node {} cannot host entities: {reason}", on.short()));
             }
-            _ => {}
         });
         host
     }
@@ -241,7 +249,8 @@ impl Keeper {
     /// kept replies, so the requests of this process get half of the time first.
     pub(crate) fn begin_drain(&self, engine: &Arc<Engine>, until: Option<Instant>) {
         let now = Instant::now();
-        self.requests_until.get_or_init(|| until.map(|until| now + until.saturating_duration_since(now) / 2));
+        let halfway = until.map(|until| now + until.saturating_duration_since(now) / 2);
+        self.requests_until.get_or_init(|| halfway);
         if Self::successor(engine).is_some() {
             wait_until(None, || self.may_hand_over(engine));
         }
@@ -255,11 +264,15 @@ impl Keeper {
         let stays = |member: &Member| {
             member.job != engine.config.job && !member.is_leaving && !directory::is_dead(engine, member).unwrap_or(true)
         };
-        directory::read(engine).ok()?.members.into_iter().find(stays).map(|member| member.job)
+        let current = directory::read(engine).ok()?;
+        current.members.into_iter().find(stays).map(|member| member.job)
     }
 
     fn may_hand_over(&self, engine: &Arc<Engine>) -> bool {
-        let is_late = self.requests_until.get().copied().flatten().is_some_and(|until| Instant::now() >= until);
+        let is_late = match self.requests_until.get() {
+            Some(Some(until)) => Instant::now() >= *until,
+            _ => false,
+        };
         is_late || self.url.is_none() || !EntitySystem::of(engine).has_requests()
     }
 
@@ -303,19 +316,23 @@ impl Keeper {
     /// Returns whether the hosts of this job leave. They stay while the drain of another job needs them.
     fn try_leave(&self, engine: &Arc<Engine>, until: Option<Instant>) -> bool {
         let job = engine.config.job;
-        let is_free_after = |change: &dyn Fn(&mut Directory)| {
-            directory::update(engine, change).is_ok_and(|directory| !directory.is_needed(job))
-        };
         let runs = |job: &JobId| !directory::has_ended(engine, *job).unwrap_or(false);
         self.hand_over(engine);
-        let is_free = is_free_after(&|directory| directory.dependents.retain(runs));
+        let updated = directory::update(engine, |directory| directory.dependents.retain(runs));
+        let is_free = updated.is_ok_and(|directory| !directory.is_needed(job));
         // The passivation follows that check, since the last calls of a dependent can activate entities.
-        let_all_end(engine, until) && is_free && is_free_after(&|directory| directory.leave_unless_needed(job))
+        let have_all_ended = let_all_end(engine, until);
+        if !have_all_ended || !is_free {
+            return false;
+        }
+        let updated = directory::update(engine, |directory| directory.leave_unless_needed(job));
+        updated.is_ok_and(|directory| !directory.is_needed(job))
     }
 
     /// The hosts of this job passivate their entities, release their partitions and end. Returns whether they have by `until`.
     pub(crate) fn drain(&self, engine: &Arc<Engine>, until: Option<Instant>) -> bool {
-        if !wait_until(until, || self.try_leave(engine, until)) {
+        let is_leaving = wait_until(until, || self.try_leave(engine, until));
+        if !is_leaving {
             return false;
         }
         self.is_closed.store(true, Ordering::Release);
@@ -329,6 +346,9 @@ impl Keeper {
 
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
-        drop(self.hosts.try_lock_for(TICK).map(|mut hosts| std::mem::take(&mut *hosts)));
+        let Some(mut hosts) = self.hosts.try_lock_for(TICK) else { return };
+        let started = std::mem::take(&mut *hosts);
+        drop(hosts);
+        drop(started);
     }
 }

@@ -42,7 +42,7 @@ use super::{
 use crate::{
     entity::{
         class,
-        host::{activation::Activation, hosted_call::deliver_direct, Host, Partition},
+        host::{hosted_call::deliver_direct, Host, Partition},
         pace,
         record::{
             address::Address,
@@ -116,9 +116,10 @@ impl Member {
         peers: usize,
     ) -> Result<Arc<Self>, TaskError> {
         client.has_host.store(true, Ordering::Release);
+        let host = Host::start(engine, url, Some(client.clone()))?;
         let member = Arc::new(Self {
             actor: entry.actor,
-            host: Host::start(engine, url, Some(client.clone()))?,
+            host,
             gates: (0..PARTITIONS).map(|_| Mutex::default()).collect(),
             open: (0..PARTITIONS).map(|_| Mutex::default()).collect(),
             ended: Mutex::default(),
@@ -127,7 +128,10 @@ impl Member {
             peers: AtomicUsize::new(peers),
         });
         let started = pace::start(engine, "mover", &member.bell, Mover::new(member.clone(), entry.job, roster));
-        started.inspect_err(|_| member.end("it cannot start", Instant::now()))?;
+        if let Err(error) = started {
+            member.end("it cannot start", Instant::now());
+            return Err(error);
+        }
         Ok(member)
     }
 
@@ -164,10 +168,14 @@ impl Member {
 
     /// The call of an open request.
     pub(super) fn find_call(&self, is_meant: impl Fn(u16, RequestId) -> bool) -> Option<Arc<dyn Task>> {
-        let find = |(partition, open): (u16, &Mutex<OpenRequests>)| {
-            open.lock().iter().find(|(id, _)| is_meant(partition, **id)).map(|(_, delivery)| delivery.clone())
-        };
-        (0..).zip(&self.open).find_map(find)?.upgrade()?.task.get()?.upgrade()
+        for (partition, open) in (0..).zip(&self.open) {
+            let meant =
+                open.lock().iter().find(|(id, _)| is_meant(partition, **id)).map(|(_, delivery)| delivery.clone());
+            if let Some(delivery) = meant {
+                return Delivery::call_of(&delivery);
+            }
+        }
+        None
     }
 
     pub(super) fn close_gates(&self) {
@@ -187,7 +195,7 @@ impl Member {
         let partition = message.to.partition();
         // If the class is not durable in the caller's build, its floors omit this call. A receipt would then mark it as a duplicate.
         let is_sent_once = matches!(message.action, Action::Call { input: Input::Live(_), version: 0, .. });
-        let receipt = (!is_sent_once).then_some(receipt);
+        let receipt = if is_sent_once { None } else { Some(receipt) };
         // Locked first: the release of the partition reports each open request as lost.
         let mut gate = self.gate(partition);
         let delivery = self.open_request((partition, id), receipt, urgency, reply);
@@ -224,18 +232,27 @@ impl Member {
             gate.lock().is_closed = true;
         }
         let left = || {
-            host.partitions
-                .iter()
-                .flat_map(Partition::activations)
-                .filter(|found| found.class.settings().carried.is_some())
+            let activations = host.partitions.iter().flat_map(Partition::activations);
+            activations.filter(|found| found.class.settings().carried.is_some())
         };
-        let is_ending =
-            |found: &Arc<Activation>| !found.has_room(Cause::Release) || found.close_if_idle(Cause::Release);
-        wait_until(Some(Instant::now() + WAIT_MAX), || left().filter(is_ending).count() == 0);
+        let close_idle = || {
+            let mut is_any_ending = false;
+            for activation in left() {
+                if activation.has_room(Cause::Release) {
+                    let is_closed = activation.close_if_idle(Cause::Release);
+                    is_any_ending |= is_closed;
+                } else {
+                    is_any_ending = true;
+                }
+            }
+            !is_any_ending
+        };
+        wait_until(Some(Instant::now() + WAIT_MAX), close_idle);
         for partition in &host.partitions {
             partition.carried.hand_over(host, partition.tenure().as_ref(), successor.actor);
         }
-        if let count @ 1.. = left().count() {
+        let count = left().count();
+        if count > 0 {
             warn(false, || format!("{count} busy entities lose their states, since the drain has timed out"));
         }
     }
@@ -257,17 +274,18 @@ impl Member {
         let partition = usize::from(partition);
         let on_outcome = Box::new(move |outcome| {
             let delivery = member.open[partition].lock().remove(&id);
-            let call = delivery.and_then(|delivery| delivery.upgrade()?.task.get()?.upgrade());
-            let head = call.as_ref().map(|call| call.head()).filter(|head| !head.is_cancelled());
-            if let Some((parent, children)) = head.and_then(|head| Some((head.id, head.children()?))) {
-                member.ended.lock().insert((partition, id), (parent, children.take()));
+            let call = delivery.as_ref().and_then(Delivery::call_of);
+            if let Some(call) = &call
+                && !call.head().is_cancelled()
+                && let Some(children) = call.head().children()
+            {
+                let mut ended = member.ended.lock();
+                let children = children.take();
+                ended.insert((partition, id), (call.head().id, children));
             }
             // The calls that the end of the host fails go to the next owner.
-            reply(if member.host.is_closed() && matches!(outcome, Outcome::Failed(_)) {
-                Outcome::Lost
-            } else {
-                outcome
-            });
+            let is_lost = member.host.is_closed() && matches!(outcome, Outcome::Failed(_));
+            reply(if is_lost { Outcome::Lost } else { outcome });
         });
         let delivery = Delivery::of_call(receipt, urgency, on_outcome);
         self.open[partition].lock().insert(id, Arc::downgrade(&delivery));
@@ -289,9 +307,10 @@ impl Member {
     }
 
     fn serves(&self, gate: &Gate, generation: u64) -> bool {
-        gate.generation == Some(generation & !PRIVILEGED)
-            && (!gate.is_closed || generation & PRIVILEGED != 0)
-            && !self.host.is_closed()
+        let is_of_owner = gate.generation == Some(generation & !PRIVILEGED);
+        let is_privileged = generation & PRIVILEGED != 0;
+        let may_pass = !gate.is_closed || is_privileged;
+        is_of_owner && may_pass && !self.host.is_closed()
     }
 
     /// As [`Member::admit`], for a direct call.
@@ -305,8 +324,10 @@ impl Member {
         let partition = Address::partition_of(call.header.to);
         let gate = &mut *self.gate(partition);
         let is_served = gate.parked.is_none() && self.serves(gate, header.generation);
-        let live = is_served.then(|| gate.latest.find(&self.host.partitions[usize::from(partition)], header)).flatten();
-        if let Some((live, method, _entered)) = live.and_then(|(live, method)| Some((live, method, live.enter()?))) {
+        if is_served
+            && let Some((live, method)) = gate.latest.find(&self.host.partitions[usize::from(partition)], header)
+            && let Some(_entered) = live.enter()
+        {
             return Ok(deliver_direct(method, thread, live, call.run, call.args()));
         }
         self.activate_or_park(thread, gate, call)
@@ -327,8 +348,8 @@ impl Member {
         // The class may be durable in this build only.
         if gate.parked.is_some() || class.is_durable() {
             let (received, delivery) = super::direct::park(method, thread.engine(), self, to.clone(), origin, call.run);
-            let message =
-                Message::of_call(to, method.own_name(), opaque_args(call.args().into()), received.task.head(), None);
+            let args = opaque_args(call.args().into());
+            let message = Message::of_call(to, method.own_name(), args, received.task.head(), None);
             self.admit(gate, Arrival { generation, message, delivery });
             return Ok(received);
         }
@@ -344,12 +365,16 @@ impl Member {
         if let Some((call, children)) = &ended {
             cancel::cancel_children_of_ended(children, *call);
         }
-        self.recall(partition, id).map(|task| cancel::cancel(&task));
+        if let Some(task) = self.recall(partition, id) {
+            cancel::cancel(&task);
+        }
     }
 
     /// Rejects a request if it is parked. Otherwise it returns its call.
     pub(crate) fn recall(&self, partition: u16, id: RequestId) -> Option<Arc<dyn Task>> {
-        let delivery = self.open.get(usize::from(partition))?.lock().get(&id).cloned()?.upgrade()?;
+        let open = self.open.get(usize::from(partition))?;
+        let delivery = open.lock().get(&id).cloned()?;
+        let delivery = delivery.upgrade()?;
         if let Some(parked) = &mut self.gate(partition).parked {
             // The sender ends a cancelled call that has no outcome.
             for arrival in parked.extract_if(.., |arrival| Arc::ptr_eq(&arrival.delivery, &delivery)) {
@@ -388,7 +413,8 @@ impl Gates<Address> for Member {
         gate.generation = generation;
         gate.latest = LatestTarget::default();
         gate.slow = None;
-        for arrival in gate.parked.take().unwrap_or_default() {
+        let parked = gate.parked.take().unwrap_or_default();
+        for arrival in parked {
             self.admit(&mut gate, arrival);
         }
         if generation.is_none() {
@@ -410,7 +436,9 @@ impl Gates<Address> for Member {
             }
         }
         let tenure = partition.tenure();
-        if let Some(successor) = successor.filter(|_| activations.is_empty()) {
+        if activations.is_empty()
+            && let Some(successor) = successor
+        {
             partition.carried.hand_over(&self.host, tenure.as_ref(), successor);
         }
         let is_done =
@@ -427,8 +455,12 @@ impl Gates<Address> for Member {
         let Some(mut parked) = gate.parked.take() else { return };
         let calls = parked.iter().enumerate().filter(|(_, call)| call.delivery.urgency.origin.is_some_and(is_origin));
         let last_calls: HashMap<Address, usize> = calls.map(|(at, call)| (call.message.to.clone(), at)).collect();
-        let mut places = 0..;
-        let is_due = |arrival: &mut Arrival| places.next() <= last_calls.get(&arrival.message.to).copied();
+        let mut next_place = 0;
+        let is_due = |arrival: &mut Arrival| {
+            let place = next_place;
+            next_place += 1;
+            last_calls.get(&arrival.message.to).is_some_and(|last_call| place <= *last_call)
+        };
         for arrival in parked.extract_if(.., is_due) {
             self.admit(&mut gate, arrival);
         }
@@ -437,10 +469,9 @@ impl Gates<Address> for Member {
 
     fn park_only(&self, partition: u16, slow: Option<&SortedSet<Address>>) {
         let mut gate = self.gate(partition);
-        let Some((slow, mut parked)) = slow.and_then(|slow| Some((slow, gate.parked.take()?))) else {
-            gate.slow = None;
-            return;
-        };
+        gate.slow = None;
+        let Some(slow) = slow else { return };
+        let Some(mut parked) = gate.parked.take() else { return };
         gate.slow = Some(slow.clone());
         let due = parked.extract_if(.., |arrival| !slow.contains(&arrival.message.to));
         for arrival in due {

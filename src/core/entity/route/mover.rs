@@ -64,7 +64,8 @@ impl Mover {
     fn publish(&mut self, engine: &Engine, handover: Handover) -> Next {
         let Ok(directory) = self.roster.update(engine, |directory| handover.apply(directory)) else {
             self.phase = Phase::Publish(handover);
-            let is_repeated = std::mem::replace(&mut self.has_failed, true);
+            let is_repeated = self.has_failed;
+            self.has_failed = true;
             // Changing the directory fails the concurrent changes of other hosts. A slow storage lengthens those, as it does the lease.
             let slowness = self.member.view().lease.saturating_sub(LEASE / 2);
             let most = if is_repeated || slowness > LEASE / 2 { slowness } else { RETRY_MAX };
@@ -83,7 +84,9 @@ impl Mover {
         for (partition, _) in taken.iter().filter(|(_, generation)| generation.is_some()) {
             host.partitions[usize::from(*partition)].is_owned.store(true, Ordering::Release);
         }
-        if let Some(Err(error)) = (!taken.is_empty()).then(|| host.open()) {
+        if !taken.is_empty()
+            && let Err(error) = host.open()
+        {
             warn(host.is_on_cluster(), || format!("a host cannot load its partitions, and tries again: {error}"));
         }
         for (partition, generation) in taken {
@@ -99,7 +102,8 @@ impl Component for Mover {
             self.member.close_gates();
             return Next::End;
         }
-        let next = match std::mem::replace(&mut self.phase, Phase::Plan) {
+        let phase = std::mem::replace(&mut self.phase, Phase::Plan);
+        let next = match phase {
             Phase::Plan => self.plan(),
             Phase::Publish(handover) => self.publish(engine, handover),
             Phase::Open(taken) => self.open(&taken),

@@ -35,12 +35,19 @@ impl StorageProbe {
         let read = async {
             let mut opened = self.opened.clone().lock_owned().await;
             let read = move || {
-                let storage = match local_host(&engine).and_then(|host| host.storage()).or_else(|| opened.clone()) {
+                let of_host = local_host(&engine).and_then(|host| host.storage());
+                let storage = match of_host.or_else(|| opened.clone()) {
                     Some(storage) => storage,
-                    None => opened.insert(url.open(&engine, Role::Driver)?.into()).clone(),
+                    None => {
+                        let storage: Arc<dyn Storage> = url.open(&engine, Role::Driver)?.into();
+                        *opened = Some(storage.clone());
+                        storage
+                    }
                 };
                 let page = storage.scan(0, STATE..&successor(STATE), 1);
-                opened.take_if(|_| engine.is_down());
+                if engine.is_down() {
+                    *opened = None;
+                }
                 page.map(drop)
             };
             tokio::task::spawn_blocking(read).await.map_err(|error| StorageError::new(&self.url, error))?

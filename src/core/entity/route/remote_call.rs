@@ -66,7 +66,8 @@ struct StalledRequest {
 
 impl StalledCall for StalledRequest {
     fn claim_if_ready(&self) -> bool {
-        !self.is_claimed.swap(true, Ordering::AcqRel)
+        let was_claimed = self.is_claimed.swap(true, Ordering::AcqRel);
+        !was_claimed
     }
 
     fn send(self: Arc<Self>, _engine: &Arc<Engine>) {
@@ -79,7 +80,8 @@ pub(super) fn submit_in_order(client: &Arc<Client>, caller: TaskId, message: Mes
     if let Some(queue) = client.stalled.lock().get_mut(&(caller, message.to.id())) {
         let client = client.clone();
         let is_claimed = AtomicBool::new(false);
-        return queue.push_back(Arc::new(StalledRequest { client, message, delivery, is_claimed }));
+        queue.push_back(Arc::new(StalledRequest { client, message, delivery, is_claimed }));
+        return;
     }
     client.submit(message, delivery, true);
 }
@@ -175,9 +177,15 @@ impl Origin {
     /// The origin of a call to `to` by the code that runs on this thread.
     pub(crate) fn current(thread: &ThreadState, to: &Address) -> Self {
         let own = context::current_task().and_then(|task| Activation::of_task(&*task));
-        let of_hook = system::stopping_entity(thread.engine()).map(|entity| entity.partition());
-        let partition = of_hook.or_else(|| own.as_ref().map(|own| own.address.partition()));
-        Self { partition, own_actor: own.filter(|own| own.address == *to).map(|own| own.cell.id()) }
+        let partition = match system::stopping_entity(thread.engine()) {
+            Some(entity) => Some(entity.partition()),
+            None => own.as_ref().map(|own| own.address.partition()),
+        };
+        let own_actor = match own {
+            Some(own) if own.address == *to => Some(own.cell.id()),
+            _ => None,
+        };
+        Self { partition, own_actor }
     }
 }
 
@@ -188,15 +196,17 @@ pub(crate) fn submit(thread: &ThreadState, to: Arc<Target>, origin: Origin, draf
     let route = ToHost::of(&*call);
     let queue = (call.caller(), route.to.id);
     let is_plain = call.head().dependencies().is_none();
-    if !submit::register(thread, thread.engine(), &call) {
+    let is_registered = submit::register(thread, thread.engine(), &call);
+    if !is_registered {
         return;
     }
-    let is_ready = is_plain && call.head().mark_queued();
+    let is_ready = if is_plain { call.head().mark_queued() } else { false };
     if is_plain && !route.to.client.has_stalled(&queue) {
-        return route.send(&call, thread.engine());
+        route.send(&call, thread.engine());
+        return;
     }
-    let is_first =
-        route.to.client.stall(queue, Arc::new(Stalled { call: call.clone(), is_claimed: AtomicBool::new(false) }));
+    let stalled = Arc::new(Stalled { call: call.clone(), is_claimed: AtomicBool::new(false) });
+    let is_first = route.to.client.stall(queue, stalled);
     if !is_ready {
         submit::arm(&call);
     } else if is_first {
@@ -213,7 +223,11 @@ struct Stalled {
 
 impl StalledCall for Stalled {
     fn claim_if_ready(&self) -> bool {
-        self.call.head().state() != TaskState::Waiting && !self.is_claimed.swap(true, Ordering::AcqRel)
+        if self.call.head().state() == TaskState::Waiting {
+            return false;
+        }
+        let was_claimed = self.is_claimed.swap(true, Ordering::AcqRel);
+        !was_claimed
     }
 
     fn send(self: Arc<Self>, engine: &Arc<Engine>) {
@@ -223,10 +237,13 @@ impl StalledCall for Stalled {
 
 /// Runs user code. `None` after a shutdown.
 pub(crate) fn encode_args(call: &dyn AnyCall) -> Option<Result<DirectArgs, TaskError>> {
-    Some(call.cell().resolved_params(false)?.and_then(|params| {
-        let encoded = panics::catch(move || call.envelope().method.codec().encode(params));
-        encoded.unwrap_or_else(|panic| Err(call.cell().panicked(panic))).map(DirectArgs::from)
-    }))
+    let params = call.cell().resolved_params(false)?;
+    let encoded =
+        params.and_then(|params| match panics::catch(move || call.envelope().method.codec().encode(params)) {
+            Ok(encoded) => encoded,
+            Err(panic) => Err(call.cell().panicked(panic)),
+        });
+    Some(encoded.map(DirectArgs::from))
 }
 
 impl ToHost {
@@ -237,7 +254,11 @@ impl ToHost {
 
     /// The direct call has an outcome. Returns its arguments, once.
     fn take_direct(&self) -> Option<DirectArgs> {
-        self.sent.is_direct.swap(false, Ordering::AcqRel).then(|| std::mem::take(&mut *self.sent.args.lock()))
+        let was_direct = self.sent.is_direct.swap(false, Ordering::AcqRel);
+        if !was_direct {
+            return None;
+        }
+        Some(std::mem::take(&mut *self.sent.args.lock()))
     }
 
     fn encoded(&self, call: &Arc<dyn AnyCall>, args: DirectArgs) -> EncodedCall {
@@ -254,31 +275,40 @@ impl ToHost {
     /// Sends the call, unless it has ended.
     fn send(&self, call: &Arc<dyn AnyCall>, engine: &Arc<Engine>) {
         let head = call.head();
-        if !head.claim() {
+        let is_claimed = head.claim();
+        if !is_claimed {
             return;
         }
-        let args = match encode_args(&**call) {
-            _ if head.is_withdrawn() => return call.cell().end_without_retry(engine, head.cancelled_error()),
-            Some(Ok(args)) => args,
-            Some(Err(error)) => return call.cell().end_without_retry(engine, error),
-            None => return,
+        let encoded = encode_args(&**call);
+        if head.is_withdrawn() {
+            call.cell().end_without_retry(engine, head.cancelled_error());
+            return;
+        }
+        let Some(encoded) = encoded else { return };
+        let args = match encoded {
+            Ok(args) => args,
+            Err(error) => {
+                call.cell().end_without_retry(engine, error);
+                return;
+            }
         };
         head.set_run_mark(RunMark::Elsewhere);
         let Self { to, sent, .. } = self;
         let has_baggage = head.trace_context().is_some_and(|context| !context.is_bare());
         let may_be_direct =
             !to.is_durable && !call.has_reply() && !has_baggage && args.size_bytes() <= INLINE_BYTES_MAX;
-        if let Some((number, host, generation)) = may_be_direct.then(|| to.client.route_direct(to.partition)).flatten()
-        {
+        if may_be_direct && let Some((number, host, generation)) = to.client.route_direct(to.partition) {
             *sent.args.lock() = args;
             sent.generation.store(generation, Ordering::Relaxed);
             sent.is_direct.store(true, Ordering::Release);
             sent.set_number(number);
             // After an earlier cancel, the call is not sent.
-            return host.forward(call.clone(), head.parent);
+            host.forward(call.clone(), head.parent);
+            return;
         }
         let (message, delivery) = self.encoded(call, args).into_request(engine.clone());
-        sent.set_number(to.client.submit(message, delivery, to.is_durable));
+        let number = to.client.submit(message, delivery, to.is_durable);
+        sent.set_number(number);
         if head.is_cancelled() {
             self.on_cancel(&**call);
         } else if head.is_withdrawn() {
@@ -299,7 +329,10 @@ impl HostRoute for ToHost {
     }
 
     fn direct_host(&self) -> Option<ActorId> {
-        self.sent.is_direct.load(Ordering::Acquire).then(|| self.to.client.host_of(self.to.partition))?
+        if !self.sent.is_direct.load(Ordering::Acquire) {
+            return None;
+        }
+        self.to.client.host_of(self.to.partition)
     }
 
     fn send_ready(&self, caller: TaskId) {
@@ -316,25 +349,35 @@ impl HostRoute for ToHost {
 
     fn export(&self, call: &dyn AnyCall, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
         let Self { to, origin, sent } = self;
-        let generation = sent.is_direct.load(Ordering::Acquire).then(|| sent.generation.load(Ordering::Relaxed))?;
+        if !sent.is_direct.load(Ordering::Acquire) {
+            return None;
+        }
+        let generation = sent.generation.load(Ordering::Relaxed);
         let method = call.envelope().method.own_name().as_bytes();
         let header = DirectHeader { generation, origin: *origin, method, to: to.address.as_bytes() };
         let export = |params: &[u8], args| header.export(call.head(), params, args);
-        let args = match &*sent.args.lock() {
-            // The loss of the host has taken the arguments.
-            _ if !sent.is_direct.load(Ordering::Acquire) => return None,
+        let kept = sent.args.lock();
+        // The loss of the host has taken the arguments.
+        if !sent.is_direct.load(Ordering::Acquire) {
+            return None;
+        }
+        let args = match &*kept {
             DirectArgs::Plain(params) => return Some(Ok(export(params, Vec::new()))),
             DirectArgs::Full(args) => Encoded::clone(args),
         };
+        drop(kept);
         // Without the lock, since the export of references can wait.
-        Some(exporter.value(WireForm::Inline(args.into())).map(|value| export(&[], vec![WireArg::Value(value)])))
+        let value = exporter.value(WireForm::Inline(args.into()));
+        Some(value.map(|value| export(&[], vec![WireArg::Value(value)])))
     }
 
     fn on_answer(&self, call: &Arc<dyn AnyCall>, engine: &Engine, outcomes: Vec<Result<WireForm, TaskError>>) {
         // The arguments are dropped once the outcomes are stored.
-        let mut args = self.take_direct();
-        if let Some(args) = args.take_if(|_| matches!(outcomes.first(), Some(Err(error)) if is_rejection(error))) {
-            return self.on_direct_failure(call, args, rejection());
+        let args = self.take_direct();
+        let is_rejected = matches!(outcomes.first(), Some(Err(error)) if is_rejection(error));
+        if is_rejected && let Some(args) = args {
+            self.on_direct_failure(call, args, rejection());
+            return;
         }
         if args.is_some() {
             self.to.client.on_direct_answer(self.to.partition);
@@ -357,17 +400,24 @@ impl HostRoute for ToHost {
     fn on_cancel(&self, call: &dyn AnyCall) -> bool {
         let head = call.head();
         // Each cancel is a call of the host. A drain repeats its cancels until no call is left, so an ended call sends only one.
-        if self.sent.takes_cancel.fetch_and(head.state() != TaskState::Done, Ordering::SeqCst) {
-            match (context::with_thread(|thread| CoreWorker::of(thread.engine())).ok().flatten(), self.direct_host()) {
-                (Some(core), Some(host)) => core.cancel_forwarded(head, host),
-                // The results of a direct call are visible before its state is `Done`.
-                (Some(core), None) => core.children.cancel_children_of(head.id),
-                (None, _) => {}
+        let is_open = head.state() != TaskState::Done;
+        let takes_cancel = self.sent.takes_cancel.fetch_and(is_open, Ordering::SeqCst);
+        if takes_cancel {
+            if let Ok(Some(core)) = context::with_thread(|thread| CoreWorker::of(thread.engine())) {
+                match self.direct_host() {
+                    Some(host) => core.cancel_forwarded(head, host),
+                    // The results of a direct call are visible before its state is `Done`.
+                    None => core.children.cancel_children_of(head.id),
+                }
             }
             // The host cancels a withdrawn call unless it is a change. A change gets here only by the program's own cancel.
-            let recall =
-                if head.is_withdrawn() && !call.outlasts_caller(true) { Client::withdraw } else { Client::cancel };
-            recall(&self.to.client, self.to.partition, self.sent.number.load(Ordering::Relaxed));
+            let is_withdrawal = head.is_withdrawn() && !call.outlasts_caller(true);
+            let number = self.sent.number.load(Ordering::Relaxed);
+            if is_withdrawal {
+                self.to.client.withdraw(self.to.partition, number);
+            } else {
+                self.to.client.cancel(self.to.partition, number);
+            }
         }
         // The core worker cancels the children of a direct call that has ended.
         head.state() != TaskState::Done

@@ -53,8 +53,13 @@ pub(crate) struct ReplicaSettings {
 
 impl ReplicaSettings {
     pub(crate) fn secret(secret: Option<&str>) -> Result<Token> {
-        let secret = secret.map(str::trim).filter(|secret| secret.len() >= SECRET_LEN_MIN);
-        secret.and_then(|secret| Token::new(secret).ok()).ok_or_else(|| Error::Setting {
+        if let Some(secret) = secret.map(str::trim)
+            && secret.len() >= SECRET_LEN_MIN
+            && let Ok(token) = Token::new(secret)
+        {
+            return Ok(token);
+        }
+        Err(Error::Setting {
             name: "secret",
             value: "missing or short".to_owned(),
             hint: format!(
@@ -75,22 +80,31 @@ impl ReplicaSettings {
         };
         let listener = TcpListener::bind(&self.listen).map_err(unusable)?;
         let mut bound = listener.local_addr().map_err(unusable)?;
-        let address = match self.advertise.as_deref().map(|given| (given, given.parse())) {
-            Some((_, Ok(ip))) => SocketAddr::new(ip, bound.port()).to_string(),
-            Some((host, _)) if !host.contains(':') => format!("{host}:{}", bound.port()),
-            Some((address, _)) if address.rsplit(':').next().is_some_and(|port| port.parse::<u16>().is_ok()) => {
-                address.to_owned()
-            }
-            Some((other, _)) => return Err(invalid("advertise", other, "use HOST or HOST:PORT".to_owned())),
+        let address = match self.advertise.as_deref() {
+            Some(given) => with_port(given, bound.port())
+                .ok_or_else(|| invalid("advertise", given, "use HOST or HOST:PORT".to_owned()))?,
             None if bound.ip().is_unspecified() => {
                 let hint = "this machine has no default route; set `ACTINIC_ADVERTISE` to its address";
                 let own = actinic_actors::net::own_address::own_address();
-                bound.set_ip(own.ok_or_else(|| invalid("listen", &self.listen, hint.to_owned()))?);
+                let own = own.ok_or_else(|| invalid("listen", &self.listen, hint.to_owned()))?;
+                bound.set_ip(own);
                 bound.to_string()
             }
             None => bound.to_string(),
         };
         Ok((listener, address))
+    }
+}
+
+/// Completes `HOST` or `HOST:PORT` to an address. `None` if `given` has another form.
+fn with_port(given: &str, default_port: u16) -> Option<String> {
+    if let Ok(ip) = given.parse() {
+        return Some(SocketAddr::new(ip, default_port).to_string());
+    }
+    match given.rsplit_once(':') {
+        None => Some(format!("{given}:{default_port}")),
+        Some((_, port)) if port.parse::<u16>().is_ok() => Some(given.to_owned()),
+        Some(_) => None,
     }
 }
 
@@ -130,10 +144,20 @@ fn resign(directory: &mut Directory, replica: JobId) {
 
 fn executable_hash() -> std::io::Result<u64> {
     // The path may name a newer file by now.
-    let file = std::fs::File::open("/proc/self/exe").or_else(|_| std::fs::File::open(std::env::current_exe()?))?;
+    let file = match std::fs::File::open("/proc/self/exe") {
+        Ok(file) => file,
+        Err(_) => {
+            let path = std::env::current_exe()?;
+            std::fs::File::open(path)?
+        }
+    };
     let mut file = std::io::BufReader::with_capacity(1 << 20, file);
     let mut hash = Xxh3::new();
-    while let bytes @ [_, ..] = std::io::BufRead::fill_buf(&mut file)? {
+    loop {
+        let bytes = std::io::BufRead::fill_buf(&mut file)?;
+        if bytes.is_empty() {
+            break;
+        }
         hash.update(bytes);
         let len = bytes.len();
         std::io::BufRead::consume(&mut file, len);
@@ -147,11 +171,14 @@ impl Replica {
         let listener = settings.bind()?;
         let release = match settings.release.clone() {
             Some(release) => release,
-            None => directory::release_of(executable_hash().map_err(|error| Error::Setting {
-                name: "release",
-                value: "missing".to_owned(),
-                hint: format!("the executable cannot be read ({error}); name the build in `ACTINIC_RELEASE`"),
-            })?),
+            None => {
+                let hash = executable_hash().map_err(|error| Error::Setting {
+                    name: "release",
+                    value: "missing".to_owned(),
+                    hint: format!("the executable cannot be read ({error}); name the build in `ACTINIC_RELEASE`"),
+                })?;
+                directory::release_of(hash)
+            }
         };
         let roster = StoredRoster::open(url, &engine.config.kv_namespace, Role::Driver)?;
         let others = roster.read()?;
@@ -166,20 +193,22 @@ impl Replica {
         // A slow storage lengthens the lease, and each step of the join.
         wait_until(None, || {
             has_lease = replica.has_lease();
-            has_lease || began.elapsed() > JOIN_MAX + 5 * (*replica.lease.lock() - LEASE)
+            if has_lease {
+                return true;
+            }
+            let waited = began.elapsed();
+            let lengthening = *replica.lease.lock() - LEASE;
+            waited > JOIN_MAX + 5 * lengthening
         });
         if has_lease {
             return Ok(());
         }
         let others = replica.roster.latest();
-        let others: Vec<_> =
-            others.members.iter().flat_map(|member| &member.endpoint).map(|other| &other.address).collect();
+        let endpoints = others.members.iter().filter_map(|member| member.endpoint.as_ref());
+        let others: Vec<_> = endpoints.map(|other| &other.address).collect();
         if others.is_empty() || replica.exchange.was_called() {
-            return Err(StorageError::new(
-                url,
-                format!("this replica could not join within {} s", began.elapsed().as_secs()),
-            )
-            .into());
+            let why = format!("this replica could not join within {} s", began.elapsed().as_secs());
+            return Err(StorageError::new(url, why).into());
         }
         let hint = format!("the replicas at {others:?} and this one cannot reach each other; check `ACTINIC_LISTEN`, `ACTINIC_ADVERTISE` and the firewall");
         Err(Error::Setting { name: "advertise", value: replica.exchange.endpoint().address, hint })
@@ -192,10 +221,11 @@ impl Replica {
         (url, roster): (StorageUrl, StoredRoster),
         listen: impl FnOnce(OnLinkEvent) -> Result<Box<dyn Network>>,
     ) -> Result<Arc<Self>> {
+        let exchange = Exchange::new(listen)?;
         let replica = Arc::new(Self {
             job,
             roster: Arc::new(roster),
-            exchange: Exchange::new(listen)?,
+            exchange,
             questions: waits::Questions::default(),
             url: url.clone(),
             release,
@@ -222,7 +252,9 @@ impl Replica {
     /// Expires the lease at once, as a crash would. No hook `stopping` runs afterwards.
     #[cfg(feature = "simulation")]
     pub(crate) fn end_lease(&self) {
-        for (_, lease) in self.member().iter().flat_map(|member| &member.host.routed) {
+        if let Some(member) = self.member()
+            && let Some((_, lease)) = &member.host.routed
+        {
             lease.renew(Duration::ZERO);
         }
     }
@@ -259,10 +291,12 @@ impl Replica {
             member.end(reason, until);
         }
         self.exchange.close();
-        wait_until(Some(until), || !self.bell.is_served() && !member.iter().any(|member| member.has_mover()));
+        let has_mover = || member.as_ref().is_some_and(|member| member.has_mover());
+        wait_until(Some(until), || !self.bell.is_served() && !has_mover());
         // Otherwise each failed start, as of a build in a crash loop, would stall calls until the others notice its silence.
         if member.is_some_and(|member| member.host.has_lease()) {
-            wait_until(Some(until), || self.roster.update(|directory| resign(directory, self.job)).is_ok());
+            let try_resign = || self.roster.update(|directory| resign(directory, self.job)).is_ok();
+            wait_until(Some(until), try_resign);
         }
         self.roster.close();
     }

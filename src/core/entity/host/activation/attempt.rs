@@ -80,7 +80,8 @@ impl Attempt {
         let host = &activation.host;
         let is_durable = activation.class.is_durable();
         let failed = |reason: &dyn std::fmt::Display| activation.address.not_run(method, reason);
-        if !host.wait_for_lease() {
+        let has_lease = host.wait_for_lease();
+        if !has_lease {
             return Err(failed(&"its host has no lease"));
         }
         host.wait_for_room();
@@ -207,8 +208,9 @@ impl Attempt {
             return Err(activation.address.not_run(self.method.info.name, "it is not durable"));
         };
         let stored = self.stored_answer(&tenure, id)?;
-        let has_failed = Opaque::of(&stored.as_deref().is_none_or(CallId::is_failure));
-        let answer = stored_record(&has_failed.map(|has_failed| vec![has_failed]))?;
+        let has_failed = stored.as_deref().is_none_or(CallId::is_failure);
+        let results = Opaque::of(&has_failed).map(|result| vec![result]);
+        let answer = stored_record(&results)?;
         if stored.is_none() {
             let changes = id.write_answer(failure, &[activation.address.owner()], now_ms());
             activation.with_effects(self.call, |effects| effects.changes = changes);
@@ -221,8 +223,9 @@ impl Attempt {
 
     /// Runs user code.
     fn hash_of(&self, state: &dyn Any) -> Option<u128> {
+        let durability = self.activation.class.settings().durability.as_ref()?;
         let mut bytes = Vec::new();
-        (self.activation.class.settings().durability.as_ref()?.save)(state, &mut bytes).ok()?;
+        (durability.save)(state, &mut bytes).ok()?;
         Some(xxhash_rust::xxh3::xxh3_128(&bytes))
     }
 
@@ -231,7 +234,8 @@ impl Attempt {
         /// The cost of an event must not grow with its state.
         const BYTES_MAX: usize = 64 << 10;
         let is_large = self.activation.saved.lock().snapshot.is_some_and(|(bytes, _)| bytes > BYTES_MAX);
-        if !(is_large && self.method.of_entity().is_event) {
+        let is_event_on_large_state = is_large && self.method.of_entity().is_event;
+        if !is_event_on_large_state {
             self.before = self.hash_of(state);
         }
     }
@@ -263,7 +267,9 @@ impl Attempt {
 
     fn take_effects(&self) -> Effects {
         let effects = &mut self.activation.saved.lock().effects;
-        effects.iter().position(|(of, _)| *of == self.call).map(|at| effects.swap_remove(at).1).unwrap_or_default()
+        let Some(at) = effects.iter().position(|(of, _)| *of == self.call) else { return Effects::default() };
+        let (_, of_call) = effects.swap_remove(at);
+        of_call
     }
 
     /// Queues the effects of the call: `event` or else `state`, its messages, and its receipt with `answer`. Runs user code.
@@ -291,22 +297,34 @@ impl Attempt {
         let Effects { messages, mut changes, acks, deletes_state, failure, id, write, mut concerns, timers, .. } =
             self.take_effects();
         let id = id.filter(|id| id.is_idempotent);
-        failure.map_or(Ok(()), Err)?;
+        if let Some(failure) = failure {
+            return Err(failure);
+        }
         let answer = LazyCell::new(answer);
         if let Some(id) = id {
             // The answers of built-in classes have no values of their own.
             if !self.activation.class.is_built_in() {
                 concerns.push(self.activation.address.owner());
             }
-            changes.extend(id.write_answer(self.kept_of(&answer, &tenure), &concerns, now_ms()));
+            let kept = self.kept_of(&answer, &tenure);
+            changes.extend(id.write_answer(kept, &concerns, now_ms()));
         }
-        if let Some(state) = state.filter(|_| self.changes_state) {
-            let write = if deletes_state { Some(StateWrite::Delete) } else { write };
-            if let Some(write) = write.or_else(|| self.method.info.exclusive.then(|| self.declared_write(event))) {
+        if self.changes_state
+            && let Some(state) = state
+        {
+            let write = if deletes_state {
+                Some(StateWrite::Delete)
+            } else if write.is_none() && self.method.info.exclusive {
+                Some(self.declared_write(event))
+            } else {
+                write
+            };
+            if let Some(write) = write {
                 self.save(&tenure, state, write, &mut changes)?;
             }
         }
-        let is_read = !(self.changes_state && self.method.info.exclusive) && changes.is_empty() && messages.is_empty();
+        let is_exclusive_change = self.changes_state && self.method.info.exclusive;
+        let is_read = !is_exclusive_change && changes.is_empty() && messages.is_empty();
         // A repeated read does no harm.
         let receipt = self.receipt.clone().filter(|receipt| !is_read || receipt.is_of_outbox());
         let receipt = receipt.map(|receipt| {
@@ -323,18 +341,25 @@ impl Attempt {
             let entity = Some(self.activation.address.clone());
             let queued = tenure.commit(&self.activation.host, Transaction { changes, messages, receipt, entity, link });
             // After a refusal, the call is no cause of its own failure.
-            self.has_returned = !chain.as_ref().is_some_and(|chain| chain.is_refused());
+            let is_refused = chain.as_ref().is_some_and(|chain| chain.is_refused());
+            self.has_returned = !is_refused;
             ticket = queued?;
-            self.receipt.take_if(|_| has_receipt);
+            if has_receipt {
+                self.receipt = None;
+            }
         }
         self.is_committed = true;
         if self.activation.class.is_durable() {
             let mut saved = self.activation.saved.lock();
             saved.ticket = saved.ticket.max(ticket);
             ticket = saved.ticket;
-            saved.is_spoiled &= deletes_state || !self.changes_state;
+            if self.changes_state && !deletes_state {
+                saved.is_spoiled = false;
+            }
             saved.unwritten.retain(|(_, ticket)| !self.activation.host.journal.is_decided(*ticket));
-            saved.unwritten.extend(id.map(|id| (id.hash, ticket)));
+            if let Some(id) = id {
+                saved.unwritten.push((id.hash, ticket));
+            }
             saved.acks.extend(acks);
             if saved.acks.len() > ACKS_MAX {
                 saved.acks.clear();
@@ -354,7 +379,8 @@ impl Attempt {
     /// Releases the timers that the call has set, once its write has succeeded or has an unknown outcome.
     fn start_timers(&self, mut timers: CallTimers, written: &Written) {
         let engine = self.activation.cell.engine();
-        if timers.on_returned(&engine.actors.timers) {
+        let has_timers = timers.on_returned(&engine.actors.timers);
+        if has_timers {
             self.activation.host.when_stored(engine, Some(written.clone()), |_, stored| {
                 if matches!(stored, Ok(()) | Err(NotStored::Uncertain(_))) {
                     timers.release();
@@ -365,7 +391,8 @@ impl Attempt {
 
     /// The answer of an idempotent call, or nothing if it is too large. A read can run again, so it keeps less than a change.
     fn kept_of<'a>(&self, answer: &'a [u8], tenure: &Tenure) -> &'a [u8] {
-        let limit = if self.changes_state { tenure.write_bytes_max / 16 } else { 0 }.clamp(ANSWER_BYTES_MAX, 4 << 20);
+        let share = if self.changes_state { tenure.write_bytes_max / 16 } else { 0 };
+        let limit = share.clamp(ANSWER_BYTES_MAX, 4 << 20);
         if answer.len() > limit && self.changes_state {
             let name = self.method.info.name;
             let text = || {
@@ -383,11 +410,14 @@ impl Attempt {
     fn declared_write(&self, event: Option<Vec<u8>>) -> StateWrite {
         let Activation { class, saved, .. } = &*self.activation;
         // The hook may set a skipped field that the event reads, and a replay comes before the hook.
-        let event = event.filter(|_| !(class.has_started_hook && class.settings().has_skipped_fields));
+        let needs_snapshot = class.has_started_hook && class.settings().has_skipped_fields;
         let saved = saved.lock();
         // So the cost of snapshots stays proportional to that of the events.
         let has_room = saved.snapshot.is_some_and(|(bytes, _)| saved.event_bytes < bytes.max(EVENT_BYTES_MIN));
-        event.filter(|_| has_room).map_or(StateWrite::Snapshot, StateWrite::Event)
+        match event {
+            Some(event) if has_room && !needs_snapshot => StateWrite::Event(event),
+            _ => StateWrite::Snapshot,
+        }
     }
 
     fn save(
@@ -398,7 +428,7 @@ impl Attempt {
         changes: &mut Vec<Change>,
     ) -> Result<(), TaskError> {
         let Activation { host, class, address, saved, .. } = &*self.activation;
-        let remaining = (!matches!(write, StateWrite::Delete)).then_some(state);
+        let remaining = if matches!(write, StateWrite::Delete) { None } else { Some(state) };
         let earlier = changes.len();
         let mut saved = saved.lock();
         match write {
@@ -416,7 +446,10 @@ impl Attempt {
         }
         drop(saved);
         if changes.len() > earlier {
-            changes.extend(crate::entity::host::table_rows::row_change(host, tenure, class, address, remaining)?);
+            let row_change = crate::entity::host::table_rows::row_change(host, tenure, class, address, remaining)?;
+            if let Some(change) = row_change {
+                changes.push(change);
+            }
         }
         Ok(())
     }
@@ -433,7 +466,9 @@ fn warn_of_discarded_change(method: &str) {
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        if let Some((tenure, receipt)) = self.tenure.as_ref().zip(self.receipt.as_ref()) {
+        if let Some(tenure) = &self.tenure
+            && let Some(receipt) = &self.receipt
+        {
             // If the method has neither returned nor panicked, a restart or a shutdown has interrupted the call.
             let is_own = self.has_returned || std::thread::panicking();
             let is_overtaken = is_own && !(self.method.of_entity().policy)().is_ordered;
@@ -450,13 +485,17 @@ impl Drop for Attempt {
             self.activation.reload("a call has changed the state, and was not stored");
         }
         let held = self.activation.saved.lock().held.take().unwrap_or_default();
-        let Some(engine) = held.first().and_then(|_| self.activation.host.engine()) else { return };
+        if held.is_empty() {
+            return;
+        }
+        let Some(engine) = self.activation.host.engine() else { return };
         for then in held {
-            match self.is_committed {
-                true => self.activation.when_stored(&engine, then),
-                false => engine.call_back("the answer of an entity", |engine| {
+            if self.is_committed {
+                self.activation.when_stored(&engine, then);
+            } else {
+                engine.call_back("the answer of an entity", |engine| {
                     then(engine, Err(NotStored::Undone("the call that has sent its answer was rolled back".to_owned())))
-                }),
+                });
             }
         }
     }

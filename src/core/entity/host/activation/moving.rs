@@ -39,10 +39,11 @@ impl Activation {
     pub(super) fn carry(&self, state: &dyn Any) {
         let settings = self.class.settings();
         let is_carried = self.is_carried.load(Ordering::Acquire) && !self.must_stop.load(Ordering::Acquire);
-        match settings.carried.filter(|_| is_carried).map(|codec| codec.encode(state)) {
-            Some(Ok(bytes)) => self.carried().keep(&self.address, bytes, settings.idle_timeout),
-            Some(Err(error)) => self.carried().leave_behind(self.class.name, &error.to_string()),
-            None => {}
+        if is_carried && let Some(codec) = settings.carried {
+            match codec.encode(state) {
+                Ok(bytes) => self.carried().keep(&self.address, bytes, settings.idle_timeout),
+                Err(error) => self.carried().leave_behind(self.class.name, &error.to_string()),
+            }
         }
     }
 
@@ -65,6 +66,13 @@ impl Activation {
         }
         // Also a build that cannot use the state takes it, since it is out of date from now on.
         let bytes = self.carried().take(host, address)?;
-        (codec?.load)(&bytes).inspect_err(|error| lost(error)).ok()
+        let codec = codec?;
+        match (codec.load)(&bytes) {
+            Ok(state) => Some(state),
+            Err(error) => {
+                lost(&error);
+                None
+            }
+        }
     }
 }

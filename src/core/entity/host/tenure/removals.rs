@@ -26,12 +26,16 @@ impl Tenure {
     ) {
         let mut ledger = self.ledger.lock();
         chain.refuse(ticket, why);
-        let reminders = ledger.undo(&host.journal.take_changes(chain, ticket));
+        let refused = host.journal.take_changes(chain, ticket);
+        let reminders = ledger.undo(&refused);
         drop(ledger);
         for key in reminders {
             let stored = match self.scan(key.clone()..successor(&key), 1) {
                 Ok(mut page) => page.rows.pop().map(|(_, value)| value),
-                Err(error) => return host.lose(self, &error.to_string()),
+                Err(error) => {
+                    host.lose(self, &error.to_string());
+                    return;
+                }
             };
             self.change(host, |ledger, changes| {
                 let value = host.journal.after_queue(self, &key, stored);

@@ -143,15 +143,19 @@ impl Exchange {
         if host.job == own {
             return Some(LOOPBACK);
         }
-        self.reach(host.actor, host.endpoint.as_ref()?)
+        let endpoint = host.endpoint.as_ref()?;
+        self.reach(host.actor, endpoint)
     }
 
     fn reach(&self, host: ActorId, to: &Endpoint) -> Option<LinkId> {
         let Links { dialed, sent } = &mut *self.links.lock();
         let now = pace::lease_time();
-        if let Some(known) = dialed.get_mut(&host).filter(|known| known.redial_at.is_none_or(|at| now < at)) {
+        if let Some(known) = dialed.get_mut(&host)
+            && known.redial_at.is_none_or(|at| now < at)
+        {
             known.needed_at = now;
-            return sent.contains_key(&known.link).then_some(known.link);
+            let is_open = sent.contains_key(&known.link);
+            return if is_open { Some(known.link) } else { None };
         }
         let link = self.network.dial(to);
         dialed.insert(host, Dialed { link, address: to.address.clone(), redial_at: None, needed_at: now });
@@ -160,13 +164,12 @@ impl Exchange {
 
     /// Asks the members to call the new host `own`.
     pub(super) fn ask_for_calls(&self, own: &Member, directory: &Directory) {
-        for link in directory
-            .members
-            .iter()
-            .filter(|member| member.job != own.job)
-            .filter_map(|member| self.link_to(own.job, member))
-        {
-            self.send(link, &Packet::CallBack(own.actor, self.endpoint()));
+        for member in &directory.members {
+            if member.job != own.job
+                && let Some(link) = self.link_to(own.job, member)
+            {
+                self.send(link, &Packet::CallBack(own.actor, self.endpoint()));
+            }
         }
     }
 
@@ -195,7 +198,9 @@ impl Exchange {
 
     /// Closes the links to all hosts.
     pub(super) fn hang_up(&self) {
-        for dialed in std::mem::take(&mut self.links.lock().dialed).values() {
+        let mut links = self.links.lock();
+        let all = std::mem::take(&mut links.dialed);
+        for dialed in all.values() {
             self.network.close(dialed.link);
         }
     }
@@ -213,13 +218,29 @@ impl Exchange {
     }
 
     pub(crate) fn call(&self, link: LinkId, request: Request) {
-        let key = (request.message.to.partition(), request.id.1);
-        let is_open = || self.links.lock().sent.get_mut(&link).map(|sent| sent.insert(key)).is_some();
-        match encode(&Packet::Call(Box::new(request))) {
-            Ok(packet) if is_open() => self.transmit(link, packet),
-            Ok(_) => self.inbox.push(Event::Unsent(key, Outcome::Rejected)),
-            Err(error) => self.inbox.push(Event::Unsent(key, Outcome::Failed(error))),
+        let (_, number) = request.id;
+        let key = (request.message.to.partition(), number);
+        let packet = match encode(&Packet::Call(Box::new(request))) {
+            Ok(packet) => packet,
+            Err(error) => {
+                self.inbox.push(Event::Unsent(key, Outcome::Failed(error)));
+                return;
+            }
+        };
+        let is_open = self.await_outcome(link, key);
+        if is_open {
+            self.transmit(link, packet);
+        } else {
+            self.inbox.push(Event::Unsent(key, Outcome::Rejected));
         }
+    }
+
+    /// Lists a request among those of its link. Returns `false` if the link is not open.
+    fn await_outcome(&self, link: LinkId, key: (u16, u64)) -> bool {
+        let mut links = self.links.lock();
+        let Some(sent) = links.sent.get_mut(&link) else { return false };
+        sent.insert(key);
+        true
     }
 
     pub(crate) fn send(&self, link: LinkId, packet: &Packet) {
@@ -250,12 +271,12 @@ struct Dispatch {
 impl Dispatch {
     fn on_opened(&mut self, link: LinkId) {
         let mut links = self.replica.exchange.links.lock();
-        match links.dialed.values().any(|dialed| dialed.link == link) {
-            true => _ = links.sent.insert(link, SortedSet::new()),
-            false => {
-                self.received.insert(link, Vec::new());
-                self.replica.exchange.was_called.store(true, Ordering::Release);
-            }
+        let is_dialed = links.dialed.values().any(|dialed| dialed.link == link);
+        if is_dialed {
+            links.sent.insert(link, SortedSet::new());
+        } else {
+            self.received.insert(link, Vec::new());
+            self.replica.exchange.was_called.store(true, Ordering::Release);
         }
     }
 
@@ -264,9 +285,13 @@ impl Dispatch {
         match packet {
             Packet::Call(request) => {
                 let replica = self.replica.clone();
-                let key = (request.message.to.partition(), request.id.1);
+                let (_, number) = request.id;
+                let key = (request.message.to.partition(), number);
                 let reply = move |outcome| replica.exchange.send(link, &Packet::Outcome(key, outcome));
-                let Some(member) = member else { return reply(Outcome::Rejected) };
+                let Some(member) = member else {
+                    reply(Outcome::Rejected);
+                    return;
+                };
                 let delivery = member.receive(*request, None, reply);
                 if let Some(received) = self.received.get_mut(&link) {
                     if received.len() == received.capacity() {
@@ -276,7 +301,9 @@ impl Dispatch {
                     received.push(delivery);
                 }
             }
-            Packet::CallBack(host, endpoint) => _ = self.replica.exchange.reach(host, &endpoint),
+            Packet::CallBack(host, endpoint) => {
+                self.replica.exchange.reach(host, &endpoint);
+            }
             Packet::AskWaits(number, start) => {
                 let replica = self.replica.clone();
                 // The walk can drop the last reference to a call, which runs user code.
@@ -292,15 +319,19 @@ impl Dispatch {
                 }
             }
             Packet::Withdraw(partition, id) => {
-                if let Some(call) = &member.and_then(|member| member.recall(partition, id)) {
-                    cancel::on_caller_left(call);
+                if let Some(member) = member
+                    && let Some(call) = member.recall(partition, id)
+                {
+                    cancel::on_caller_left(&call);
                 }
             }
-            Packet::Outcome(key, outcome) => {
-                let is_awaited =
-                    self.replica.exchange.links.lock().sent.get_mut(&link).is_some_and(|sent| sent.remove(&key));
+            Packet::Outcome((partition, number), outcome) => {
+                let is_awaited = match self.replica.exchange.links.lock().sent.get_mut(&link) {
+                    Some(sent) => sent.remove(&(partition, number)),
+                    None => false,
+                };
                 if is_awaited {
-                    self.client.on_outcome(key.0, key.1, Ok(outcome));
+                    self.client.on_outcome(partition, number, Ok(outcome));
                 }
             }
         }
@@ -309,11 +340,11 @@ impl Dispatch {
     fn on_closed(&mut self, link: LinkId, reason: &str) {
         let mut links = self.replica.exchange.links.lock();
         let lost = links.sent.remove(&link).unwrap_or_default();
-        let dialed = links.dialed.values_mut().find(|dialed| dialed.link == link);
-        let address = dialed.map(|dialed| {
+        let mut address = None;
+        if let Some(dialed) = links.dialed.values_mut().find(|dialed| dialed.link == link) {
             dialed.redial_at = Some(pace::lease_time() + REDIAL);
-            dialed.address.clone()
-        });
+            address = Some(dialed.address.clone());
+        }
         drop(links);
         if let Some(address) = &address {
             warn(false, || format!("the replica at {address} cannot be reached: {reason}"));
@@ -321,9 +352,9 @@ impl Dispatch {
         for (partition, number) in lost {
             self.client.on_outcome(partition, number, Ok(Outcome::Lost));
         }
+        let left = self.received.remove(&link).unwrap_or_default();
         // The latest first, so that none starts without the earlier ones.
-        let left = self.received.remove(&link).unwrap_or_default().into_iter().rev();
-        for call in left.filter_map(|delivery| delivery.upgrade()?.task.get()?.upgrade()) {
+        for call in left.iter().rev().filter_map(Delivery::call_of) {
             cancel::on_caller_left(&call);
         }
     }

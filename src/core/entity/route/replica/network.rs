@@ -27,7 +27,8 @@ pub(super) fn start(
     on_event: OnLinkEvent,
 ) -> Result<Box<dyn Network>> {
     provider().map_err(|error| Error::Unsupported(error.to_string()))?;
-    let arbiter = pace::components(engine)?.arbiter();
+    let components = pace::components(engine)?;
+    let arbiter = components.arbiter();
     let service = (xxh3_128(engine.config.kv_namespace.as_bytes()), settings.secret.clone());
     let network = TcpNetwork::start(arbiter, listener, service, on_event).map_err(pace::no_thread)?;
     for other in others.members.iter().filter_map(|member| member.endpoint.as_ref()) {
