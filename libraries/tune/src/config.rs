@@ -72,11 +72,7 @@ impl Config {
     /// A JSON object of the values, in which a list is an array. Python gets it as keyword arguments: `python.args(config.to_json())`.
     #[must_use]
     pub fn to_json(&self) -> serde_json::Value {
-        let convert = |value: &Value| {
-            let list = if let Value::Text(text) = value { serde_json::from_str(text).ok() } else { None };
-            list.map_or_else(|| serde_json::json!(value), serde_json::Value::Array)
-        };
-        self.0.iter().map(|(name, value)| (name.as_str(), convert(value))).collect()
+        self.0.iter().map(|(name, value)| (name.as_str(), value.to_json())).collect()
     }
 
     #[track_caller]
@@ -98,21 +94,21 @@ impl Config {
     #[must_use]
     #[track_caller]
     pub fn int(&self, name: &str) -> i64 {
-        self.read(name, "integer", |value| if let Value::Int(value) = value { Some(*value) } else { None })
+        self.read(name, "integer", Value::integer)
     }
 
     /// Returns the hyperparameter with this name as a truth value.
     #[must_use]
     #[track_caller]
     pub fn flag(&self, name: &str) -> bool {
-        self.read(name, "truth value", |value| if let Value::Bool(value) = value { Some(*value) } else { None })
+        self.read(name, "truth value", Value::flag)
     }
 
     /// Returns the hyperparameter with this name as a text.
     #[must_use]
     #[track_caller]
     pub fn text(&self, name: &str) -> &str {
-        self.read(name, "text", |value| if let Value::Text(value) = value { Some(&**value) } else { None })
+        self.read(name, "text", Value::text)
     }
 
     /// Returns a hyperparameter that is a list, as from `choice("hidden", [vec![64], vec![64, 32]])`. `T` can be any type of number, `bool`
@@ -120,8 +116,7 @@ impl Config {
     #[must_use]
     #[track_caller]
     pub fn list<T: DeserializeOwned>(&self, name: &str) -> Vec<T> {
-        let parse = |value: &Value| if let Value::Text(text) = value { serde_json::from_str(text).ok() } else { None };
-        self.read(name, &format!("list of {}", std::any::type_name::<T>()), parse)
+        self.read(name, &format!("list of {}", std::any::type_name::<T>()), Value::list)
     }
 }
 
@@ -131,6 +126,42 @@ impl Value {
             Self::Int(value) => Some(*value as f64),
             Self::Float(value) => Some(*value),
             Self::Bool(_) | Self::Text(_) => None,
+        }
+    }
+
+    fn integer(&self) -> Option<i64> {
+        if let Self::Int(value) = self {
+            Some(*value)
+        } else {
+            None
+        }
+    }
+
+    fn flag(&self) -> Option<bool> {
+        if let Self::Bool(value) = self {
+            Some(*value)
+        } else {
+            None
+        }
+    }
+
+    fn text(&self) -> Option<&str> {
+        if let Self::Text(text) = self {
+            Some(text)
+        } else {
+            None
+        }
+    }
+
+    fn list<T: DeserializeOwned>(&self) -> Option<Vec<T>> {
+        let text = self.text()?;
+        serde_json::from_str(text).ok()
+    }
+
+    fn to_json(&self) -> serde_json::Value {
+        match self.list() {
+            Some(items) => serde_json::Value::Array(items),
+            None => serde_json::json!(self),
         }
     }
 }

@@ -13,7 +13,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ffi::OsString,
     fmt,
     fs::{self, File},
     io::{self, Read, Write},
@@ -42,8 +41,14 @@ impl FileKind {
     }
 
     fn trial(&self, name: &str) -> Option<usize> {
-        let trial = name.strip_prefix(self.prefix)?.strip_suffix(self.suffix)?.parse().ok();
-        trial.filter(|trial| self.name(*trial) == name)
+        let number = name.strip_prefix(self.prefix)?.strip_suffix(self.suffix)?;
+        let trial = number.parse().ok()?;
+        // A number such as `007` also parses, but no search has written it.
+        if self.name(trial) == name {
+            Some(trial)
+        } else {
+            None
+        }
     }
 }
 
@@ -65,8 +70,10 @@ pub(crate) struct Checkpoint {
 impl Checkpoint {
     /// The state after so many steps, if it has that.
     pub(crate) fn state_after(&self, steps: usize) -> Option<Bytes> {
+        if steps == self.trial.scores.len() {
+            return Some(self.state.clone());
+        }
         match &self.best {
-            _ if steps == self.trial.scores.len() => Some(self.state.clone()),
             Some((best_steps, state)) if steps == *best_steps => Some(state.clone()),
             _ => None,
         }
@@ -86,10 +93,11 @@ struct Line {
 
 impl Line {
     fn into_record(self) -> Record {
-        let of_step = |step: BTreeMap<_, Option<f64>>| {
-            step.into_iter().map(|(name, value)| (name, value.unwrap_or(f64::NAN))).collect()
-        };
-        Record { trial: self.trial, metrics: self.metrics.into_iter().map(of_step).collect(), is_cut: self.is_cut }
+        let mut metrics = Vec::with_capacity(self.metrics.len());
+        for of_step in self.metrics {
+            metrics.push(of_step.into_iter().map(|(name, value)| (name, value.unwrap_or(f64::NAN))).collect());
+        }
+        Record { trial: self.trial, metrics, is_cut: self.is_cut }
     }
 }
 
@@ -106,8 +114,9 @@ fn error(path: &Path, reason: impl fmt::Display) -> Error {
 /// The content of a file, if it exists.
 fn read(path: &Path) -> Result<Option<Vec<u8>>> {
     match fs::read(path) {
+        Ok(content) => Ok(Some(content)),
         Err(failure) if failure.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).map_err(|failure| error(path, failure)),
+        Err(failure) => Err(error(path, failure)),
     }
 }
 
@@ -116,29 +125,32 @@ impl Folder {
     pub(crate) fn open(path: &Path, study: &Study) -> Result<(Self, BTreeMap<usize, Record>)> {
         actinic::library::check_local_folder(path).map_err(|reason| error(path, reason))?;
         FORMAT.check_folder(path).map_err(|failure| error(path, failure))?;
-        let open = || File::options().read(true).append(true).create(true).open(path.join(JOURNAL));
-        let journal = fs::create_dir_all(path).and_then(|()| open()).map_err(|failure| error(path, failure))?;
+        fs::create_dir_all(path).map_err(|failure| error(path, failure))?;
+        let journal = File::options().read(true).append(true).create(true).open(path.join(JOURNAL));
+        let journal = journal.map_err(|failure| error(path, failure))?;
         if matches!(journal.try_lock(), Err(fs::TryLockError::WouldBlock)) {
             return Err(error(path, "another search is running in it"));
         }
         let mut folder = Self { path: path.to_owned(), journal: journal.into() };
         let settings = serde_json::to_vec_pretty(study).map_err(|failure| error(path, failure))?;
         let trials = folder.ended_trials().map_err(|failure| error(&path.join(JOURNAL), failure))?;
-        let saved = read(&path.join("study.json"))?.map(|saved| serde_json::from_slice::<Study>(&saved));
-        match &saved {
-            None if trials.is_empty() => {}
-            Some(Ok(saved)) if saved == study => {}
-            Some(Ok(saved)) => {
-                let changes = study.differences(saved);
+        let saved = read(&path.join("study.json"))?;
+        let is_new = saved.is_none() && trials.is_empty();
+        if !is_new {
+            let parsed: Option<Study> = saved.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+            let Some(saved) = parsed else {
+                return Err(error(path, "its study.json is missing or damaged; restore it, or choose another folder"));
+            };
+            if saved != *study {
+                let changes = study.differences(&saved);
                 return Err(error(
                     path,
                     format!("its study.json has other settings ({changes}); choose another folder"),
                 ));
             }
-            _ => return Err(error(path, "its study.json is missing or damaged; restore it, or choose another folder")),
         }
         folder.replace("_format", format!("{}\n", FORMAT.0).as_bytes())?;
-        if saved.is_none() {
+        if is_new {
             folder.replace("study.json", &settings)?;
         }
         Ok((folder, trials))
@@ -147,16 +159,18 @@ impl Folder {
     fn ended_trials(&mut self) -> io::Result<BTreeMap<usize, Record>> {
         let mut bytes = Vec::new();
         self.journal.read_to_end(&mut bytes)?;
-        bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
+        let complete_len = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
+        bytes.truncate(complete_len);
         self.journal.set_len(bytes.len() as u64)?;
-        let trials = serde_json::Deserializer::from_slice(&bytes).into_iter::<Line>();
-        let damaged = |failure| {
-            io::Error::other(format!(
-                "it is damaged ({failure}); repair that line, or move it to another file to run its trial again"
-            ))
-        };
-        let records = trials.map(|line| line.map(|line| (line.trial.id, line.into_record())).map_err(damaged));
-        let mut records = records.collect::<io::Result<BTreeMap<_, _>>>()?;
+        let mut records = BTreeMap::new();
+        for line in serde_json::Deserializer::from_slice(&bytes).into_iter::<Line>() {
+            let line = line.map_err(|failure| {
+                io::Error::other(format!(
+                    "it is damaged ({failure}); repair that line, or move it to another file to run its trial again"
+                ))
+            })?;
+            records.insert(line.trial.id, line.into_record());
+        }
         records.retain(|_, record| record.trial.status != Status::Running);
         Ok(records)
     }
@@ -171,9 +185,17 @@ impl Folder {
 
     /// The trials that have a file of this kind, in order.
     fn trials_with(&self, kind: &FileKind) -> Result<BTreeSet<usize>> {
-        let names = fs::read_dir(&self.path).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
-        let names: Vec<OsString> = names.map_err(|failure| error(&self.path, failure))?;
-        Ok(names.iter().filter_map(|name| kind.trial(name.to_str()?)).collect())
+        let entries = fs::read_dir(&self.path).map_err(|failure| error(&self.path, failure))?;
+        let mut trials = BTreeSet::new();
+        for entry in entries {
+            let entry = entry.map_err(|failure| error(&self.path, failure))?;
+            if let Some(name) = entry.file_name().to_str()
+                && let Some(trial) = kind.trial(name)
+            {
+                trials.insert(trial);
+            }
+        }
+        Ok(trials)
     }
 
     /// A file that stays is removed by the next resume.
@@ -183,29 +205,35 @@ impl Folder {
 
     /// Removes the files that a killed search has left: checkpoints of ended trials, and the states of former winners.
     pub(crate) fn tidy(&self, ended: &BTreeMap<usize, Record>, winner: Option<usize>) -> Result<()> {
-        for trial in self.trials_with(&CHECKPOINT)?.into_iter().filter(|trial| ended.contains_key(trial)) {
-            self.remove_checkpoint(trial);
+        let with_checkpoint = self.trials_with(&CHECKPOINT)?;
+        for trial in with_checkpoint {
+            if ended.contains_key(&trial) {
+                self.remove_checkpoint(trial);
+            }
         }
-        for trial in self.trials_with(&WINNER)?.into_iter().filter(|trial| Some(*trial) != winner) {
-            self.remove_state(trial);
+        let with_state = self.trials_with(&WINNER)?;
+        for trial in with_state {
+            if winner != Some(trial) {
+                self.remove_state(trial);
+            }
         }
         Ok(())
     }
 
     /// The checkpoints of the trials that `is_open` selects.
     pub(crate) fn checkpoints(&self, is_open: impl Fn(usize) -> bool) -> Result<Vec<Checkpoint>> {
-        let load = |id: usize| {
-            let path = self.path.join(CHECKPOINT.name(id));
-            let bytes = fs::read(&path).map_err(|failure| error(&path, failure))?;
-            let saved: Checkpoint = rmp_serde::from_slice(&bytes).map_err(|failure| {
-                error(
-                    &path,
-                    format_args!("it is damaged ({failure}); restore it, or rename it to start its trial again"),
-                )
-            })?;
-            Ok(Checkpoint { trial: Trial { id, ..saved.trial }, ..saved })
-        };
-        self.trials_with(&CHECKPOINT)?.into_iter().filter(|trial| is_open(*trial)).map(load).collect()
+        let trials = self.trials_with(&CHECKPOINT)?;
+        trials.into_iter().filter(|trial| is_open(*trial)).map(|trial| self.load_checkpoint(trial)).collect()
+    }
+
+    fn load_checkpoint(&self, id: usize) -> Result<Checkpoint> {
+        let path = self.path.join(CHECKPOINT.name(id));
+        let bytes = fs::read(&path).map_err(|failure| error(&path, failure))?;
+        let mut saved: Checkpoint = rmp_serde::from_slice(&bytes).map_err(|failure| {
+            error(&path, format_args!("it is damaged ({failure}); restore it, or rename it to start its trial again"))
+        })?;
+        saved.trial.id = id;
+        Ok(saved)
     }
 
     pub(crate) fn save(&self, checkpoint: &Checkpoint) -> Result<()> {
@@ -222,7 +250,8 @@ impl Folder {
     }
 
     pub(crate) fn state(&self, trial: usize) -> Result<Option<Bytes>> {
-        Ok(read(&self.state_file(trial))?.map(Bytes::from))
+        let content = read(&self.state_file(trial))?;
+        Ok(content.map(Bytes::from))
     }
 
     pub(crate) fn save_state(&self, trial: usize, state: &[u8]) -> Result<()> {

@@ -108,17 +108,32 @@ struct Study {
 impl Study {
     /// The settings in which a saved study differs, for an error.
     fn differences(&self, saved: &Self) -> String {
-        let changes = [
-            (self.space != saved.space).then(|| format!("the space, at {}", self.space.differences(&saved.space))),
-            (self.is_maximized != saved.is_maximized).then(|| "`minimize` or `maximize`".to_owned()),
-            (self.search != saved.search).then(|| format!("the search was {:?}", saved.search)),
-            (self.scheduler != saved.scheduler).then(|| format!("the scheduler was {:?}", saved.scheduler)),
-            (self.steps != saved.steps).then(|| "`steps`".to_owned()),
-            (self.seed != saved.seed).then(|| format!("the seed was {}", saved.seed)),
-            (self.first != saved.first).then(|| "`try_first`".to_owned()),
-            (self.counts_best_step != saved.counts_best_step).then(|| "`best_step`".to_owned()),
-        ];
-        changes.into_iter().flatten().collect::<Vec<_>>().join("; ")
+        let mut changes = Vec::new();
+        if self.space != saved.space {
+            changes.push(format!("the space, at {}", self.space.differences(&saved.space)));
+        }
+        if self.is_maximized != saved.is_maximized {
+            changes.push("`minimize` or `maximize`".to_owned());
+        }
+        if self.search != saved.search {
+            changes.push(format!("the search was {:?}", saved.search));
+        }
+        if self.scheduler != saved.scheduler {
+            changes.push(format!("the scheduler was {:?}", saved.scheduler));
+        }
+        if self.steps != saved.steps {
+            changes.push("`steps`".to_owned());
+        }
+        if self.seed != saved.seed {
+            changes.push(format!("the seed was {}", saved.seed));
+        }
+        if self.first != saved.first {
+            changes.push("`try_first`".to_owned());
+        }
+        if self.counts_best_step != saved.counts_best_step {
+            changes.push("`best_step`".to_owned());
+        }
+        changes.join("; ")
     }
 
     /// A score as a number for which less is better.

@@ -87,11 +87,16 @@ impl Trial {
 
     /// Infinite if it has failed.
     pub(crate) fn loss(&self, study: &Study) -> f64 {
-        let score = self.counted_score(study).filter(|_| !matches!(self.status, Status::Failed(_)));
-        score.map_or(f64::INFINITY, |score| study.loss(score))
+        if matches!(self.status, Status::Failed(_)) {
+            return f64::INFINITY;
+        }
+        match self.counted_score(study) {
+            Some(score) => study.loss(score),
+            None => f64::INFINITY,
+        }
     }
 
-    /// Its rank if it ended now with this status. `is_cut`: by its time limit.
+    /// Its rank if it ended now with this status. `is_cut` says whether its time limit has stopped it.
     pub(crate) fn rank_as(&self, status: &Status, is_cut: bool, study: &Study) -> Rank {
         let competes = is_cut || (study.counts_best_step && *status == Status::Stopped);
         let is_dismissed = !competes && !matches!(status, Status::Finished | Status::Running);
@@ -181,12 +186,21 @@ impl Results {
         state: FinalState,
         state_file: Option<PathBuf>,
     ) -> Self {
-        let (metrics, last_metrics, cut) = Default::default();
-        let mut results = Self { study, trials: Vec::new(), metrics, last_metrics, cut, state, state_file };
+        let mut results = Self {
+            study,
+            trials: Vec::new(),
+            metrics: BTreeMap::new(),
+            last_metrics: BTreeMap::new(),
+            cut: BTreeSet::new(),
+            state,
+            state_file,
+        };
         for (id, Record { trial, mut metrics, is_cut }) in records {
             let counted_steps = trial.counted_steps(&results.study);
             results.trials.push(trial);
-            results.cut.extend(is_cut.then_some(id));
+            if is_cut {
+                results.cut.insert(id);
+            }
             if !metrics.is_empty() {
                 let mut last = Metrics::new();
                 for (name, value) in metrics.iter().take(counted_steps).flatten() {
@@ -208,8 +222,15 @@ impl Results {
         trial.rank_as(&trial.status, self.cut.contains(&trial.id), &self.study)
     }
 
+    fn count_with(&self, status: &str) -> usize {
+        self.trials.iter().filter(|trial| trial.status.name() == status).count()
+    }
+
     fn row<'a>(&'a self, trial: &'a Trial) -> (&'a Trial, &'a [Metrics]) {
-        (trial, self.last_metrics.get(&trial.id).map_or(&[], std::slice::from_ref))
+        match self.last_metrics.get(&trial.id) {
+            Some(last) => (trial, std::slice::from_ref(last)),
+            None => (trial, &[]),
+        }
     }
 
     /// The trial with the best last score. One that the scheduler has stopped wins only if there is no other. `None` if all have failed.
@@ -225,7 +246,8 @@ impl Results {
     /// [best one](crate::Tuner::best_step). `None` if the trial has no score.
     #[must_use]
     pub fn counted_step(&self, trial: &Trial) -> Option<(usize, f64)> {
-        Some((trial.counted_steps(&self.study), trial.counted_score(&self.study)?))
+        let score = trial.counted_score(&self.study)?;
+        Some((trial.counted_steps(&self.study), score))
     }
 
     /// The state of the search's best trial after its [counted step](Results::counted_step), such as the weights of its model.
@@ -252,7 +274,8 @@ impl Results {
     #[must_use]
     pub fn metric(&self, trial: &Trial, name: &str) -> Option<f64> {
         let steps = self.metrics(trial);
-        last_value(&steps[..trial.counted_steps(&self.study).min(steps.len())], name)
+        let counted_steps = trial.counted_steps(&self.study).min(steps.len());
+        last_value(&steps[..counted_steps], name)
     }
 
     /// One row for each trial: `trial`, `status`, `steps`, the counted `score`, the hyperparameters, [each metric](Results::metric), and
@@ -279,13 +302,15 @@ impl fmt::Display for Results {
         ranked.sort_by_key(|trial| self.rank(trial));
         let shown = ranked.into_iter().take(SHOWN_MAX).map(|trial| self.row(trial));
         writeln!(f, "{}", table(&self.study, shown.collect()))?;
-        let with = |name: &'static str| self.trials.iter().filter(move |trial| trial.status.name() == name);
         let [finished, stopped, failed, running] =
-            ["finished", "stopped", "failed", "running"].map(|name| with(name).count());
+            ["finished", "stopped", "failed", "running"].map(|status| self.count_with(status));
         write!(f, "{} trials: {finished} finished, {stopped} stopped early, {failed} failed", self.trials.len())?;
         if running > 0 {
             write!(f, ", {running} unfinished at the time limit")?;
         }
-        with("failed").take(1).try_for_each(|trial| write!(f, "\ntrial {}: {}", trial.id, trial.status.error()))
+        if let Some(trial) = self.trials.iter().find(|trial| matches!(trial.status, Status::Failed(_))) {
+            write!(f, "\ntrial {}: {}", trial.id, trial.status.error())?;
+        }
+        Ok(())
     }
 }

@@ -69,7 +69,8 @@ struct Run<'a, T: Trainable> {
 pub(crate) fn run(tuner: &Tuner, trainable: impl Trainable) -> Result<Results> {
     let runtime = Runtime::current()?;
     let deadline = tuner.time_limit.and_then(|limit| Instant::now().checked_add(limit));
-    let study = &Study { steps: tuner.steps.unwrap_or_else(|| trainable.default_steps()), ..tuner.study.clone() };
+    let steps = tuner.steps.unwrap_or_else(|| trainable.default_steps());
+    let study = &Study { steps, ..tuner.study.clone() };
     let trials = checked_trials(tuner, study)?;
     let (ledger, checkpoints) = Ledger::open(study, tuner.folder.as_deref(), trials, tuner.retries_failed)?;
     let mut run = Run {
@@ -90,28 +91,40 @@ pub(crate) fn run(tuner: &Tuner, trainable: impl Trainable) -> Result<Results> {
     let mut counted_until = Instant::now();
     while deadline.is_none_or(|deadline| Instant::now() < deadline) {
         if Instant::now() >= counted_until {
-            let cpus = || (run.runtime.cluster_resources().of("CPU").units() as usize).max(1);
-            concurrency = tuner.concurrency.unwrap_or_else(cpus);
+            concurrency = tuner.concurrency.unwrap_or_else(|| cluster_cpus(&run.runtime));
             counted_until = Instant::now() + CPUS_INTERVAL;
         }
-        if !run.fill(concurrency)? {
+        let has_active_trials = run.fill(concurrency)?;
+        if !has_active_trials {
             break;
         }
         run.table.draw(study, run.active.values().map(|active| &active.open.record.trial));
         run.gauges.on_running(run.active.len());
-        run.advance(deadline.map_or(counted_until, |deadline| deadline.min(counted_until)))?;
+        let wake_at = match deadline {
+            Some(deadline) => deadline.min(counted_until),
+            None => counted_until,
+        };
+        run.advance(wake_at)?;
     }
     run.finish()
+}
+
+/// The CPUs of the cluster at this moment, at least one.
+fn cluster_cpus(runtime: &Runtime) -> usize {
+    let cpus = runtime.cluster_resources().of("CPU").units() as usize;
+    cpus.max(1)
 }
 
 fn checked_trials(tuner: &Tuner, study: &Study) -> Result<usize> {
     study.space.check()?;
     study.scheduler.check()?;
-    study.first.iter().try_for_each(|config| study.space.check_first(config))?;
-    if [Some(study.steps), tuner.concurrency, tuner.checkpoint_every].contains(&Some(0)) {
+    for config in &study.first {
+        study.space.check_first(config)?;
+    }
+    if study.steps == 0 || tuner.concurrency == Some(0) || tuner.checkpoint_every == Some(0) {
         return Err(Error::Invalid("steps, concurrency and checkpoint_every must be at least 1".to_owned()));
     }
-    if [tuner.time_limit, tuner.trial_time_limit].contains(&Some(Duration::ZERO)) {
+    if tuner.time_limit == Some(Duration::ZERO) || tuner.trial_time_limit == Some(Duration::ZERO) {
         return Err(Error::Invalid("a time limit must be more than zero".to_owned()));
     }
     if study.scheduler != Scheduler::Fifo && study.steps == 1 {
@@ -146,7 +159,8 @@ fn is_loss(error: &TaskError) -> bool {
 impl<T: Trainable> Run<'_, T> {
     /// Takes over the trials of an earlier run.
     fn resume(&mut self, checkpoints: Vec<Checkpoint>) {
-        for record @ Record { trial, .. } in self.ledger.ended() {
+        for record in self.ledger.ended() {
+            let trial = &record.trial;
             replay(&mut self.rungs, self.study, trial);
             self.searcher.on_tried(&trial.config);
             self.searcher.on_ended(&trial.config, trial.loss(self.study));
@@ -177,7 +191,8 @@ impl<T: Trainable> Run<'_, T> {
     fn fill(&mut self, concurrency: usize) -> Result<bool> {
         loop {
             while self.active.len() + self.queues.suspects.len() < concurrency {
-                let Some(open) = self.queues.ready.pop_front().or_else(|| self.new_trial()) else { break };
+                let next = self.queues.ready.pop_front().or_else(|| self.new_trial());
+                let Some(open) = next else { break };
                 self.start(open);
             }
             if !self.active.is_empty() {
@@ -219,10 +234,14 @@ impl<T: Trainable> Run<'_, T> {
             .values()
             .map(|active| active.waits_for_resources() || self.trainable.waits_for_resources(&active.instance))
             .collect();
-        if waits.contains(&false) {
-            let waiting = self.active.values_mut().zip(waits).filter(|(_, waits)| *waits);
-            for (active, _) in waiting {
-                active.began += since.max(active.began).elapsed();
+        let is_any_working = waits.contains(&false);
+        if !is_any_working {
+            return;
+        }
+        for (active, is_waiting) in self.active.values_mut().zip(waits) {
+            if is_waiting {
+                let waiting_since = since.max(active.began);
+                active.began += waiting_since.elapsed();
             }
         }
     }
@@ -231,7 +250,7 @@ impl<T: Trainable> Run<'_, T> {
     fn advance(&mut self, deadline: Instant) -> Result<()> {
         let limit = self.tuner.trial_time_limit;
         let began = Instant::now();
-        let deadline = limit.map_or(deadline, |_| deadline.min(began + WAITS_INTERVAL));
+        let deadline = if limit.is_some() { deadline.min(began + WAITS_INTERVAL) } else { deadline };
         let events = next_events(&self.runtime, &self.active, deadline)?;
         if limit.is_some() {
             self.excuse_waits(began);
@@ -242,8 +261,12 @@ impl<T: Trainable> Run<'_, T> {
         }
         let Some(limit) = limit else { return Ok(()) };
         let now = Instant::now();
-        let is_late = |active: &ActiveTrial<_>| active.deadline(Some(limit)).is_some_and(|deadline| deadline <= now);
-        let late: Vec<usize> = self.active.iter().filter(|(_, active)| is_late(active)).map(|(id, _)| *id).collect();
+        let mut late = Vec::new();
+        for (id, active) in &self.active {
+            if active.deadline(Some(limit)).is_some_and(|deadline| deadline <= now) {
+                late.push(*id);
+            }
+        }
         for id in late {
             let Some(active) = self.active.remove(&id) else { continue };
             let mut open = active.interrupt(&mut self.trainable, &self.runtime);
@@ -259,35 +282,54 @@ impl<T: Trainable> Run<'_, T> {
     }
 
     fn on_event(&mut self, active: ActiveTrial<T::Instance>, event: Event) -> Result<()> {
-        match (event, &active.awaited) {
-            (Event::End, _) => match active.end.as_ref().map(ObjectRef::get).transpose() {
-                Ok(_) if active.open.record.steps() == 0 => {
-                    self.fail(active, "it has ended without a report".to_owned())
-                }
-                Ok(_) => {
-                    let steps = active.open.record.steps();
-                    self.request_state(active, Status::Finished, steps)
-                }
+        if matches!(event, Event::End) {
+            return self.on_own_end(active);
+        }
+        match &active.awaited {
+            Awaited::Score(score) => match self.read_step(score, &active.instance) {
+                Ok((score, metrics)) if score.is_finite() => self.on_score(active, score, metrics),
+                Ok((score, _)) => self.fail(active, format!("its score is {score}")),
                 Err(error) => self.on_error(active, error),
             },
-            (Event::Awaited, Awaited::Score(score)) => {
-                let mut metrics = || self.trainable.metrics(&active.instance).map(|metrics| metrics.get()).transpose();
-                match score.get().and_then(|score| Ok((score, metrics()?))) {
-                    Ok((score, metrics)) if score.is_finite() => self.on_score(active, score, metrics),
-                    Ok((score, _)) => self.fail(active, format!("its score is {score}")),
-                    Err(error) => self.on_error(active, error),
+            Awaited::State { state, status, .. } => {
+                let status = status.clone();
+                match state.get() {
+                    Ok(state) => self.on_state(active, status, Some(state)),
+                    Err(error) if status == Status::Running || is_loss(&error) => self.on_error(active, error),
+                    // The scores are valid without the final state.
+                    Err(error) => {
+                        let reason = format!("trial {} cannot be saved: {error}", active.open.record.trial.id);
+                        self.end(active.pause(), status, Err(reason))
+                    }
                 }
             }
-            (Event::Awaited, Awaited::State { state, status, .. }) => match (state.get(), status.clone()) {
-                (Ok(state), status) => self.on_state(active, status, Some(state)),
-                (Err(error), status) if status == Status::Running || is_loss(&error) => self.on_error(active, error),
-                // The scores are valid without the final state.
-                (Err(error), status) => {
-                    let reason = format!("trial {} cannot be saved: {error}", active.open.record.trial.id);
-                    self.end(active.pause(), status, Err(reason))
-                }
-            },
         }
+    }
+
+    /// A trial has ended by itself, instead of giving a further score.
+    fn on_own_end(&mut self, active: ActiveTrial<T::Instance>) -> Result<()> {
+        if let Some(end) = &active.end
+            && let Err(error) = end.get()
+        {
+            return self.on_error(active, error);
+        }
+        let steps = active.open.record.steps();
+        if steps == 0 {
+            return self.fail(active, "it has ended without a report".to_owned());
+        }
+        self.request_state(active, Status::Finished, steps)
+    }
+
+    /// The score of a step that has ended, and its metrics if the trainable has any.
+    fn read_step(
+        &mut self,
+        score: &ObjectRef<f64>,
+        instance: &T::Instance,
+    ) -> Result<(f64, Option<Metrics>), TaskError> {
+        let score = score.get()?;
+        let Some(metrics) = self.trainable.metrics(instance) else { return Ok((score, None)) };
+        let metrics = metrics.get()?;
+        Ok((score, Some(metrics)))
     }
 
     fn on_score(&mut self, mut active: ActiveTrial<T::Instance>, score: f64, metrics: Option<Metrics>) -> Result<()> {
@@ -295,12 +337,17 @@ impl<T: Trainable> Run<'_, T> {
         open.record.push(score, metrics);
         let steps = open.record.steps();
         let is_repeated = steps <= open.history.steps;
-        let goes_on =
-            is_repeated || self.rungs.on_step(self.study.scheduler, &mut open.history, self.study.loss(score));
-        let status = match goes_on {
-            _ if steps >= self.study.steps => Status::Finished,
-            true => Status::Running,
-            false => Status::Stopped,
+        let goes_on = if is_repeated {
+            true
+        } else {
+            self.rungs.on_step(self.study.scheduler, &mut open.history, self.study.loss(score))
+        };
+        let status = if steps >= self.study.steps {
+            Status::Finished
+        } else if goes_on {
+            Status::Running
+        } else {
+            Status::Stopped
         };
         self.request_state(active, status, steps - 1)
     }
@@ -308,27 +355,30 @@ impl<T: Trainable> Run<'_, T> {
     /// Requests the state for a checkpoint, or if the trial can become the winner with the steps that it has now.
     fn request_state(&mut self, active: ActiveTrial<T::Instance>, status: Status, sure_steps: usize) -> Result<()> {
         let record = &active.open.record;
-        let is_due = status == Status::Running
-            && (self.study.scheduler.is_barrier(record.steps())
-                || self.tuner.checkpoint_every.is_some_and(|every| record.steps().is_multiple_of(every)));
-        let may_end = status != Status::Running || self.tuner.trial_time_limit.or(self.tuner.time_limit).is_some();
+        let is_barrier = self.study.scheduler.is_barrier(record.steps());
+        let is_checkpoint_step = self.tuner.checkpoint_every.is_some_and(|every| record.steps().is_multiple_of(every));
+        let is_due = status == Status::Running && (is_barrier || is_checkpoint_step);
+        let has_time_limit = self.tuner.trial_time_limit.is_some() || self.tuner.time_limit.is_some();
+        let may_end = status != Status::Running || has_time_limit;
         let step_counts = record.trial.counted_steps(self.study) == record.steps();
         let may_be_final = step_counts && (may_end || self.study.counts_best_step);
         let is_needed = is_due || (may_be_final && self.ledger.would_win(record, &status));
-        match is_needed.then(|| self.save(&active.instance)).flatten() {
-            Some(state) => {
-                self.keep_running(ActiveTrial { awaited: Awaited::State { state, status, sure_steps }, ..active });
-                Ok(())
-            }
-            None => self.on_state(active, status, is_due.then(Bytes::new)),
+        if is_needed && let Some(state) = self.save(&active.instance) {
+            self.keep_running(ActiveTrial { awaited: Awaited::State { state, status, sure_steps }, ..active });
+            return Ok(());
         }
+        // A trial without a state still gets its checkpoint, which has its scores.
+        let state = if is_due { Some(Bytes::new()) } else { None };
+        self.on_state(active, status, state)
     }
 
     /// A program without checkpoints may have a `save` that panics.
     fn save(&mut self, instance: &T::Instance) -> Option<ObjectRef<Bytes>> {
-        panic::catch_unwind(AssertUnwindSafe(|| self.trainable.save(instance))).unwrap_or_else(|_| {
+        let saved = panic::catch_unwind(AssertUnwindSafe(|| self.trainable.save(instance)));
+        saved.unwrap_or_else(|_| {
             let node = self.runtime.node_id().short();
-            Some(ObjectRef::failed(TaskError::failed("save", &node, "it has panicked in the search's thread".into())))
+            let error = TaskError::failed("save", &node, "it has panicked in the search's thread".into());
+            Some(ObjectRef::failed(error))
         })
     }
 
@@ -359,9 +409,11 @@ impl<T: Trainable> Run<'_, T> {
     fn checkpoint(&self, open: &mut OpenTrial, state: Bytes, is_waiting: bool) -> Result<()> {
         let Record { trial, metrics, .. } = &open.record;
         let counted_steps = trial.counted_steps(self.study);
-        let earlier = open.counted_state(self.study).filter(|_| counted_steps < trial.scores.len());
-        let best = earlier.map(|state| (counted_steps, state));
-        let metrics = (best.is_some() || !metrics.is_empty()).then(|| metrics.clone());
+        let best = match open.counted_state(self.study) {
+            Some(state) if counted_steps < trial.scores.len() => Some((counted_steps, state)),
+            _ => None,
+        };
+        let metrics = if best.is_some() || !metrics.is_empty() { Some(metrics.clone()) } else { None };
         let checkpoint = Checkpoint { trial: trial.clone(), state, is_waiting, metrics, best };
         self.ledger.save(&checkpoint)?;
         open.checkpoint = Some(checkpoint);
@@ -401,16 +453,18 @@ impl<T: Trainable> Run<'_, T> {
         self.ledger.on_ended(record, state, open.checkpoint.is_some())
     }
 
-    /// The whole population waits. After a resume some trials may be a round ahead; these wait on.
+    /// Ends a round of population-based training, once all trials wait. After a resume, some may be a round ahead; these keep waiting.
     fn end_round(&mut self) -> Result<()> {
         let steps = self.queues.waiting.iter().map(|open| open.record.steps()).min().unwrap_or(0);
         let in_round = self.queues.waiting.extract_if(.., |open| open.record.steps() == steps);
         let population: BTreeMap<usize, OpenTrial> = in_round.map(|open| (open.record.trial.id, open)).collect();
         let losses = population.iter().map(|(id, open)| (*id, open.record.trial.loss(self.study)));
         let pairs = exploits(losses.collect(), &mut rng_of(self.study, usize::MAX, steps as u64));
-        let donation = |open: &OpenTrial| (open.record.trial.config.clone(), open.saved_state());
-        let mut donations: BTreeMap<_, _> =
-            pairs.into_iter().map(|(worse, better)| (worse, donation(&population[&better]))).collect();
+        let mut donations = BTreeMap::new();
+        for (worse, better) in pairs {
+            let donor = &population[&better];
+            donations.insert(worse, (donor.record.trial.config.clone(), donor.saved_state()));
+        }
         for (id, mut open) in population {
             let mut state = open.saved_state();
             if let Some((config, donated)) = donations.remove(&id) {
@@ -424,7 +478,7 @@ impl<T: Trainable> Run<'_, T> {
         Ok(())
     }
 
-    /// Trials are left only at the time limit of the search.
+    /// Collects the results. Unfinished trials exist only if the search has reached its time limit.
     fn finish(mut self) -> Result<Results> {
         let Queues { ready, suspects, waiting, .. } = self.queues;
         let interrupted = self.active.into_values().map(|active| active.interrupt(&mut self.trainable, &self.runtime));

@@ -43,15 +43,16 @@ pub enum Scheduler {
 
 impl Scheduler {
     pub(crate) fn check(self) -> Result<()> {
-        match self {
-            Self::Asha { grace: 0, .. }
-            | Self::Asha { reduction: 0 | 1, .. }
-            | Self::Median { grace: 0 }
-            | Self::Pbt { interval: 0 } => {
-                Err(Error::Invalid(format!("{self:?}: steps must be at least 1, and a reduction at least 2")))
-            }
-            _ => Ok(()),
+        let is_valid = match self {
+            Self::Fifo => true,
+            Self::Asha { grace, reduction } => grace >= 1 && reduction >= 2,
+            Self::Median { grace } => grace >= 1,
+            Self::Pbt { interval } => interval >= 1,
+        };
+        if !is_valid {
+            return Err(Error::Invalid(format!("{self:?}: steps must be at least 1, and a reduction at least 2")));
         }
+        Ok(())
     }
 
     /// Whether a trial waits for the population after this number of steps.
@@ -67,8 +68,10 @@ pub(crate) struct Key(i64);
 impl Key {
     /// As `f64::total_cmp`, but both zeros are equal.
     pub(crate) fn of(loss: f64) -> Self {
+        // Adding zero turns −0 into +0.
         let bits = (loss + 0.0).to_bits() as i64;
-        Self(bits ^ (((bits >> 63) as u64) >> 1) as i64)
+        // Among negative numbers, a larger magnitude must come first.
+        Self(if bits < 0 { bits ^ i64::MAX } else { bits })
     }
 }
 
@@ -87,9 +90,14 @@ impl Quantile {
     /// Adds a loss. The best part then has `1 / parts` of all, rounded up.
     fn insert(&mut self, loss: f64, parts: usize) {
         self.best.push(Key::of(loss));
-        self.others.extend(self.best.pop().map(Reverse));
-        if self.best.len() < self.len().div_ceil(parts) {
-            self.best.extend(self.others.pop().map(|Reverse(key)| key));
+        if let Some(worst) = self.best.pop() {
+            self.others.push(Reverse(worst));
+        }
+        let best_len = self.len().div_ceil(parts);
+        if self.best.len() < best_len
+            && let Some(Reverse(next_best)) = self.others.pop()
+        {
+            self.best.push(next_best);
         }
     }
 
@@ -121,7 +129,7 @@ impl Rungs {
         let steps = history.steps;
         match scheduler {
             Scheduler::Asha { grace, reduction } => {
-                if !steps.is_multiple_of(grace) || reduction.pow((steps / grace).ilog(reduction)) != steps / grace {
+                if !is_rung(steps, grace, reduction) {
                     return true;
                 }
                 let rung = self.0.entry(steps).or_default();
@@ -139,12 +147,27 @@ impl Rungs {
     }
 }
 
+/// Whether `steps` is `grace` times a power of `reduction`.
+fn is_rung(steps: usize, grace: usize, reduction: usize) -> bool {
+    if !steps.is_multiple_of(grace) {
+        return false;
+    }
+    let multiple = steps / grace;
+    reduction.pow(multiple.ilog(reduction)) == multiple
+}
+
 /// Pairs each trial of the worst quarter with a better one of the best quarter. The argument has the loss of each trial.
 pub(crate) fn exploits(mut population: Vec<(usize, f64)>, rng: &mut Rng) -> Vec<(usize, usize)> {
-    population.sort_by(|a, b| a.1.total_cmp(&b.1));
+    population.sort_by(|(_, a), (_, b)| a.total_cmp(b));
     let quarter = population.len().div_ceil(4).min(population.len() / 2);
-    let pairs = population.iter().rev().take(quarter).map(|worse| (worse, &population[rng.usize(..quarter)]));
-    pairs.filter(|(worse, better)| better.1 < worse.1).map(|(worse, better)| (worse.0, better.0)).collect()
+    let mut pairs = Vec::new();
+    for &(worse, worse_loss) in population.iter().rev().take(quarter) {
+        let (better, better_loss) = population[rng.usize(..quarter)];
+        if better_loss < worse_loss {
+            pairs.push((worse, better));
+        }
+    }
+    pairs
 }
 
 /// Perturbs a configuration. A part of the space that it did not use is sampled.
@@ -152,14 +175,24 @@ pub(crate) fn explore(space: &Space, config: &Config, rng: &mut Rng) -> Config {
     let used = space.parts(config);
     space.complete(Config::default(), |path, part| {
         let is_new = used.iter().all(|(other, _)| other != path);
-        let perturb = |(dimension, unit): (&Dimension, f64)| match dimension {
-            _ if is_new || rng.usize(..4) == 0 => rng.f64(),
-            Dimension::Choice(_) => unit,
-            _ => {
-                let distance = dimension.count().map_or(0.0, |count| 1.0 / count as f64).max(0.1);
-                (if rng.bool() { unit + distance } else { unit - distance }).clamp(0.0, 1.0)
-            }
-        };
-        part.dimensions().zip(part.point(config)).map(perturb).collect()
+        let mut point = part.point(config);
+        for (unit, dimension) in point.iter_mut().zip(part.dimensions()) {
+            *unit = if is_new { rng.f64() } else { perturb(dimension, *unit, rng) };
+        }
+        point
     })
+}
+
+/// Samples a coordinate again with a probability of 1/4. Otherwise a number moves up or down, and a choice stays.
+fn perturb(dimension: &Dimension, unit: f64, rng: &mut Rng) -> f64 {
+    if rng.usize(..4) == 0 {
+        return rng.f64();
+    }
+    if matches!(dimension, Dimension::Choice(_)) {
+        return unit;
+    }
+    let integer_width = dimension.count().map_or(0.0, |count| 1.0 / count as f64);
+    let distance = integer_width.max(0.1);
+    let moved = if rng.bool() { unit + distance } else { unit - distance };
+    moved.clamp(0.0, 1.0)
 }

@@ -11,7 +11,7 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 use self::tpe::Tpe;
-use crate::{space::PartPath, Config, Study};
+use crate::{space::PartPath, Config, Space, Study};
 
 /// The samples among which TPE chooses. Their number halves with each proposal that was tried before.
 const CANDIDATES: usize = 24;
@@ -34,8 +34,10 @@ pub enum Search {
 
 /// The random generator for a trial. Each `stream` gives other numbers.
 pub(crate) fn rng_of(study: &Study, trial: usize, stream: u64) -> Rng {
-    let seed = [trial as u64, stream].into_iter().fold(study.seed, |seed, part| Rng::with_seed(seed).u64(..) ^ part);
-    Rng::with_seed(Rng::with_seed(seed).u64(..))
+    let scramble = |seed: u64| Rng::with_seed(seed).u64(..);
+    let with_trial = scramble(study.seed) ^ trial as u64;
+    let with_stream = scramble(with_trial) ^ stream;
+    Rng::with_seed(scramble(with_stream))
 }
 
 pub(crate) struct Searcher<'a> {
@@ -51,9 +53,11 @@ impl<'a> Searcher<'a> {
         Self { study, cells: study.space.cells(), tried: BTreeSet::new(), models: BTreeMap::new() }
     }
 
-    /// A trial has this configuration, also one of an earlier run.
+    /// Records that a trial of this or of an earlier run has this configuration.
     pub(crate) fn on_tried(&mut self, config: &Config) {
-        self.tried.extend(self.study.space.key(config));
+        if let Some(key) = self.study.space.key(config) {
+            self.tried.insert(key);
+        }
     }
 
     /// A trial has ended. A failed one has an infinite loss.
@@ -77,29 +81,47 @@ impl<'a> Searcher<'a> {
         if self.study.search == Search::Grid && given.is_none() {
             let cell = (trial - first.len()) % self.cells;
             // Only the first points can have taken the cell of a trial.
-            let untried = (!first.is_empty()).then(|| self.untried_from(cell, rng)).flatten();
-            return untried.unwrap_or_else(|| self.study.space.cell(cell, rng));
+            if !first.is_empty()
+                && let Some(untried) = self.untried_from(cell, rng)
+            {
+                return untried;
+            }
+            return self.study.space.cell(cell, rng);
         }
         let proposals = if self.is_exhausted() { 0 } else { PROPOSALS_MAX };
-        let mut samples = (0..proposals).map(|before| self.sample(given, (CANDIDATES >> before).max(1), rng));
-        let untried = samples.find(|config| self.is_untried(config));
-        let untried = untried.or_else(|| given.is_none().then(|| self.untried_from(rng.usize(..self.cells), rng))?);
-        untried.unwrap_or_else(|| self.sample(given, CANDIDATES, rng))
+        for earlier_proposals in 0..proposals {
+            let candidates = (CANDIDATES >> earlier_proposals).max(1);
+            let config = self.sample(given, candidates, rng);
+            if self.is_untried(&config) {
+                return config;
+            }
+        }
+        if given.is_none() {
+            let cell = rng.usize(..self.cells);
+            if let Some(untried) = self.untried_from(cell, rng) {
+                return untried;
+            }
+        }
+        self.sample(given, CANDIDATES, rng)
     }
 
     fn sample(&self, given: Option<&Config>, candidates: usize, rng: &mut Rng) -> Config {
-        self.study.space.complete(given.cloned().unwrap_or_default(), |path, part| {
-            let Some(model) = self.models.get(path).filter(|model| model.is_ready()) else {
-                return part.dimensions().map(|_| rng.f64()).collect();
-            };
-            let mut point = model.propose(part, candidates, rng);
-            for (unit, (name, _)) in point.iter_mut().zip(part.parameters()) {
-                if part.has_condition_on(name) && rng.f64() < EXPLORED_SHARE {
-                    *unit = rng.f64();
-                }
+        let given = given.cloned().unwrap_or_default();
+        self.study.space.complete(given, |path, part| self.sample_part(path, part, candidates, rng))
+    }
+
+    /// A point in one part of the space: from its model if that is ready, or else a random one.
+    fn sample_part(&self, path: &[usize], part: &Space, candidates: usize, rng: &mut Rng) -> Vec<f64> {
+        let Some(model) = self.models.get(path).filter(|model| model.is_ready()) else {
+            return part.dimensions().map(|_| rng.f64()).collect();
+        };
+        let mut point = model.propose(part, candidates, rng);
+        for (unit, (name, _)) in point.iter_mut().zip(part.parameters()) {
+            if part.has_condition_on(name) && rng.f64() < EXPLORED_SHARE {
+                *unit = rng.f64();
             }
-            point
-        })
+        }
+        point
     }
 
     fn is_exhausted(&self) -> bool {
@@ -112,7 +134,10 @@ impl<'a> Searcher<'a> {
 
     /// The first untried cell of the grid from this one on.
     fn untried_from(&self, cell: usize, rng: &mut Rng) -> Option<Config> {
-        let cells = (cell..self.cells).chain(0..cell).take_while(|_| !self.is_exhausted());
+        if self.is_exhausted() {
+            return None;
+        }
+        let cells = (cell..self.cells).chain(0..cell);
         cells.map(|cell| self.study.space.cell(cell, rng)).find(|config| self.is_untried(config))
     }
 }

@@ -55,8 +55,9 @@ impl Space {
 
     /// The names of the entries that only one of two spaces has in this form.
     pub(crate) fn differences(&self, other: &Self) -> String {
-        let entries = self.0.iter().chain(&other.0).filter(|entry| !self.0.contains(entry) || !other.0.contains(entry));
-        let names: std::collections::BTreeSet<_> = entries.map(|(name, _)| format!("`{name}`")).collect();
+        let only_here = self.0.iter().filter(|entry| !other.0.contains(entry));
+        let only_there = other.0.iter().filter(|entry| !self.0.contains(entry));
+        let names: BTreeSet<_> = only_here.chain(only_there).map(|(name, _)| format!("`{name}`")).collect();
         if names.is_empty() {
             return "the order of its hyperparameters".to_owned();
         }
@@ -102,7 +103,8 @@ impl Space {
     ///     .when("model", ["network"], Space::new().log_uniform("rate", 1e-5, 0.1));
     /// ```
     pub fn when(mut self, name: &str, values: impl IntoIterator<Item = impl Into<Value>>, space: Self) -> Self {
-        self.0.push((name.to_owned(), Entry::When(values.into_iter().map(Into::into).collect(), space)));
+        let values = values.into_iter().map(Into::into).collect();
+        self.0.push((name.to_owned(), Entry::When(values, space)));
         self
     }
 
@@ -141,7 +143,14 @@ impl Space {
     /// Each name of any part, once.
     pub(crate) fn names(&self) -> Vec<&str> {
         let mut known = BTreeSet::new();
-        self.all_parameters().into_iter().map(|(name, _)| name).filter(|name| known.insert(*name)).collect()
+        let mut names = Vec::new();
+        for (name, _) in self.all_parameters() {
+            let is_new = known.insert(name);
+            if is_new {
+                names.push(name);
+            }
+        }
+        names
     }
 
     /// The parts directly under this one that a configuration uses. `path` leads to this one.
@@ -166,7 +175,8 @@ impl Space {
     pub(crate) fn complete(&self, mut config: Config, mut choose: impl FnMut(&[usize], &Self) -> Vec<f64>) -> Config {
         let mut open = vec![(PartPath::new(), self)];
         while let Some((path, part)) = open.pop() {
-            for ((name, dimension), unit) in part.parameters().zip(choose(&path, part)) {
+            let point = choose(&path, part);
+            for ((name, dimension), unit) in part.parameters().zip(point) {
                 config.0.entry(name.to_owned()).or_insert_with(|| dimension.value(unit));
             }
             open.extend(part.parts_under(&path, &config));
@@ -176,17 +186,25 @@ impl Space {
 
     /// The coordinates of a configuration in this part.
     pub(crate) fn point(&self, config: &Config) -> Vec<f64> {
-        self.parameters()
-            .map(|(name, dimension)| config.0.get(name).map_or(0.5, |value| dimension.unit(value)))
-            .collect()
+        let mut point = Vec::new();
+        for (name, dimension) in self.parameters() {
+            let unit = config.0.get(name).map_or(0.5, |value| dimension.unit(value));
+            point.push(unit);
+        }
+        point
     }
 
     /// What distinguishes a configuration from all others. `None` if it has a continuous value.
     pub(crate) fn key(&self, config: &Config) -> Option<Vec<usize>> {
-        let own = self.parameters().map(|(name, dimension)| dimension.index(config.0.get(name)?));
-        let mut key: Vec<usize> = own.collect::<Option<_>>()?;
+        let mut key = Vec::new();
+        for (name, dimension) in self.parameters() {
+            let value = config.0.get(name)?;
+            let index = dimension.index(value)?;
+            key.push(index);
+        }
         for branch in self.branches().filter(|branch| branch.holds(config)) {
-            key.extend(branch.part.key(config)?);
+            let key_of_branch = branch.part.key(config)?;
+            key.extend(key_of_branch);
         }
         Some(key)
     }
@@ -195,8 +213,12 @@ impl Space {
         let invalid = |name: &str, fault: &str| Err(Error::Invalid(format!("`{name}` {fault}")));
         let mut own = BTreeSet::new();
         for (name, dimension) in self.parameters() {
-            if let Some(fault) = dimension.fault().or((!own.insert(name)).then_some("is in the space twice")) {
+            if let Some(fault) = dimension.fault() {
                 return invalid(name, fault);
+            }
+            let is_new = own.insert(name);
+            if !is_new {
+                return invalid(name, "is in the space twice");
             }
         }
         for (at, branch) in self.branches().enumerate() {
@@ -212,7 +234,8 @@ impl Space {
             branch.part.check()?;
             let beside = self.branches().take(at).filter(|other| !other.excludes(&branch));
             let taken: BTreeSet<&str> = beside.flat_map(|other| other.part.names()).collect();
-            if let Some(name) = branch.part.names().iter().find(|name| own.contains(*name) || taken.contains(*name)) {
+            let names = branch.part.names();
+            if let Some(name) = names.iter().find(|name| own.contains(*name) || taken.contains(*name)) {
                 return invalid(name, "is in the space twice");
             }
         }

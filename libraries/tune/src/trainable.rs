@@ -64,7 +64,8 @@ pub fn function(submit: impl FnMut(Config) -> ObjectRef<f64>) -> impl Trainable 
         }
 
         fn step(&mut self, config: &mut Config) -> ObjectRef<f64> {
-            self.0(config.clone())
+            let Self(submit) = self;
+            submit(config.clone())
         }
 
         fn save(&mut self, _: &Config) -> Option<ObjectRef<Bytes>> {
@@ -105,12 +106,14 @@ pub fn stepwise(submit: impl FnMut(Config, ObjectRef<Bytes>) -> (ObjectRef<f64>,
         type Instance = (Config, ObjectRef<Bytes>);
 
         fn start(&mut self, config: Config, checkpoint: Bytes) -> Self::Instance {
-            (config, actinic::put(checkpoint).unwrap_or_else(ObjectRef::failed))
+            let state = actinic::put(checkpoint).unwrap_or_else(ObjectRef::failed);
+            (config, state)
         }
 
         fn step(&mut self, (config, state): &mut Self::Instance) -> ObjectRef<f64> {
-            let score;
-            (score, *state) = self.0(config.clone(), state.clone());
+            let Self(submit) = self;
+            let (score, next_state) = submit(config.clone(), state.clone());
+            *state = next_state;
             score
         }
 
@@ -131,7 +134,11 @@ pub fn actors<H>(
     step: impl FnMut(&H) -> ObjectRef<f64>,
     save: impl FnMut(&H) -> ObjectRef<Bytes>,
 ) -> impl Trainable {
-    struct Actors<C, S, V>(C, S, V);
+    struct Actors<C, S, V> {
+        create: C,
+        step: S,
+        save: V,
+    }
 
     impl<H, C, S, V> Trainable for Actors<C, S, V>
     where
@@ -143,27 +150,30 @@ pub fn actors<H>(
         type Instance = (H, Cell<Option<ObjectId>>);
 
         fn start(&mut self, config: Config, checkpoint: Bytes) -> Self::Instance {
-            (self.0(config, checkpoint), Cell::new(None))
+            let actor = (self.create)(config, checkpoint);
+            (actor, Cell::new(None))
         }
 
         fn step(&mut self, (actor, last): &mut Self::Instance) -> ObjectRef<f64> {
-            let score = self.1(actor);
+            let score = (self.step)(actor);
             last.set(Some(score.id()));
             score
         }
 
         fn save(&mut self, (actor, last): &Self::Instance) -> Option<ObjectRef<Bytes>> {
-            let state = self.2(actor);
+            let state = (self.save)(actor);
             last.set(Some(state.id()));
             Some(state)
         }
 
         fn kill(&mut self, (_actor, last): Self::Instance) {
-            last.get().and_then(kill_actor_of);
+            if let Some(result) = last.get() {
+                kill_actor_of(result);
+            }
         }
     }
 
-    Actors(create, step, save)
+    Actors { create, step, save }
 }
 
 /// Kills the actor that owes this result. The handle of a trial can have any type, so only its call identifies the actor. `None` if
@@ -171,6 +181,7 @@ pub fn actors<H>(
 fn kill_actor_of(result: ObjectId) -> Option<()> {
     let runtime = Runtime::current().ok()?;
     let call = result.task.to_string();
-    let actor = runtime.graph().tasks.into_iter().find(|task| task.id == call)?.actor?;
+    let task = runtime.graph().tasks.into_iter().find(|task| task.id == call)?;
+    let actor = task.actor?;
     runtime.state().kill_actor(&actor).ok()
 }

@@ -35,7 +35,8 @@ impl<'a> Columns<'a> {
     fn header(&self) -> Vec<String> {
         let mut header: Vec<String> = OWN_COLUMNS.map(str::to_owned).into();
         let parameters = self.parameters.iter().map(|name| ("config.", name));
-        for (prefix, name) in parameters.chain(self.metrics.iter().map(|name| ("metric.", name))) {
+        let metrics = self.metrics.iter().map(|name| ("metric.", name));
+        for (prefix, name) in parameters.chain(metrics) {
             let mut name = (*name).to_owned();
             while name == ERROR_COLUMN || header.contains(&name) {
                 name.insert_str(0, prefix);
@@ -78,9 +79,16 @@ fn inert(text: &str) -> String {
     inert
 }
 
+/// Four decimals, or an exponent for a small or large number.
+fn short(number: f64) -> String {
+    if number == 0.0 || (0.01..1e6).contains(&number.abs()) {
+        format!("{number:.4}")
+    } else {
+        format!("{number:.3e}")
+    }
+}
+
 pub(crate) fn table(study: &Study, rows: Vec<Row<'_>>) -> Table {
-    let short =
-        |x: f64| if x == 0.0 || (0.01..1e6).contains(&x.abs()) { format!("{x:.4}") } else { format!("{x:.3e}") };
     let columns = Columns::new(study, &rows);
     let mut table = Table::new();
     table
@@ -92,14 +100,18 @@ pub(crate) fn table(study: &Study, rows: Vec<Row<'_>>) -> Table {
 
 pub(super) fn csv(study: &Study, rows: Vec<Row<'_>>) -> String {
     let columns = Columns::new(study, &rows);
-    let write = || {
-        let mut writer = csv::Writer::from_writer(Vec::new());
-        writer.write_record(columns.header().iter().map(|name| inert(name)).chain([ERROR_COLUMN.to_owned()])).ok()?;
-        for row in rows {
-            let cells = columns.cells(row, |number| number.to_string(), inert);
-            writer.write_record(cells.into_iter().chain([inert(row.0.status.error())])).ok()?;
-        }
-        String::from_utf8(writer.into_inner().ok()?).ok()
-    };
-    write().expect("invariant: rows of texts with one length can be written to memory")
+    write_csv(&columns, rows).expect("invariant: rows of texts with one length can be written to memory")
+}
+
+fn write_csv(columns: &Columns<'_>, rows: Vec<Row<'_>>) -> Option<String> {
+    let mut writer = csv::Writer::from_writer(Vec::new());
+    let header = columns.header().into_iter().map(|name| inert(&name));
+    writer.write_record(header.chain([ERROR_COLUMN.to_owned()])).ok()?;
+    for (trial, steps) in rows {
+        let cells = columns.cells((trial, steps), |number| number.to_string(), inert);
+        let error = inert(trial.status.error());
+        writer.write_record(cells.into_iter().chain([error])).ok()?;
+    }
+    let bytes = writer.into_inner().ok()?;
+    String::from_utf8(bytes).ok()
 }

@@ -66,13 +66,17 @@ pub(super) struct ActiveTrial<I> {
 
 impl<I> ActiveTrial<I> {
     pub(super) fn deadline(&self, limit: Option<Duration>) -> Option<Instant> {
-        self.began.checked_add(limit?.saturating_sub(self.open.spent))
+        let limit = limit?;
+        let remaining = limit.saturating_sub(self.open.spent);
+        self.began.checked_add(remaining)
     }
 
     /// Whether its task or actor waits for resources.
     pub(super) fn waits_for_resources(&self) -> bool {
-        let score = if let Awaited::Score(score) = &self.awaited { call_of(score) } else { None };
-        score.into_iter().chain(self.end.as_ref().and_then(call_of)).any(|call| call.waits_for_resources())
+        let step_call = if let Awaited::Score(score) = &self.awaited { call_of(score) } else { None };
+        let end_call = self.end.as_ref().and_then(call_of);
+        step_call.is_some_and(|call| call.waits_for_resources())
+            || end_call.is_some_and(|call| call.waits_for_resources())
     }
 
     /// Drops the instance.
@@ -84,7 +88,9 @@ impl<I> ActiveTrial<I> {
     pub(super) fn interrupt(mut self, trainable: &mut impl Trainable<Instance = I>, runtime: &Runtime) -> OpenTrial {
         trainable.kill(self.instance);
         match &self.awaited {
-            Awaited::Score(score) => _ = runtime.force_cancel(score),
+            Awaited::Score(score) => {
+                runtime.force_cancel(score);
+            }
             Awaited::State { state, sure_steps, .. } => {
                 runtime.force_cancel(state);
                 self.open.record.truncate(*sure_steps);
@@ -109,23 +115,38 @@ pub(super) fn next_events<I>(
     active: &BTreeMap<usize, ActiveTrial<I>>,
     deadline: Instant,
 ) -> Result<BTreeMap<usize, Event>, TaskError> {
-    let mut ends = (Vec::new(), Vec::new());
-    let mut scores = (Vec::new(), Vec::new());
-    let mut states = (Vec::new(), Vec::new());
+    let mut ends = Vec::new();
+    let mut scores = Vec::new();
+    let mut states = Vec::new();
+    let mut trials_of_ends = Vec::new();
+    let mut trials_of_scores = Vec::new();
+    let mut trials_of_states = Vec::new();
     for (id, trial) in active {
         match &trial.awaited {
             Awaited::Score(score) => {
-                ends.extend(trial.end.clone().map(|end| ((*id, Event::End), end)));
-                scores.extend([((*id, Event::Awaited), score.clone())]);
+                if let Some(end) = &trial.end {
+                    ends.push(end.clone());
+                    trials_of_ends.push(*id);
+                }
+                scores.push(score.clone());
+                trials_of_scores.push(*id);
             }
-            Awaited::State { state, .. } => states.extend([((*id, Event::Awaited), state.clone())]),
+            Awaited::State { state, .. } => {
+                states.push(state.clone());
+                trials_of_states.push(*id);
+            }
         }
     }
     let timeout = Some(deadline.saturating_duration_since(Instant::now()));
-    let ready = runtime.wait_any((ends.1, scores.1, states.1), 1, timeout)?;
-    // A score replaces the end of the same trial, which comes again later.
-    let events = ends.0.into_iter().chain(scores.0).chain(states.0).zip(ready);
+    let ready = runtime.wait_any((ends, scores, states), 1, timeout)?;
+    let end_events = trials_of_ends.into_iter().map(|id| (id, Event::End));
+    let awaited_events = trials_of_scores.into_iter().chain(trials_of_states).map(|id| (id, Event::Awaited));
     let mut by_trial = BTreeMap::new();
-    by_trial.extend(events.filter_map(|(event, is_ready)| is_ready.then_some(event)));
+    // A score replaces the end of the same trial, which comes again later.
+    for ((id, event), is_ready) in end_events.chain(awaited_events).zip(ready) {
+        if is_ready {
+            by_trial.insert(id, event);
+        }
+    }
     Ok(by_trial)
 }

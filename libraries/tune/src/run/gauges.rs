@@ -30,8 +30,9 @@ pub(super) struct SearchGauges {
 
 impl SearchGauges {
     pub(super) fn new(open: usize) -> Self {
-        let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
-        let number = (1..).find(|number| running.insert(*number)).unwrap_or(0);
+        let mut numbers_in_use = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+        let number = (1..).find(|number| !numbers_in_use.contains(number)).unwrap_or(0);
+        numbers_in_use.insert(number);
         let gauge = |name, help| Gauge::new(name, help).with("search", &number.to_string());
         let trials = gauge("tune_trials", "The trials of a search by state.");
         let best_score = gauge("tune_best_score", "The score of the best ended trial, or NaN.");
@@ -39,7 +40,8 @@ impl SearchGauges {
         for state in &["finished", "stopped", "failed"] {
             trials.with("state", state).set(0.0);
         }
-        let [waiting, running] = ["waiting", "running"].map(|state| trials.with("state", state));
+        let waiting = trials.with("state", "waiting");
+        let running = trials.with("state", "running");
         waiting.set(open as f64);
         Self { number, open, best: None, trials, waiting, running, best_score }
     }
@@ -55,8 +57,12 @@ impl SearchGauges {
         self.open = self.open.saturating_sub(1);
         self.trials.with("state", trial.status.name()).add(1.0);
         let rank = record.rank(study);
-        let score = trial.counted_score(study).filter(|_| !matches!(trial.status, Status::Failed(_)));
-        if let Some(score) = score.filter(|_| self.best.is_none_or(|best| rank < best)) {
+        let has_failed = matches!(trial.status, Status::Failed(_));
+        let is_best = self.best.is_none_or(|best| rank < best);
+        if is_best
+            && !has_failed
+            && let Some(score) = trial.counted_score(study)
+        {
             self.best = Some(rank);
             self.best_score.set(score);
         }

@@ -32,7 +32,7 @@ pub(super) struct Ledger<'a> {
 }
 
 impl<'a> Ledger<'a> {
-    /// Also returns the checkpoints of those of the first `trials` that have not ended, or run again.
+    /// Opens the folder, if there is one. Also returns the checkpoints of the trials with a number below `trials` that are still to run.
     pub(super) fn open(
         study: &'a Study,
         path: Option<&Path>,
@@ -47,7 +47,8 @@ impl<'a> Ledger<'a> {
         if retries_failed || ended.values().all(has_failed) {
             let failed: Vec<usize> =
                 ended.range(..trials).filter(|(_, record)| has_failed(record)).map(|(id, _)| *id).collect();
-            for record in failed.iter().filter_map(|id| ended.remove(id)) {
+            for id in failed {
+                let Some(record) = ended.remove(&id) else { continue };
                 // The checkpoint keeps the configuration.
                 let trial = Trial { scores: Vec::new(), status: Status::Running, ..record.trial };
                 folder.save(&Checkpoint {
@@ -74,11 +75,13 @@ impl<'a> Ledger<'a> {
         let scored = ended.values().filter(|record| record.trial.loss(study).is_finite());
         let best = scored.map(|record| record.rank(study)).min();
         folder.tidy(&ended, best.map(|rank| rank.trial))?;
-        let load = |rank: Rank| -> Result<Winner> {
-            let missing = || format!("trial {} has ended in an earlier run, which has kept no state", rank.trial);
-            Ok(Winner { rank, state: folder.state(rank.trial)?.ok_or_else(missing) })
-        };
-        let winner = best.map(load).transpose()?;
+        let mut winner = None;
+        if let Some(rank) = best {
+            let saved = folder.state(rank.trial)?;
+            let state = saved
+                .ok_or_else(|| format!("trial {} has ended in an earlier run, which has kept no state", rank.trial));
+            winner = Some(Winner { rank, state });
+        }
         Ok((Self { study, folder: Some(folder), ended, winner }, checkpoints))
     }
 
@@ -93,7 +96,8 @@ impl<'a> Ledger<'a> {
     }
 
     pub(super) fn save(&self, checkpoint: &Checkpoint) -> Result<()> {
-        self.folder.iter().try_for_each(|folder| folder.save(checkpoint))
+        let Some(folder) = &self.folder else { return Ok(()) };
+        folder.save(checkpoint)
     }
 
     /// Makes a trial the winner if it is better. Returns the former one.
@@ -106,12 +110,16 @@ impl<'a> Ledger<'a> {
         let state = match state {
             Ok(state) if state.is_empty() => Err(format!("trial {} has saved none after its {step} step", trial.id)),
             // A view of the object store would depend on the runtime.
-            state => state.map(|state| Bytes::copy_from_slice(&state)),
+            Ok(state) => Ok(Bytes::copy_from_slice(&state)),
+            Err(reason) => Err(reason),
         };
-        if let (Some(folder), Ok(state)) = (&self.folder, &state) {
+        if let Some(folder) = &self.folder
+            && let Ok(state) = &state
+        {
             folder.save_state(trial.id, state)?;
         }
-        Ok(self.winner.replace(Winner { rank: record.rank(self.study), state }))
+        let former = self.winner.replace(Winner { rank: record.rank(self.study), state });
+        Ok(former)
     }
 
     pub(super) fn on_ended(&mut self, record: Record, state: FinalState, has_checkpoint: bool) -> Result<()> {
@@ -137,12 +145,22 @@ impl<'a> Ledger<'a> {
             self.compete(&record, state)?;
             self.ended.insert(record.trial.id, record);
         }
-        let saved = self.winner.as_ref().filter(|winner| winner.state.is_ok());
-        let file = self.folder.as_ref().zip(saved).map(|(folder, winner)| folder.state_file(winner.rank.trial));
-        let state =
-            self.winner.map_or_else(|| Err("each trial has failed or lacks a score".to_owned()), |winner| winner.state);
+        let file = if let Some(folder) = &self.folder
+            && let Some(winner) = &self.winner
+            && winner.state.is_ok()
+        {
+            Some(folder.state_file(winner.rank.trial))
+        } else {
+            None
+        };
+        let state = match self.winner {
+            Some(winner) => winner.state,
+            None => Err("each trial has failed or lacks a score".to_owned()),
+        };
         let results = Results::new(self.study.clone(), self.ended, state, file);
-        self.folder.iter().try_for_each(|folder| folder.finish(&results))?;
+        if let Some(folder) = &self.folder {
+            folder.finish(&results)?;
+        }
         Ok(results)
     }
 }

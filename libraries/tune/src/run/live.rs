@@ -6,12 +6,12 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::{
     results::{table, Rank, Record},
-    Study, Trial,
+    Metrics, Study, Trial,
 };
 
 const BEST_SHOWN: usize = 5;
 const RUNNING_SHOWN: usize = 8;
-/// The table may take this part of the search's time.
+/// Drawing the table may take the search's time divided by this number.
 const TIME_SHARE: u32 = 50;
 
 pub(super) struct LiveTable {
@@ -44,12 +44,19 @@ impl LiveTable {
 
     /// Shows the best ended trials, and some running ones.
     pub(super) fn draw<'a>(&'a mut self, study: &Study, running: impl Iterator<Item = &'a Trial>) {
-        if !self.bar.is_hidden() && self.spent <= Duration::from_millis(20) + self.bar.elapsed() / TIME_SHARE {
-            let began = Instant::now();
-            let shown = self.best.iter().map(|(_, trial)| trial).chain(running.take(RUNNING_SHOWN));
-            self.bar.set_message(table(study, shown.map(|trial| (trial, &[][..])).collect()).to_string());
-            self.spent += began.elapsed();
+        if self.bar.is_hidden() {
+            return;
         }
+        let budget = Duration::from_millis(20) + self.bar.elapsed() / TIME_SHARE;
+        if self.spent > budget {
+            return;
+        }
+        let began = Instant::now();
+        let shown = self.best.iter().map(|(_, trial)| trial).chain(running.take(RUNNING_SHOWN));
+        let no_metrics: &[Metrics] = &[];
+        let rows = shown.map(|trial| (trial, no_metrics)).collect();
+        self.bar.set_message(table(study, rows).to_string());
+        self.spent += began.elapsed();
     }
 }
 

@@ -29,9 +29,12 @@ pub(super) struct Tpe {
 impl Tpe {
     pub(super) fn observe(&mut self, point: Vec<f64>, loss: f64) {
         self.observed += 1;
-        self.best.insert(self.best.partition_point(|(other, _)| *other <= loss), (loss, point));
-        if self.best.len() > BEST_MAX {
-            self.others.extend(self.best.pop().map(|(_, point)| point));
+        let place = self.best.partition_point(|(other, _)| *other <= loss);
+        self.best.insert(place, (loss, point));
+        if self.best.len() > BEST_MAX
+            && let Some((_, displaced)) = self.best.pop()
+        {
+            self.others.push_back(displaced);
         }
         if self.others.len() > OTHERS_MAX {
             self.others.pop_front();
@@ -39,27 +42,26 @@ impl Tpe {
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        self.observed >= STARTUP_TRIALS && self.best[0].0.is_finite()
+        self.observed >= STARTUP_TRIALS && self.best.first().is_some_and(|(loss, _)| loss.is_finite())
     }
 
     pub(super) fn propose(&self, space: &Space, candidates: usize, rng: &mut Rng) -> Vec<f64> {
         let scored = self.best.partition_point(|(loss, _)| loss.is_finite());
-        let (good, rest) = self.best.split_at(self.observed.div_ceil(10).min(scored));
+        let good_len = self.observed.div_ceil(10).min(scored);
+        let (good, rest) = self.best.split_at(good_len);
         let others: Vec<&[f64]> =
             rest.iter().map(|(_, point)| point).chain(&self.others).map(|point| &point[..]).collect();
         let bad = Mixture::new(space, &others, |_| 1.0, self.observed);
         let points: Vec<&[f64]> = good.iter().map(|(_, point)| &point[..]).collect();
-        let good = Mixture::new(
-            space,
-            &points,
-            |rank| 2.0 * (points.len() - rank) as f64 / points.len() as f64,
-            self.observed,
-        );
+        let weight_by_rank = |rank: usize| 2.0 * (points.len() - rank) as f64 / points.len() as f64;
+        let good = Mixture::new(space, &points, weight_by_rank, self.observed);
         let rated = (0..candidates).map(|_| {
             let point = good.sample(rng);
-            (good.log_density(&point) - bad.log_density(&point), point)
+            let log_ratio = good.log_density(&point) - bad.log_density(&point);
+            (log_ratio, point)
         });
-        rated.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, point)| point).unwrap_or_default()
+        let best = rated.max_by(|(a, _), (b, _)| a.total_cmp(b));
+        best.map(|(_, point)| point).unwrap_or_default()
     }
 }
 
@@ -69,6 +71,34 @@ struct Axis {
     kind: Kernel,
     /// The number of values, if they are discrete.
     count: Option<f64>,
+}
+
+impl Axis {
+    /// A coordinate from one kernel, or from the uniform component. A discrete one is in the middle of its value's interval.
+    fn sample(&self, kernel: Option<usize>, rng: &mut Rng) -> f64 {
+        let unit = match kernel {
+            Some(kernel) => self.sample_kernel(kernel, rng),
+            None => rng.f64(),
+        };
+        let Some(count) = self.count else { return unit };
+        let index = (unit * count).floor().min(count - 1.0);
+        (index + 0.5) / count
+    }
+
+    fn sample_kernel(&self, kernel: usize, rng: &mut Rng) -> f64 {
+        let center = self.centers[kernel];
+        match &self.kind {
+            Kernel::Normal(inverses) => truncated_normal(center, inverses[kernel].recip(), rng),
+            Kernel::Choice(change) => {
+                let keeps_value = rng.f64() >= *change;
+                if keeps_value {
+                    center
+                } else {
+                    rng.f64()
+                }
+            }
+        }
+    }
 }
 
 enum Kernel {
@@ -104,47 +134,48 @@ impl Mixture {
     fn new(space: &Space, points: &[&[f64]], weight: impl Fn(usize) -> f64, observed: usize) -> Self {
         let weights: Vec<f64> = (0..points.len()).map(weight).collect();
         let mut log_factors: Vec<f64> = weights.iter().map(|weight| weight.ln()).collect();
-        let axis = |(at, dimension): (usize, &Dimension)| {
+        let mut axes = Vec::new();
+        for (at, dimension) in space.dimensions().enumerate() {
             let centers: Vec<f64> = points.iter().map(|point| point[at]).collect();
             let count = dimension.count().map(|count| count as f64);
-            if let (Dimension::Choice(_), Some(count)) = (dimension, count) {
-                return Axis {
-                    kind: Kernel::Choice(count / (points.len() as f64 + count)),
-                    centers,
-                    count: Some(count),
-                };
+            if matches!(dimension, Dimension::Choice(_))
+                && let Some(choices) = count
+            {
+                let change = choices / (points.len() as f64 + choices);
+                axes.push(Axis { centers, kind: Kernel::Choice(change), count });
+                continue;
             }
-            let least = (DEVIATION_SCALE / observed as f64).max(0.01).max(count.map_or(0.0, |count| 0.4 / count));
+            let least_for_integers = count.map_or(0.0, |count| 0.4 / count);
+            let least = (DEVIATION_SCALE / observed as f64).max(0.01).max(least_for_integers);
             let inverses: Vec<f64> = deviations(&centers, least).into_iter().map(f64::recip).collect();
             let scale = std::f64::consts::TAU.sqrt().recip();
             for (factor, inverse) in log_factors.iter_mut().zip(&inverses) {
                 *factor += (scale * inverse).ln();
             }
-            Axis { centers, kind: Kernel::Normal(inverses), count }
-        };
-        Self { axes: space.dimensions().enumerate().map(axis).collect(), weights, log_factors }
+            axes.push(Axis { centers, kind: Kernel::Normal(inverses), count });
+        }
+        Self { axes, weights, log_factors }
     }
 
     fn sample(&self, rng: &mut Rng) -> Vec<f64> {
-        let mut left = rng.f64() * (1.0 + self.weights.iter().sum::<f64>());
-        let kernel = self.weights.iter().position(|weight| {
-            left -= weight;
-            left < 0.0
-        });
-        let coordinate = |axis: &Axis| {
-            let unit = match (kernel, &axis.kind) {
-                (Some(kernel), Kernel::Normal(inverses)) => {
-                    truncated_normal(axis.centers[kernel], inverses[kernel].recip(), rng)
-                }
-                (Some(kernel), Kernel::Choice(change)) if rng.f64() >= *change => axis.centers[kernel],
-                _ => rng.f64(),
-            };
-            axis.count.map_or(unit, |count| ((unit * count).floor().min(count - 1.0) + 0.5) / count)
-        };
-        self.axes.iter().map(coordinate).collect()
+        let kernel = self.choose_kernel(rng);
+        self.axes.iter().map(|axis| axis.sample(kernel, rng)).collect()
     }
 
-    /// Up to a constant.
+    /// Draws a kernel by the weights. `None` is the uniform component.
+    fn choose_kernel(&self, rng: &mut Rng) -> Option<usize> {
+        let total_weight = 1.0 + self.weights.iter().sum::<f64>();
+        let mut left = rng.f64() * total_weight;
+        for (kernel, weight) in self.weights.iter().enumerate() {
+            left -= weight;
+            if left < 0.0 {
+                return Some(kernel);
+            }
+        }
+        None
+    }
+
+    /// The logarithm of the density at a point, up to a constant.
     fn log_density(&self, point: &[f64]) -> f64 {
         let mut logs = self.log_factors.clone();
         for (axis, unit) in self.axes.iter().zip(point) {
@@ -167,13 +198,20 @@ impl Mixture {
         // The logarithm of the uniform component is 0.
         let largest = logs.iter().copied().fold(0.0, f64::max);
         let near = logs.into_iter().chain([0.0]).filter(|log| *log > largest - 12.0);
-        largest + near.map(|log| (log - largest).exp()).sum::<f64>().ln()
+        let relative_sum: f64 = near.map(|log| (log - largest).exp()).sum();
+        largest + relative_sum.ln()
     }
 }
 
 /// A normal sample (Box and Muller, 1958) from 0 to 1.
 fn truncated_normal(center: f64, deviation: f64, rng: &mut Rng) -> f64 {
-    let mut draw =
-        |_| center + deviation * (-2.0 * (1.0 - rng.f64()).ln()).sqrt() * (std::f64::consts::TAU * rng.f64()).cos();
-    (0..32).map(&mut draw).find(|unit| (0.0..=1.0).contains(unit)).unwrap_or(center)
+    for _ in 0..32 {
+        let radius = (-2.0 * (1.0 - rng.f64()).ln()).sqrt();
+        let angle = std::f64::consts::TAU * rng.f64();
+        let unit = center + deviation * radius * angle.cos();
+        if (0.0..=1.0).contains(&unit) {
+            return unit;
+        }
+    }
+    center
 }

@@ -23,7 +23,11 @@ impl Dimension {
     }
 
     pub(crate) fn value(&self, unit: f64) -> Value {
-        self.value_at(self.count().map_or(0, |count| ((unit * count as f64) as usize).min(count - 1)), unit)
+        let index = match self.count() {
+            Some(count) => ((unit * count as f64) as usize).min(count - 1),
+            None => 0,
+        };
+        self.value_at(index, unit)
     }
 
     /// A discrete dimension uses `index`, and a continuous one `unit`.
@@ -31,7 +35,8 @@ impl Dimension {
         match self {
             Self::Uniform(low, high) => Value::Float((low + unit * (high - low)).clamp(*low, *high)),
             Self::LogUniform(low, high) => {
-                Value::Float((low.ln() + unit * (high.ln() - low.ln())).exp().clamp(*low, *high))
+                let logarithm = low.ln() + unit * (high.ln() - low.ln());
+                Value::Float(logarithm.exp().clamp(*low, *high))
             }
             Self::Int(low, _) => Value::Int(low.saturating_add_unsigned(index as u64)),
             Self::Choice(values) => values[index].clone(),
@@ -40,12 +45,16 @@ impl Dimension {
 
     /// The place of a value in a discrete dimension.
     pub(super) fn index(&self, value: &Value) -> Option<usize> {
-        match (self, value) {
-            (Self::Int(low, high), Value::Int(value)) if (low..=high).contains(&value) => {
+        match self {
+            Self::Int(low, high) => {
+                let Value::Int(value) = value else { return None };
+                if value < low || value > high {
+                    return None;
+                }
                 usize::try_from(value.abs_diff(*low)).ok()
             }
-            (Self::Choice(values), _) => values.iter().position(|other| other == value),
-            _ => None,
+            Self::Choice(values) => values.iter().position(|other| other == value),
+            Self::Uniform(..) | Self::LogUniform(..) => None,
         }
     }
 
@@ -58,7 +67,7 @@ impl Dimension {
         }
     }
 
-    /// A discrete value is in the middle of its interval.
+    /// The coordinate of a value, from 0 to 1. A discrete value is in the middle of its interval.
     pub(super) fn unit(&self, value: &Value) -> f64 {
         let number = value.number().unwrap_or(0.0);
         let count = self.count().unwrap_or(1) as f64;

@@ -26,9 +26,12 @@ impl Space {
     }
 
     pub(crate) fn cells(&self) -> usize {
-        let of_each =
-            self.parameters().map(|(name, dimension)| total(dimension, &self.cells_by_value(name, dimension)));
-        of_each.fold(1, usize::saturating_mul)
+        let mut cells: usize = 1;
+        for (name, dimension) in self.parameters() {
+            let by_value = self.cells_by_value(name, dimension);
+            cells = cells.saturating_mul(total(dimension, &by_value));
+        }
+        cells
     }
 
     /// The configuration of a cell, with random continuous values. The first hyperparameter changes fastest.
@@ -65,17 +68,19 @@ impl Space {
 
 /// The cells of all values of a hyperparameter.
 fn total(dimension: &Dimension, by_value: &BTreeMap<usize, usize>) -> usize {
-    by_value.values().fold(dimension.count().unwrap_or(1), |total, cells| total.saturating_add(cells - 1))
+    // The count of values already includes one cell for each.
+    let values = dimension.count().unwrap_or(1);
+    by_value.values().fold(values, |total, cells| total.saturating_add(cells - 1))
 }
 
 /// The index of the value that has this cell of its hyperparameter, and the cell among those of that value.
 fn locate(mut cell: usize, by_value: &BTreeMap<usize, usize>) -> (usize, usize) {
     for (index, cells) in by_value {
-        match cell.checked_sub(*index) {
-            None => break,
-            Some(within) if within < *cells => return (*index, within),
-            Some(_) => cell -= cells - 1,
+        let Some(within) = cell.checked_sub(*index) else { break };
+        if within < *cells {
+            return (*index, within);
         }
+        cell -= cells - 1;
     }
     (cell, 0)
 }

@@ -27,14 +27,26 @@ struct Relay {
 }
 
 impl Relay {
+    /// If the search waits, sends it the unread report. If there is none, lets the loop take its next step.
     fn settle(&mut self) {
-        if let Some(search) = self.search.take_if(|_| self.unread.is_some()) {
-            search.send(self.unread.take().unwrap_or_default());
-        }
-        if self.search.is_some() {
-            for call in self.held.drain(..) {
-                call.send(());
+        let Some(search) = self.search.take() else { return };
+        match self.unread.take() {
+            Some(metrics) => search.send(metrics),
+            None => {
+                self.search = Some(search);
+                for call in self.held.drain(..) {
+                    call.send(());
+                }
             }
+        }
+    }
+
+    fn reservation_call(&mut self, has_workers: bool) -> &mut Option<Reply<()>> {
+        let [began_waiting, got_workers] = &mut self.reservation;
+        if has_workers {
+            got_workers
+        } else {
+            began_waiting
         }
     }
 }
@@ -46,11 +58,11 @@ impl Relay {
     }
 
     fn watch_reservation(&mut self, has_workers: bool, reply: Reply<()>) {
-        self.reservation[usize::from(has_workers)] = Some(reply);
+        *self.reservation_call(has_workers) = Some(reply);
     }
 
     fn on_reservation(&mut self, has_workers: bool) {
-        if let Some(reply) = self.reservation[usize::from(has_workers)].take() {
+        if let Some(reply) = self.reservation_call(has_workers).take() {
             reply.send(());
         }
     }
@@ -75,8 +87,9 @@ impl Relay {
         if metrics.len() > METRICS_MAX {
             return Err(format!("a report has {} metrics, and the limit is {METRICS_MAX}", metrics.len()));
         }
-        let missing = || format!("a report lacks the metric `{name}`, which is the score; it has {:?}", metrics.keys());
-        metrics.get(&name).copied().ok_or_else(missing)
+        metrics.get(&name).copied().ok_or_else(|| {
+            format!("a report lacks the metric `{name}`, which is the score; it has {:?}", metrics.keys())
+        })
     }
 
     fn steps(&self) -> usize {
@@ -200,18 +213,22 @@ impl Reporter {
             let hint = "a trial would resume the checkpoint in the trainer's folder; give the folder to the `Tuner`";
             return Err(Settings(hint.to_owned()));
         }
-        if let Some((_, state)) = self.resume()? {
-            trainer = trainer.resume_from(actinic_train::Checkpoint::from_bytes(state)?);
+        let resumed = self.resume()?;
+        if let Some((_, state)) = resumed {
+            let checkpoint = actinic_train::Checkpoint::from_bytes(state)?;
+            trainer = trainer.resume_from(checkpoint);
         }
         let mut reported = Ok(());
         // The reports since the last `save`, by their steps. A new group repeats some.
         let mut unsaved = std::collections::BTreeMap::<u64, Metrics>::new();
         let relay = self.relay.clone();
-        let tell = |has_workers: bool| drop(relay.on_reservation(has_workers).get());
-        tell(false);
+        let notify_relay = |has_workers: bool| {
+            let _ = relay.on_reservation(has_workers).get();
+        };
+        notify_relay(false);
         let finished = trainer.run_with_start(
             program,
-            || tell(true),
+            || notify_relay(true),
             |report| {
                 let Some(checkpoint) = &report.checkpoint else {
                     unsaved.entry(report.step).or_default().extend(report.metrics.clone());
@@ -224,7 +241,11 @@ impl Reporter {
                 }
                 metrics.extend(report.metrics.clone());
                 reported = self.report(metrics, checkpoint.to_bytes());
-                reported.as_ref().map_or(ControlFlow::Break(()), |()| ControlFlow::Continue(()))
+                if reported.is_ok() {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                }
             },
         )?;
         if finished.checkpoint.is_some() {
@@ -252,8 +273,10 @@ struct Loop {
 
 impl Loop {
     fn cancel_step(&self) {
-        let open = self.step.as_ref().filter(|(_, score)| !score.is_ready());
-        if let (Some((metrics, score)), Ok(runtime)) = (open, Runtime::current()) {
+        let Some((metrics, score)) = &self.step else { return };
+        if !score.is_ready()
+            && let Ok(runtime) = Runtime::current()
+        {
             runtime.force_cancel(score);
             runtime.force_cancel(metrics);
         }
@@ -288,9 +311,11 @@ impl<F: FnMut(Config, Reporter) -> ObjectRef<()>> Trainable for Reporting<F> {
 
     fn start_after(&mut self, steps: usize, config: Config, checkpoint: Bytes) -> Loop {
         // The search does not survive the loss of its own node, so a relay there adds no risk.
-        let here =
-            Runtime::current().map(|runtime| SchedulingStrategy::NodeAffinity { node: runtime.node_id(), soft: true });
-        let options = Relay::options().share_process(true).scheduling_strategy(here.unwrap_or_default());
+        let here = match Runtime::current() {
+            Ok(runtime) => SchedulingStrategy::NodeAffinity { node: runtime.node_id(), soft: true },
+            Err(_) => SchedulingStrategy::default(),
+        };
+        let options = Relay::options().share_process(true).scheduling_strategy(here);
         let relay = options.remote(steps, checkpoint);
         let reservation = [false, true].map(|has_workers| relay.watch_reservation(has_workers));
         let task = (self.submit)(config, Reporter { relay: relay.clone(), steps: 0, score: self.score.clone() });
@@ -319,7 +344,8 @@ impl<F: FnMut(Config, Reporter) -> ObjectRef<()>> Trainable for Reporting<F> {
     }
 
     fn waits_for_resources(&self, instance: &Loop) -> bool {
-        instance.reservation[0].is_ready() && !instance.reservation[1].is_ready()
+        let [began_waiting, got_workers] = &instance.reservation;
+        began_waiting.is_ready() && !got_workers.is_ready()
     }
 
     fn default_steps(&self) -> usize {
