@@ -82,8 +82,10 @@ pub struct ProcessId {
 impl fmt::Display for ProcessId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let node = self.node.short();
+        if self.is_manager() {
+            return write!(f, "{node}/manager");
+        }
         match self.worker.0.checked_sub(Self::FIRST_DRIVER) {
-            _ if self.is_manager() => write!(f, "{node}/manager"),
             Some(driver) => write!(f, "{node}/driver{driver}"),
             None => write!(f, "{node}/{}", self.worker.0),
         }
@@ -175,7 +177,10 @@ pub struct ExecutableHash(pub [u8; 32]);
 
 impl fmt::Display for ExecutableHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        for byte in &self.0 {
+            write!(f, "{byte:02x}")?;
+        }
+        Ok(())
     }
 }
 
@@ -227,9 +232,13 @@ impl JobShare {
     /// The largest fraction of any resource that is held, divided by the weight. The whole is 2^48.
     #[must_use]
     pub fn dominant_share(&self, held: &ResourceSet, total: &ResourceSet) -> u128 {
-        let fractions =
-            held.iter().map(|(name, held)| (u128::from(held.0) << 48) / u128::from(total.of(name).0.max(1)));
-        fractions.max().unwrap_or(0) / u128::from(self.weight.get())
+        let mut largest_fraction = 0;
+        for (name, amount) in held.iter() {
+            let capacity = total.of(name).0.max(1);
+            let fraction = (u128::from(amount.0) << 48) / u128::from(capacity);
+            largest_fraction = fraction.max(largest_fraction);
+        }
+        largest_fraction / u128::from(self.weight.get())
     }
 }
 
@@ -304,7 +313,8 @@ mod as_bytes {
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<super::Payload, D::Error> {
-        Ok(Vec::from(bytes::Bytes::deserialize(deserializer)?).into())
+        let bytes = bytes::Bytes::deserialize(deserializer)?;
+        Ok(Vec::from(bytes).into())
     }
 }
 
@@ -323,10 +333,12 @@ impl RunTask {
     /// Arguments in object stores, with their sizes in bytes.
     #[must_use]
     pub fn large_inputs(&self) -> BTreeMap<StoredId, u64> {
-        let values = self.args.iter().flat_map(WireArg::values);
-        // Unlike `collect`, this costs nothing for a task without any.
         let mut inputs = BTreeMap::new();
-        inputs.extend(values.filter_map(|value| value.remote.as_ref()).map(|remote| (remote.stored, remote.bytes)));
+        for value in self.args.iter().flat_map(WireArg::values) {
+            if let Some(remote) = &value.remote {
+                inputs.insert(remote.stored, remote.bytes);
+            }
+        }
         inputs
     }
 }

@@ -33,16 +33,26 @@ pub use self::{
 /// Microseconds since the Unix epoch.
 #[must_use]
 pub fn now_us() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as u64)
+    match SystemTime::now().duration_since(UNIX_EPOCH) {
+        Ok(since) => since.as_micros() as u64,
+        Err(_) => 0,
+    }
 }
 
 /// Fills in what the kernel knows of the process `row.pid` (proc(5), `/proc/PID/stat`).
 pub(crate) fn measure(row: &mut rows::WorkerRow) {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", row.pid)).unwrap_or_default();
     // The name in parentheses can contain spaces. The third field follows it.
-    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    let field = |number: usize| fields.get(number - 3).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
-    row.cpu_us = (field(14) + field(15)) * 1_000_000 / rustix::param::clock_ticks_per_second();
+    let after_name = stat.rsplit(')').next().unwrap_or_default();
+    let fields: Vec<&str> = after_name.split_whitespace().collect();
+    let field = |number: usize| match fields.get(number - 3) {
+        Some(text) => text.parse::<u64>().unwrap_or(0),
+        None => 0,
+    };
+    let user_ticks = field(14);
+    let system_ticks = field(15);
+    let resident_pages = field(24);
+    row.cpu_us = (user_ticks + system_ticks) * 1_000_000 / rustix::param::clock_ticks_per_second();
     row.threads = field(20);
-    row.resident_bytes = field(24) * rustix::param::page_size() as u64;
+    row.resident_bytes = resident_pages * rustix::param::page_size() as u64;
 }

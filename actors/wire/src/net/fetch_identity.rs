@@ -19,8 +19,9 @@ use super::{
 /// # Errors
 /// [`NetError`].
 pub fn ask_identity(address: &str, membership: &Membership) -> Result<Identity, NetError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| NetError::Thread(Some(error)))?.block_on(ask(address, membership))
+    let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = built.map_err(|error| NetError::Thread(Some(error)))?;
+    runtime.block_on(ask(address, membership))
 }
 
 /// Opens an unencrypted connection for `purpose` and completes the handshake. For tests that send frames by hand.
@@ -28,9 +29,10 @@ pub fn ask_identity(address: &str, membership: &Membership) -> Result<Identity, 
 /// # Errors
 /// [`NetError`].
 pub fn connect(address: &str, membership: &Membership, purpose: Purpose) -> Result<TcpStream, NetError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = built.map_err(|error| NetError::Thread(Some(error)))?;
     let within = NetLimits::default().handshake_max;
-    runtime.map_err(|error| NetError::Thread(Some(error)))?.block_on(async {
+    runtime.block_on(async {
         let (stream, _) = handshake::call(address, membership, purpose, within).await?;
         let (socket, _, _) = stream.into_parts().map_err(|source| NetError::of(address, source))?;
         socket.set_nonblocking(false).map_err(|source| NetError::of(address, source))?;
@@ -44,7 +46,9 @@ async fn ask(address: &str, membership: &Membership) -> Result<Identity, NetErro
     let failed = |source| NetError::of(address, source);
     let garbled = |source| NetError::Garbled { address: address.to_owned(), source };
     let silent = |_| NetError::Silent { address: address.to_owned(), waited: within };
-    let answer = timeout(within, handshake::read_frame(&mut stream)).await.map_err(silent)?;
-    let pem: String = decode(&answer.map_err(failed)?.map_err(garbled)?).map_err(garbled)?;
+    let read = timeout(within, handshake::read_frame(&mut stream)).await.map_err(silent)?;
+    let frame = read.map_err(failed)?;
+    let answer = frame.map_err(garbled)?;
+    let pem: String = decode(&answer).map_err(garbled)?;
     Identity::from_pem(pem).map_err(|error| failed(io::Error::other(error)))
 }

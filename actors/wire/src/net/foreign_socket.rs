@@ -12,8 +12,11 @@ use std::{
 ///
 /// Call it on the thread that owns the connection, so that its descriptor cannot be reused meanwhile.
 pub fn shut_down(port: u16, peer: SocketAddr) {
-    let open = fs::read_dir("/dev/fd").into_iter().flatten().flatten();
-    for descriptor in open.filter_map(|file| file.file_name().to_str()?.parse::<RawFd>().ok()) {
+    let Ok(open_files) = fs::read_dir("/dev/fd") else { return };
+    for file in open_files.flatten() {
+        let name = file.file_name();
+        let Some(name) = name.to_str() else { continue };
+        let Ok(descriptor) = name.parse::<RawFd>() else { continue };
         // SAFETY: the descriptor is not closed here. For a closed one, or one of another kind, the request for an address only fails.
         let socket = ManuallyDrop::new(unsafe { TcpStream::from_raw_fd(descriptor) });
         if socket.peer_addr().is_ok_and(|found| found == peer)

@@ -33,7 +33,7 @@ pub const MAGIC: [u8; 8] = *b"ACTGCS\r\n";
 /// A struct in a message may gain fields at its end, with `#[serde(default)]`. Fields are known by their position, so only the
 /// last one can have `skip_serializing_if`. A new variant may be sent only where both sides have agreed on its version.
 pub const PROTOCOL_VERSION: u16 = 35;
-/// No earlier version has a neighbour.
+/// An earlier version of the protocol speaks only with itself.
 const FIRST_AGREEING_VERSION: u16 = 35;
 pub const PREAMBLE_BYTES: usize = MAGIC.len() + 2;
 /// Size limit of a frame during the handshake.
@@ -284,7 +284,11 @@ pub fn preamble(version: u16) -> [u8; PREAMBLE_BYTES] {
 /// The version in which this build speaks with a process of another one, if there is any: the lower of two neighbours.
 #[must_use]
 pub fn agreed_version(other: u16) -> Option<u16> {
-    (other >= FIRST_AGREEING_VERSION && other.abs_diff(PROTOCOL_VERSION) <= 1).then_some(other.min(PROTOCOL_VERSION))
+    let is_compatible = other >= FIRST_AGREEING_VERSION && other.abs_diff(PROTOCOL_VERSION) <= 1;
+    if !is_compatible {
+        return None;
+    }
+    Some(other.min(PROTOCOL_VERSION))
 }
 
 /// The protocol version in a preamble.

@@ -93,10 +93,8 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
         loop {
             let mut frames = Vec::new();
             while frames.len() < FRAMES_MAX {
-                match take_frame(&mut self.bytes, self.frame_bytes_max)? {
-                    Some(frame) => frames.push(frame),
-                    None => break,
-                }
+                let Some(frame) = take_frame(&mut self.bytes, self.frame_bytes_max)? else { break };
+                frames.push(frame);
             }
             if !frames.is_empty() {
                 self.began = None;
@@ -105,14 +103,16 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
             if let Some(silence) = silence {
                 self.keep_pace(silence)?;
             }
-            let missing = frame_bytes(&self.bytes, self.frame_bytes_max)?.unwrap_or(0).saturating_sub(self.bytes.len());
+            let announced = frame_bytes(&self.bytes, self.frame_bytes_max)?;
+            let missing = announced.unwrap_or(0).saturating_sub(self.bytes.len());
             self.bytes.reserve(missing.clamp(READ_BYTES, READ_BYTES_MAX));
             let read = self.socket.read_buf(&mut self.bytes);
-            let read = match silence {
-                None => read.await?,
-                Some(silence) => timeout(silence, read).await.map_err(|_| ReadError::Silent(silence))??,
+            let outcome = match silence {
+                None => read.await,
+                Some(silence) => timeout(silence, read).await.map_err(|_| ReadError::Silent(silence))?,
             };
-            if read == 0 {
+            let bytes_read = outcome?;
+            if bytes_read == 0 {
                 return Ok(None);
             }
         }

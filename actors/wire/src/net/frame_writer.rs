@@ -98,14 +98,17 @@ impl FrameWriter {
     /// up here. The queue accepts it without a limit.
     pub(crate) fn push_now(&self, body: &impl Serialize) -> Result<(), WriteError> {
         let mut queue = self.queue.lock();
-        let idle = queue.waiting.is_empty() && queue.writing == 0;
-        let Some(now) = self.now.get().filter(|_| idle) else {
-            drop(queue);
-            return self.push_within(usize::MAX, body);
+        let is_idle = queue.waiting.is_empty() && queue.writing == 0;
+        let write_now = match self.now.get() {
+            Some(write_now) if is_idle => write_now,
+            _ => {
+                drop(queue);
+                return self.push_within(usize::MAX, body);
+            }
         };
         encode_frame(&mut queue.waiting, self.frame_bytes_max, |bytes| encode_body(bytes, body))?;
         // The reader and the writing task will notice any error of the socket.
-        if let Ok(written) = now(&queue.waiting) {
+        if let Ok(written) = write_now(&queue.waiting) {
             queue.waiting.advance(written);
         }
         if !queue.waiting.is_empty() {
@@ -190,10 +193,12 @@ impl FrameWriter {
                 let filled = self.filled.notified();
                 match idle {
                     None => filled.await,
-                    Some(idle) if timeout(idle, filled).await.is_err() => {
-                        let _ = self.push_bytes(&[]);
+                    Some(idle) => {
+                        let needs_keepalive = timeout(idle, filled).await.is_err();
+                        if needs_keepalive {
+                            let _ = self.push_bytes(&[]);
+                        }
                     }
-                    Some(_) => {}
                 }
                 continue;
             };
@@ -211,7 +216,8 @@ impl FrameWriter {
 
 /// Appends a body as MessagePack.
 fn encode_body(bytes: &mut BytesMut, body: &impl Serialize) -> Result<(), WriteError> {
-    bytes.put_slice(&actinic_gcs::msgpack::to_vec(body).map_err(|_| WriteError::Unencodable)?);
+    let encoded = actinic_gcs::msgpack::to_vec(body).map_err(|_| WriteError::Unencodable)?;
+    bytes.put_slice(&encoded);
     Ok(())
 }
 

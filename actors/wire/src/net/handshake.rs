@@ -41,8 +41,10 @@ pub async fn call(
         match greet(address, membership, purpose.clone()).await {
             Err(first) if first.is_about_credentials() => {
                 let previous = Membership { cluster: membership.cluster, ..Membership::clone(previous) };
-                let second = greet(address, &previous, purpose).await;
-                second.map_err(|second| if second.is_about_credentials() { first } else { second })
+                match greet(address, &previous, purpose).await {
+                    Err(second) if second.is_about_credentials() => Err(first),
+                    called => called,
+                }
             }
             called => called,
         }
@@ -58,21 +60,27 @@ async fn greet(address: &str, membership: &Membership, purpose: Purpose) -> Resu
     let socket = TcpStream::connect(address).await.map_err(failed)?;
     socket.set_nodelay(true).map_err(failed)?;
     // Without encryption, a process in between could use the connection once it is open.
-    if !membership.tls.is_on() && is_beyond_loopback(socket.peer_addr().map_err(failed)?) {
-        return Err(NetError::Unencrypted { address: address.to_owned() });
+    if !membership.tls.is_on() {
+        let peer = socket.peer_addr().map_err(failed)?;
+        if is_beyond_loopback(peer) {
+            return Err(NetError::Unencrypted { address: address.to_owned() });
+        }
     }
     let begun = membership.tls.call(socket, address).await;
     let mut stream = begun.map_err(|source| NetError::at_begin(address, source))?;
     let caller: Nonce = proof::random().map_err(failed)?;
-    send(&mut stream, &first_words(PROTOCOL_VERSION, &caller).map_err(failed)?).await.map_err(failed)?;
+    let greeting = first_words(PROTOCOL_VERSION, &caller).map_err(failed)?;
+    send(&mut stream, &greeting).await.map_err(failed)?;
     let mut opening = [0; PREAMBLE_BYTES];
     stream.read_exact(&mut opening).await.map_err(failed)?;
     let version = version_of(opening).map_err(garbled)?;
     if agreed_version(version) != Some(version) {
         return Err(refused(Refusal::Version { caller: PROTOCOL_VERSION, listener: version }));
     }
-    let answer = read_frame(&mut stream).await.map_err(failed)?.map_err(garbled)?;
-    let listener = match decode::<HandshakeReply>(&answer).map_err(garbled)? {
+    let frame = read_frame(&mut stream).await.map_err(failed)?;
+    let answer = frame.map_err(garbled)?;
+    let reply: HandshakeReply = decode(&answer).map_err(garbled)?;
+    let listener = match reply {
         HandshakeReply::Challenge(nonce) => nonce,
         HandshakeReply::Refused(refusal) if refusal.needs_no_proof() => return Err(refused(refusal)),
         _ => return Err(NetError::Unproven { address: address.to_owned() }),
@@ -82,12 +90,15 @@ async fn greet(address: &str, membership: &Membership, purpose: Purpose) -> Resu
     let hello =
         actinic_gcs::msgpack::to_vec(&membership.hello(purpose)).map_err(|error| failed(io::Error::other(error)))?;
     let sealed = challenge.seal(Side::Caller, membership.token.as_ref(), &hello);
-    send(&mut stream, &framed(&sealed).map_err(failed)?).await.map_err(failed)?;
-    let answer = read_frame(&mut stream).await.map_err(failed)?.map_err(garbled)?;
+    let request = framed(&sealed).map_err(failed)?;
+    send(&mut stream, &request).await.map_err(failed)?;
+    let frame = read_frame(&mut stream).await.map_err(failed)?;
+    let answer = frame.map_err(garbled)?;
     let (proven, body) = challenge.open(Side::Listener, membership.token.as_ref(), &answer).map_err(garbled)?;
     // Certificates of both ends are sufficient proof.
     let is_trusted = proven || membership.token.is_none() || membership.tls.demands_certificates();
-    match decode::<HandshakeReply>(body).map_err(garbled)? {
+    let verdict: HandshakeReply = decode(body).map_err(garbled)?;
+    match verdict {
         HandshakeReply::Accepted { addresses } if is_trusted => Ok((stream, addresses)),
         HandshakeReply::Refused(refusal) if is_trusted || refusal.needs_no_proof() => Err(refused(refusal)),
         _ => Err(NetError::Unproven { address: address.to_owned() }),
@@ -148,25 +159,30 @@ pub async fn receive(socket: TcpStream, membership: &Membership) -> io::Result<(
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     let speaks_tls = first == [TLS_BEGINS];
+    let peer = socket.peer_addr()?;
+    let is_local = !is_beyond_loopback(peer);
     // A rotation can begin or end the encryption on loopback.
-    let is_local = !is_beyond_loopback(socket.peer_addr()?);
-    let fits = |credentials: &Membership| credentials.tls.is_on() == speaks_tls;
-    let previous = membership.previous.as_deref().filter(|previous| is_local && !fits(membership) && fits(previous));
-    let tls = &previous.unwrap_or(membership).tls;
-    let stream = match tls.is_on() {
-        false if speaks_tls => return Ok((Caller::new(Stream::plain(socket)), FirstMessage::Encrypted)),
-        true if !speaks_tls => {
-            let mut caller = Caller::new(Stream::plain(socket));
-            let received = match caller.read_opening().await? {
-                Err(FirstMessage::Foreign) => FirstMessage::Foreign,
-                _ => FirstMessage::Refuse(Refusal::Plaintext),
-            };
-            return Ok((caller, received));
-        }
-        _ => match tls.answer(socket).await {
-            Ok(stream) => stream,
-            Err((error, stream)) => return Ok((Caller::new(stream), FirstMessage::TlsFailed(error))),
-        },
+    let fits_caller = |credentials: &Membership| credentials.tls.is_on() == speaks_tls;
+    let tls = match &membership.previous {
+        Some(previous) if is_local && !fits_caller(membership) && fits_caller(previous) => &previous.tls,
+        _ => &membership.tls,
+    };
+    let requires_tls = tls.is_on();
+    if speaks_tls && !requires_tls {
+        return Ok((Caller::new(Stream::plain(socket)), FirstMessage::Encrypted));
+    }
+    if requires_tls && !speaks_tls {
+        let mut caller = Caller::new(Stream::plain(socket));
+        let opening = caller.read_opening().await?;
+        let received = match opening {
+            Err(FirstMessage::Foreign) => FirstMessage::Foreign,
+            _ => FirstMessage::Refuse(Refusal::Plaintext),
+        };
+        return Ok((caller, received));
+    }
+    let stream = match tls.answer(socket).await {
+        Ok(stream) => stream,
+        Err((error, stream)) => return Ok((Caller::new(stream), FirstMessage::TlsFailed(error))),
     };
     let mut caller = Caller::new(stream);
     let received = caller.read_request(membership).await?;
@@ -182,15 +198,13 @@ impl Caller {
     async fn read_opening(&mut self) -> io::Result<Result<Nonce, FirstMessage>> {
         let mut opening = [0; PREAMBLE_BYTES];
         self.stream.read_exact(&mut opening).await?;
-        let caller = match version_of(opening) {
-            Err(_) => return Ok(Err(FirstMessage::Foreign)),
-            Ok(caller) => caller,
-        };
+        let Ok(caller) = version_of(opening) else { return Ok(Err(FirstMessage::Foreign)) };
         let Some(version) = agreed_version(caller) else {
             return Ok(Err(FirstMessage::Refuse(Refusal::Version { caller, listener: PROTOCOL_VERSION })));
         };
         self.version = version;
-        let nonce = read_frame(&mut self.stream).await?.and_then(|body| decode::<Nonce>(&body));
+        let frame = read_frame(&mut self.stream).await?;
+        let nonce = frame.and_then(|body| decode::<Nonce>(&body));
         Ok(nonce.map_err(|_| FirstMessage::Refuse(Refusal::Garbled)))
     }
 
@@ -201,21 +215,31 @@ impl Caller {
             Err(received) => return Ok(received),
         };
         let listener = proof::random()?;
-        send(&mut self.stream, &first_words(self.version, &HandshakeReply::Challenge(listener))?).await?;
+        let greeting = first_words(self.version, &HandshakeReply::Challenge(listener))?;
+        send(&mut self.stream, &greeting).await?;
         self.answers = Answers::Unproven;
-        let challenge = Challenge { caller, listener, channel: self.stream.channel(Side::Listener)? };
-        let Ok(sealed) = read_frame(&mut self.stream).await? else { return Ok(FirstMessage::Refuse(Refusal::Garbled)) };
+        let channel = self.stream.channel(Side::Listener)?;
+        let challenge = Challenge { caller, listener, channel };
+        let frame = read_frame(&mut self.stream).await?;
+        let Ok(sealed) = frame else { return Ok(FirstMessage::Refuse(Refusal::Garbled)) };
         let Ok((proven, body)) = challenge.open(Side::Caller, membership.token.as_ref(), &sealed) else {
             return Ok(FirstMessage::Refuse(Refusal::Garbled));
         };
-        let is_proved = |token: &&Token| challenge.open(Side::Caller, Some(token), &sealed).is_ok_and(|(is, _)| is);
-        let previous = membership.previous.as_ref().and_then(|previous| previous.token.as_ref());
-        let previous = previous.filter(|token| !proven && is_proved(token));
-        if !proven && previous.is_none() && membership.token.is_some() {
+        let token = if proven {
+            membership.token.as_ref()
+        } else if let Some(previous) = &membership.previous
+            && let Some(previous_token) = &previous.token
+            && let Ok((proves_previous, _)) = challenge.open(Side::Caller, Some(previous_token), &sealed)
+            && proves_previous
+        {
+            self.is_previous = true;
+            Some(previous_token)
+        } else if membership.token.is_some() {
             return Ok(FirstMessage::Refuse(Refusal::Token));
-        }
-        self.is_previous = previous.is_some();
-        self.answers = Answers::Proven(challenge, previous.or(membership.token.as_ref()).cloned());
+        } else {
+            None
+        };
+        self.answers = Answers::Proven(challenge, token.cloned());
         Ok(match decode::<Handshake>(body) {
             Ok(hello) => FirstMessage::Hello(Box::new(hello)),
             Err(_) => FirstMessage::Refuse(Refusal::Garbled),
@@ -223,11 +247,17 @@ impl Caller {
     }
 
     async fn answer(&mut self, verdict: &HandshakeReply) -> io::Result<()> {
-        let body = || actinic_gcs::msgpack::to_vec(verdict).map_err(io::Error::other);
+        let encode_verdict = || actinic_gcs::msgpack::to_vec(verdict).map_err(io::Error::other);
         let words = match &self.answers {
             Answers::First => first_words(self.version, verdict)?,
-            Answers::Unproven => framed(&proof::unsealed(&body()?))?,
-            Answers::Proven(challenge, token) => framed(&challenge.seal(Side::Listener, token.as_ref(), &body()?))?,
+            Answers::Unproven => {
+                let body = encode_verdict()?;
+                framed(&proof::unsealed(&body))?
+            }
+            Answers::Proven(challenge, token) => {
+                let body = encode_verdict()?;
+                framed(&challenge.seal(Side::Listener, token.as_ref(), &body))?
+            }
         };
         send(&mut self.stream, &words).await
     }
@@ -265,13 +295,15 @@ impl Caller {
 
 pub(crate) fn first_words(version: u16, body: &impl Serialize) -> io::Result<Vec<u8>> {
     let mut bytes = preamble(version).to_vec();
-    bytes.extend(short_frame(body)?);
+    let frame = short_frame(body)?;
+    bytes.extend(frame);
     Ok(bytes)
 }
 
 /// One frame of the handshake.
 pub(crate) fn short_frame(body: &impl Serialize) -> io::Result<Vec<u8>> {
-    framed(&actinic_gcs::msgpack::to_vec(body).map_err(io::Error::other)?)
+    let encoded = actinic_gcs::msgpack::to_vec(body).map_err(io::Error::other)?;
+    framed(&encoded)
 }
 
 fn framed(body: &[u8]) -> io::Result<Vec<u8>> {

@@ -28,8 +28,12 @@ impl Membership {
     pub fn new(cluster: u128, token: Option<String>) -> Result<Self, TokenError> {
         let Some(token) = token else { return Ok(Self { cluster, token: None, tls: Tls::off(), previous: None }) };
         let JoinToken { secret, fingerprint } = token.parse()?;
-        let tls = fingerprint.map_or_else(|| Ok(Tls::off()), Tls::pinned)?;
-        Ok(Self { cluster, token: Some(Token::new(secret).map_err(|_| TokenError::Empty)?), tls, previous: None })
+        let tls = match fingerprint {
+            Some(fingerprint) => Tls::pinned(fingerprint)?,
+            None => Tls::off(),
+        };
+        let token = Token::new(secret).map_err(|_| TokenError::Empty)?;
+        Ok(Self { cluster, token: Some(token), tls, previous: None })
     }
 
     /// The same membership with this encryption.

@@ -19,5 +19,8 @@ pub fn own_address_towards(ip: IpAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind((any, 0)).ok()?;
     socket.connect((ip, 9)).ok()?;
     let own = socket.local_addr().ok()?.ip();
-    (!own.is_unspecified()).then_some(own)
+    if own.is_unspecified() {
+        return None;
+    }
+    Some(own)
 }

@@ -31,7 +31,10 @@ impl Origin for SocketAddr {
             address if address.is_loopback() => Ipv4Addr::LOCALHOST.into(),
             IpAddr::V4(address) => address.into(),
             // A host can use every address of its /64 network.
-            IpAddr::V6(address) => Ipv6Addr::from(u128::from(address) >> 64 << 64).into(),
+            IpAddr::V6(address) => {
+                let network_prefix = u128::from(address) >> 64;
+                Ipv6Addr::from(network_prefix << 64).into()
+            }
         }
     }
 }

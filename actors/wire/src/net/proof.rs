@@ -65,11 +65,16 @@ pub struct Challenge {
 
 impl Challenge {
     fn mac(&self, side: Side, token: Option<&Token>, body: &[u8]) -> Hmac<Sha256> {
-        let key = token.map_or(&[][..], Token::as_bytes);
-        let mac = Hmac::new_from_slice(key).expect("invariant: HMAC takes a key of any length");
+        let key: &[u8] = match token {
+            Some(token) => token.as_bytes(),
+            None => &[],
+        };
+        let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("invariant: HMAC takes a key of any length");
         let length = u64::try_from(self.channel.len()).unwrap_or(u64::MAX).to_le_bytes();
-        let input = [side.label(), &self.caller, &self.listener, &length, &self.channel, body];
-        input.into_iter().fold(mac, Mac::chain_update)
+        for part in [side.label(), &self.caller, &self.listener, &length, &self.channel, body] {
+            mac.update(part);
+        }
+        mac
     }
 
     /// Puts a proof in front of the body.
@@ -90,7 +95,8 @@ impl Challenge {
         sealed: &'a [u8],
     ) -> Result<(bool, &'a [u8]), FrameError> {
         let (proof, body) = sealed.split_first_chunk::<PROOF_BYTES>().ok_or(FrameError::Unproven)?;
-        Ok((self.mac(side, token, body).verify_slice(proof).is_ok(), body))
+        let is_valid = self.mac(side, token, body).verify_slice(proof).is_ok();
+        Ok((is_valid, body))
     }
 }
 

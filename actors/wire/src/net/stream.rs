@@ -58,14 +58,16 @@ impl Socket {
 
     fn leave(&mut self) -> io::Result<()> {
         if let Self::Here(stream) = std::mem::replace(self, Self::Lost) {
-            *self = Self::Away(stream.into_std()?);
+            let detached = stream.into_std()?;
+            *self = Self::Away(detached);
         }
         Ok(())
     }
 
     fn arrive(&mut self) -> io::Result<()> {
         if let Self::Away(stream) = std::mem::replace(self, Self::Lost) {
-            *self = Self::Here(TcpStream::from_std(stream)?);
+            let attached = TcpStream::from_std(stream)?;
+            *self = Self::Here(attached);
         }
         Ok(())
     }
@@ -105,12 +107,19 @@ impl Stream {
                     Side::Caller => socket.peer_addr()?,
                     Side::Listener => socket.local_addr()?,
                 };
-                return Ok(SocketAddr::new(at.ip().to_canonical(), at.port()).to_string().into_bytes());
+                let canonical = SocketAddr::new(at.ip().to_canonical(), at.port());
+                return Ok(canonical.to_string().into_bytes());
             }
             Transport::Plain(_) => return Err(io::ErrorKind::NotConnected.into()),
             Transport::Tls(stream) => match stream.as_ref() {
-                TlsStream::Client(stream) => stream.get_ref().1.export_keying_material([0_u8; 32], LABEL, Some(&[])),
-                TlsStream::Server(stream) => stream.get_ref().1.export_keying_material([0_u8; 32], LABEL, Some(&[])),
+                TlsStream::Client(stream) => {
+                    let (_, tls) = stream.get_ref();
+                    tls.export_keying_material([0_u8; 32], LABEL, Some(&[]))
+                }
+                TlsStream::Server(stream) => {
+                    let (_, tls) = stream.get_ref();
+                    tls.export_keying_material([0_u8; 32], LABEL, Some(&[]))
+                }
             },
         };
         exported.map(|bytes: [u8; 32]| bytes.to_vec()).map_err(io::Error::other)
@@ -119,7 +128,10 @@ impl Stream {
     fn socket(&mut self) -> &mut Socket {
         match &mut self.line {
             Transport::Plain(socket) => socket,
-            Transport::Tls(stream) => stream.get_mut().0,
+            Transport::Tls(stream) => {
+                let (socket, _) = stream.get_mut();
+                socket
+            }
         }
     }
 
@@ -128,7 +140,8 @@ impl Stream {
     /// # Errors
     /// The system's error.
     pub fn leave(mut self) -> io::Result<Self> {
-        self.socket().leave().map(|()| self)
+        self.socket().leave()?;
+        Ok(self)
     }
 
     /// Attaches the connection to the runtime of this thread.
@@ -136,7 +149,8 @@ impl Stream {
     /// # Errors
     /// The system's error.
     pub fn arrive(mut self) -> io::Result<Self> {
-        self.socket().arrive().map(|()| self)
+        self.socket().arrive()?;
+        Ok(self)
     }
 
     /// The socket, the state of its encryption, and its permit.

@@ -22,7 +22,11 @@ mod pinned_verifier;
 #[cfg_attr(not(feature = "tls-ring"), path = "tls/installed_provider.rs")]
 mod provider;
 
-use std::{fmt, io, path::PathBuf, sync::Arc};
+use std::{
+    fmt, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use rustls::{
     client::{Resumption, WebPkiServerVerifier},
@@ -72,11 +76,11 @@ enum Kind {
 
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self.0.as_deref().map(|inside| &inside.kind) {
-            None => "Tls(off)",
-            Some(Kind::Pinned(_)) => "Tls(pinned)",
-            Some(Kind::Files) => "Tls(files)",
-        })
+        let Some(inside) = &self.0 else { return f.write_str("Tls(off)") };
+        match inside.kind {
+            Kind::Pinned(_) => f.write_str("Tls(pinned)"),
+            Kind::Files => f.write_str("Tls(files)"),
+        }
     }
 }
 
@@ -104,22 +108,28 @@ impl Tls {
     }
 
     fn pin(fingerprint: Fingerprint, identity: Option<Identity>) -> Result<Self, TlsError> {
-        let mut client = client_of(pinned_verifier::verifier(fingerprint, provider()?))?.with_no_client_auth();
+        let provider = provider()?;
+        let builder = client_of(pinned_verifier::verifier(fingerprint, provider))?;
+        let mut client = builder.with_no_client_auth();
         client.resumption = Resumption::disabled();
         client.alpn_protocols = vec![by_fingerprint::label(fingerprint)];
-        let acceptor = identity.as_ref().map(|identity| acceptor_with(&[identity])).transpose()?;
+        let acceptor = match &identity {
+            Some(identity) => Some(acceptor_with(&[identity])?),
+            None => None,
+        };
         let connector = TlsConnector::from(Arc::new(client));
         Ok(Self(Some(Arc::new(Inside { connector, acceptor, kind: Kind::Pinned(identity) }))))
     }
 
     /// The same, but a caller that has not named this certificate gets that of `previous`.
     pub(super) fn also_presenting(&self, previous: &Self) -> Result<Self, TlsError> {
-        let (Some(inside), Some(own), Some(previous)) = (&self.0, self.identity(), previous.identity()) else {
-            return Ok(self.clone());
-        };
-        let acceptor = Some(acceptor_with(&[own, previous])?);
+        let Some(inside) = &self.0 else { return Ok(self.clone()) };
+        let Some(own) = self.identity() else { return Ok(self.clone()) };
+        let Some(previous) = previous.identity() else { return Ok(self.clone()) };
+        let acceptor = acceptor_with(&[own, previous])?;
         let kind = Kind::Pinned(Some(own.clone()));
-        Ok(Self(Some(Arc::new(Inside { connector: inside.connector.clone(), acceptor, kind }))))
+        let connector = inside.connector.clone();
+        Ok(Self(Some(Arc::new(Inside { connector, acceptor: Some(acceptor), kind }))))
     }
 
     /// With certificates of the operator's own PKI.
@@ -127,27 +137,24 @@ impl Tls {
     /// # Errors
     /// [`TlsError`], which names the file.
     pub fn of_files(files: &TlsFiles) -> Result<Self, TlsError> {
-        let unreadable = |path: &PathBuf, why: &dyn fmt::Display| TlsError::File(path.clone(), why.to_string());
-        let certs = |path: &PathBuf| -> Result<Vec<CertificateDer<'static>>, TlsError> {
-            match CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
-                Ok(certs) if certs.is_empty() => Err(unreadable(path, &"it contains no certificate")),
-                Ok(certs) => Ok(certs),
-                Err(error) => Err(unreadable(path, &error)),
-            }
-        };
+        let authorities = read_certificates(&files.ca)?;
         let mut roots = RootCertStore::empty();
-        for ca in certs(&files.ca)? {
+        for ca in authorities {
             roots.add(ca)?;
         }
         let roots = Arc::new(roots);
-        let chain = certs(&files.cert)?;
+        let chain = read_certificates(&files.cert)?;
         let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| unreadable(&files.key, &error))?;
-        let of_server = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider()?).build()?;
-        let mut client = client_of(of_server)?.with_client_auth_cert(chain.clone(), key.clone_key())?;
+        let provider = provider()?;
+
+        let server_verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone()).build()?;
+        let builder = client_of(server_verifier)?;
+        let mut client = builder.with_client_auth_cert(chain.clone(), key.clone_key())?;
         client.resumption = Resumption::disabled();
-        let of_client = WebPkiClientVerifier::builder_with_provider(roots, provider()?).build()?;
-        let server = ServerConfig::builder_with_provider(provider()?).with_protocol_versions(&[&TLS13])?;
-        let server = server.with_client_cert_verifier(of_client).with_single_cert(chain, key)?;
+
+        let client_verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).build()?;
+        let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13])?;
+        let server = builder.with_client_cert_verifier(client_verifier).with_single_cert(chain, key)?;
         let connector = TlsConnector::from(Arc::new(client));
         let acceptor = Some(acceptor_of(server));
         Ok(Self(Some(Arc::new(Inside { connector, acceptor, kind: Kind::Files }))))
@@ -168,13 +175,14 @@ impl Tls {
     /// Whether callers have to present certificates. Then they need no token.
     #[must_use]
     pub fn demands_certificates(&self) -> bool {
-        matches!(self.0.as_deref().map(|inside| &inside.kind), Some(Kind::Files))
+        self.0.as_ref().is_some_and(|inside| matches!(inside.kind, Kind::Files))
     }
 
     /// The cluster's certificate and key, unless the operator's PKI is used.
     #[must_use]
     pub fn identity(&self) -> Option<&Identity> {
-        match &self.0.as_deref()?.kind {
+        let inside = self.0.as_ref()?;
+        match &inside.kind {
             Kind::Pinned(identity) => identity.as_ref(),
             Kind::Files => None,
         }
@@ -217,19 +225,34 @@ impl Tls {
     }
 }
 
+/// The certificates of a PEM file, at least one.
+fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let sections = CertificateDer::pem_file_iter(path).map_err(|error| unreadable(path, &error))?;
+    let certs = sections.collect::<Result<Vec<_>, _>>().map_err(|error| unreadable(path, &error))?;
+    if certs.is_empty() {
+        return Err(unreadable(path, &"it contains no certificate"));
+    }
+    Ok(certs)
+}
+
+fn unreadable(path: &Path, why: &dyn fmt::Display) -> TlsError {
+    TlsError::File(path.to_owned(), why.to_string())
+}
+
 type ClientBuilder = rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>;
 
 fn client_of(verifier: Arc<dyn rustls::client::danger::ServerCertVerifier>) -> Result<ClientBuilder, TlsError> {
-    let client = ClientConfig::builder_with_provider(provider()?).with_protocol_versions(&[&TLS13])?;
+    let provider = provider()?;
+    let client = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13])?;
     // `pinned_verifier` has the security-relevant part.
     Ok(client.dangerous().with_custom_certificate_verifier(verifier))
 }
 
 fn acceptor_with(identities: &[&Identity]) -> Result<TlsAcceptor, TlsError> {
-    let server = ServerConfig::builder_with_provider(provider()?).with_protocol_versions(&[&TLS13])?;
-    Ok(acceptor_of(
-        server.with_no_client_auth().with_cert_resolver(by_fingerprint::resolver(identities, &*provider()?)?),
-    ))
+    let provider = provider()?;
+    let builder = ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(&[&TLS13])?;
+    let resolver = by_fingerprint::resolver(identities, &provider)?;
+    Ok(acceptor_of(builder.with_no_client_auth().with_cert_resolver(resolver)))
 }
 
 fn acceptor_of(mut server: ServerConfig) -> TlsAcceptor {
@@ -240,6 +263,10 @@ fn acceptor_of(mut server: ServerConfig) -> TlsAcceptor {
 
 /// The host in `host:port`, without the brackets of an IPv6 address.
 fn host_of(address: &str) -> &str {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
+    let host = match address.rsplit_once(':') {
+        Some((host, _port)) => host,
+        None => address,
+    };
+    let unbracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    unbracketed.unwrap_or(host)
 }

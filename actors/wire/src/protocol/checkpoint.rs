@@ -25,8 +25,12 @@ pub struct CheckpointHeader {
 
 /// The header, the sizes of the buffers, and all bytes that follow.
 fn split(checkpoint: &Bytes) -> Option<(CheckpointHeader, Vec<usize>, Bytes)> {
-    let len = u32::from_le_bytes(*checkpoint.first_chunk()?) as usize;
-    let end = len.checked_add(4).filter(|end| *end <= checkpoint.len())?;
+    let length_field = checkpoint.first_chunk()?;
+    let len = u32::from_le_bytes(*length_field) as usize;
+    let end = len.checked_add(4)?;
+    if end > checkpoint.len() {
+        return None;
+    }
     let (header, sizes) = decode(&checkpoint.slice(4..end)).ok()?;
     Some((header, sizes, checkpoint.slice(end..)))
 }
@@ -41,10 +45,10 @@ impl CheckpointHeader {
     /// Why [`CheckpointHeader::decode`] fails.
     #[must_use]
     pub fn defect(checkpoint: &[u8]) -> String {
-        checkpoint
-            .strip_prefix(&UNSAVED)
-            .map_or("it is damaged, or of another version".into(), String::from_utf8_lossy)
-            .into_owned()
+        match checkpoint.strip_prefix(&UNSAVED) {
+            Some(reason) => String::from_utf8_lossy(reason).into_owned(),
+            None => "it is damaged, or of another version".to_owned(),
+        }
     }
 
     /// The header of a checkpoint. `None` if that is damaged.
@@ -59,17 +63,26 @@ impl CheckpointHeader {
         let sizes: Vec<usize> = buffers.iter().map(Bytes::len).collect();
         let header = actinic_gcs::msgpack::to_vec(&(self, &sizes)).expect("invariant: plain records can be encoded");
         let len = u32::try_from(header.len()).unwrap_or(u32::MAX).to_le_bytes();
-        let pieces = [&len[..], &header].into_iter().chain(buffers.iter().map(|buffer| &buffer[..])).chain([meta]);
-        pieces.collect::<Vec<&[u8]>>().concat().into()
+        let mut pieces: Vec<&[u8]> = Vec::with_capacity(buffers.len() + 3);
+        pieces.push(&len);
+        pieces.push(&header);
+        pieces.extend(buffers.iter().map(|buffer| &buffer[..]));
+        pieces.push(meta);
+        pieces.concat().into()
     }
 
     /// Decodes a checkpoint: the state with its references, and [`CheckpointHeader::values`]. `None` if it is damaged.
     #[must_use]
     pub fn decode(checkpoint: &Bytes) -> Option<(WireValue, Vec<(u32, WireValue)>)> {
-        let (Self { refs, values, .. }, sizes, mut meta) = split(checkpoint)?;
-        let buffers = sizes.into_iter().map(|size| (size <= meta.len()).then(|| meta.split_to(size)));
-        let buffers = buffers.collect::<Option<Vec<Bytes>>>()?;
-        Some((WireValue { meta, buffers, remote: None, ..refs }, values))
+        let (Self { refs, values, .. }, sizes, mut rest) = split(checkpoint)?;
+        let mut buffers = Vec::new();
+        for size in sizes {
+            if size > rest.len() {
+                return None;
+            }
+            buffers.push(rest.split_to(size));
+        }
+        Some((WireValue { meta: rest, buffers, remote: None, ..refs }, values))
     }
 }
 

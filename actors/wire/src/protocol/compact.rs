@@ -38,7 +38,8 @@ const INPUTS_SHIFT: u8 = 3;
 /// If it cannot be encoded. A part of it may have been appended.
 pub fn encode(message: &WorkerToWorker, out: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
     let start = out.len();
-    if put_message(message, out).is_some() {
+    let is_compact = put_message(message, out).is_some();
+    if is_compact {
         return Ok(());
     }
     out.truncate(start);
@@ -52,7 +53,9 @@ pub fn encode(message: &WorkerToWorker, out: &mut Vec<u8>) -> Result<(), rmp_ser
 pub fn decode(bytes: &[u8]) -> Result<WorkerToWorker, FrameError> {
     if let [MARKER, rest @ ..] = bytes {
         let mut input = Input(rest);
-        if let Some(message) = input.message().filter(|_| input.0.is_empty()) {
+        if let Some(message) = input.message()
+            && input.0.is_empty()
+        {
             return Ok(message);
         }
     }
@@ -61,10 +64,6 @@ pub fn decode(bytes: &[u8]) -> Result<WorkerToWorker, FrameError> {
 
 /// Returns `None` if the layout does not cover the message.
 fn put_message(message: &WorkerToWorker, out: &mut Vec<u8>) -> Option<()> {
-    let put_lease = |kind: u8, lease: &LeaseId, out: &mut Vec<u8>| {
-        put_id(kind, lease.node.0, out);
-        out.extend_from_slice(&lease.number.to_le_bytes());
-    };
     match message {
         WorkerToWorker::Run(lease, run) => {
             put_lease(RUN, lease, out);
@@ -94,6 +93,11 @@ fn put_id(kind: u8, id: u128, out: &mut Vec<u8>) {
     out.extend_from_slice(&id.to_le_bytes());
 }
 
+fn put_lease(kind: u8, lease: &LeaseId, out: &mut Vec<u8>) {
+    put_id(kind, lease.node.0, out);
+    out.extend_from_slice(&lease.number.to_le_bytes());
+}
+
 fn put_task(run: &RunTask, out: &mut Vec<u8>) -> Option<()> {
     let RunTask {
         id,
@@ -111,7 +115,8 @@ fn put_task(run: &RunTask, out: &mut Vec<u8>) -> Option<()> {
         trace,
         payload,
     } = run;
-    if !gpus.is_empty() || name.is_some() || trace.is_some() || inputs.len() > RunTask::INPUTS_MAX {
+    let fits_layout = gpus.is_empty() && name.is_none() && trace.is_none() && inputs.len() <= RunTask::INPUTS_MAX;
+    if !fits_layout {
         return None;
     }
     for id in &[id.0, parent.0, function.0] {
@@ -120,9 +125,17 @@ fn put_task(run: &RunTask, out: &mut Vec<u8>) -> Option<()> {
     for number in &[attempt, num_returns] {
         out.extend_from_slice(&number.to_le_bytes());
     }
-    let flag = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
-    let flags = flag(HAS_CPU, *has_cpu) | flag(IS_ADDITIONAL, *is_additional) | flag(HAS_CALLER, caller.is_some());
-    out.push(flags | (inputs.len() as u8) << INPUTS_SHIFT);
+    let mut flags = (inputs.len() as u8) << INPUTS_SHIFT;
+    if *has_cpu {
+        flags |= HAS_CPU;
+    }
+    if *is_additional {
+        flags |= IS_ADDITIONAL;
+    }
+    if caller.is_some() {
+        flags |= HAS_CALLER;
+    }
+    out.push(flags);
     if let Some(caller) = caller {
         out.extend_from_slice(&caller.0.to_le_bytes());
     }
@@ -131,14 +144,20 @@ fn put_task(run: &RunTask, out: &mut Vec<u8>) -> Option<()> {
         out.extend_from_slice(&input.index.to_le_bytes());
     }
     put_bytes(payload, out)?;
-    put_values(args.iter().map(|arg| if let WireArg::Value(value) = arg { Some(value) } else { None }), out)
+    let values = args.iter().map(|arg| match arg {
+        WireArg::Value(value) => Some(value),
+        _ => None,
+    });
+    put_values(values, out)
 }
 
 fn put_values<'a>(values: impl ExactSizeIterator<Item = Option<&'a WireValue>>, out: &mut Vec<u8>) -> Option<()> {
-    out.extend_from_slice(&u32::try_from(values.len()).ok()?.to_le_bytes());
+    let count = u32::try_from(values.len()).ok()?;
+    out.extend_from_slice(&count.to_le_bytes());
     for value in values {
         let WireValue { meta, buffers, refs, actors, remote } = value?;
-        if !buffers.is_empty() || !refs.is_empty() || !actors.is_empty() || remote.is_some() {
+        let is_plain = buffers.is_empty() && refs.is_empty() && actors.is_empty() && remote.is_none();
+        if !is_plain {
             return None;
         }
         put_bytes(meta, out)?;
@@ -147,7 +166,8 @@ fn put_values<'a>(values: impl ExactSizeIterator<Item = Option<&'a WireValue>>, 
 }
 
 fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
-    out.extend_from_slice(&u32::try_from(bytes.len()).ok()?.to_le_bytes());
+    let length = u32::try_from(bytes.len()).ok()?;
+    out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(bytes);
     Some(())
 }
@@ -182,47 +202,64 @@ impl Input<'_> {
     }
 
     fn lease(&mut self) -> Option<LeaseId> {
-        Some(LeaseId { node: NodeId(self.id()?), number: self.u64()? })
+        let node = self.id().map(NodeId)?;
+        let number = self.u64()?;
+        Some(LeaseId { node, number })
     }
 
     fn message(&mut self) -> Option<WorkerToWorker> {
-        Some(match self.take()? {
-            [RUN] => WorkerToWorker::Run(self.lease()?, self.task()?),
-            [CALL] => WorkerToWorker::Call(ActorId(self.id()?), self.task()?),
-            [DONE] => {
+        let [kind] = self.take()?;
+        match kind {
+            RUN => {
                 let lease = self.lease()?;
-                let task = TaskId(self.id()?);
+                let run = self.task()?;
+                Some(WorkerToWorker::Run(lease, run))
+            }
+            CALL => {
+                let actor = self.id().map(ActorId)?;
+                let run = self.task()?;
+                Some(WorkerToWorker::Call(actor, run))
+            }
+            DONE => {
+                let lease = self.lease()?;
+                let task = self.id().map(TaskId)?;
                 let ran_us = self.u64()?;
-                WorkerToWorker::Done { lease, task, ran_us, outcomes: self.values(WireOutcome::Ok)? }
+                let outcomes = self.values(WireOutcome::Ok)?;
+                Some(WorkerToWorker::Done { lease, task, ran_us, outcomes })
             }
-            [ANSWER] => {
-                let actor = ActorId(self.id()?);
-                let task = TaskId(self.id()?);
-                WorkerToWorker::Answer { actor, task, outcomes: self.values(WireOutcome::Ok)? }
+            ANSWER => {
+                let actor = self.id().map(ActorId)?;
+                let task = self.id().map(TaskId)?;
+                let outcomes = self.values(WireOutcome::Ok)?;
+                Some(WorkerToWorker::Answer { actor, task, outcomes })
             }
-            _ => return None,
-        })
+            _ => None,
+        }
     }
 
     fn task(&mut self) -> Option<Box<RunTask>> {
-        let id = TaskId(self.id()?);
-        let parent = TaskId(self.id()?);
-        let function = FunctionId(self.id()?);
+        let id = self.id().map(TaskId)?;
+        let parent = self.id().map(TaskId)?;
+        let function = self.id().map(FunctionId)?;
         let attempt = self.u32()?;
         let num_returns = self.u32()?;
         let [flags] = self.take()?;
-        let caller = if flags & HAS_CALLER == 0 { None } else { Some(TaskId(self.id()?)) };
+        let mut caller = None;
+        if flags & HAS_CALLER != 0 {
+            let task = self.id().map(TaskId)?;
+            caller = Some(task);
+        }
+        let input_count = flags >> INPUTS_SHIFT;
         let mut inputs = Vec::new();
-        for _ in 0..flags >> INPUTS_SHIFT {
-            inputs.push(ObjectId { task: TaskId(self.id()?), index: self.u32()? });
+        for _ in 0..input_count {
+            let task = self.id().map(TaskId)?;
+            let index = self.u32()?;
+            inputs.push(ObjectId { task, index });
         }
         let has_cpu = flags & HAS_CPU != 0;
         let is_additional = flags & IS_ADDITIONAL != 0;
-        let payload = Payload::from_slice(self.bytes()?);
+        let payload = self.bytes().map(Payload::from_slice)?;
         let args = self.values(WireArg::Value)?;
-        let gpus = Vec::new();
-        let name = None;
-        let trace = None;
         let run = RunTask {
             id,
             parent,
@@ -231,23 +268,27 @@ impl Input<'_> {
             function,
             num_returns,
             args,
-            gpus,
+            gpus: Vec::new(),
             has_cpu,
             is_additional,
-            name,
+            name: None,
             inputs,
-            trace,
+            trace: None,
             payload,
         };
         Some(Box::new(run))
     }
 
     fn values<T>(&mut self, wrap: impl Fn(WireValue) -> T) -> Option<Vec<T>> {
+        let count = self.u32()? as usize;
         // Each value takes four bytes at least, so a false count reserves little memory.
-        let count = Some(self.u32()? as usize).filter(|count| *count <= self.0.len() / 4)?;
+        if count > self.0.len() / 4 {
+            return None;
+        }
         let mut values = Vec::with_capacity(count);
         for _ in 0..count {
-            values.push(wrap(WireValue { meta: Bytes::copy_from_slice(self.bytes()?), ..WireValue::default() }));
+            let meta = self.bytes().map(Bytes::copy_from_slice)?;
+            values.push(wrap(WireValue { meta, ..WireValue::default() }));
         }
         Some(values)
     }

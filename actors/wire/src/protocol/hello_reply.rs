@@ -40,18 +40,20 @@ impl HelloReply {
     /// The token or a certificate is invalid.
     pub fn membership(&self) -> Result<Membership, TokenError> {
         let membership = self.membership_of(self.token.as_ref(), self.identity.as_ref())?;
-        match &self.previous {
-            Some((token, identity)) => membership.with_previous(self.membership_of(Some(token), identity.as_ref())?),
-            None => Ok(membership),
-        }
+        let Some((token, identity)) = &self.previous else { return Ok(membership) };
+        let previous = self.membership_of(Some(token), identity.as_ref())?;
+        membership.with_previous(previous)
     }
 
     fn membership_of(&self, token: Option<&String>, identity: Option<&String>) -> Result<Membership, TokenError> {
         let membership = Membership::new(self.cluster, token.cloned())?;
-        let tls = match (&self.tls_files, identity) {
-            (Some(files), _) => Tls::of_files(files)?,
-            (None, Some(pem)) => Tls::of_identity(Identity::from_pem(pem.clone())?)?,
-            (None, None) => return Ok(membership),
+        let tls = if let Some(files) = &self.tls_files {
+            Tls::of_files(files)?
+        } else if let Some(pem) = identity {
+            let identity = Identity::from_pem(pem.clone())?;
+            Tls::of_identity(identity)?
+        } else {
+            return Ok(membership);
         };
         Ok(membership.with_tls(tls))
     }

@@ -10,11 +10,11 @@ impl ClassSpec {
     /// Whether tasks of this class may run on a node with these labels.
     #[must_use]
     pub fn admits(&self, labels: &BTreeMap<String, String>) -> bool {
-        let hard = match &self.strategy {
+        let fits_strategy = match &self.strategy {
             SchedulingStrategy::NodeLabel { hard, .. } => hard.fits(labels),
             _ => true,
         };
-        hard && self.labels.fits(labels)
+        fits_strategy && self.labels.fits(labels)
     }
 
     /// Whether the class has soft label constraints.
@@ -42,9 +42,10 @@ impl fmt::Display for ClassSpec {
         }
         if let SchedulingStrategy::LabelFallback(fallbacks) = &self.strategy {
             for labels in fallbacks {
-                match labels.is_empty() {
-                    true => write!(f, ", or else anywhere")?,
-                    false => write!(f, ", or else where {labels}")?,
+                if labels.is_empty() {
+                    write!(f, ", or else anywhere")?;
+                } else {
+                    write!(f, ", or else where {labels}")?;
                 }
             }
         }

@@ -407,17 +407,18 @@ impl WorkerToWorker {
     /// The encoded values inside the message.
     #[must_use]
     pub fn values(&self) -> Vec<&WireValue> {
-        let outcomes = match self {
-            Self::Run(_, run) | Self::Call(_, run) => return run.args.iter().flat_map(WireArg::values).collect(),
-            Self::Done { outcomes, .. } | Self::Answer { outcomes, .. } => outcomes.as_slice(),
-            Self::Object { outcome, .. } | Self::Orphan { outcome, .. } | Self::Item { outcome, .. } => {
-                std::slice::from_ref(outcome)
+        match self {
+            Self::Run(_, run) | Self::Call(_, run) => run.args.iter().flat_map(WireArg::values).collect(),
+            Self::Done { outcomes, .. } | Self::Answer { outcomes, .. } => {
+                outcomes.iter().filter_map(|outcome| outcome.as_ref().ok()).collect()
             }
-            Self::Bequest(bequest) => return bequest.values().collect(),
-            Self::Recovered { outcome, .. } => return outcome.iter().flatten().collect(),
-            _ => &[],
-        };
-        outcomes.iter().flatten().collect()
+            Self::Object { outcome: Ok(value), .. }
+            | Self::Orphan { outcome: Ok(value), .. }
+            | Self::Item { outcome: Ok(value), .. }
+            | Self::Recovered { outcome: Ok(Some(value)), .. } => vec![value],
+            Self::Bequest(bequest) => bequest.values().collect(),
+            _ => Vec::new(),
+        }
     }
 }
 

@@ -99,7 +99,8 @@ impl InheritedPriority {
     /// The priority as it leaves a node that has received it.
     #[must_use]
     pub fn passed_on(self) -> Option<Self> {
-        Some(Self { hops_left: self.hops_left.checked_sub(1)?, ..self })
+        let hops_left = self.hops_left.checked_sub(1)?;
+        Some(Self { hops_left, ..self })
     }
 }
 
@@ -107,7 +108,10 @@ impl SpilledDemand {
     /// The inherited priority, or else that of its job.
     #[must_use]
     pub fn priority(&self) -> i32 {
-        self.inherited_priority.map_or(self.code.share.priority, |inherited| inherited.priority)
+        match self.inherited_priority {
+            Some(inherited) => inherited.priority,
+            None => self.code.share.priority,
+        }
     }
 }
 
@@ -186,7 +190,10 @@ impl GcsStatus {
     /// Whether most voters of each shard are healthy.
     #[must_use]
     pub fn has_majority(&self) -> bool {
-        self.shards.iter().all(|voters| voters.iter().filter(|(_, lives)| *lives).count() > voters.len() / 2)
+        self.shards.iter().all(|voters| {
+            let healthy = voters.iter().filter(|(_, is_healthy)| *is_healthy).count();
+            healthy > voters.len() / 2
+        })
     }
 }
 

@@ -21,9 +21,13 @@ impl WorkerOutput {
     /// The lines as the driver prints them, each with the name of the task or actor and the worker.
     #[must_use]
     pub fn printed(&self) -> String {
-        let name = self.name.as_deref().map_or_else(String::new, |name| format!("{name} "));
+        let name = match &self.name {
+            Some(name) => format!("{name} "),
+            None => String::new(),
+        };
         let mut all = String::with_capacity(self.text.len() + 64);
-        for line in self.text.split('\n').map(|line| line.strip_suffix('\r').unwrap_or(line)) {
+        for line in self.text.split('\n') {
+            let line = line.strip_suffix('\r').unwrap_or(line);
             all.push_str(&format!("({name}worker={}) {line}\n", self.worker));
         }
         all

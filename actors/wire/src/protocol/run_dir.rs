@@ -56,7 +56,7 @@ pub struct NodeCard {
 /// Whether `address` selects the cluster of this machine, whatever its address is.
 #[must_use]
 pub fn is_auto(address: &str) -> bool {
-    address.split(',').any(|one| ["auto", "local"].contains(&one.trim()))
+    address.split(',').any(|one| matches!(one.trim(), "auto" | "local"))
 }
 
 impl NodeCard {
@@ -64,11 +64,13 @@ impl NodeCard {
     /// commas.
     #[must_use]
     pub fn is_of(&self, address: &str) -> bool {
-        let own = [&self.address, &self.head];
-        address
-            .split(',')
-            .map(str::trim)
-            .any(|one| own.into_iter().chain(&self.nodes).any(|known| known.split(',').any(|known| known == one)))
+        let address_lists = [&self.address, &self.head].into_iter().chain(&self.nodes);
+        for known in address_lists.flat_map(|list| list.split(',')) {
+            if address.split(',').any(|wanted| wanted.trim() == known) {
+                return true;
+            }
+        }
+        false
     }
 }
 
@@ -94,17 +96,24 @@ pub fn run_folder() -> io::Result<PathBuf> {
 /// The path of the run directory for these values of [`RUN_FOLDER`] and `XDG_RUNTIME_DIR`. It is absolute, since workers have
 /// another working directory than their node.
 fn run_path(run: Option<OsString>, runtime: Option<OsString>) -> io::Result<PathBuf> {
-    std::path::absolute(match (run, runtime) {
-        (Some(folder), _) => PathBuf::from(folder),
-        (None, Some(folder)) if Path::new(&folder).is_dir() => PathBuf::from(folder).join("actinic"),
-        _ => std::env::temp_dir().join(format!("actinic-{}", actinic_actors_base::store::user_id())),
-    })
+    let path = if let Some(folder) = run {
+        PathBuf::from(folder)
+    } else if let Some(folder) = runtime
+        && Path::new(&folder).is_dir()
+    {
+        PathBuf::from(folder).join("actinic")
+    } else {
+        std::env::temp_dir().join(format!("actinic-{}", actinic_actors_base::store::user_id()))
+    };
+    std::path::absolute(path)
 }
 
 pub fn private_folder(path: &Path, setting: &str) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     let meta = fs::symlink_metadata(path)?;
-    if !meta.is_dir() || meta.uid() != actinic_actors_base::store::user_id() || meta.mode() & 0o077 != 0 {
+    let is_own_folder = meta.is_dir() && meta.uid() == actinic_actors_base::store::user_id();
+    let is_open_to_others = meta.mode() & 0o077 != 0;
+    if !is_own_folder || is_open_to_others {
         let why = format!(
             "{} is not private to this user; use `chmod 700`, or set another folder in {setting}",
             path.display()
@@ -134,7 +143,8 @@ impl NodeRunDir {
         let path = run.join(format!("{NODE_PREFIX}{}", node.short()));
         private_folder(&draft, RUN_FOLDER)?;
         let lock = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(draft.join("lock"))?;
-        if let Err(error) = lock.lock().and_then(|()| fs::rename(&draft, &path)) {
+        let renamed = lock.lock().and_then(|()| fs::rename(&draft, &path));
+        if let Err(error) = renamed {
             let _ = fs::remove_dir_all(&draft);
             return Err(match error.kind() {
                 io::ErrorKind::DirectoryNotEmpty => {
@@ -143,7 +153,8 @@ impl NodeRunDir {
                 _ => error,
             });
         }
-        let _ = io::Write::write_all(&mut &lock, std::process::id().to_string().as_bytes());
+        let pid = std::process::id().to_string();
+        let _ = io::Write::write_all(&mut &lock, pid.as_bytes());
         Ok(Self { path, _lock: lock, publishing: Mutex::default() })
     }
 
@@ -240,8 +251,12 @@ pub fn starting() -> Vec<u32> {
     sweep(&run);
     let mut pids = Vec::new();
     for path in node_folders(&run) {
-        let pid = fs::read_to_string(path.join("lock")).ok().and_then(|pid| pid.parse::<u32>().ok());
-        pids.extend(pid.filter(|_| !path.join("card.json").exists()));
+        if let Ok(text) = fs::read_to_string(path.join("lock"))
+            && let Ok(pid) = text.parse::<u32>()
+            && !path.join("card.json").exists()
+        {
+            pids.push(pid);
+        }
     }
     pids
 }
@@ -263,26 +278,42 @@ pub fn by_cluster(nodes: Vec<Found>) -> Vec<Vec<Found>> {
 /// end with the program that started them.
 #[must_use]
 pub fn clusters_at(nodes: Vec<Found>, address: &str) -> Vec<Vec<Found>> {
-    let is_known = nodes.is_empty() || is_auto(address) || nodes.iter().any(|found| found.card.is_of(address));
-    let resolved = || {
-        let all = address.split(',').flat_map(|one| one.trim().to_socket_addrs().into_iter().flatten());
-        all.map(|at| at.to_string()).collect::<Vec<_>>().join(",")
-    };
-    let address = &if is_known { address.to_owned() } else { resolved() };
+    let is_known = nodes.is_empty() || is_auto(address) || has_node_of(&nodes, address);
+    let address = if is_known { address.to_owned() } else { resolve(address) };
     let mut clusters = by_cluster(nodes);
     clusters.retain(|nodes| {
         let is_temporary = nodes.iter().all(|found| found.card.attached);
-        (is_auto(address) && !is_temporary) || nodes.iter().any(|found| found.card.is_of(address))
+        (is_auto(&address) && !is_temporary) || has_node_of(nodes, &address)
     });
     clusters
 }
 
+fn has_node_of(nodes: &[Found], address: &str) -> bool {
+    nodes.iter().any(|found| found.card.is_of(address))
+}
+
+/// Replaces the host names in a list of addresses by their IP addresses. Those that cannot be resolved are left out.
+fn resolve(addresses: &str) -> String {
+    let mut resolved = Vec::new();
+    for address in addresses.split(',') {
+        if let Ok(found) = address.trim().to_socket_addrs() {
+            resolved.extend(found.map(|at| at.to_string()));
+        }
+    }
+    resolved.join(",")
+}
+
 fn node_folders(run: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(run) else { return Vec::new() };
-    let is_node = |path: &PathBuf| {
-        path.file_name().and_then(|name| name.to_str()).is_some_and(|name| name.starts_with(NODE_PREFIX))
-    };
-    entries.flatten().map(|entry| entry.path()).filter(is_node).collect()
+    let mut folders = Vec::new();
+    for entry in entries.flatten() {
+        let path = entry.path();
+        let name = path.file_name().and_then(|name| name.to_str());
+        if name.is_some_and(|name| name.starts_with(NODE_PREFIX)) {
+            folders.push(path);
+        }
+    }
+    folders
 }
 
 /// Removes the folders of dead nodes: their locks are free.

@@ -89,7 +89,7 @@ impl RunTask {
     /// The context of the call.
     #[must_use]
     pub fn trace_context(&self) -> Option<Box<TraceContext>> {
-        let parent = **self.trace.as_ref()?;
+        let parent = self.trace.as_deref().copied()?;
         let Carried { state, baggage, .. } = self.carried();
         Some(Box::new(TraceContext { parent, state, baggage }))
     }

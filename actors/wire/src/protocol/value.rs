@@ -141,7 +141,14 @@ pub struct BequeathedCall {
 
 impl Bequest {
     pub fn values(&self) -> impl Iterator<Item = &WireValue> {
-        let args = self.call.iter().flat_map(|call| &call.run.args).flat_map(WireArg::values);
-        self.value.iter().flatten().chain(args)
+        let value: &[WireValue] = match &self.value {
+            Some(Ok(value)) => std::slice::from_ref(value),
+            _ => &[],
+        };
+        let args: &[WireArg] = match &self.call {
+            Some(call) => &call.run.args,
+            None => &[],
+        };
+        value.iter().chain(args.iter().flat_map(WireArg::values))
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! All numbers are estimates, replaced with each new demand. A demand lists at most [`INPUT_NODES_MAX`] nodes.
 
+use std::cmp::Reverse;
+
 use actinic_actors_base::sorted::{Entry, OrderBy, SortedMap};
 use actinic_gcs::NodeId;
 use serde::{Deserialize, Serialize};
@@ -30,7 +32,7 @@ impl InputBytes {
             *by_node.entry(node).or_insert(0) += bytes;
         }
         let mut on: Vec<(NodeId, u64)> = by_node.into_iter().filter(|(_, bytes)| *bytes > 0).collect();
-        on.order_by_key(|(node, bytes)| (u64::MAX - *bytes, *node));
+        on.order_by_key(|(node, bytes)| (Reverse(*bytes), *node));
         on.truncate(INPUT_NODES_MAX);
         on.order();
         Self { total, on }
@@ -43,14 +45,21 @@ impl InputBytes {
 
     #[must_use]
     pub fn at(&self, node: NodeId) -> u64 {
-        self.on.iter().find(|(there, _)| *there == node).map_or(0, |(_, bytes)| *bytes)
+        match self.on.iter().find(|(there, _)| *there == node) {
+            Some((_, bytes)) => *bytes,
+            None => 0,
+        }
     }
 
     /// Input bytes on the selected nodes. An object on several of them is counted more than once, up to the total.
     #[must_use]
     pub fn at_any(&self, of: impl Fn(NodeId) -> bool) -> u64 {
-        let sum =
-            self.on.iter().filter(|(node, _)| of(*node)).fold(0_u64, |sum, (_, bytes)| sum.saturating_add(*bytes));
+        let mut sum = 0_u64;
+        for (node, bytes) in &self.on {
+            if of(*node) {
+                sum = sum.saturating_add(*bytes);
+            }
+        }
         sum.min(self.total)
     }
 
@@ -58,8 +67,13 @@ impl InputBytes {
     /// different home nodes belong to different scheduling classes.
     #[must_use]
     pub fn home(&self) -> Option<NodeId> {
-        let (node, bytes) = self.on.iter().max_by_key(|(node, bytes)| (*bytes, u128::MAX - node.0))?;
-        (*bytes >= HOME_BYTES_MIN && *bytes > self.total / 2).then_some(*node)
+        let (node, bytes) = self.on.iter().max_by_key(|(node, bytes)| (*bytes, Reverse(node.0)))?;
+        let is_home = *bytes >= HOME_BYTES_MIN && *bytes > self.total / 2;
+        if is_home {
+            Some(*node)
+        } else {
+            None
+        }
     }
 }
 

@@ -55,7 +55,8 @@ fn old(path: &Path) -> PathBuf {
 
 fn frame_of(value: &impl serde::Serialize) -> io::Result<Vec<u8>> {
     let body = msgpack::to_vec(value).map_err(io::Error::other)?;
-    Ok([&(body.len() as u32).to_le_bytes()[..], &body].concat())
+    let length = (body.len() as u32).to_le_bytes();
+    Ok([length.as_slice(), &body].concat())
 }
 
 impl BatchFile {
@@ -77,7 +78,10 @@ impl BatchFile {
 
     fn write(&mut self, batch: &Batch) -> io::Result<()> {
         let frame = frame_of(batch)?;
-        self.file.write_all(&frame).inspect_err(|_| _ = self.file.set_len(self.bytes))?;
+        if let Err(error) = self.file.write_all(&frame) {
+            let _ = self.file.set_len(self.bytes);
+            return Err(error);
+        }
         self.bytes += frame.len() as u64;
         Ok(())
     }
@@ -104,7 +108,9 @@ impl ArchiveWriter {
         FORMAT.check_folder(&folder)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
         let create = |ending| BatchFile::create(folder.join(format!("{}.{ending}", node.short())));
-        Ok(Self { tasks: create("batches")?, logs: create("logs")? })
+        let tasks = create("batches")?;
+        let logs = create("logs")?;
+        Ok(Self { tasks, logs })
     }
 
     /// Appends a batch that `history` does not contain yet. It has either output or anything else.
@@ -113,9 +119,11 @@ impl ArchiveWriter {
     /// That of the system.
     pub fn append(&mut self, batch: &Batch, history: &History) -> io::Result<()> {
         if batch.logs.is_empty() {
-            self.tasks.append(batch, &|| Batch { dropped_logs: 0, ..history.totals() })
+            let totals = || Batch { dropped_logs: 0, ..history.totals() };
+            self.tasks.append(batch, &totals)
         } else {
-            self.logs.append(batch, &|| Batch { dropped_logs: history.totals().dropped_logs, ..Batch::default() })
+            let totals = || Batch { dropped_logs: history.totals().dropped_logs, ..Batch::default() };
+            self.logs.append(batch, &totals)
         }
     }
 
@@ -126,29 +134,46 @@ impl ArchiveWriter {
     pub fn save(&self, rows: &GcsRows) -> io::Result<()> {
         let draft = self.tasks.path.with_extension("draft");
         let _ = fs::remove_file(&draft);
-        files::create_private(&draft)?.write_all(&msgpack::to_vec(rows).map_err(io::Error::other)?)?;
+        let mut file = files::create_private(&draft)?;
+        let encoded = msgpack::to_vec(rows).map_err(io::Error::other)?;
+        file.write_all(&encoded)?;
+        drop(file);
         fs::rename(draft, self.tasks.path.with_extension("tables"))
     }
 }
 
 /// The entries of a folder, the latest change first.
 fn newest_first(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let wanted = entries.filter(|entry| is_wanted(&entry.file_name().to_string_lossy()));
-    let mut all: Vec<(SystemTime, PathBuf)> =
-        wanted.filter_map(|entry| Some((entry.metadata().ok()?.modified().ok()?, entry.path()))).collect();
+    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+    let mut all: Vec<(SystemTime, PathBuf)> = Vec::new();
+    for entry in entries.flatten() {
+        if is_wanted(&entry.file_name().to_string_lossy())
+            && let Ok(metadata) = entry.metadata()
+            && let Ok(modified) = metadata.modified()
+        {
+            all.push((modified, entry.path()));
+        }
+    }
     all.order_by(|one, other| other.cmp(one));
     all.into_iter().map(|(_, path)| path).collect()
 }
 
 fn archives(root: &Path) -> Vec<PathBuf> {
-    let is_id = |id: &str| id.len() == 8 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
-    newest_first(root, |name| name.strip_prefix(PREFIX).is_some_and(is_id))
+    newest_first(root, is_archive_name)
+}
+
+fn is_archive_name(name: &str) -> bool {
+    let Some(id) = name.strip_prefix(PREFIX) else { return false };
+    id.len() == 8 && id.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
 fn is_written(folder: &Path) -> bool {
     let current = newest_first(folder, |name| name.ends_with(".batches"));
-    current.iter().any(|path| files::open_own(path).is_ok_and(|file| file.try_lock().is_err()))
+    current.iter().any(|path| is_locked(path))
+}
+
+fn is_locked(path: &Path) -> bool {
+    files::open_own(path).is_ok_and(|file| file.try_lock().is_err())
 }
 
 /// The history of a cluster, read from its files.
@@ -173,11 +198,9 @@ impl Archive {
         }
         let tables = newest_first(&folder, |name| name.ends_with(".tables"));
         let mut warnings = Vec::new();
-        let read = |path: &Path| msgpack::from_slice(&fs::read(path)?).map_err(io::Error::other);
-        let gcs =
-            tables.iter().find_map(|path| read(path).map_err(|error| warnings.push(unreadable(path, &error))).ok());
+        let gcs = read_first_tables(&tables, &mut warnings);
         let nodes = current.iter().map(|path| read_node(path, &mut warnings)).collect::<io::Result<_>>()?;
-        Ok(Self { folder, nodes, gcs: gcs.unwrap_or_default(), warnings })
+        Ok(Self { folder, nodes, gcs, warnings })
     }
 
     #[must_use]
@@ -195,8 +218,25 @@ fn unreadable(path: &Path, error: &io::Error) -> String {
     format!("{} cannot be read to its end: {error}", path.display())
 }
 
+/// The rows in the first of these files that can be read. Each file before it gets a warning.
+fn read_first_tables(paths: &[PathBuf], warnings: &mut Vec<String>) -> GcsRows {
+    for path in paths {
+        match read_tables(path) {
+            Ok(rows) => return rows,
+            Err(error) => warnings.push(unreadable(path, &error)),
+        }
+    }
+    GcsRows::default()
+}
+
+fn read_tables(path: &Path) -> io::Result<GcsRows> {
+    let encoded = fs::read(path)?;
+    msgpack::from_slice(&encoded).map_err(io::Error::other)
+}
+
 fn read_batches(path: &Path, warnings: &mut Vec<String>) -> io::Result<Vec<Batch>> {
-    let mut reader = BufReader::new(File::open(path)?);
+    let file = File::open(path)?;
+    let mut reader = BufReader::new(file);
     let mut batches = Vec::new();
     while !reader.fill_buf()?.is_empty() {
         match read_frame(&mut reader) {
@@ -213,17 +253,23 @@ fn read_batches(path: &Path, warnings: &mut Vec<String>) -> io::Result<Vec<Batch
 fn read_node(path: &Path, warnings: &mut Vec<String>) -> io::Result<History> {
     let mut history = History::new(NODE_TASKS_MAX);
     for path in [path.to_owned(), path.with_extension("logs")] {
-        // The rows of the previous file count as dropped in the first batch of the current one.
-        let mut found = (0, 0);
-        let previous = if old(&path).try_exists()? { read_batches(&old(&path), warnings)? } else { Vec::new() };
+        let old_path = old(&path);
+        let has_previous = old_path.try_exists()?;
+        let previous = if has_previous { read_batches(&old_path, warnings)? } else { Vec::new() };
+        let mut previous_tasks = 0;
+        let mut previous_logs = 0;
         for Batch { tasks, logs, events, .. } in previous {
-            found = (found.0 + tasks.len() as u64, found.1 + logs.len() as u64);
+            previous_tasks += tasks.len() as u64;
+            previous_logs += logs.len() as u64;
             history.add(Batch { tasks, logs, events, ..Batch::default() });
         }
-        for mut batch in read_batches(&path, warnings)? {
-            let (tasks, logs) = std::mem::take(&mut found);
-            batch.dropped_tasks = batch.dropped_tasks.saturating_sub(tasks);
-            batch.dropped_logs = batch.dropped_logs.saturating_sub(logs);
+        let mut current = read_batches(&path, warnings)?;
+        // The rows of the previous file count as dropped in the first batch of the current one.
+        if let Some(first) = current.first_mut() {
+            first.dropped_tasks = first.dropped_tasks.saturating_sub(previous_tasks);
+            first.dropped_logs = first.dropped_logs.saturating_sub(previous_logs);
+        }
+        for batch in current {
             history.add(batch);
         }
     }

@@ -48,8 +48,9 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 pub fn random_text() -> io::Result<String> {
-    let bytes = rand::generate::<[u8; 32]>(&rand::SystemRandom::new());
-    Ok(hex(&bytes.map_err(|_| io::Error::other("the system has no random numbers"))?.expose()))
+    let generated = rand::generate::<[u8; 32]>(&rand::SystemRandom::new());
+    let random = generated.map_err(|_| io::Error::other("the system has no random numbers"))?;
+    Ok(hex(&random.expose()))
 }
 
 pub struct Keys(hmac::Key);
@@ -62,17 +63,26 @@ impl Keys {
     /// `PURPOSE.PERMISSION.EXPIRY.TAG`; the expiry is in microseconds, and 0 for none.
     fn sign(&self, purpose: &str, permission: Permission, expires_at_us: u64) -> String {
         let claim = format!("{purpose}.{}.{expires_at_us}", permission.name());
-        format!("{claim}.{}", hex(&hmac::sign(&self.0, claim.as_bytes()).as_ref()[..16]))
+        let tag = hmac::sign(&self.0, claim.as_bytes());
+        format!("{claim}.{}", hex(&tag.as_ref()[..16]))
     }
 
     fn verify(&self, purpose: &str, credential: &str, now_us: u64) -> Option<(Permission, u64)> {
-        let expires_at_us = credential.split('.').nth(2)?.parse().ok().filter(|at| *at == 0 || *at > now_us)?;
+        let expiry = credential.split('.').nth(2)?;
+        let expires_at_us: u64 = expiry.parse().ok()?;
+        let has_expired = expires_at_us != 0 && expires_at_us <= now_us;
+        if has_expired {
+            return None;
+        }
         // Tags of both texts are compared, so the time reveals nothing about the expected one.
         let received = hmac::sign(&self.0, credential.as_bytes());
-        let is_valid = |permission: &Permission| {
-            hmac::verify(&self.0, self.sign(purpose, *permission, expires_at_us).as_bytes(), received.as_ref()).is_ok()
-        };
-        [Permission::Read, Permission::Full].into_iter().find(is_valid).map(|permission| (permission, expires_at_us))
+        for permission in [Permission::Read, Permission::Full] {
+            let expected = self.sign(purpose, permission, expires_at_us);
+            if hmac::verify(&self.0, expected.as_bytes(), received.as_ref()).is_ok() {
+                return Some((permission, expires_at_us));
+            }
+        }
+        None
     }
 
     pub fn token(&self, permission: Permission) -> String {
@@ -101,8 +111,9 @@ impl Authenticator {
     }
 
     pub fn log_out(&self, session: &str, now_us: u64) {
-        let valid = self.of_server.verify("session", session, now_us);
-        self.used.lock().extend(valid.map(|(_, expires_at_us)| (session.to_owned(), expires_at_us)));
+        if let Some((_, expires_at_us)) = self.of_server.verify("session", session, now_us) {
+            self.used.lock().insert(session.to_owned(), expires_at_us);
+        }
     }
 
     /// Exchanges a login code for a session.
@@ -110,17 +121,25 @@ impl Authenticator {
         let (permission, expires_at_us) = self.of_server.verify("code", code, now_us)?;
         let mut used = self.used.lock();
         used.retain(|_, until| *until > now_us);
-        let is_new = used.insert(code.to_owned(), expires_at_us).is_none();
-        is_new.then(|| self.of_server.sign("session", permission, now_us + SESSION_SECONDS * 1_000_000))
+        let was_used = used.insert(code.to_owned(), expires_at_us).is_some();
+        if was_used {
+            return None;
+        }
+        Some(self.of_server.sign("session", permission, now_us + SESSION_SECONDS * 1_000_000))
     }
 
     pub fn permission(&self, credential: &str, now_us: u64) -> Option<Permission> {
-        let session = || {
-            self.of_server.verify("session", credential, now_us).filter(|_| !self.used.lock().contains_key(credential))
-        };
-        let token =
-            ["token", "submit"].into_iter().find_map(|purpose| self.of_cluster.verify(purpose, credential, now_us));
-        token.or_else(session).map(|(permission, _)| permission)
+        for purpose in ["token", "submit"] {
+            if let Some((permission, _)) = self.of_cluster.verify(purpose, credential, now_us) {
+                return Some(permission);
+            }
+        }
+        let (permission, _) = self.of_server.verify("session", credential, now_us)?;
+        let is_logged_out = self.used.lock().contains_key(credential);
+        if is_logged_out {
+            return None;
+        }
+        Some(permission)
     }
 
     pub fn may_submit(&self, credential: &str, now_us: u64) -> bool {
@@ -130,11 +149,12 @@ impl Authenticator {
 
 /// Whether the header `Host` names this server. A name that an attacker resolves to this machine (DNS rebinding) does not.
 pub fn is_own_host(host: &str, names: &[String]) -> bool {
-    let without_port = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
-    let name = without_port.map_or(host, |(name, _)| name);
-    name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-        || name.eq_ignore_ascii_case("localhost")
-        || names.iter().any(|own| own.eq_ignore_ascii_case(name))
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.parse::<u16>().is_ok() => name,
+        _ => host,
+    };
+    let is_ip_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    is_ip_address || name.eq_ignore_ascii_case("localhost") || names.iter().any(|own| own.eq_ignore_ascii_case(name))
 }
 
 /// A token bucket that holds the requests of two seconds.
@@ -151,9 +171,15 @@ impl RateLimit {
     pub fn admits(&self) -> bool {
         let mut left = self.left.lock();
         let now = Instant::now();
-        let tokens = (left.0 + (now - left.1).as_secs_f64() * self.per_second).min(2.0 * self.per_second);
-        *left = (if tokens >= 1.0 { tokens - 1.0 } else { tokens }, now);
-        tokens >= 1.0
+        let (tokens_before, counted_at) = *left;
+        let earned = (now - counted_at).as_secs_f64() * self.per_second;
+        let mut tokens = (tokens_before + earned).min(2.0 * self.per_second);
+        let is_admitted = tokens >= 1.0;
+        if is_admitted {
+            tokens -= 1.0;
+        }
+        *left = (tokens, now);
+        is_admitted
     }
 }
 

@@ -35,10 +35,13 @@ impl NodeDemand {
     #[must_use]
     pub fn total(&self) -> ResourceSet {
         let mut total = ResourceSet::new();
+        let leases = self.waiting.iter().map(|(spec, count)| (&spec.demand, *count));
         let bundles = self.groups.iter().flat_map(|group| &group.missing).map(|bundle| (bundle, 1));
-        for (demand, count) in self.waiting.iter().map(|(spec, count)| (&spec.demand, *count)).chain(bundles) {
+        for (demand, count) in leases.chain(bundles) {
             for (name, each) in demand.iter() {
-                total.set(name, Quantity(total.of(name).0.saturating_add(each.0.saturating_mul(count.into()))));
+                let needed = each.0.saturating_mul(count.into());
+                let sum = total.of(name).0.saturating_add(needed);
+                total.set(name, Quantity(sum));
             }
         }
         total
@@ -47,9 +50,15 @@ impl NodeDemand {
 
 /// Takes the starting leases off the waiting ones, since they have their resources.
 pub fn settle(nodes: &mut [NodeDemand]) {
-    let starting: Vec<_> = nodes.iter_mut().flat_map(|node| std::mem::take(&mut node.starting)).collect();
+    let mut starting = Vec::new();
+    for node in nodes.iter_mut() {
+        starting.append(&mut node.starting);
+    }
     for (spec, mut left) in starting {
-        for (_, count) in nodes.iter_mut().flat_map(|node| &mut node.waiting).filter(|(other, _)| *other == spec) {
+        for (waiting_spec, count) in nodes.iter_mut().flat_map(|node| &mut node.waiting) {
+            if *waiting_spec != spec {
+                continue;
+            }
             let served = left.min(*count);
             *count -= served;
             left -= served;

@@ -58,37 +58,52 @@ fn bytes_of(line: &LogRow) -> usize {
 impl History {
     #[must_use]
     pub fn new(tasks_max: usize) -> Self {
-        let (tasks, logs, log_bytes, events, functions, metrics, dropped_tasks, dropped_logs) = Default::default();
-        Self { tasks, tasks_max, logs, log_bytes, events, functions, metrics, dropped_tasks, dropped_logs }
+        Self {
+            tasks: VecDeque::new(),
+            tasks_max,
+            logs: VecDeque::new(),
+            log_bytes: 0,
+            events: VecDeque::new(),
+            functions: SortedMap::new(),
+            metrics: SortedMap::new(),
+            dropped_tasks: 0,
+            dropped_logs: 0,
+        }
     }
 
     pub fn add(&mut self, batch: Batch) {
         let surplus = (self.tasks.len() + batch.tasks.len()).saturating_sub(self.tasks_max);
-        let old = self.tasks.drain(..surplus.min(self.tasks.len())).count();
-        self.tasks.extend(batch.tasks.into_iter().skip(surplus - old));
+        let old_surplus = surplus.min(self.tasks.len());
+        let new_surplus = surplus - old_surplus;
+        self.tasks.drain(..old_surplus);
+        self.tasks.extend(batch.tasks.into_iter().skip(new_surplus));
         self.dropped_tasks = self.dropped_tasks.saturating_add(batch.dropped_tasks).saturating_add(surplus as u64);
         self.dropped_logs = self.dropped_logs.saturating_add(batch.dropped_logs);
         self.log_bytes += batch.logs.iter().map(bytes_of).sum::<usize>();
         self.logs.extend(batch.logs);
         while self.log_bytes > LOG_BYTES_MAX {
-            self.log_bytes -= self.logs.pop_front().as_ref().map_or(self.log_bytes, bytes_of);
+            match self.logs.pop_front() {
+                Some(oldest) => self.log_bytes -= bytes_of(&oldest),
+                None => self.log_bytes = 0,
+            }
             self.dropped_logs += 1;
         }
         self.events.extend(batch.events);
-        self.events.drain(..self.events.len().saturating_sub(EVENTS_MAX));
+        let surplus_events = self.events.len().saturating_sub(EVENTS_MAX);
+        self.events.drain(..surplus_events);
         for row in batch.functions {
-            let sum = self.functions.entry((row.job, row.name.clone()));
-            sum.or_insert_with(|| FunctionRow::empty(row.job, &row.name)).add(&row);
+            let key = (row.job, row.name.clone());
+            let sum = self.functions.entry(key).or_insert_with(|| FunctionRow::empty(row.job, &row.name));
+            sum.add(&row);
             if self.functions.len() > FUNCTIONS_MAX {
                 self.functions.pop_first();
             }
         }
         for (series, sample) in batch.metrics {
-            let has_room = self.metrics.len() < SERIES_MAX;
-            match self.metrics.get_mut(&series) {
-                Some(sum) => sum.add(&sample, 1.0),
-                None if has_room => drop(self.metrics.insert(series, sample)),
-                None => {}
+            if let Some(sum) = self.metrics.get_mut(&series) {
+                sum.add(&sample, 1.0);
+            } else if self.metrics.len() < SERIES_MAX {
+                self.metrics.insert(series, sample);
             }
         }
     }
@@ -131,7 +146,8 @@ impl History {
     pub fn counters(&self, node: NodeId) -> Vec<(Series, Sample)> {
         let mut functions = SortedMap::new();
         for row in self.functions.values() {
-            functions.entry(row.name.as_str()).or_insert_with(|| FunctionRow::empty(row.job, "")).add(row);
+            let sum = functions.entry(row.name.as_str()).or_insert_with(|| FunctionRow::empty(row.job, ""));
+            sum.add(row);
         }
         let mut all: Vec<_> = self.metrics.clone().into_iter().collect();
         let mut add =
@@ -163,8 +179,11 @@ impl History {
         match want {
             Want::Tasks(query) => report.tasks = RowPage::select(query, self.tasks.iter().rev()).unwrap_or_default(),
             Want::Logs(query, known) => {
-                let is_new = |row: &&LogRow| known.get(&row.node).is_none_or(|line| row.line > *line);
-                report.logs = RowPage::select(query, self.logs.iter().rev().filter(is_new)).unwrap_or_default();
+                let unseen = self.logs.iter().rev().filter(|row| match known.get(&row.node) {
+                    Some(last_line) => row.line > *last_line,
+                    None => true,
+                });
+                report.logs = RowPage::select(query, unseen).unwrap_or_default();
             }
             _ if want.has_usage() => {
                 report.functions = self.functions.values().cloned().collect();

@@ -39,7 +39,8 @@ impl LoadMeter {
         let time = now.saturating_duration_since(self.at);
         if time >= LOAD_TIME_MIN {
             let load = (busy_seconds - self.busy_seconds).max(0.0) / time.as_secs_f64();
-            *self = Self { at: now, busy_seconds, cpus_used: (time <= LOAD_TIME_MAX).then_some(load) };
+            let cpus_used = if time <= LOAD_TIME_MAX { Some(load) } else { None };
+            *self = Self { at: now, busy_seconds, cpus_used };
         }
         self.cpus_used
     }
@@ -58,7 +59,8 @@ pub fn metrics(node: NodeId, spill_folder: &Path) -> Vec<(Series, Sample)> {
         add("machine_cpu_seconds_total", "The time of all processes on these CPUs.", busy_seconds);
         let now = Instant::now();
         let first = LoadMeter { at: now, busy_seconds, cpus_used: None };
-        if let Some(used) = LOAD.lock().get_or_insert(first).on_reading(now, busy_seconds) {
+        let cpus_used = LOAD.lock().get_or_insert(first).on_reading(now, busy_seconds);
+        if let Some(used) = cpus_used {
             add("machine_cpus_used", "The busy CPUs, as a mean since the previous request.", used.min(cpus));
         }
     }
@@ -79,8 +81,14 @@ pub fn metrics(node: NodeId, spill_folder: &Path) -> Vec<(Series, Sample)> {
 
 /// Those of the cgroup with the lowest quota, or else the CPUs of the affinity mask.
 fn processors(root: &Path) -> Option<Processors> {
-    let all = allowed_processors(root).into_iter().chain(quotas(root));
-    all.min_by(|one, other| one.cpus.total_cmp(&other.cpus))
+    let mut lowest = allowed_processors(root);
+    for quota in quotas(root) {
+        let is_lower = lowest.is_none_or(|known| quota.cpus.total_cmp(&known.cpus).is_lt());
+        if is_lower {
+            lowest = Some(quota);
+        }
+    }
+    lowest
 }
 
 fn read(path: &Path) -> String {
@@ -94,53 +102,92 @@ fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 
 /// proc(5), `/proc/stat`.
 fn allowed_processors(root: &Path) -> Option<Processors> {
-    let range = |text: &str| {
-        let (first, last) = text.split_once('-').unwrap_or((text, text));
-        Some(first.parse().ok()?..=last.parse().ok()?)
-    };
     let status = read(&root.join("proc/self/status"));
-    let allowed: Vec<RangeInclusive<u32>> =
-        field(&status, "Cpus_allowed_list:")?.split(',').filter_map(range).collect();
-    let busy_ticks = |line: &str| {
-        let mut words = line.split_whitespace();
-        let cpu: u32 = words.next()?.strip_prefix("cpu")?.parse().ok()?;
-        let ticks: Vec<u64> = words.map_while(|word| word.parse().ok()).collect();
-        // User, nice, system, and the two kinds of interrupt.
-        let busy = [0, 1, 2, 5, 6].iter().filter_map(|at| ticks.get(*at)).sum::<u64>();
-        allowed.iter().any(|range| range.contains(&cpu)).then_some(busy)
-    };
-    let ticks: Vec<u64> = read(&root.join("proc/stat")).lines().filter_map(busy_ticks).collect();
-    let busy_seconds = ticks.iter().sum::<u64>() as f64 / rustix::param::clock_ticks_per_second() as f64;
-    (!ticks.is_empty()).then_some(Processors { cpus: ticks.len() as f64, busy_seconds })
+    let allowed_list = field(&status, "Cpus_allowed_list:")?;
+    let allowed: Vec<RangeInclusive<u32>> = allowed_list.split(',').filter_map(parse_range).collect();
+    let mut cpus = 0_usize;
+    let mut busy_ticks = 0;
+    for line in read(&root.join("proc/stat")).lines() {
+        let Some((cpu, ticks)) = parse_cpu_line(line) else { continue };
+        if allowed.iter().any(|range| range.contains(&cpu)) {
+            cpus += 1;
+            busy_ticks += ticks;
+        }
+    }
+    if cpus == 0 {
+        return None;
+    }
+    let busy_seconds = busy_ticks as f64 / rustix::param::clock_ticks_per_second() as f64;
+    Some(Processors { cpus: cpus as f64, busy_seconds })
+}
+
+/// Parses `2-5`, or a single number.
+fn parse_range(text: &str) -> Option<RangeInclusive<u32>> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let first = first.parse().ok()?;
+    let last = last.parse().ok()?;
+    Some(first..=last)
+}
+
+/// The number of a CPU and its busy ticks, from its line in `/proc/stat`.
+fn parse_cpu_line(line: &str) -> Option<(u32, u64)> {
+    let mut words = line.split_whitespace();
+    let name = words.next()?;
+    let digits = name.strip_prefix("cpu")?;
+    let cpu = digits.parse().ok()?;
+    let ticks: Vec<u64> = words.map_while(|word| word.parse().ok()).collect();
+    // User, nice, system, and the two kinds of interrupt.
+    let busy_ticks = [0, 1, 2, 5, 6].iter().filter_map(|at| ticks.get(*at)).sum::<u64>();
+    Some((cpu, busy_ticks))
 }
 
 /// The cgroups (v1 and v2) around this process that have a quota.
 fn quotas(root: &Path) -> Vec<Processors> {
     let top = root.join("sys/fs/cgroup");
     let mut all = Vec::new();
-    let number = |text: &str| text.trim().parse::<f64>().ok().filter(|number| *number >= 0.0);
-    let version_2 = |group: &Path| {
-        let limit = read(&top.join(group).join("cpu.max"));
-        let (quota, period) = limit.split_once(' ')?;
-        let cpus = number(quota)? / number(period)?;
-        let busy_seconds = number(field(&read(&top.join(group).join("cpu.stat")), "usage_usec")?)? / 1e6;
-        Some(Processors { cpus, busy_seconds })
-    };
-    let version_1 = |group: &Path| {
-        let of = |controller: &str, file: &str| number(&read(&top.join(controller).join(group).join(file)));
-        let cpus = of("cpu", "cpu.cfs_quota_us")? / of("cpu", "cpu.cfs_period_us")?;
-        Some(Processors { cpus, busy_seconds: of("cpuacct", "cpuacct.usage")? / 1e9 })
-    };
     for line in read(&root.join("proc/self/cgroup")).lines() {
-        let [_, controllers, path] = line.splitn(3, ':').collect::<Vec<_>>()[..] else { continue };
+        let parts: Vec<&str> = line.splitn(3, ':').collect();
+        let [_, controllers, path] = parts[..] else { continue };
         let groups = Path::new(path.trim_start_matches('/')).ancestors();
         if controllers.is_empty() {
-            all.extend(groups.filter_map(version_2));
+            all.extend(groups.filter_map(|group| quota_v2(&top, group)));
         } else if controllers.split(',').any(|name| name == "cpu") {
-            all.extend(groups.filter_map(version_1));
+            all.extend(groups.filter_map(|group| quota_v1(&top, group)));
         }
     }
     all
+}
+
+fn quota_v2(top: &Path, group: &Path) -> Option<Processors> {
+    let folder = top.join(group);
+    let limit = read(&folder.join("cpu.max"));
+    let (quota, period) = limit.split_once(' ')?;
+    let quota_us = parse_non_negative(quota)?;
+    let period_us = parse_non_negative(period)?;
+    let stat = read(&folder.join("cpu.stat"));
+    let usage = field(&stat, "usage_usec")?;
+    let usage_us = parse_non_negative(usage)?;
+    Some(Processors { cpus: quota_us / period_us, busy_seconds: usage_us / 1e6 })
+}
+
+fn quota_v1(top: &Path, group: &Path) -> Option<Processors> {
+    let read_number = |controller: &str, file: &str| {
+        let path = top.join(controller).join(group).join(file);
+        parse_non_negative(&read(&path))
+    };
+    let quota_us = read_number("cpu", "cpu.cfs_quota_us")?;
+    let period_us = read_number("cpu", "cpu.cfs_period_us")?;
+    let usage_ns = read_number("cpuacct", "cpuacct.usage")?;
+    Some(Processors { cpus: quota_us / period_us, busy_seconds: usage_ns / 1e9 })
+}
+
+fn parse_non_negative(text: &str) -> Option<f64> {
+    let number: f64 = text.trim().parse().ok()?;
+    if number >= 0.0 {
+        Some(number)
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]

@@ -24,10 +24,9 @@ impl Series {
     pub fn of_runtime(name: &str, help: &str, labels: &[(&str, &str)], value: f64) -> (Self, Sample) {
         let labels = labels.iter().map(|(label, value)| ((*label).to_owned(), (*value).to_owned())).collect();
         let of = if name.ends_with("_total") { MetricType::Counter } else { MetricType::Gauge };
-        (
-            Self { name: format!("actinic_{name}"), labels },
-            Sample { of, help: help.to_owned(), value, buckets: Vec::new() },
-        )
+        let series = Self { name: format!("actinic_{name}"), labels };
+        let sample = Sample { of, help: help.to_owned(), value, buckets: Vec::new() };
+        (series, sample)
     }
 }
 
@@ -52,11 +51,12 @@ pub struct Sample {
 impl Sample {
     /// Adds a multiple of another sample. One with another type or other bounds is ignored.
     pub fn add(&mut self, other: &Self, factor: f64) {
-        let bounds = |sample: &Self| sample.buckets.iter().map(|(bound, _)| *bound).collect::<Vec<_>>();
-        if self.of == other.of && bounds(self) == bounds(other) {
+        let own_bounds = self.buckets.iter().map(|(bound, _)| *bound);
+        let other_bounds = other.buckets.iter().map(|(bound, _)| *bound);
+        if self.of == other.of && own_bounds.eq(other_bounds) {
             self.value += factor * other.value;
-            for (own, other) in self.buckets.iter_mut().zip(&other.buckets) {
-                own.1 += factor * other.1;
+            for ((_, count), (_, other_count)) in self.buckets.iter_mut().zip(&other.buckets) {
+                *count += factor * other_count;
             }
         }
     }
@@ -68,12 +68,17 @@ static TABLE: Mutex<SortedMap<Series, Arc<Mutex<Sample>>>> = Mutex::new(SortedMa
 #[must_use]
 pub fn register(series: &Series, empty: &Sample) -> Arc<Mutex<Sample>> {
     let mut table = TABLE.lock();
-    let new = || Arc::new(Mutex::new(empty.clone()));
-    match table.get(series) {
-        Some(known) if known.lock().of == empty.of => known.clone(),
-        None if table.len() < SERIES_MAX => table.entry(series.clone()).or_insert_with(new).clone(),
-        _ => new(),
+    let known = table.get(series);
+    if let Some(known) = known
+        && known.lock().of == empty.of
+    {
+        return known.clone();
     }
+    let sample = Arc::new(Mutex::new(empty.clone()));
+    if known.is_none() && table.len() < SERIES_MAX {
+        table.insert(series.clone(), sample.clone());
+    }
+    sample
 }
 
 /// All series of this process.

@@ -89,7 +89,9 @@ impl StateQuery {
 
     /// Whether a filter or the order uses this column.
     pub fn uses(&self, column: &str) -> bool {
-        self.filters.iter().chain(&self.sort).any(|text| text.trim_start_matches([' ', '-']).starts_with(column))
+        let starts_with_column = |text: &str| text.trim_start_matches([' ', '-']).starts_with(column);
+        self.filters.iter().any(|filter| starts_with_column(filter))
+            || self.sort.as_deref().is_some_and(starts_with_column)
     }
 }
 
@@ -173,48 +175,73 @@ struct Condition {
 }
 
 fn column_of(columns: &[Column], name: &str) -> Result<usize, QueryError> {
-    columns.iter().position(|column| column.name == name.trim()).ok_or_else(|| {
-        let known: Vec<&str> = columns.iter().map(|column| column.name).collect();
-        QueryError::NoColumn { column: name.to_owned(), known: known.join(", ") }
-    })
+    if let Some(index) = columns.iter().position(|column| column.name == name.trim()) {
+        return Ok(index);
+    }
+    let known: Vec<&str> = columns.iter().map(|column| column.name).collect();
+    Err(QueryError::NoColumn { column: name.to_owned(), known: known.join(", ") })
+}
+
+/// The column's name, the operator and the operand of a filter.
+fn split_filter(filter: &str) -> Option<(&str, Operator, &str)> {
+    let name_end = filter.find(['!', '<', '>', '=', '~'])?;
+    let (name, rest) = filter.split_at(name_end);
+    for (sign, operator) in OPERATORS {
+        if let Some(operand) = rest.strip_prefix(sign) {
+            return Some((name, operator, operand));
+        }
+    }
+    None
+}
+
+/// Converts an operand of `filter` to the type of its column.
+fn parse_operand(operand: &str, of: ColumnType, filter: &str) -> Result<Value, QueryError> {
+    if operand == "null" {
+        return Ok(Value::Null);
+    }
+    if !matches!(of, ColumnType::Integer) {
+        return Ok(operand.into());
+    }
+    match operand.parse::<f64>() {
+        Ok(number) if number.is_finite() => Ok(number.into()),
+        _ => Err(QueryError::NoNumber(filter.to_owned())),
+    }
+}
+
+/// Whether `value` is one of the upper-case words in the description of a column.
+fn is_listed(value: &str, description: &str) -> bool {
+    let mut words = description.split(|c: char| !c.is_ascii_uppercase() && c != '_');
+    words.any(|word| word.len() > 1 && word.eq_ignore_ascii_case(value))
 }
 
 impl Condition {
     fn parse(columns: &[Column], text: &str) -> Result<Self, QueryError> {
-        let (name, rest) = text.split_at(text.find(['!', '<', '>', '=', '~']).unwrap_or(text.len()));
-        let found = OPERATORS.iter().find_map(|(sign, operator)| Some((*operator, rest.strip_prefix(sign)?)));
-        let (operator, operand) = found.ok_or_else(|| QueryError::NoOperator(text.to_owned()))?;
+        let (name, operator, operand) = split_filter(text).ok_or_else(|| QueryError::NoOperator(text.to_owned()))?;
         let column = column_of(columns, name)?;
         let of = columns[column].of;
         let operand = operand.trim().to_lowercase();
-        let typed = |operand: &str| match (operand, of) {
-            ("null", _) => Ok(Value::Null),
-            (_, ColumnType::Integer) => match operand.parse::<f64>() {
-                Ok(number) if number.is_finite() => Ok(number.into()),
-                _ => Err(QueryError::NoNumber(text.to_owned())),
-            },
-            _ => Ok(operand.into()),
-        };
         let mut operands = match operator {
             Operator::Contains => vec![operand.as_str().into()],
-            Operator::Compare(..) => vec![typed(&operand)?],
-            _ => operand.split('|').map(typed).collect::<Result<_, _>>()?,
+            Operator::Compare(..) => {
+                let bound = parse_operand(&operand, of, text)?;
+                vec![bound]
+            }
+            Operator::Equal | Operator::Unequal => {
+                let alternatives = operand.split('|').map(|alternative| parse_operand(alternative, of, text));
+                alternatives.collect::<Result<_, _>>()?
+            }
         };
         // The description of a column with fixed values begins with them.
         let known = columns[column].doc;
-        let is_known = |value: &str| {
-            known
-                .split(|c: char| !c.is_ascii_uppercase() && c != '_')
-                .any(|word| word.len() > 1 && word.eq_ignore_ascii_case(value))
-        };
-        let is_fixed = known.bytes().take(3).all(|letter| letter.is_ascii_uppercase());
-        if is_fixed
-            && matches!(operator, Operator::Equal | Operator::Unequal)
-            && !operands.iter().filter_map(Value::as_str).all(is_known)
-        {
-            return Err(QueryError::NoSuchValue { filter: text.to_owned(), known });
+        let has_fixed_values = known.bytes().take(3).all(|letter| letter.is_ascii_uppercase());
+        let is_equality = matches!(operator, Operator::Equal | Operator::Unequal);
+        if has_fixed_values && is_equality {
+            let are_listed = operands.iter().filter_map(Value::as_str).all(|value| is_listed(value, known));
+            if !are_listed {
+                return Err(QueryError::NoSuchValue { filter: text.to_owned(), known });
+            }
         }
-        // A name can contain the sign itself.
+        // A name can itself contain `|`.
         if operands.len() > 1 && matches!(of, ColumnType::Text) {
             operands.push(operand.into());
         }
@@ -227,10 +254,17 @@ impl Condition {
             Operator::Equal => is_equal(),
             Operator::Unequal => !is_equal(),
             _ if cell.is_null() => false,
-            Operator::Contains => lower_case(cell).contains(self.operands[0].as_str().unwrap_or_default()),
+            Operator::Contains => {
+                let wanted = self.operands[0].as_str().unwrap_or_default();
+                lower_case(cell).contains(wanted)
+            }
             Operator::Compare(wanted, or_equal) => {
-                let text = (!cell.is_number()).then(|| Value::from(lower_case(cell)));
-                let order = compare(text.as_ref().unwrap_or(cell), &self.operands[0]);
+                let bound = &self.operands[0];
+                let order = if cell.is_number() {
+                    compare(cell, bound)
+                } else {
+                    compare(&Value::from(lower_case(cell)), bound)
+                };
                 order == wanted || (or_equal && order.is_eq())
             }
         }
@@ -244,11 +278,14 @@ impl Condition {
             }
             (Value::String(_) | Value::Bool(_), Value::String(wanted)) => {
                 let text = lower_case(cell);
-                let has_prefix = matches!(self.of, ColumnType::Id | ColumnType::List) && !wanted.is_empty();
+                let matches_by_prefix = matches!(self.of, ColumnType::Id | ColumnType::List) && !wanted.is_empty();
                 // An object is shown as the beginning of its task's id, a colon, and its index.
-                let (start, index) = wanted.split_at(wanted.rfind(':').unwrap_or(wanted.len()));
-                (has_prefix && text.starts_with(start) && text.ends_with(index))
-                    || text.strip_suffix(wanted).is_some_and(|path| path.is_empty() || path.ends_with("::"))
+                let colon = wanted.rfind(':').unwrap_or(wanted.len());
+                let (start, index) = wanted.split_at(colon);
+                if matches_by_prefix && text.starts_with(start) && text.ends_with(index) {
+                    return true;
+                }
+                text.strip_suffix(wanted).is_some_and(|path| path.is_empty() || path.ends_with("::"))
             }
             (Value::Number(_), Value::Number(_)) => compare(cell, operand).is_eq(),
             _ => cell.is_null() && operand.is_null(),
@@ -257,18 +294,28 @@ impl Condition {
 }
 
 fn lower_case(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string().to_lowercase(), str::to_lowercase)
+    match value.as_str() {
+        Some(text) => text.to_lowercase(),
+        None => value.to_string().to_lowercase(),
+    }
 }
 
 /// A total order of the values of one column. `null` comes first.
 fn compare(one: &Value, other: &Value) -> Ordering {
     match (one, other) {
-        (Value::Null, _) | (_, Value::Null) => other.is_null().cmp(&one.is_null()),
+        (Value::Null, Value::Null) => Ordering::Equal,
+        (Value::Null, _) => Ordering::Less,
+        (_, Value::Null) => Ordering::Greater,
         (Value::String(one), Value::String(other)) => one.cmp(other),
-        _ => match one.as_f64().zip(other.as_f64()) {
-            Some((one, other)) => one.total_cmp(&other),
-            None => one.to_string().cmp(&other.to_string()),
-        },
+        _ => {
+            if let Some(one) = one.as_f64()
+                && let Some(other) = other.as_f64()
+            {
+                one.total_cmp(&other)
+            } else {
+                one.to_string().cmp(&other.to_string())
+            }
+        }
     }
 }
 
@@ -276,8 +323,13 @@ fn compare(one: &Value, other: &Value) -> Ordering {
 type Position = (Value, String);
 
 fn position_of(cursor: &str) -> Option<Position> {
-    let byte = |at| u8::from_str_radix(cursor.get(at..at + 2)?, 16).ok();
-    serde_json::from_slice(&(0..cursor.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>()?).ok()
+    let mut json = Vec::new();
+    for at in (0..cursor.len()).step_by(2) {
+        let digits = cursor.get(at..at + 2)?;
+        let byte = u8::from_str_radix(digits, 16).ok()?;
+        json.push(byte);
+    }
+    serde_json::from_slice(&json).ok()
 }
 
 fn cursor_of(position: &Position, at_us: Option<u64>) -> String {
@@ -303,12 +355,20 @@ struct QueryPlan {
 
 impl QueryPlan {
     fn new(query: &StateQuery, columns: &[Column], sort: &str) -> Result<Self, QueryError> {
-        let sort = query.sort.as_deref().unwrap_or(sort);
+        let conditions = query.filters.iter().map(|text| Condition::parse(columns, text)).collect::<Result<_, _>>()?;
+        let order = query.sort.as_deref().unwrap_or(sort);
+        let sort_name = order.strip_prefix('-').unwrap_or(order);
+        let sort = column_of(columns, sort_name)?;
+        let mut after = None;
+        if let Some(cursor) = &query.cursor {
+            let position = position_of(cursor).ok_or(QueryError::Cursor)?;
+            after = Some(position);
+        }
         Ok(Self {
-            conditions: query.filters.iter().map(|text| Condition::parse(columns, text)).collect::<Result<_, _>>()?,
-            sort: column_of(columns, sort.strip_prefix('-').unwrap_or(sort))?,
-            is_descending: sort.starts_with('-'),
-            after: query.cursor.as_deref().map(|text| position_of(text).ok_or(QueryError::Cursor)).transpose()?,
+            conditions,
+            sort,
+            is_descending: order.starts_with('-'),
+            after,
             at_us: query.at_us,
             limit: query.limit.clamp(1, LIMIT_MAX),
         })
@@ -316,7 +376,8 @@ impl QueryPlan {
 
     /// Compares a row with a position. The key is computed only for equal values.
     fn order(&self, value: &Value, key: &dyn Fn() -> String, other: &Position) -> Ordering {
-        self.order_of_values(value, &other.0).then_with(|| key().cmp(&other.1))
+        let (other_value, other_key) = other;
+        self.order_of_values(value, other_value).then_with(|| key().cmp(other_key))
     }
 
     fn order_of_values(&self, one: &Value, other: &Value) -> Ordering {
@@ -353,13 +414,19 @@ impl<R: Row> Selection<R> {
 
     fn add(&mut self, row: &R) {
         let value = row.cell(self.plan.sort);
-        let order = |other: &Position| self.plan.order(&value, &|| row.key(), other);
-        if self.plan.after.as_ref().is_some_and(|after| order(after).is_le())
-            || self.last.as_ref().is_some_and(|last| order(last).is_gt())
+        let key = || row.key();
+        if let Some(after) = &self.plan.after
+            && self.plan.order(&value, &key, after).is_le()
         {
             return;
         }
-        self.best.push(((value, row.key()), row.clone()));
+        if let Some(last) = &self.last
+            && self.plan.order(&value, &key, last).is_gt()
+        {
+            return;
+        }
+        let position = (value, row.key());
+        self.best.push((position, row.clone()));
         if self.best.len() > 2 * self.plan.limit {
             self.trim();
         }
@@ -367,7 +434,9 @@ impl<R: Row> Selection<R> {
 
     fn trim(&mut self) {
         let plan = &self.plan;
-        self.best.order_by(|(one, _), (other, _)| plan.order_of_values(&one.0, &other.0).then(one.1.cmp(&other.1)));
+        self.best.order_by(|((value, key), _), ((other_value, other_key), _)| {
+            plan.order_of_values(value, other_value).then(key.cmp(other_key))
+        });
         if self.best.len() > plan.limit {
             self.best.truncate(plan.limit);
             self.last = self.best.last().map(|(position, _)| position.clone());
@@ -377,7 +446,11 @@ impl<R: Row> Selection<R> {
     #[must_use]
     pub fn finish(mut self) -> RowPage<R> {
         self.trim();
-        let next = self.last.and(self.best.last()).map(|(position, _)| cursor_of(position, self.plan.at_us));
+        let is_cut = self.last.is_some();
+        let next = match self.best.last() {
+            Some((position, _)) if is_cut => Some(cursor_of(position, self.plan.at_us)),
+            _ => None,
+        };
         let rows = self.best.into_iter().map(|(_, row)| row).collect();
         RowPage { rows, total: self.total, next, ..RowPage::default() }
     }
@@ -405,10 +478,16 @@ impl<R: Row> RowPage<R> {
         for row in self.rows.iter().chain(&other.rows) {
             selection.add(row);
         }
+        let sort = selection.plan.sort;
         let RowPage { rows, next, .. } = selection.finish();
-        let is_cut = next.or(self.next.take()).or(other.next).is_some();
-        let sort = QueryPlan::new(query, R::COLUMNS, R::SORT).map_or(0, |plan| plan.sort);
-        self.next = rows.last().filter(|_| is_cut).map(|row| cursor_of(&(row.cell(sort), row.key()), query.at_us));
+        let is_cut = next.is_some() || self.next.is_some() || other.next.is_some();
+        self.next = match rows.last() {
+            Some(last) if is_cut => {
+                let position = (last.cell(sort), last.key());
+                Some(cursor_of(&position, query.at_us))
+            }
+            _ => None,
+        };
         self.rows = rows;
         self.total += other.total;
         self.dropped += other.dropped;

@@ -82,7 +82,10 @@ impl GcsRows {
     /// [`GcsError`].
     pub fn read(gcs: &GcsPort, with_actors: bool) -> Result<Self, GcsError> {
         let actors = if with_actors { gcs.actors()? } else { Vec::new() };
-        Ok(Self { nodes: gcs.nodes()?, jobs: gcs.jobs()?, groups: gcs.groups()?, actors, ..Self::default() })
+        let nodes = gcs.nodes()?;
+        let jobs = gcs.jobs()?;
+        let groups = gcs.groups()?;
+        Ok(Self { nodes, jobs, groups, actors, ..Self::default() })
     }
 }
 
@@ -139,10 +142,14 @@ pub struct Report {
 
 /// An attempt can advance between two reports. Removes the rows for which `other` has a later state.
 fn drop_outdated(page: &mut RowPage<TaskRow>, other: &RowPage<TaskRow>) {
-    let later: SortedMap<_, _> = other.rows.iter().map(|row| ((row.id, row.attempt), row.state as u8)).collect();
+    let other_states: SortedMap<_, _> = other.rows.iter().map(|row| ((row.id, row.attempt), row.state as u8)).collect();
     let before = page.rows.len();
-    page.rows.retain(|row| later.get(&(row.id, row.attempt)).is_none_or(|state| *state <= row.state as u8));
-    page.total = page.total.saturating_sub((before - page.rows.len()) as u64);
+    page.rows.retain(|row| match other_states.get(&(row.id, row.attempt)) {
+        Some(other_state) => *other_state <= row.state as u8,
+        None => true,
+    });
+    let removed = before - page.rows.len();
+    page.total = page.total.saturating_sub(removed as u64);
 }
 
 impl Report {

@@ -501,10 +501,12 @@ impl WorkerRow {
     /// An idle process, with the figures of the kernel.
     #[must_use]
     pub fn of(id: ProcessId, job: Option<JobId>, pid: u32) -> Self {
-        let role = match id.worker.0 {
-            _ if id.is_manager() => "NODE",
-            ProcessId::FIRST_DRIVER.. => "DRIVER",
-            _ => "WORKER",
+        let role = if id.is_manager() {
+            "NODE"
+        } else if id.worker.0 >= ProcessId::FIRST_DRIVER {
+            "DRIVER"
+        } else {
+            "WORKER"
         };
         let mut row = Self {
             id,
@@ -530,22 +532,31 @@ impl FunctionRow {
     /// A row without tasks.
     #[must_use]
     pub fn empty(job: JobId, name: &str) -> Self {
-        let [waiting, queued, running, finished, failed, cancelled, timed, timed_us] = [0; 8];
-        let name = name.to_owned();
-        Self { job, name, waiting, queued, running, finished, failed, cancelled, timed, timed_us, mean_us: None }
+        Self {
+            job,
+            name: name.to_owned(),
+            waiting: 0,
+            queued: 0,
+            running: 0,
+            finished: 0,
+            failed: 0,
+            cancelled: 0,
+            timed: 0,
+            timed_us: 0,
+            mean_us: None,
+        }
     }
 
     /// Adds the counts of another row.
     pub fn add(&mut self, other: &Self) {
-        let add = |sum: &mut u64, more: u64| *sum = sum.saturating_add(more);
-        add(&mut self.waiting, other.waiting);
-        add(&mut self.queued, other.queued);
-        add(&mut self.running, other.running);
-        add(&mut self.finished, other.finished);
-        add(&mut self.failed, other.failed);
-        add(&mut self.cancelled, other.cancelled);
-        add(&mut self.timed, other.timed);
-        add(&mut self.timed_us, other.timed_us);
+        self.waiting = self.waiting.saturating_add(other.waiting);
+        self.queued = self.queued.saturating_add(other.queued);
+        self.running = self.running.saturating_add(other.running);
+        self.finished = self.finished.saturating_add(other.finished);
+        self.failed = self.failed.saturating_add(other.failed);
+        self.cancelled = self.cancelled.saturating_add(other.cancelled);
+        self.timed = self.timed.saturating_add(other.timed);
+        self.timed_us = self.timed_us.saturating_add(other.timed_us);
         self.mean_us = self.timed_us.checked_div(self.timed);
     }
 }

@@ -84,7 +84,9 @@ impl QueuedCall for PendingCall {
     }
 
     fn ready(&self) {
-        let _ = self.is_claimed || self.task.head().mark_queued();
+        if !self.is_claimed {
+            self.task.head().mark_queued();
+        }
     }
 
     fn claim(&self) -> bool {
@@ -117,16 +119,20 @@ impl QueuedCall for PendingCall {
 
     fn try_again(&self, has_started: bool) -> bool {
         let head = self.task.head();
-        let again = head.retries() < self.task.max_task_retries() && !head.is_cancelled();
-        if let Some(engine) = self.actor.client.upgrade().and_then(|client| client.link.engine()).filter(|_| again) {
+        let has_retry = head.retries() < self.task.max_task_retries() && !head.is_cancelled();
+        if !has_retry {
+            return false;
+        }
+        let engine = self.actor.client.upgrade().and_then(|client| client.link.engine());
+        if let Some(engine) = engine {
             engine.observer.on_call_retried(head);
         }
-        if again && !has_started && !self.was_lost() {
-            head.mark_suspect();
-        } else if again {
+        if has_started || self.was_lost() {
             head.mark_requeued();
+        } else {
+            head.mark_suspect();
         }
-        again
+        true
     }
 }
 
@@ -155,7 +161,8 @@ impl WeakRemoteActor {
     /// # Errors
     /// If the owner does not answer.
     pub fn upgrade(&self) -> Result<Option<Arc<RemoteActor>>, NoAnswer> {
-        self.client.upgrade().map_or(Ok(None), |client| client.upgrade_actor(self))
+        let Some(client) = self.client.upgrade() else { return Ok(None) };
+        client.upgrade_actor(self)
     }
 }
 
@@ -242,10 +249,7 @@ impl RemoteActor {
     /// A reference that does not keep the actor alive.
     #[must_use]
     pub fn downgrade(&self) -> WeakRemoteActor {
-        let wire = self.wire.clone();
-        let object = self.object;
-        let owner = self.owner;
-        WeakRemoteActor { wire, object, owner, client: self.client.clone() }
+        WeakRemoteActor { wire: self.wire.clone(), object: self.object, owner: self.owner, client: self.client.clone() }
     }
 
     /// A handle was created in this process.
@@ -277,7 +281,12 @@ impl RemoteActor {
     /// The engine of this handle, while it runs.
     #[must_use]
     pub fn engine(&self) -> Option<Arc<Engine>> {
-        self.client()?.link.engine().filter(|engine| !engine.is_down())
+        let client = self.client()?;
+        let engine = client.link.engine()?;
+        if engine.is_down() {
+            return None;
+        }
+        Some(engine)
     }
 
     /// As [`RemoteActor::engine`], unless that is `engine`. A process can have several.
@@ -285,7 +294,10 @@ impl RemoteActor {
     #[inline]
     pub fn engine_other_than(&self, engine: &Engine) -> Option<Arc<Engine>> {
         let is_own = engine.config.cluster.as_ref().is_some_and(|port| std::ptr::addr_eq(&**port, self.port.as_ptr()));
-        (!is_own).then(|| self.engine())?
+        if is_own {
+            return None;
+        }
+        self.engine()
     }
 
     pub fn object(&self) -> ObjectId {
@@ -353,8 +365,8 @@ impl RemoteActor {
 
     /// This process tells the actor to stop. The managing node then no longer restarts it.
     pub fn on_stop(&self) {
-        let is_first = !self.is_stopping.swap(true, Ordering::AcqRel);
-        if let Some(client) = self.client.upgrade().filter(|_| is_first) {
+        let was_stopping = self.is_stopping.swap(true, Ordering::AcqRel);
+        if !was_stopping && let Some(client) = self.client.upgrade() {
             client.link.to_manager_of(self.id(), self.owner, ActorRequest::Stopping(self.id()));
         }
     }
@@ -384,23 +396,23 @@ impl RemoteActor {
     /// Frees the name of the actor, which this process has killed. The managing node also frees it, but a task submitted now could look
     /// up the name before that.
     pub fn free_name(&self) {
-        let Some(client) = self.client.upgrade().filter(|client| self.wire.is_named && !client.link.is_gone()) else {
+        let Some(client) = self.client.upgrade() else { return };
+        if !self.wire.is_named || client.link.is_gone() {
             return;
-        };
+        }
         let Some(engine) = client.link.engine() else { return };
-        if let Err(error) = blocking::briefly_blocked(&engine, || client.free_name(&engine.gcs, self.id())) {
+        let freed = blocking::briefly_blocked(&engine, || client.free_name(&engine.gcs, self.id()));
+        if let Err(error) = freed {
             actinic_actors_base::log!(info, actor = self.wire.label, %error, "the name of a killed actor is not free yet");
         }
     }
 
     pub(crate) fn tell_actor_manager_to_end(&self, reason: &str, drain: bool) {
         if let Some(client) = self.client.upgrade() {
-            client.on_end_requested(self.id(), if drain { ActorDeath::OutOfScope } else { ActorDeath::Killed });
-            client.link.to_manager_of(
-                self.id(),
-                self.owner,
-                ActorRequest::End { actor: self.id(), reason: reason.to_owned(), drain },
-            );
+            let death = if drain { ActorDeath::OutOfScope } else { ActorDeath::Killed };
+            client.on_end_requested(self.id(), death);
+            let request = ActorRequest::End { actor: self.id(), reason: reason.to_owned(), drain };
+            client.link.to_manager_of(self.id(), self.owner, request);
         }
     }
 
@@ -497,7 +509,9 @@ impl RemoteActor {
         self.placement.lock().unschedulable = None;
         self.decide(|core, effects| core.on_place(place, effects));
         self.has_status.store(true, Ordering::Release);
-        if let (Some(kept), Some(client)) = (kept, self.client.upgrade()) {
+        if let Some(kept) = kept
+            && let Some(client) = self.client.upgrade()
+        {
             client.run_user_code(move |_| drop(kept));
         }
     }
@@ -513,7 +527,7 @@ impl RemoteActor {
         let answered = inner.core.on_answer(call);
         let is_next_alone = inner.core.is_next_alone();
         self.report_pause(inner);
-        if let Some(client) = is_next_alone.then(|| self.client.upgrade()).flatten() {
+        if is_next_alone && let Some(client) = self.client.upgrade() {
             let actor = self.clone();
             client.on_worker_thread(move |_| actor.decide(ActorCallCore::send_alone));
         }
@@ -563,17 +577,18 @@ impl RemoteActor {
         let mut inner = self.inner.lock();
         let Inner { core, effects, .. } = &mut *inner;
         core.set_crowded(self.is_crowded(core));
-        if !effects.push_with(|effects| event(core, effects)) {
+        let must_carry_out = effects.push_with(|effects| event(core, effects));
+        if !must_carry_out {
             return;
         }
-        let elsewhere = if is_node_reader() { self.client.upgrade() } else { None };
-        match elsewhere {
-            Some(client) => {
-                drop(inner);
-                let actor = self.clone();
-                client.run_user_code(move |_| actor.carry_out_all(actor.inner.lock()));
-            }
-            None => self.carry_out_all(inner),
+        if is_node_reader()
+            && let Some(client) = self.client.upgrade()
+        {
+            drop(inner);
+            let actor = self.clone();
+            client.run_user_code(move |_| actor.carry_out_all(actor.inner.lock()));
+        } else {
+            self.carry_out_all(inner);
         }
     }
 
@@ -589,19 +604,28 @@ impl RemoteActor {
                 continue;
             }
             drop(inner);
-            let (next, caller) = match effect {
+            let caller = match &effect {
+                ActorCallEffect::Send { call, .. } => Some(call.caller),
+                _ => None,
+            };
+            let next = match effect {
                 ActorCallEffect::Send { process, call, at_once, .. } => {
-                    let PendingCall { task, caller, actor, .. } = call;
-                    let send = move || self.send(process, &task, at_once);
-                    (next_work::run_before(shared::FurtherCalls(actor, Some(caller)), send), Some(caller))
+                    let PendingCall { task, actor, .. } = call;
+                    let further_calls = shared::FurtherCalls(actor, caller);
+                    next_work::run_before(further_calls, move || self.send(process, &task, at_once))
                 }
                 other => {
-                    (next_work::run_before(shared::FurtherCalls(self.clone(), None), || self.carry_out(other)), None)
+                    let further_calls = shared::FurtherCalls(self.clone(), None);
+                    next_work::run_before(further_calls, || self.carry_out(other))
                 }
             };
             inner = self.inner.lock();
-            if next.is_none() && !inner.effects.on_waited(held(caller)) {
-                return;
+            let has_waited = next.is_none();
+            if has_waited {
+                let may_continue = inner.effects.on_waited(held(caller));
+                if !may_continue {
+                    return;
+                }
             }
         }
     }
@@ -612,7 +636,8 @@ impl RemoteActor {
             return false;
         }
         let Some(client) = self.client.upgrade() else { return false };
-        matches!(calls.place(), ActorStatus::Alive { process, .. } if client.peers.is_crowded(*process))
+        let ActorStatus::Alive { process, .. } = calls.place() else { return false };
+        client.peers.is_crowded(*process)
     }
 
     /// Sends waiting calls, if the actor's process has room for them.
@@ -623,7 +648,8 @@ impl RemoteActor {
     /// This thread waits while it carries out an effect: a worker thread continues with the next ones. `caller` is set if the effect
     /// sends a call.
     pub(super) fn leave_to_others(self: &Arc<Self>, caller: Option<TaskId>) {
-        if !self.inner.lock().effects.on_wait(held(caller)) {
+        let needs_other_thread = self.inner.lock().effects.on_wait(held(caller));
+        if !needs_other_thread {
             return;
         }
         let actor = self.clone();
@@ -639,10 +665,8 @@ impl RemoteActor {
             None => Err(super::disconnected()),
         };
         match sent {
-            Ok(relayed_bytes) if relayed_bytes > 0 => {
-                self.inner.lock().core.on_relayed(task.head().id, relayed_bytes);
-            }
-            Ok(_) => {}
+            Ok(0) => {}
+            Ok(relayed_bytes) => self.inner.lock().core.on_relayed(task.head().id, relayed_bytes),
             Err(error) => {
                 drop(self.on_answer(task.head().id));
                 task.clone().on_unanswered(error);
@@ -652,13 +676,15 @@ impl RemoteActor {
 
     /// Carries out an effect that sends no call.
     fn carry_out(self: &Arc<Self>, effect: ActorCallEffect<PendingCall>) {
-        let actor = || self.wire.label.clone();
+        let label = &self.wire.label;
         match effect {
             ActorCallEffect::Send { .. } => {}
             ActorCallEffect::SendFurther => self.send_waiting(),
             ActorCallEffect::Withdraw(process, calls) => {
                 let message = WorkerToWorker::WithdrawCalls(self.id(), calls);
-                let _ = self.client.upgrade().map(|client| client.peers.send_soon(process, &message, true));
+                if let Some(client) = self.client.upgrade() {
+                    let _ = client.peers.send_soon(process, &message, true);
+                }
             }
             ActorCallEffect::AwaitRoom => {
                 let Some(client) = self.client.upgrade() else { return };
@@ -671,19 +697,20 @@ impl RemoteActor {
             ActorCallEffect::Dead(call, reason) => {
                 let method = call.task.head().name().to_owned();
                 let error = match call.task.head().attempts() {
-                    0 => TaskErrorKind::ActorDied { actor: actor(), method, reason },
-                    _ => TaskErrorKind::ActorUnavailable { actor: actor(), method, reason },
+                    0 => TaskErrorKind::ActorDied { actor: label.clone(), method, reason },
+                    _ => TaskErrorKind::ActorUnavailable { actor: label.clone(), method, reason },
                 };
                 call.task.on_unanswered(error.into());
             }
             ActorCallEffect::Unavailable(call, reason) => {
                 let method = call.task.head().name().to_owned();
-                call.task.on_unanswered(TaskErrorKind::ActorUnavailable { actor: actor(), method, reason }.into());
+                let error = TaskErrorKind::ActorUnavailable { actor: label.clone(), method, reason };
+                call.task.on_unanswered(error.into());
             }
             ActorCallEffect::Full(call) => {
                 let head = call.task.head();
                 let limit = self.wire.max_pending_calls;
-                let error = no_room(actor(), head.name().to_owned(), limit, head.attempts());
+                let error = no_room(label.clone(), head.name().to_owned(), limit, head.attempts());
                 call.task.on_unanswered(error.into());
             }
             ActorCallEffect::AwaitAnswers => {

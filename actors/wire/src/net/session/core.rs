@@ -104,7 +104,9 @@ impl SessionCore {
         if count > 0 {
             self.idle_ticks = 0;
         }
-        self.is_segment_due |= self.read - self.reported >= ACKNOWLEDGE_BYTES;
+        if self.read - self.reported >= ACKNOWLEDGE_BYTES {
+            self.is_segment_due = true;
+        }
     }
 
     // --- the path ----------------------------------------------------------------------------------------------------
@@ -131,9 +133,11 @@ impl SessionCore {
 
     /// Appends the next segment. Returns false if none is due.
     pub fn next_segment(&mut self, outgoing: &mut BytesMut) -> bool {
-        let unsent = &self.unacknowledged[(self.sent - self.acknowledged) as usize..];
+        let in_flight = (self.sent - self.acknowledged) as usize;
+        let unsent = &self.unacknowledged[in_flight..];
         let payload = &unsent[..unsent.len().min(PAYLOAD_BYTES_MAX)];
-        if !std::mem::take(&mut self.is_segment_due) && payload.is_empty() {
+        let was_due = std::mem::take(&mut self.is_segment_due);
+        if !was_due && payload.is_empty() {
             return false;
         }
         outgoing.put_u32_le(payload.len() as u32);
@@ -185,7 +189,8 @@ impl SessionCore {
     fn on_payload(&mut self, offset: u64, payload: &[u8]) -> Result<(), SessionError> {
         let received = self.read + self.unread.len() as u64;
         let repeated = received.checked_sub(offset).ok_or(SessionError::Invalid)?;
-        let new = &payload[repeated.min(payload.len() as u64) as usize..];
+        let skipped = repeated.min(payload.len() as u64) as usize;
+        let new = &payload[skipped..];
         if self.unread.len() + new.len() > WINDOW_BYTES {
             return Err(SessionError::Invalid);
         }
@@ -197,7 +202,11 @@ impl SessionCore {
     pub fn on_tick(&mut self, has_received: bool) -> PathHealth {
         self.on_relayed_tick();
         self.idle_ticks = IDLE_TICKS.min(self.idle_ticks + 1);
-        self.is_segment_due |= std::mem::replace(&mut self.sent_at_tick, self.sent) == self.sent;
+        let needs_keepalive = self.sent == self.sent_at_tick;
+        if needs_keepalive {
+            self.is_segment_due = true;
+        }
+        self.sent_at_tick = self.sent;
         self.silent_ticks = if has_received { 0 } else { self.silent_ticks + 1 };
         if self.silent_ticks >= SILENT_TICKS_MAX {
             PathHealth::Silent
@@ -208,7 +217,9 @@ impl SessionCore {
 
     /// A second has passed on the relay of the nodes, which needs no keepalives.
     pub fn on_relayed_tick(&mut self) {
-        self.is_segment_due |= self.read > self.reported;
+        if self.read > self.reported {
+            self.is_segment_due = true;
+        }
         // An idle session keeps no memory.
         for buffer in [&mut self.unacknowledged, &mut self.unread] {
             if buffer.is_empty() {

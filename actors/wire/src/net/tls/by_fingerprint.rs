@@ -27,7 +27,8 @@ pub(super) fn resolver(
     let mut keys = Vec::new();
     for identity in identities {
         let (chain, key) = identity.parts()?;
-        keys.push((label(identity.fingerprint()), Arc::new(CertifiedKey::from_der(chain, key, provider)?)));
+        let certified = CertifiedKey::from_der(chain, key, provider)?;
+        keys.push((label(identity.fingerprint()), Arc::new(certified)));
     }
     Ok(Arc::new(ByFingerprint(keys)))
 }
@@ -36,6 +37,7 @@ impl ResolvesServerCert for ByFingerprint {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let named = hello.alpn().and_then(|mut protocols| protocols.next());
         let found = self.0.iter().find(|(label, _)| Some(label.as_slice()) == named);
-        found.or(self.0.last()).map(|(_, key)| key.clone())
+        let (_, key) = found.or(self.0.last())?;
+        Some(key.clone())
     }
 }

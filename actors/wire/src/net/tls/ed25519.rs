@@ -16,10 +16,13 @@ pub(super) struct Ed25519Key {
 impl Ed25519Key {
     pub(super) fn new(private: [u8; 32]) -> Result<Self, TlsError> {
         let pkcs8 = [&PKCS8_PREFIX[..], &private].concat();
-        let key = provider()?.key_provider.load_private_key(PrivatePkcs8KeyDer::from(pkcs8.clone()).into())?;
+        let der = PrivatePkcs8KeyDer::from(pkcs8.clone());
+        let provider = provider()?;
+        let key = provider.key_provider.load_private_key(der.into())?;
         let unsupported = || TlsError::Identity("the provider of rustls cannot sign with Ed25519".to_owned());
         // The key itself is the end of its `SubjectPublicKeyInfo`.
-        let public = key.public_key().and_then(|info| info.last_chunk().copied()).ok_or_else(unsupported)?;
+        let key_info = key.public_key().ok_or_else(unsupported)?;
+        let public = key_info.last_chunk().copied().ok_or_else(unsupported)?;
         let signer = key.choose_scheme(&[SignatureScheme::ED25519]).ok_or_else(unsupported)?;
         Ok(Self { pkcs8, public, signer })
     }

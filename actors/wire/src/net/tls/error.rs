@@ -98,8 +98,13 @@ impl HandshakeError {
     /// As [`HandshakeError::of`], for the start of TLS: a connection that is closed there belongs to another protocol.
     pub(crate) fn at_begin(error: &io::Error) -> Option<Self> {
         use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
-        let hung_up = matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof);
-        Self::of(error).or(hung_up.then_some(Self::Plaintext))
+        if let Some(error) = Self::of(error) {
+            return Some(error);
+        }
+        match error.kind() {
+            BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof => Some(Self::Plaintext),
+            _ => None,
+        }
     }
 
     /// Whether another attempt would fail in the same way.

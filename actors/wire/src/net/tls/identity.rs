@@ -37,7 +37,10 @@ impl Fingerprint {
 
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        for byte in &self.0 {
+            write!(f, "{byte:02x}")?;
+        }
+        Ok(())
     }
 }
 
@@ -61,7 +64,8 @@ impl FromStr for Fingerprint {
         if text.len() != 2 * bytes.len() || !text.iter().all(u8::is_ascii_hexdigit) {
             return Err(NoFingerprint);
         }
-        for (byte, digits) in bytes.iter_mut().zip(text.as_chunks::<2>().0) {
+        let (digit_pairs, _) = text.as_chunks::<2>();
+        for (byte, digits) in bytes.iter_mut().zip(digit_pairs) {
             let digits = std::str::from_utf8(digits).map_err(|_| NoFingerprint)?;
             *byte = u8::from_str_radix(digits, 16).map_err(|_| NoFingerprint)?;
         }
@@ -93,7 +97,9 @@ impl Identity {
 
     /// Creates an identity with other certificate parameters, for tests.
     pub(crate) fn make_with(change: impl FnOnce(&mut rcgen::CertificateParams)) -> Result<Self, TlsError> {
-        Self::of_key(&Ed25519Key::new(random().map_err(unreadable)?)?, change)
+        let seed = random().map_err(unreadable)?;
+        let key = Ed25519Key::new(seed)?;
+        Self::of_key(&key, change)
     }
 
     /// The identity that follows from a secret, so that a token can be made before its cluster. Ed25519 signs without random
@@ -103,7 +109,8 @@ impl Identity {
     /// [`TlsError`].
     pub fn derive(secret: &str) -> Result<Self, TlsError> {
         let seed = Sha256::new().chain_update("actinic identity\0").chain_update(secret).finalize();
-        Self::of_key(&Ed25519Key::new(seed.into())?, |_| {})
+        let key = Ed25519Key::new(seed.into())?;
+        Self::of_key(&key, |_| {})
     }
 
     fn of_key(key: &Ed25519Key, change: impl FnOnce(&mut rcgen::CertificateParams)) -> Result<Self, TlsError> {
@@ -126,7 +133,9 @@ impl Identity {
         let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(unreadable)?;
         let fingerprint = Fingerprint::of(&certificate);
         let identity = Self { pem, fingerprint };
-        identity.parts().map(|_| identity)
+        // Fails if the key is missing or invalid.
+        identity.parts()?;
+        Ok(identity)
     }
 
     /// The certificate and the key. The text is secret.

@@ -55,14 +55,19 @@ impl JoinToken {
         if secret.len() < DERIVING_BYTES_MIN {
             return Err(TokenError::Short);
         }
-        Ok(Self { secret: secret.to_owned(), fingerprint: Some(Identity::derive(secret)?.fingerprint()) })
+        let identity = Identity::derive(secret)?;
+        Ok(Self { secret: secret.to_owned(), fingerprint: Some(identity.fingerprint()) })
     }
 
     /// The certificate and key of the token, if they derive from its secret.
     #[must_use]
     pub fn derived_identity(&self) -> Option<Identity> {
         let fingerprint = self.fingerprint?;
-        Identity::derive(&self.secret).ok().filter(|identity| identity.fingerprint() == fingerprint)
+        let identity = Identity::derive(&self.secret).ok()?;
+        if identity.fingerprint() != fingerprint {
+            return None;
+        }
+        Some(identity)
     }
 }
 
@@ -75,7 +80,10 @@ impl fmt::Debug for JoinToken {
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.secret)?;
-        self.fingerprint.map_or(Ok(()), |fingerprint| write!(f, "{SIGN}{fingerprint}"))
+        if let Some(fingerprint) = self.fingerprint {
+            write!(f, "{SIGN}{fingerprint}")?;
+        }
+        Ok(())
     }
 }
 
@@ -86,7 +94,10 @@ impl FromStr for JoinToken {
         let (secret, fingerprint) = match text.rsplit_once(SIGN) {
             None => (text, None),
             Some((secret, "auto")) => return Self::deriving(secret),
-            Some((secret, rest)) => (secret, Some(rest.parse().map_err(|_| TokenError::Fingerprint)?)),
+            Some((secret, digits)) => {
+                let fingerprint = digits.parse().map_err(|_| TokenError::Fingerprint)?;
+                (secret, Some(fingerprint))
+            }
         };
         if secret.is_empty() {
             return Err(TokenError::Empty);

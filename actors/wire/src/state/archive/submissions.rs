@@ -5,6 +5,7 @@
 //! Invariant: the files of a node have at most `FILES_BYTES_MAX` together. The oldest are removed first.
 
 use std::{
+    cmp::Reverse,
     fs::{self, File},
     io::{self, BufReader, Write},
     path::{Path, PathBuf},
@@ -43,7 +44,8 @@ impl ArchiveWriter {
 /// The node and the id in the name of a submission's file.
 fn parse(name: &str) -> Option<(&str, u64)> {
     let (node, id) = name.split_once(".s")?;
-    Some((node, id.parse().ok()?))
+    let id = id.parse().ok()?;
+    Some((node, id))
 }
 
 impl SubmissionArchive {
@@ -53,10 +55,21 @@ impl SubmissionArchive {
         let path = self.folder.join(format!("{}.s{}", self.node, record.id));
         let draft = path.with_extension(format!("s{}.draft", record.id));
         let _ = fs::remove_file(&draft);
-        let written = files::create_private(&draft)?.write_all(&[frame_of(record)?, frame_of(log)?].concat());
-        written.and_then(|()| fs::rename(&draft, path)).inspect_err(|_| _ = fs::remove_file(&draft))?;
+        let mut file = files::create_private(&draft)?;
+        let record_frame = frame_of(record)?;
+        let log_frame = frame_of(log)?;
+        let written = file.write_all(&[record_frame, log_frame].concat());
+        drop(file);
+        let saved = written.and_then(|()| fs::rename(&draft, path));
+        if let Err(error) = saved {
+            let _ = fs::remove_file(&draft);
+            return Err(error);
+        }
+        let own = newest_first(&self.folder, |name| match parse(name) {
+            Some((node, _)) => node == self.node,
+            None => false,
+        });
         let mut bytes = 0;
-        let own = newest_first(&self.folder, |name| parse(name).is_some_and(|(node, _)| node == self.node));
         for (at, path) in own.into_iter().enumerate() {
             bytes += path.metadata().map_or(0, |meta| meta.len());
             if bytes > FILES_BYTES_MAX || at >= FILES_MAX {
@@ -68,17 +81,26 @@ impl SubmissionArchive {
 }
 
 fn open(path: &Path) -> io::Result<(Submission, BufReader<File>)> {
-    let mut file = BufReader::new(File::open(path)?);
-    Ok((read_frame(&mut file)?, file))
+    let file = File::open(path)?;
+    let mut reader = BufReader::new(file);
+    let record = read_frame(&mut reader)?;
+    Ok((record, reader))
 }
 
 impl Archive {
     /// The latest attempt of each submission, or of the one with this id. Damaged files are left out.
     fn attempts(&self, id: Option<u64>) -> Vec<(Submission, PathBuf)> {
-        let is_wanted = |name: &str| parse(name).is_some_and(|(_, found)| id.is_none_or(|id| id == found));
-        let paths = newest_first(&self.folder, is_wanted).into_iter();
-        let mut all: Vec<_> = paths.filter_map(|path| Some((open(&path).ok()?.0, path))).collect();
-        all.order_by_key(|(record, _)| (record.id, u32::MAX - record.attempt));
+        let paths = newest_first(&self.folder, |name| match parse(name) {
+            Some((_, found)) => id.is_none_or(|id| id == found),
+            None => false,
+        });
+        let mut all = Vec::new();
+        for path in paths {
+            if let Ok((record, _)) = open(&path) {
+                all.push((record, path));
+            }
+        }
+        all.order_by_key(|(record, _)| (record.id, Reverse(record.attempt)));
         all.dedup_by_key(|(record, _)| record.id);
         all
     }
@@ -93,7 +115,8 @@ impl Archive {
     #[must_use]
     pub fn submission_log(&self, id: u64, from: LogStart) -> Option<LogPart> {
         let (_, path) = self.attempts(Some(id)).pop()?;
-        let LogPart { start, bytes } = read_frame(&mut open(&path).ok()?.1).ok()?;
+        let (_, mut reader) = open(&path).ok()?;
+        let LogPart { start, bytes } = read_frame(&mut reader).ok()?;
         let len = bytes.len() as u64;
         let skipped = match from {
             LogStart::Offset(offset) => offset.saturating_sub(start).min(len),

@@ -184,18 +184,25 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     // --- events ----------------------------------------------------------------------------------------------------
 
     pub fn on_call(&mut self, call: T, ready: bool, effects: &mut Vec<ActorCallEffect<T>>) {
-        if let (ActorStatus::Dead { reason, .. }, _) | (_, Some(reason)) = (&self.place, &self.ending) {
-            return effects.push(ActorCallEffect::Dead(call, reason.clone()));
+        let reason_of_end = match &self.place {
+            ActorStatus::Dead { reason, .. } => Some(reason),
+            _ => self.ending.as_ref(),
+        };
+        if let Some(reason) = reason_of_end {
+            effects.push(ActorCallEffect::Dead(call, reason.clone()));
+            return;
         }
-        if self.is_full() && !call.is_essential() && !self.may_exceed_limit(call.caller(), ready) {
+        let lacks_room = self.is_full() && !call.is_essential() && !self.may_exceed_limit(call.caller(), ready);
+        if lacks_room {
             let oldest = match self.limits.overflow {
                 OverflowPolicy::DropOldest => self.take_oldest(call.caller()),
                 OverflowPolicy::Fail | OverflowPolicy::Block(_) => None,
             };
-            match oldest {
-                Some(oldest) => effects.push(ActorCallEffect::Full(oldest)),
-                None => return effects.push(ActorCallEffect::Full(call)),
-            }
+            let Some(oldest) = oldest else {
+                effects.push(ActorCallEffect::Full(call));
+                return;
+            };
+            effects.push(ActorCallEffect::Full(oldest));
         }
         if ready {
             call.ready();
@@ -219,7 +226,9 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     /// This process kills the actor: unsent calls fail. The actor manager reports what happens to the others.
     pub fn on_kill(&mut self, reason: &str, effects: &mut Vec<ActorCallEffect<T>>) {
         self.ending = Some(reason.to_owned());
-        effects.extend(self.take_waiting().map(|call| ActorCallEffect::Dead(call, reason.to_owned())));
+        for call in self.take_waiting() {
+            effects.push(ActorCallEffect::Dead(call, reason.to_owned()));
+        }
     }
 
     /// These calls in flight must not start.
@@ -227,7 +236,9 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         /// The number of calls in one message.
         const CALLS_MAX: usize = 65_536;
         if let ActorStatus::Alive { process, .. } = self.place {
-            effects.extend(calls.chunks(CALLS_MAX).map(|calls| ActorCallEffect::Withdraw(process, calls.to_vec())));
+            for chunk in calls.chunks(CALLS_MAX) {
+                effects.push(ActorCallEffect::Withdraw(process, chunk.to_vec()));
+            }
         }
     }
 
@@ -266,16 +277,22 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     /// The host has not run a call, because the actor had ended.
     pub fn on_not_run(&mut self, call: TaskId, reason: &str, effects: &mut Vec<ActorCallEffect<T>>) {
         // The status from the managing node follows later.
-        self.ending.get_or_insert_with(|| reason.to_owned());
-        effects.extend(self.on_answer(call).map(|call| ActorCallEffect::Dead(call, reason.to_owned())));
+        if self.ending.is_none() {
+            self.ending = Some(reason.to_owned());
+        }
+        if let Some(call) = self.on_answer(call) {
+            effects.push(ActorCallEffect::Dead(call, reason.to_owned()));
+        }
     }
 
     /// The host of a dead actor has not answered all calls in time. It gets more time as long as answers arrive.
     pub fn on_answers_overdue(&mut self, effects: &mut Vec<ActorCallEffect<T>>) {
-        if self.under_way.len() < self.awaited {
-            return self.await_answers(effects);
+        let has_new_answers = self.under_way.len() < self.awaited;
+        if has_new_answers {
+            self.await_answers(effects);
+        } else {
+            self.on_host_ended(effects);
         }
-        self.on_host_ended(effects);
     }
 
     /// The host of a dead actor sends no further answer.
@@ -287,7 +304,8 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     pub fn remove_cancelled(&mut self) -> Vec<T> {
         let mut removed = Vec::new();
         for queue in self.stalled.values_mut().chain([&mut self.waiting]) {
-            let (over, kept): (VecDeque<T>, _) = std::mem::take(queue).into_iter().partition(T::is_over);
+            let calls = std::mem::take(queue);
+            let (over, kept): (VecDeque<T>, _) = calls.into_iter().partition(T::is_over);
             *queue = kept;
             removed.extend(over);
         }
@@ -298,7 +316,11 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
 
     /// Returns the managing node and the round of a move, once no call is in flight any more.
     pub fn take_pause(&mut self) -> Option<(NodeId, u32)> {
-        self.moving.as_mut().filter(|_| self.under_way.is_empty())?.take()
+        if !self.under_way.is_empty() {
+            return None;
+        }
+        let unreported_pause = self.moving.as_mut()?;
+        unreported_pause.take()
     }
 
     /// The actor's status has changed.
@@ -316,7 +338,8 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
             return;
         }
         // A managing node also answers `Pending` while a restart waits for resources.
-        if matches!((&self.place, &place), (ActorStatus::Unavailable { .. }, ActorStatus::Pending)) {
+        let is_restarting = matches!(self.place, ActorStatus::Unavailable { .. });
+        if is_restarting && matches!(place, ActorStatus::Pending) {
             return;
         }
         let stays = match (&self.place, &place) {
@@ -329,7 +352,9 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
             self.lose(&place, effects);
         }
         if let ActorStatus::Dead { reason, .. } = &place {
-            effects.extend(self.take_waiting().map(|call| ActorCallEffect::Dead(call, reason.clone())));
+            for call in self.take_waiting() {
+                effects.push(ActorCallEffect::Dead(call, reason.clone()));
+            }
         }
         self.place = place;
         self.pump(effects);
@@ -339,27 +364,34 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
 
     fn await_answers(&mut self, effects: &mut Vec<ActorCallEffect<T>>) {
         self.awaited = self.under_way.len();
-        effects.extend((self.awaited > 0).then_some(ActorCallEffect::AwaitAnswers));
+        if self.awaited > 0 {
+            effects.push(ActorCallEffect::AwaitAnswers);
+        }
     }
 
     /// The actor was lost: retries the calls in flight, or fails them.
     fn lose(&mut self, place: &ActorStatus, effects: &mut Vec<ActorCallEffect<T>>) {
-        let (reason, dead) = match place {
-            ActorStatus::Dead { reason, .. } => (reason.as_str(), true),
-            ActorStatus::Unavailable { reason } => (reason.as_str(), false),
+        let reason = match place {
+            ActorStatus::Dead { reason, .. } | ActorStatus::Unavailable { reason } => reason.as_str(),
             ActorStatus::Pending | ActorStatus::Moving { .. } | ActorStatus::Alive { .. } => {
-                ("it has moved to another process", false)
+                "it has moved to another process"
             }
         };
+        let may_restart = !matches!(place, ActorStatus::Dead { .. });
         self.lost = self.sent;
         let unstarted = std::mem::take(&mut self.unstarted);
         self.flow.relayed_bytes = 0;
         let mut again = VecDeque::new();
-        let mut all_share = true;
-        for (place, InFlight { call, .. }) in self.under_way.take().into_iter().enumerate() {
-            all_share &= !self.runs_alone(&call);
+        let mut any_runs_alone = false;
+        for (position, InFlight { call, .. }) in self.under_way.take().into_iter().enumerate() {
+            if self.runs_alone(&call) {
+                any_runs_alone = true;
+            }
+            let has_started = position == 0 || !any_runs_alone;
             let is_unstarted = unstarted.contains(&call.id()) && !call.was_lost();
-            if !dead && ((is_unstarted && call.put_back()) || call.try_again(place == 0 || all_share)) {
+            let is_put_back = may_restart && is_unstarted && call.put_back();
+            let is_retried = may_restart && !is_put_back && call.try_again(has_started);
+            if is_put_back || is_retried {
                 again.push_back(call);
             } else {
                 effects.push(ActorCallEffect::Unavailable(call, reason.to_owned()));
@@ -371,8 +403,9 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
 
     fn take_waiting(&mut self) -> impl Iterator<Item = T> + use<T> {
         self.stalled_calls = 0;
-        let stalled = std::mem::take(&mut self.stalled).into_values().flatten();
-        std::mem::take(&mut self.waiting).into_iter().chain(stalled)
+        let stalled = std::mem::take(&mut self.stalled);
+        let waiting = std::mem::take(&mut self.waiting);
+        waiting.into_iter().chain(stalled.into_values().flatten())
     }
 
     /// Removes the oldest call that can be sent. If there is none, the oldest of `caller`, or else of another caller.
@@ -380,8 +413,14 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         if let Some(oldest) = self.waiting.iter().position(|call| !call.is_essential()) {
             return self.waiting.remove(oldest);
         }
-        let caller = if self.stalled.contains_key(&caller) { caller } else { *self.stalled.first_key_value()?.0 };
-        let oldest = self.stalled.get_mut(&caller)?.pop_front()?;
+        let caller = if self.stalled.contains_key(&caller) {
+            caller
+        } else {
+            let (other_caller, _) = self.stalled.first_key_value()?;
+            *other_caller
+        };
+        let calls = self.stalled.get_mut(&caller)?;
+        let oldest = calls.pop_front()?;
         self.stalled_calls -= 1;
         self.release(caller);
         Some(oldest)
@@ -390,8 +429,8 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     /// Moves calls of `caller` to the queue, up to the first that lacks arguments.
     fn release(&mut self, caller: TaskId) {
         let Some(calls) = self.stalled.get_mut(&caller) else { return };
-        while calls.front().is_some_and(|call| !call.lacks_arguments()) {
-            self.waiting.extend(calls.pop_front());
+        while let Some(call) = calls.pop_front_if(|call| !call.lacks_arguments()) {
+            self.waiting.push_back(call);
             self.stalled_calls -= 1;
         }
         if calls.is_empty() {
@@ -400,8 +439,10 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     }
 
     fn pump(&mut self, effects: &mut Vec<ActorCallEffect<T>>) {
-        let (ActorStatus::Alive { process, .. }, None) = (&self.place, self.moving) else { return };
-        let process = *process;
+        let ActorStatus::Alive { process, .. } = self.place else { return };
+        if self.moving.is_some() {
+            return;
+        }
         let mut batch = 0;
         while !self.flow.is_paused && !self.waiting.is_empty() {
             let waits_for_answer =
@@ -409,24 +450,34 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
             let has_room = self.flow.has_room() && !waits_for_answer;
             if batch == BATCH_MAX || !has_room {
                 self.flow.is_paused = true;
-                return effects.push(if has_room { ActorCallEffect::SendFurther } else { ActorCallEffect::AwaitRoom });
+                let pause = if has_room { ActorCallEffect::SendFurther } else { ActorCallEffect::AwaitRoom };
+                effects.push(pause);
+                return;
             }
-            batch += usize::from(self.send_next(process, effects));
+            let is_sent = self.send_next(process, effects);
+            if is_sent {
+                batch += 1;
+            }
         }
     }
 
     /// Sends the next call without a pause, if none is in flight. Call it after an answer, if [`ActorCallCore::is_next_alone`].
     pub fn send_alone(&mut self, effects: &mut Vec<ActorCallEffect<T>>) {
-        if let (ActorStatus::Alive { process, .. }, true) =
-            (&self.place, self.under_way.is_empty() && self.moving.is_none())
+        if let ActorStatus::Alive { process, .. } = self.place
+            && self.under_way.is_empty()
+            && self.moving.is_none()
         {
-            self.send_next(*process, effects);
+            self.send_next(process, effects);
         }
     }
 
     /// Returns false if the call was cancelled.
     fn send_next(&mut self, process: ProcessId, effects: &mut Vec<ActorCallEffect<T>>) -> bool {
-        let Some(call) = self.waiting.pop_front().filter(T::claim) else { return false };
+        let Some(call) = self.waiting.pop_front() else { return false };
+        let is_claimed = call.claim();
+        if !is_claimed {
+            return false;
+        }
         self.sent += 1;
         self.flow.last_runs_alone = self.runs_alone(&call);
         self.flow.checks = 0;
@@ -442,7 +493,8 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     /// Whether the next call waits until no other one is in flight.
     #[must_use]
     pub fn is_next_alone(&self) -> bool {
-        self.waiting.front().is_some_and(|next| next.was_lost() && (self.flow.last_runs_alone || self.runs_alone(next)))
+        let Some(next) = self.waiting.front() else { return false };
+        next.was_lost() && (self.flow.last_runs_alone || self.runs_alone(next))
     }
 
     fn runs_alone(&self, call: &T) -> bool {
@@ -465,15 +517,19 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     #[must_use]
     pub fn is_full(&self) -> bool {
         let (waiting, under_way) = self.load();
-        let running = if self.flow.last_runs_alone { 1 } else { self.limits.running };
         let is_full = match self.limits.overflow {
             // The host never refuses a call, so this process also counts those that wait there.
-            OverflowPolicy::Block(_) => {
-                waiting + under_way >= self.limits.waiting.saturating_add(running.min(under_way))
-            }
+            OverflowPolicy::Block(_) => waiting + under_way >= self.unanswered_max(),
             OverflowPolicy::Fail | OverflowPolicy::DropOldest => waiting >= self.limits.waiting,
         };
         is_full && !self.is_ended()
+    }
+
+    /// With the policy `Block`: the limit of the calls without an answer. Those that can run now take no place in the mailbox.
+    fn unanswered_max(&self) -> usize {
+        let running_max = if self.flow.last_runs_alone { 1 } else { self.limits.running };
+        let running = running_max.min(self.under_way.len());
+        self.limits.waiting.saturating_add(running)
     }
 
     /// The oldest call in flight.
@@ -485,11 +541,14 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     /// With the policy `Block`: whether the calls before this one fill the mailbox.
     #[must_use]
     pub fn is_beyond_limit(&self, call: TaskId, is_sent: bool) -> bool {
-        let running = if self.flow.last_runs_alone { 1 } else { self.limits.running };
-        let room = self.limits.waiting.saturating_add(running.min(self.under_way.len()));
-        let unsent = self.waiting.iter().chain(self.stalled.values().flatten());
-        let unsent = unsent.take_while(|other| !is_sent && other.id() != call).filter(|other| !other.is_over());
-        self.under_way.count_before(call, room) + unsent.take(room).count() >= room
+        let room = self.unanswered_max();
+        let mut calls_before = self.under_way.count_before(call, room);
+        if !is_sent {
+            let unsent = self.waiting.iter().chain(self.stalled.values().flatten());
+            let earlier = unsent.take_while(|other| other.id() != call);
+            calls_before += earlier.filter(|other| !other.is_over()).take(room).count();
+        }
+        calls_before >= room
     }
 
     /// Calls that wait for arguments do not block a call that can run: its caller may compute these arguments.

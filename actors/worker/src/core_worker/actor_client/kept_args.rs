@@ -19,7 +19,9 @@ impl KeptArgs {
 
     /// Keeps the arguments. Those with references are kept until the actor is dead.
     pub(super) fn keep(&mut self, args: Arc<dyn Any + Send + Sync>, has_refs: bool) {
-        self.until_alive &= !has_refs;
+        if has_refs {
+            self.until_alive = false;
+        }
         self.args = Some(args);
     }
 
@@ -31,7 +33,10 @@ impl KeptArgs {
             ActorStatus::Dead { .. } => false,
             ActorStatus::Pending | ActorStatus::Moving { .. } | ActorStatus::Unavailable { .. } => true,
         };
-        self.args.take_if(|_| !is_needed)
+        if is_needed {
+            return None;
+        }
+        self.args.take()
     }
 
     pub(super) fn take(&mut self) -> Option<Arc<dyn Any + Send + Sync>> {

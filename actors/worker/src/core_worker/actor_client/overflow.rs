@@ -25,7 +25,8 @@ const UNREAD_MAX: Duration = Duration::from_millis(10);
 impl RemoteActor {
     pub(super) fn submit(self: &Arc<Self>, call: PendingCall, ready: bool) {
         if self.client.upgrade().is_none_or(|client| client.link.is_gone()) {
-            return call.task.on_unanswered(disconnected());
+            call.task.on_unanswered(disconnected());
+            return;
         }
         let blocking = match self.wire.overflow {
             OverflowPolicy::Block(longest) if !call.is_essential() => Some((longest, call.task.clone())),
@@ -38,11 +39,17 @@ impl RemoteActor {
         // With `waits`, the call is kept while there is no room. Returns whether it was passed on.
         let mut offer = |waits: bool| {
             self.decide(|core, effects| {
-                if core.is_full() && self.has_cancelled.swap(false, Ordering::AcqRel) {
-                    cancelled.extend(core.remove_cancelled());
+                if core.is_full() {
+                    let has_cancelled = self.has_cancelled.swap(false, Ordering::AcqRel);
+                    if has_cancelled {
+                        cancelled.extend(core.remove_cancelled());
+                    }
                 }
-                if let Some(call) = call.take_if(|_| !waits || !core.is_full() || core.may_exceed_limit(caller, ready))
-                {
+                let must_wait = waits && core.is_full() && !core.may_exceed_limit(caller, ready);
+                if must_wait {
+                    return;
+                }
+                if let Some(call) = call.take() {
                     core.on_call(call, ready, effects);
                 }
             });
@@ -52,9 +59,13 @@ impl RemoteActor {
             offer(false);
             return;
         };
-        let waits = self.callers.has_precedence() && self.cycle_through_mailbox().is_none();
-        if (!waits || self.inner.lock().core.may_exceed_limit(caller, ready)) && offer(true) {
-            return;
+        let yields_to_others = self.callers.has_precedence() && self.cycle_through_mailbox().is_none();
+        let may_offer_now = !yields_to_others || self.inner.lock().core.may_exceed_limit(caller, ready);
+        if may_offer_now {
+            let is_accepted = offer(true);
+            if is_accepted {
+                return;
+            }
         }
         if let Some(cycle) = self.cycle_through_mailbox() {
             // Answers may have arrived that this process has not read yet.
@@ -65,7 +76,11 @@ impl RemoteActor {
             return;
         }
         let excess = self.callers.excess();
-        if !self.engine().is_some_and(|engine| excess.admit(&engine, self.clone(), &task, longest)) {
+        let is_admitted = match self.engine() {
+            Some(engine) => excess.admit(&engine, self.clone(), &task, longest),
+            None => false,
+        };
+        if !is_admitted {
             let mut is_turn = excess.turn_of_thread();
             self.wait_for_room(longest, || {
                 if is_turn() {
@@ -80,21 +95,26 @@ impl RemoteActor {
     /// As [`AnyActor::cycle_through_mailbox`](actinic_actors_engine::runtime::actor::AnyActor::cycle_through_mailbox). An actor can run in this
     /// process and call itself through a handle that it has received.
     fn cycle_through_mailbox(&self) -> Option<Vec<String>> {
-        self.client.upgrade()?.link.engine()?.actors.get(self.id())?.cycle_through_mailbox()
+        let client = self.client.upgrade()?;
+        let engine = client.link.engine()?;
+        let local_actor = engine.actors.get(self.id())?;
+        local_actor.cycle_through_mailbox()
     }
 
     fn wait_for_room(&self, longest: Duration, mut is_accepted: impl FnMut() -> bool) {
         let Some(engine) = self.client.upgrade().and_then(|client| client.link.engine()) else { return };
         poller::step_back();
+        let is_wait_over = || {
+            let Some(client) = self.client.upgrade() else { return true };
+            if client.link.is_gone() || is_accepted() {
+                return true;
+            }
+            // The offer may have sent calls of other threads.
+            client.peers.poller().flush();
+            false
+        };
         blocking::blocked(&engine, || {
-            self.callers.wait(blocking::deadline_after(longest), || {
-                let Some(client) = self.client.upgrade().filter(|client| !client.link.is_gone()) else { return true };
-                is_accepted() || {
-                    // The offer may have sent calls of other threads.
-                    client.peers.poller().flush();
-                    false
-                }
-            });
+            self.callers.wait(blocking::deadline_after(longest), is_wait_over);
         });
     }
 
@@ -105,7 +125,10 @@ impl RemoteActor {
     /// The host has answered a call. If the call was withdrawn for lack of room, returns the error to use in case it has not run.
     pub fn take_refusal(&self, call: &TaskHead) -> Option<TaskError> {
         let is_overdue = self.inner.lock().overdue.remove(&call.id);
-        is_overdue.then(|| self.refusal(call))
+        if !is_overdue {
+            return None;
+        }
+        Some(self.refusal(call))
     }
 }
 
@@ -123,8 +146,10 @@ impl FullMailbox for RemoteActor {
         if !self.inner.lock().core.is_beyond_limit(head.id, head.has_begun()) {
             return;
         }
-        if head.end_unstarted() {
-            return call.fail(self.refusal(head));
+        let has_ended = head.end_unstarted();
+        if has_ended {
+            call.fail(self.refusal(head));
+            return;
         }
         self.inner.lock().overdue.insert(head.id);
         self.withdraw(&[head.id]);

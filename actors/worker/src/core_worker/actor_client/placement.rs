@@ -73,6 +73,7 @@ impl RemoteActor {
     #[must_use]
     pub fn delays_drain(&self) -> bool {
         let notice = self.placement.lock().drain;
-        notice.is_some_and(|(node, at)| at.elapsed() < DRAIN_NOTICE_TIME && self.node() == Some(node))
+        let Some((node, received_at)) = notice else { return false };
+        received_at.elapsed() < DRAIN_NOTICE_TIME && self.node() == Some(node)
     }
 }

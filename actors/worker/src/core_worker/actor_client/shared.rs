@@ -25,7 +25,8 @@ impl RemoteActor {
     /// `None` if the reference is no handle to a remote actor.
     #[must_use]
     pub fn of_ref(reference: &AnyRef) -> Option<Arc<Self>> {
-        Self::of_shared(reference.downcast_ref::<HandleRef>()?.0.clone())
+        let HandleRef(actor) = reference.downcast_ref::<HandleRef>()?;
+        Self::of_shared(actor.clone())
     }
 
     pub(in crate::core_worker) fn of_shared(actor: Arc<dyn SharedActor>) -> Option<Arc<Self>> {
@@ -61,7 +62,8 @@ pub(super) struct FurtherCalls(pub(super) Arc<RemoteActor>, pub(super) Option<Ta
 
 impl NextWork for FurtherCalls {
     fn hand_over(self: Box<Self>) {
-        self.0.leave_to_others(self.1);
+        let Self(actor, caller) = *self;
+        actor.leave_to_others(caller);
     }
 }
 

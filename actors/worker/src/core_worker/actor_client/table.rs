@@ -73,10 +73,24 @@ const ENDED_MAX: usize = 16_384;
 /// The time after the last creation in which a drain waits for constructors.
 const START_MAX: Duration = Duration::from_secs(5);
 
+/// Whether the actor has ended, and no call is left that its host may still answer.
+fn has_ended_without_calls(actor: &RemoteActor) -> bool {
+    if !actor.is_ended() {
+        return false;
+    }
+    let (waiting, under_way) = actor.load();
+    waiting == 0 && under_way == 0
+}
+
 impl RunsUserCode for ActorClient {
     fn link(&self) -> &NodeLink {
         &self.link
     }
+}
+
+/// Removes the actors that this process no longer holds.
+fn drop_unheld(actors: &mut Vec<Weak<RemoteActor>>) {
+    actors.retain(|actor| actor.strong_count() > 0);
 }
 
 impl ActorClient {
@@ -103,7 +117,9 @@ impl ActorClient {
     pub(in crate::core_worker) fn insert(&self, actor: &Arc<RemoteActor>) {
         let mut state = self.state.lock();
         state.known.insert(actor.id(), Arc::downgrade(actor));
-        state.by_group.extend(actor.group.map(|group| (group, actor.id())));
+        if let Some(group) = actor.group {
+            state.by_group.insert((group, actor.id()));
+        }
     }
 
     /// The actor, and whether it was inserted now.
@@ -117,8 +133,7 @@ impl ActorClient {
         // After a lost connection, an actor can count as dead here and live.
         let is_killed = state.ended.contains(&actor);
         let outdated = match known {
-            // Its host may still answer the calls in flight.
-            Some(known) if is_killed || !known.is_ended() || known.load() != (0, 0) => return (known, false),
+            Some(known) if is_killed || !has_ended_without_calls(&known) => return (known, false),
             outdated => outdated,
         };
         let new = make();
@@ -132,15 +147,17 @@ impl ActorClient {
     /// Adds a callback for the actor's death.
     pub(super) fn watch(&self, actor: &RemoteActor, on_death: OnDeath) {
         let mut state = self.state.lock();
-        state.watched.entry(actor.id()).or_insert((actor.owner(), Vec::new())).1.push(on_death);
+        let (_, callbacks) = state.watched.entry(actor.id()).or_insert((actor.owner(), Vec::new()));
+        callbacks.push(on_death);
     }
 
     /// Whether this process watches an actor that another process owns, and has no handle to it.
     #[must_use]
     pub fn is_watched_unheld(&self, actor: ActorId) -> bool {
         let owner = self.state.lock().watched.get(&actor).map(|(owner, _)| *owner);
-        owner.is_some_and(|owner| owner != self.link.me() && !owner.is_manager())
-            && self.find(actor).is_none_or(|actor| !actor.has_handles())
+        let Some(owner) = owner else { return false };
+        let has_other_owner = owner != self.link.me() && !owner.is_manager();
+        has_other_owner && self.find(actor).is_none_or(|actor| !actor.has_handles())
     }
 
     /// A call was answered. Returns it if it was in flight.
@@ -154,8 +171,8 @@ impl ActorClient {
         if state.ended_hosts.contains(&host) {
             return false;
         }
-        let prune = |all: &mut Vec<Weak<RemoteActor>>| all.retain(|actor| actor.strong_count() > 0);
-        push_pruned(state.answering.entry(host).or_default(), Arc::downgrade(actor), prune);
+        let answering = state.answering.entry(host).or_default();
+        push_pruned(answering, Arc::downgrade(actor), drop_unheld);
         true
     }
 
@@ -199,7 +216,11 @@ impl ActorClient {
     /// The actor is dead. Returns the callbacks.
     pub(in crate::core_worker) fn on_dead(&self, actor: ActorId) -> Vec<OnDeath> {
         self.state.lock().owned.remove(&actor);
-        self.state.lock().watched.remove(&actor).map(|(_, on_death)| on_death).unwrap_or_default()
+        let watch = self.state.lock().watched.remove(&actor);
+        match watch {
+            Some((_, callbacks)) => callbacks,
+            None => Vec::new(),
+        }
     }
 
     /// This process receives no status any more: drops all callbacks.
@@ -218,7 +239,11 @@ impl ActorClient {
     }
 
     pub(in crate::core_worker) fn on_supervised(&self, actor: &Arc<RemoteActor>, is_detached: bool) {
-        let handle = is_detached.then(|| actor.clone()).inspect(|actor| actor.add_handle());
+        let mut handle = None;
+        if is_detached {
+            actor.add_handle();
+            handle = Some(actor.clone());
+        }
         self.state.lock().dependants.insert(actor.id(), Dependants { is_supervised: true, handle, refs: None });
     }
 
@@ -229,12 +254,15 @@ impl ActorClient {
         if !state.owned.contains(&actor) {
             return Some(refs);
         }
-        state.dependants.entry(actor).or_default().refs.replace(refs)
+        let dependants = state.dependants.entry(actor).or_default();
+        dependants.refs.replace(refs)
     }
 
     #[must_use]
     pub(in crate::core_worker) fn take_refs(&self, actor: ActorId) -> Option<KeptRefs> {
-        self.state.lock().dependants.get_mut(&actor)?.refs.take()
+        let mut state = self.state.lock();
+        let dependants = state.dependants.get_mut(&actor)?;
+        dependants.refs.take()
     }
 
     #[must_use]

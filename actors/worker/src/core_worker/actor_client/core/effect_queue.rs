@@ -29,41 +29,60 @@ impl<T: QueuedCall> EffectQueue<T> {
     /// Adds effects. Returns whether a thread must start to carry them out.
     pub fn push(&mut self, effects: Vec<ActorCallEffect<T>>) -> bool {
         self.effects.extend(effects);
-        !self.effects.is_empty() && !std::mem::replace(&mut self.busy, true)
+        self.start_if_idle()
     }
 
     /// As [`EffectQueue::push`], for the effects that `decide` adds. It reuses the allocation of an empty queue.
     pub fn push_with(&mut self, decide: impl FnOnce(&mut Vec<ActorCallEffect<T>>)) -> bool {
-        let mut effects = if self.effects.is_empty() { std::mem::take(&mut self.effects).into() } else { Vec::new() };
-        decide(&mut effects);
-        if self.effects.is_empty() {
-            self.effects = std::mem::take(&mut effects).into();
+        let was_empty = self.effects.is_empty();
+        let mut effects = Vec::new();
+        if was_empty {
+            effects = std::mem::take(&mut self.effects).into();
         }
-        self.push(effects)
+        decide(&mut effects);
+        if was_empty {
+            self.effects = effects.into();
+        } else {
+            self.effects.extend(effects);
+        }
+        self.start_if_idle()
+    }
+
+    /// Marks the queue as busy if it has effects and no thread carries them out. Returns whether it has done so.
+    fn start_if_idle(&mut self) -> bool {
+        if self.effects.is_empty() || self.busy {
+            return false;
+        }
+        self.busy = true;
+        true
     }
 
     /// The next effect. Without one, the thread stops.
     pub fn pop(&mut self) -> Option<ActorCallEffect<T>> {
-        let next = match self.held.is_empty() {
-            true => self.effects.pop_front(),
-            false => self.first_free().and_then(|at| self.effects.remove(at)),
+        let next = if self.held.is_empty() {
+            self.effects.pop_front()
+        } else if let Some(at) = self.first_free() {
+            self.effects.remove(at)
+        } else {
+            None
         };
         self.busy = next.is_some();
         next
     }
 
     fn first_free(&self) -> Option<usize> {
-        let is_held = |effect: &ActorCallEffect<T>| match effect {
-            ActorCallEffect::Send { call, .. } => self.held.contains(&call.caller()),
-            _ => false,
-        };
-        self.effects.iter().position(|effect| !is_held(effect))
+        self.effects.iter().position(|effect| match effect {
+            ActorCallEffect::Send { call, .. } => !self.held.contains(&call.caller()),
+            _ => true,
+        })
     }
 
     /// The thread waits while it carries out an effect. `held` is the caller of the call that it sends, unless the thread itself runs
     /// that caller: then all next calls of the caller come from the arguments. Returns whether another thread must continue.
     pub fn on_wait(&mut self, held: Option<TaskId>) -> bool {
-        self.held.extend(held);
+        if let Some(caller) = held {
+            self.held.push(caller);
+        }
         self.busy = !self.effects.is_empty();
         self.busy
     }
@@ -74,6 +93,7 @@ impl<T: QueuedCall> EffectQueue<T> {
         if let Some(at) = self.held.iter().position(|caller| Some(*caller) == held) {
             self.held.swap_remove(at);
         }
-        !std::mem::replace(&mut self.busy, true)
+        let was_busy = std::mem::replace(&mut self.busy, true);
+        !was_busy
     }
 }

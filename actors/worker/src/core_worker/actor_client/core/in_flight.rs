@@ -49,7 +49,10 @@ impl<T> CallsInFlight<T> {
 
     /// A call that was sent recently.
     pub(super) fn recent(&mut self, call: TaskId) -> Option<&mut InFlight<T>> {
-        self.overtaken.get_mut(&call).or_else(|| self.in_order.iter_mut().rfind(|sent| sent.id == call))
+        if let Some(sent) = self.overtaken.get_mut(&call) {
+            return Some(sent);
+        }
+        self.in_order.iter_mut().rfind(|sent| sent.id == call)
     }
 
     /// Removes all calls, the oldest first.
@@ -62,14 +65,18 @@ impl<T> CallsInFlight<T> {
 
     /// Counts the calls that were sent before this one. It may stop at `most`.
     pub(super) fn count_before(&self, call: TaskId, most: usize) -> usize {
-        match self.overtaken.get(&call) {
-            Some(own) => self.overtaken.values().filter(|sent| sent.number < own.number).take(most).count(),
-            None => self.overtaken.len() + self.in_order.iter().take(most).take_while(|sent| sent.id != call).count(),
+        if let Some(own) = self.overtaken.get(&call) {
+            let earlier = self.overtaken.values().filter(|sent| sent.number < own.number);
+            return earlier.take(most).count();
         }
+        let earlier_in_order = self.in_order.iter().take_while(|sent| sent.id != call);
+        self.overtaken.len() + earlier_in_order.take(most).count()
     }
 
     pub(super) fn oldest(&self) -> Option<TaskId> {
-        Some(self.overtaken.values().min_by_key(|sent| sent.number).or(self.in_order.front())?.id)
+        let oldest_overtaken = self.overtaken.values().min_by_key(|sent| sent.number);
+        let oldest = oldest_overtaken.or(self.in_order.front())?;
+        Some(oldest.id)
     }
 
     pub(super) fn len(&self) -> usize {
