@@ -144,7 +144,8 @@ impl StoredAddress {
     /// # Errors
     /// If the key cannot be encoded.
     pub fn new(class: &str, key: &impl Serialize) -> Result<Self> {
-        Ok(Self(Address::new(class, |bytes| to_stored_key(key, bytes))?))
+        let address = Address::new(class, |bytes| to_stored_key(key, bytes))?;
+        Ok(Self(address))
     }
 
     /// The addresses that a key from a command line can mean: as a text, JSON, a UUID, a large number or an IP address.
@@ -152,16 +153,27 @@ impl StoredAddress {
     /// [`Store::find`] returns the one that is stored.
     #[must_use]
     pub fn readings(class: &str, key: &str) -> Vec<Self> {
-        let is_json = serde_json::from_str::<Value>(key).is_ok();
-        let exported = is_json.then(|| values::to_stored(&Parser::new(key).ok()?.value(0).ok()?).ok()).flatten();
+        let mut readings = Vec::new();
+        if let Ok(as_text) = Self::new(class, &key) {
+            readings.push(as_text);
+        }
+        if let Some(stored) = stored_form_of_json(key)
+            && let Ok(as_json) = address_of(class, &stored)
+        {
+            readings.push(Self(as_json));
+        }
         let of_128_bits = key_text::parse_uuid(key).or(key.parse().ok());
-        let readings = [
-            Self::new(class, &key).ok(),
-            exported.and_then(|key| address_of(class, &key).ok()).map(Self),
-            of_128_bits.and_then(|number| Self::new(class, &bytes::Bytes::copy_from_slice(&number.to_be_bytes())).ok()),
-            key.parse::<std::net::IpAddr>().ok().and_then(|address| Self::new(class, &address).ok()),
-        ];
-        readings.into_iter().flatten().collect()
+        if let Some(number) = of_128_bits
+            && let Ok(as_number) = Self::new(class, &bytes::Bytes::copy_from_slice(&number.to_be_bytes()))
+        {
+            readings.push(as_number);
+        }
+        if let Ok(ip) = key.parse::<std::net::IpAddr>()
+            && let Ok(as_ip) = Self::new(class, &ip)
+        {
+            readings.push(as_ip);
+        }
+        readings
     }
 
     fn partitions(&self) -> Range<u16> {
@@ -179,13 +191,24 @@ impl std::fmt::Debug for StoredAddress {
     }
 }
 
+/// Encodes a key that is given as in an export. `None` if it is no such JSON.
+fn stored_form_of_json(key: &str) -> Option<Vec<u8>> {
+    if serde_json::from_str::<Value>(key).is_err() {
+        return None;
+    }
+    let mut parser = Parser::new(key).ok()?;
+    let value = parser.value(0).ok()?;
+    values::to_stored(&value).ok()
+}
+
 fn all_keys() -> Range<Vec<u8>> {
     vec![0]..vec![u8::MAX]
 }
 
 /// The start of the keys of a class in a table.
 fn of_class(table: &[u8], class: &str) -> Vec<u8> {
-    [table, &[u8::try_from(class.len()).unwrap_or(u8::MAX)], class.as_bytes()].concat()
+    let class_len = u8::try_from(class.len()).unwrap_or(u8::MAX);
+    [table, &[class_len], class.as_bytes()].concat()
 }
 
 fn damaged(partition: u16, key: &[u8]) -> crate::Error {
@@ -228,7 +251,8 @@ impl Store {
         let url = StorageUrl::from(url.to_owned());
         let storage = url.open_namespace(None, namespace, role)?;
         rows::check_format(&*storage, &url)?;
-        Ok(Self { storage: storage.into(), stopped: (role == Role::Embedded).then_some(url) })
+        let stopped = if role == Role::Embedded { Some(url) } else { None };
+        Ok(Self { storage: storage.into(), stopped })
     }
 
     /// The rows with these keys in these partitions. The iterator ends after an error.
@@ -247,12 +271,8 @@ impl Store {
     pub(super) fn partitions_with(&self, keys: &Range<Vec<u8>>) -> Result<Vec<u16>> {
         let all = Vec::from_iter(0..PARTITIONS);
         let pages = first_pages(&*self.storage, &all, keys, 1)?;
-        Ok(all
-            .into_iter()
-            .zip(pages)
-            .filter(|(_, page)| !page.rows.is_empty())
-            .map(|(partition, _)| partition)
-            .collect())
+        let with_rows = all.into_iter().zip(pages).filter(|(_, page)| !page.rows.is_empty());
+        Ok(with_rows.map(|(partition, _)| partition).collect())
     }
 
     /// The pages of rows with these keys in these partitions. The iterator ends after an error.
@@ -262,26 +282,35 @@ impl Store {
         let mut next = move || {
             let firsts = match &mut firsts {
                 Some(firsts) => firsts,
-                None => firsts.insert(partitions.clone().into_iter().zip(first_pages(
-                    &*self.storage,
-                    &partitions,
-                    &keys,
-                    FIRST_PAGE_LEN,
-                )?)),
+                None => {
+                    let pages = first_pages(&*self.storage, &partitions, &keys, FIRST_PAGE_LEN)?;
+                    firsts.insert(partitions.clone().into_iter().zip(pages))
+                }
             };
             let found = match further.take() {
                 Some((partition, start)) => {
-                    Some((partition, self.storage.scan(partition, &start[..]..&keys.end[..], PAGE_LEN)?))
+                    let page = self.storage.scan(partition, &start[..]..&keys.end[..], PAGE_LEN)?;
+                    Some((partition, page))
                 }
                 None => firsts.next(),
             };
-            further = found.as_ref().and_then(|(partition, page)| {
-                Some((*partition, successor(&page.rows.last().filter(|_| page.has_more)?.0)))
-            });
+            if let Some((partition, page)) = &found
+                && page.has_more
+                && let Some((last_key, _)) = page.rows.last()
+            {
+                further = Some((*partition, successor(last_key)));
+            }
             Ok(found)
         };
         let mut has_failed = false;
-        std::iter::from_fn(move || (!has_failed).then(&mut next)?.inspect_err(|_| has_failed = true).transpose())
+        std::iter::from_fn(move || {
+            if has_failed {
+                return None;
+            }
+            let page: Result<_> = next();
+            has_failed = page.is_err();
+            page.transpose()
+        })
     }
 
     /// Lists the keys of the entities of the class `A` that have a stored state.
@@ -300,7 +329,11 @@ impl Store {
     ///
     /// Each has its last snapshot, and the events since. [`Store::states`] applies those events.
     pub fn entities(&self, class: Option<&str>) -> impl Iterator<Item = Result<StoredEntity>> + '_ + use<'_> {
-        self.entities_in(0..PARTITIONS, starting_with(&class.map_or(STATE.to_vec(), |class| of_class(STATE, class))))
+        let prefix = match class {
+            Some(class) => of_class(STATE, class),
+            None => STATE.to_vec(),
+        };
+        self.entities_in(0..PARTITIONS, starting_with(&prefix))
     }
 
     /// Reads one entity as JSON. Returns `None` if it has no stored state.
@@ -308,7 +341,8 @@ impl Store {
     /// # Errors
     /// If the key cannot be encoded, or the storage cannot be read.
     pub fn entity(&self, class: &str, key: &impl Serialize) -> Result<Option<StoredEntity>> {
-        self.entity_at(&StoredAddress::new(class, key)?)
+        let entity = StoredAddress::new(class, key)?;
+        self.entity_at(&entity)
     }
 
     /// As [`Store::entity`], for the entity with this address.
@@ -328,19 +362,22 @@ impl Store {
     pub fn find(&self, class: &str, key: &str) -> Result<Option<StoredAddress>> {
         let listed = serde_json::from_str::<Value>(key).ok();
         for entity in StoredAddress::readings(class, key) {
-            if self.has_rows(&entity)? {
+            let is_stored = self.has_rows(&entity)?;
+            if is_stored {
                 return Ok(Some(entity));
             }
         }
         // The stored bytes of such a key depend on its Rust type.
         let Some(listed) = listed.filter(|key| key.is_array() || key.is_object()) else { return Ok(None) };
         let is_meant = |address: &Address| {
-            [json(address.key()), readable_json(address.key())].iter().flatten().any(|form| *form == listed)
+            json(address.key()).as_ref() == Some(&listed) || readable_json(address.key()).as_ref() == Some(&listed)
         };
         for table in TABLES_OF_ENTITIES {
             for row in self.rows(0..PARTITIONS, starting_with(&of_class(table, class))) {
-                let found = Address::split(&row?.1 .0[table.len()..]).map(|(address, _)| address);
-                if let Some(address) = found.filter(is_meant) {
+                let (_, (row_key, _)) = row?;
+                if let Some((address, _)) = Address::split(&row_key[table.len()..])
+                    && is_meant(&address)
+                {
                     return Ok(Some(StoredAddress(address)));
                 }
             }
@@ -349,9 +386,12 @@ impl Store {
     }
 
     fn has_rows(&self, entity: &StoredAddress) -> Result<bool> {
-        let mut all =
-            TABLES_OF_ENTITIES.into_iter().flat_map(|table| self.rows(entity.partitions(), entity.keys_in(table)));
-        Ok(all.next().transpose()?.is_some())
+        for table in TABLES_OF_ENTITIES {
+            if let Some(row) = self.rows(entity.partitions(), entity.keys_in(table)).next() {
+                return row.map(|_| true);
+            }
+        }
+        Ok(false)
     }
 
     fn entities_in(
@@ -361,11 +401,19 @@ impl Store {
     ) -> impl Iterator<Item = Result<StoredEntity>> + '_ {
         let mut rows = self.rows(partitions, keys).peekable();
         std::iter::from_fn(move || {
-            Some(rows.next()?.and_then(|(partition, (key, snapshot))| {
-                let events = std::iter::from_fn(|| rows.next_if(|row| row.is_err() || is_event(row)));
-                let events = events.map(|row| row.map(|(_, (_, event))| event)).collect::<Result<Vec<_>>>()?;
-                StoredEntity::of(&key[STATE.len()..], &snapshot, &events).ok_or_else(|| damaged(partition, &key))
-            }))
+            let (partition, (key, snapshot)) = match rows.next()? {
+                Ok(row) => row,
+                Err(error) => return Some(Err(error)),
+            };
+            let mut events = Vec::new();
+            while let Some(row) = rows.next_if(|row| row.is_err() || is_event(row)) {
+                match row {
+                    Ok((_, (_, event))) => events.push(event),
+                    Err(error) => return Some(Err(error)),
+                }
+            }
+            let entity = StoredEntity::of(&key[STATE.len()..], &snapshot, &events);
+            Some(entity.ok_or_else(|| damaged(partition, &key)))
         })
     }
 
@@ -380,17 +428,22 @@ impl Store {
     }
 
     fn messages_if(&self, is_wanted: fn(bool) -> bool) -> impl Iterator<Item = Result<StoredMessage>> + '_ {
-        // The partition of the last row, and the failure records of that partition.
-        let mut failures = (None, SortedMap::new());
+        let mut last_partition = None;
+        // The failure records of `last_partition`.
+        let mut failures = SortedMap::new();
         let mut message = move |(partition, (key, value)): (u16, Row)| {
-            if failures.0 != Some(partition) {
-                failures = (Some(partition), self.failures(partition)?);
+            if last_partition != Some(partition) {
+                failures = self.failures(partition)?;
+                last_partition = Some(partition);
             }
             let number = rows::number_of(&key).ok_or_else(|| damaged(partition, &key))?;
-            let own = failures.1.remove(&number);
-            let read = is_wanted(own.is_some())
-                .then(|| StoredMessage::of(format!("{partition}-{number}"), &value, own.unwrap_or_default()));
-            read.map(|read| read.ok_or_else(|| damaged(partition, &key))).transpose()
+            let failure = failures.remove(&number);
+            if !is_wanted(failure.is_some()) {
+                return Ok(None);
+            }
+            let message = StoredMessage::of(format!("{partition}-{number}"), &value, failure.unwrap_or_default());
+            let message = message.ok_or_else(|| damaged(partition, &key))?;
+            Ok(Some(message))
         };
         self.rows(0..PARTITIONS, starting_with(OUTBOX)).filter_map(move |row| row.and_then(&mut message).transpose())
     }
@@ -400,7 +453,9 @@ impl Store {
         let rows = self.rows(partition..partition + 1, starting_with(FAILURES));
         rows.map(|row| {
             let (_, (key, record)) = row?;
-            Ok((rows::number_of(&key).ok_or_else(|| damaged(partition, &key))?, from_stored(&record)?))
+            let number = rows::number_of(&key).ok_or_else(|| damaged(partition, &key))?;
+            let record = from_stored(&record)?;
+            Ok((number, record))
         })
         .collect()
     }
@@ -429,7 +484,12 @@ fn address_of(class: &str, key: &[u8]) -> Result<Address, TaskError> {
 /// The partition and the number of a message.
 pub(super) fn parse_id(id: &str) -> Option<(u16, u64)> {
     let (partition, number) = id.split_once('-')?;
-    Some((partition.parse().ok().filter(|partition| *partition < PARTITIONS)?, number.parse().ok()?))
+    let partition = partition.parse().ok()?;
+    if partition >= PARTITIONS {
+        return None;
+    }
+    let number = number.parse().ok()?;
+    Some((partition, number))
 }
 
 pub(super) fn invalid_id() -> TaskError {

@@ -283,7 +283,7 @@ pub(super) fn park(
     call.head().set_run_mark(RunMark::Elsewhere);
     let is_queued = call.head().mark_queued();
     if is_queued {
-        call.head().claim();
+        let _ = call.head().claim();
     }
     let received = ReceivedTask { objects: call.clone().objects(), task: call.clone() };
     let engine = engine.clone();

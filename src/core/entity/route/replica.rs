@@ -182,9 +182,12 @@ impl Replica {
         };
         let roster = StoredRoster::open(url, &engine.config.kv_namespace, Role::Driver)?;
         let others = roster.read()?;
-        rows::check_format(&*roster.storage()?, url)?;
-        schema::check(&roster.storage()?, url, !others.members.is_empty())?;
-        crate::entity::class::table::prepare(&*roster.storage()?, url)?;
+        {
+            let storage = roster.storage()?;
+            rows::check_format(&*storage, url)?;
+            schema::check(&storage, url, !others.members.is_empty())?;
+            crate::entity::class::table::prepare(&*storage, url)?;
+        }
         let listen = |on_event| network::start(engine, url, (listener, settings), &others, on_event);
         let job = JobId(RandomState::new().hash_one(std::process::id()) as u32).origin();
         let replica = Self::start(engine, (job, release), (url.clone(), roster), listen)?;

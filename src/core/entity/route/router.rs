@@ -43,35 +43,42 @@ impl Router {
     }
 
     fn peer(&mut self, engine: &Arc<Engine>, directory: &Directory, host: ActorId) -> Option<Peer> {
-        match &self.client.replica {
-            Some(replica) => replica.exchange.link_to(replica.job, directory.member(host)?).map(Peer::Replica),
-            None => {
-                self.hosts.entry(host).or_insert_with(|| directory::handle_of(engine, host)).clone().map(Peer::Actor)
-            }
+        if let Some(replica) = &self.client.replica {
+            let member = directory.member(host)?;
+            return replica.exchange.link_to(replica.job, member).map(Peer::Replica);
         }
+        let handle = self.hosts.entry(host).or_insert_with(|| directory::handle_of(engine, host));
+        handle.clone().map(Peer::Actor)
     }
 
     fn route(&mut self, engine: &Arc<Engine>, partitions: &[u16], now: Duration) -> Option<()> {
         let (job, directory) = match &self.client.replica {
             Some(replica) => (replica.job, replica.roster.latest()),
-            None => (engine.config.job, Arc::new(directory::read(engine).ok()?)),
+            None => {
+                let directory = directory::read(engine).ok()?;
+                (engine.config.job, Arc::new(directory))
+            }
         };
         self.hosts.retain(|actor, host| {
             directory.member(*actor).is_some() && host.as_ref().is_some_and(|host| !host.is_dead())
         });
         for partition in partitions {
             let Some(owner) = directory.route(job.origin(), *partition) else { continue };
-            if directory.is_outdated_for(job, owner.actor) && now - *self.avoids_since.get_or_insert(now) < UPGRADE_WAIT
-            {
-                continue;
+            if directory.is_outdated_for(job, owner.actor) {
+                let avoids_since = *self.avoids_since.get_or_insert(now);
+                if now - avoids_since < UPGRADE_WAIT {
+                    continue;
+                }
             }
             if let Some(peer) = self.peer(engine, &directory, owner.actor) {
                 self.client.on_route(*partition, &(peer, owner.generation));
             }
         }
-        engine.config.cluster.as_ref()?.flush();
+        let cluster = engine.config.cluster.as_ref()?;
+        cluster.flush();
+        let waits_since = *self.waits_since.get_or_insert(now);
         // The driver has started no hosts, so this worker does. That happens if only workers use entities, such as a topic.
-        if now - *self.waits_since.get_or_insert(now) > KEEPER_WAIT && !directory.kept_jobs.contains(&job.origin()) {
+        if now - waits_since > KEEPER_WAIT && !directory.kept_jobs.contains(&job.origin()) {
             let _ = EntitySystem::of(engine).keeper(engine);
         }
         Some(())

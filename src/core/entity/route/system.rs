@@ -97,7 +97,9 @@ pub(crate) fn is_routed(engine: &Arc<Engine>) -> bool {
 #[cfg(feature = "topics")]
 pub(crate) fn prepare() {
     let _ = context::with_thread(|thread| {
-        thread.engine().config.cluster.is_some().then(|| access(thread.engine()).is_ok())
+        if thread.engine().config.cluster.is_some() {
+            let _ = access(thread.engine());
+        }
     });
 }
 
@@ -113,13 +115,14 @@ pub(crate) fn local_host(engine: &Arc<Engine>) -> Option<Arc<Host>> {
 /// The entity of which the hook `stopping` runs on this thread.
 pub(super) fn stopping_entity(engine: &Arc<Engine>) -> Option<Address> {
     let actor = dropping_here()?;
-    local_host(engine)?.passivations.lock().entity_of(actor).cloned()
+    let host = local_host(engine)?;
+    host.passivations.lock().entity_of(actor).cloned()
 }
 
 /// The entity of the innermost code on this thread, if that is a method, a constructor or a hook.
 pub(crate) fn running_entity(engine: &Arc<Engine>) -> Option<Address> {
     match context::current_task() {
-        Some(task) => Some(Activation::of_task(&*task)?.address.clone()),
+        Some(task) => Activation::of_task(&*task).map(|activation| activation.address.clone()),
         None => stopping_entity(engine),
     }
 }
@@ -129,19 +132,27 @@ pub(crate) fn running_entity(engine: &Arc<Engine>) -> Option<Address> {
 /// The methods of a durable entity store their messages in its own ledger, so its constructor and hooks must do so, too.
 /// Any entity changes its own reminders there, before the answer of its call can cause a later change.
 fn sender_tenure(engine: &Arc<Engine>, message: &Message) -> Option<(Arc<Host>, Arc<Tenure>)> {
-    let sender = running_entity(engine).filter(|sender| match message.action {
+    let sender = running_entity(engine)?;
+    let needs_own_ledger = match message.action {
         Action::Post(_) => sender.is_durable(),
-        Action::Remind { .. } | Action::CancelReminder { .. } => *sender == message.to || sender.is_durable(),
+        Action::Remind { .. } | Action::CancelReminder { .. } => sender == message.to || sender.is_durable(),
         Action::Call { .. } | Action::Passivate | Action::Resolve { .. } => false,
-    })?;
-    let host = local_host(engine).filter(|host| !host.is_closed())?;
+    };
+    if !needs_own_ledger {
+        return None;
+    }
+    let host = local_host(engine)?;
+    if host.is_closed() {
+        return None;
+    }
     let tenure = host.partitions[usize::from(sender.partition())].tenure()?;
     Some((host, tenure))
 }
 
 /// Visits the activations of this process.
 pub(crate) fn each_entity(engine: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow)) {
-    let (Some(host), worker) = (local_host(engine), engine.process()) else { return };
+    let Some(host) = local_host(engine) else { return };
+    let worker = engine.process();
     for activation in host.partitions.iter().flat_map(Partition::activations) {
         let (waiting, running) = activation.cell.load();
         visit(EntityRow {
@@ -180,17 +191,22 @@ pub(crate) fn request_with<T: Data>(
         let object = ObjectCell::pending(id);
         let to = message.to.clone();
         let filled = object.clone();
-        let on_outcome =
-            move |outcome: Outcome| filled.fill(outcome.into_answer(&to, name).map(value).map(Stored::Live));
+        let on_outcome = move |outcome: Outcome| {
+            let result = outcome.into_answer(&to, name).map(value);
+            filled.fill(result.map(Stored::Live))
+        };
         let access = access(thread.engine())?;
         // A hook may wait for its request, so neither the limit of running hooks nor a move may delay the request.
-        let origin =
-            matches!(access, Access::Routed(_)).then(|| Origin::current(thread, &message.to).partition).flatten();
+        let origin = match access {
+            Access::Routed(_) => Origin::current(thread, &message.to).partition,
+            Access::Embedded(_) => None,
+        };
         let urgency = Urgency { is_essential: dropping_here().is_some(), origin, is_suspect: false };
         let delivery = Delivery::of_call(None, urgency, Box::new(on_outcome));
         if let Some((host, tenure)) = sender_tenure(thread.engine(), &message) {
             host.wait_for_room();
-            return host.store_message(thread.engine(), tenure, message, delivery).map(|()| ObjectRef::of(object));
+            host.store_message(thread.engine(), tenure, message, delivery)?;
+            return Ok(ObjectRef::of(object));
         }
         match access {
             Access::Embedded(host) => {
@@ -200,11 +216,13 @@ pub(crate) fn request_with<T: Data>(
             Access::Routed(client) if matches!(message.action, Action::Passivate | Action::Call { .. }) => {
                 submit_in_order(client, thread.caller(parent), message, delivery);
             }
-            Access::Routed(client) => drop(client.submit(message, delivery, true)),
+            Access::Routed(client) => {
+                client.submit(message, delivery, true);
+            }
         }
         Ok(ObjectRef::of(object))
     });
-    requested.and_then(|requested| requested).unwrap_or_else(ObjectRef::failed)
+    requested.flatten().unwrap_or_else(ObjectRef::failed)
 }
 
 /// See [`Entity::erase`](crate::entity::Entity::erase).
@@ -244,7 +262,9 @@ pub(crate) fn erase(entity: &Address) -> Result<ObjectRef<()>, TaskError> {
 pub(crate) fn send(engine: &Arc<Engine>, message: Message, delivery: Arc<Delivery>) {
     match access(engine) {
         Ok(Access::Embedded(host)) => host.accept(message, delivery),
-        Ok(Access::Routed(client)) => drop(client.submit(message, delivery, true)),
+        Ok(Access::Routed(client)) => {
+            client.submit(message, delivery, true);
+        }
         Err(error) => delivery.end(Outcome::Failed(error)),
     }
 }
@@ -264,7 +284,8 @@ fn warn_if_in_memory(engine: &Engine) {
 impl EntitySystem {
     #[inline]
     pub(crate) fn of(engine: &Arc<Engine>) -> &Self {
-        let own: &dyn Any = &**Services::of(engine).entities.get_or_init(|| Box::<Self>::default());
+        let service = Services::of(engine).entities.get_or_init(|| Box::<Self>::default());
+        let own: &dyn Any = &**service;
         own.downcast_ref().expect("invariant: only this function sets that service")
     }
 
@@ -273,7 +294,10 @@ impl EntitySystem {
     pub(crate) async fn is_storage_ready(&self, engine: &Arc<Engine>) -> bool {
         let Some(probe) = self.probe.get() else { return true };
         let tested = probe.test(engine.clone()).await;
-        tested.inspect_err(|error| warn(false, || format!("the service is not ready: {error}"))).is_ok()
+        if let Err(error) = &tested {
+            warn(false, || format!("the service is not ready: {error}"));
+        }
+        tested.is_ok()
     }
 
     pub(crate) fn url(&self, engine: &Engine) -> StorageUrl {
@@ -281,7 +305,7 @@ impl EntitySystem {
     }
 
     pub(crate) fn replica(&self) -> Option<&Arc<Replica>> {
-        let Ok(Access::Routed(client)) = self.access.get()? else { return None };
+        let Some(Ok(Access::Routed(client))) = self.access.get() else { return None };
         client.replica.as_ref()
     }
 
@@ -303,15 +327,19 @@ impl EntitySystem {
         let has_classes = class::of_program().next().is_some();
         let url = self.url.get_or_init(|| StorageUrl::resolved(url, engine.config.cluster.is_some()));
         let has_durable = class::of_program().any(|class| class.is_durable());
+        let needs_storage = is_set || has_durable;
         #[cfg(feature = "web")]
-        if (is_set || has_durable) && (has_hosts || engine.config.cluster.is_none()) {
+        if needs_storage && (has_hosts || engine.config.cluster.is_none()) {
             self.probe.get_or_init(|| StorageProbe::new(url.clone()));
         }
         if let Some(settings) = replica {
             Replica::join(engine, url, settings)?;
         } else if engine.config.cluster.is_some() {
             if !has_hosts {
-                self.keeper.get_or_init(|| Keeper::start(engine, None)).clone()?;
+                let keeper = self.keeper.get_or_init(|| Keeper::start(engine, None));
+                if let Err(error) = keeper {
+                    return Err(error.clone().into());
+                }
             } else if is_set || has_classes {
                 Keeper::check(engine, url)?;
                 if has_durable && !is_set {
@@ -320,25 +348,27 @@ impl EntitySystem {
                 self.keeper(engine)?;
                 Keeper::wait_for_takeover(engine);
             }
-        } else if (is_set || has_durable || (has_classes && Path::new(DEFAULT_FOLDER).is_dir()))
-            && let Access::Embedded(host) = access(engine)?
-        {
-            host.open()?;
+        } else if needs_storage || (has_classes && Path::new(DEFAULT_FOLDER).is_dir()) {
+            let access = access(engine)?;
+            if let Access::Embedded(host) = access {
+                host.open()?;
+            }
         }
         Ok(())
     }
 
     /// Starts the keeper of this process, if it has none.
     pub(crate) fn keeper(&self, engine: &Arc<Engine>) -> Result<(), TaskError> {
-        self.keeper
-            .get_or_init(|| Keeper::start(engine, Some(self.url(engine))))
-            .as_ref()
-            .map(drop)
-            .map_err(Clone::clone)
+        let keeper = self.keeper.get_or_init(|| Keeper::start(engine, Some(self.url(engine))));
+        match keeper {
+            Ok(_) => Ok(()),
+            Err(error) => Err(error.clone()),
+        }
     }
 
     pub(super) fn has_requests(&self) -> bool {
-        matches!(self.access.get(), Some(Ok(Access::Routed(client))) if client.has_requests())
+        let Some(Ok(Access::Routed(client))) = self.access.get() else { return false };
+        client.has_requests()
     }
 }
 
@@ -353,25 +383,36 @@ impl Entities for EntitySystem {
     }
 
     fn on_drain_step(&self, step: DrainStep) -> bool {
-        let host = self.hosted.lock().clone().filter(|host| !host.is_closed());
-        let is_busy =
-            |host: Arc<Host>| if step == DrainStep::Passivate { !host.passivate_idle() } else { host.drain_outboxes() };
-        host.is_some_and(is_busy) || self.has_requests()
+        let host = self.hosted.lock().clone();
+        if let Some(host) = host
+            && !host.is_closed()
+        {
+            let is_busy = if step == DrainStep::Passivate { !host.passivate_idle() } else { host.drain_outboxes() };
+            if is_busy {
+                return true;
+            }
+        }
+        self.has_requests()
     }
 
     fn has_calls(&self) -> bool {
+        let Some(Ok(Access::Routed(client))) = self.access.get() else { return false };
         // In this order, since a call leaves its queue after it has become a request.
-        matches!(self.access.get(), Some(Ok(Access::Routed(client))) if !client.stalled.lock().is_empty())
-            || self.has_requests()
+        let has_stalled = !client.stalled.lock().is_empty();
+        has_stalled || client.has_requests()
     }
 
     fn passivate(&self, engine: &Engine, until: Option<Instant>) -> bool {
         if let Some(replica) = self.replica() {
-            return wait_until(until, || replica.passivate_idle()) && let_all_end(engine, until);
+            let is_passivated = wait_until(until, || replica.passivate_idle());
+            return is_passivated && let_all_end(engine, until);
         }
-        match (self.access.get(), self.keeper.get()) {
-            (Some(Ok(Access::Embedded(host))), _) => host.drain(until) && let_all_end(engine, until),
-            (_, Some(Ok(_))) => let_all_end(engine, until),
+        if let Some(Ok(Access::Embedded(host))) = self.access.get() {
+            let is_passivated = host.drain(until);
+            return is_passivated && let_all_end(engine, until);
+        }
+        match self.keeper.get() {
+            Some(Ok(_)) => let_all_end(engine, until),
             _ => true,
         }
     }
@@ -380,16 +421,20 @@ impl Entities for EntitySystem {
         if let Some(replica) = self.replica() {
             return wait_until(until, || replica.try_leave());
         }
-        match (self.access.get(), self.keeper.get()) {
-            (Some(Ok(Access::Embedded(host))), _) => host.drain(until),
-            (_, Some(Ok(keeper))) => keeper.drain(engine, until),
+        if let Some(Ok(Access::Embedded(host))) = self.access.get() {
+            return host.drain(until);
+        }
+        match self.keeper.get() {
+            Some(Ok(keeper)) => keeper.drain(engine, until),
             _ => true,
         }
     }
 
     fn on_drain_timeout(&self) {
         let member = self.member.lock().upgrade();
-        member.inspect(|member| member.carry_idle_states());
+        if let Some(member) = member {
+            member.carry_idle_states();
+        }
     }
 
     fn shut_down(&self, services: &Services, until: Instant) {
@@ -419,8 +464,12 @@ impl Entities for EntitySystem {
     }
 
     fn as_replicas(&self) -> Option<&dyn actinic_actors::runtime::wait_chain::Replicas> {
-        let Ok(Access::Routed(client)) = self.access.get()? else { return None };
-        client.replica.is_some().then_some(&**client)
+        let Some(Ok(Access::Routed(client))) = self.access.get() else { return None };
+        if client.replica.is_some() {
+            Some(&**client)
+        } else {
+            None
+        }
     }
 
     fn each(&self, engine: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow)) {

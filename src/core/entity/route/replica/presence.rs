@@ -84,7 +84,9 @@ impl Presence {
         let roster = &self.replica.roster;
         let began = pace::lease_time();
         self.count += 1;
-        if let Some((_, lease)) = self.hosted.as_ref().and_then(|hosted| hosted.member.host.routed.as_ref()) {
+        if let Some(hosted) = &self.hosted
+            && let Some((_, lease)) = &hosted.member.host.routed
+        {
             lease.shorten(began + self.beats.lease());
         }
         roster.beat(self.epoch, (self.replica.job, self.beats.count(self.count)), &self.forgotten)?;
@@ -102,7 +104,10 @@ impl Presence {
             ..directory::entry(host_id(*job, self.count), *job, url, release.clone())
         };
         let member = Member::start(engine, &self.client, url.clone(), (&entry, Roster::Stored(roster.clone())), 1)?;
-        member.host.open().inspect_err(|_| member.end("its storage cannot be opened", Instant::now()))?;
+        if let Err(error) = member.host.open() {
+            member.end("its storage cannot be opened", Instant::now());
+            return Err(error.into());
+        }
         member.serve(engine);
         *self.replica.member.lock() = Some(member.clone());
         Ok(Hosted { member, lease: LeaseCore::new(entry.actor), joins_as: Some(entry) })
@@ -110,9 +115,9 @@ impl Presence {
 
     fn renew(&mut self, round: &Round) {
         let Some(Hosted { member, lease, joins_as: None }) = &mut self.hosted else { return };
-        match lease.on_read((round.began, round.ended), round.directory.clone(), self.beats.lease(), |host| {
-            self.beats.end_of_lease(host)
-        }) {
+        let end_of_lease = |host| self.beats.end_of_lease(host);
+        let view = lease.on_read((round.began, round.ended), round.directory.clone(), self.beats.lease(), end_of_lease);
+        match view {
             Some(view) => member.on_view(view),
             None => {
                 if self.replica.stage() == Stage::Serves {
@@ -146,19 +151,25 @@ impl Presence {
         self.renew(&round);
         self.adapt(pace::lease_time() - round.began);
         self.replica.exchange.on_directory(&round.directory);
-        self.hosted.take_if(|hosted| hosted.member.has_ended());
+        if self.hosted.as_ref().is_some_and(|hosted| hosted.member.has_ended()) {
+            self.hosted = None;
+        }
         // The calls of a draining replica need a host, too.
         let needs_host =
             stage == Stage::Serves || (stage == Stage::Drains && round.directory.successor_of(job).is_none());
         if self.hosted.is_none() && needs_host {
-            self.hosted = Some(self.start_host(engine)?);
+            let hosted = self.start_host(engine)?;
+            self.hosted = Some(hosted);
         }
         let mut joins_as = self.hosted.as_ref().and_then(|hosted| hosted.joins_as.clone());
         // A host that the others cannot reach must get no partition.
         let was_called = self.replica.exchange.was_called();
         let may_join = |directory: &Directory| was_called || directory.successor_of(job).is_none();
-        if let Some(entry) = joins_as.take_if(|_| !may_join(&round.directory)) {
-            self.replica.exchange.ask_for_calls(&entry, &round.directory);
+        if let Some(entry) = &joins_as
+            && !may_join(&round.directory)
+        {
+            self.replica.exchange.ask_for_calls(entry, &round.directory);
+            joins_as = None;
             if silent.is_empty() && stage == Stage::Serves {
                 return Ok(Next::Sleep(ROUND_OF_MOVES));
             }
@@ -171,7 +182,9 @@ impl Presence {
             for replica in &silent {
                 directory.evict(*replica);
             }
-            if let Some(entry) = joins_as.as_ref().filter(|_| may_join(directory)) {
+            if let Some(entry) = &joins_as
+                && may_join(directory)
+            {
                 directory.join_as_replica(entry.clone());
             }
             if stage >= Stage::Drains {
@@ -191,16 +204,14 @@ impl Presence {
         let Ok(changed) = self.replica.roster.update(change) else {
             return Ok(Next::Sleep(pace::jitter(job.0.into(), ROUND_OF_MOVES)));
         };
-        if let Some(hosted) = &mut self.hosted {
-            hosted.joins_as.take_if(|entry| changed.member(entry.actor).is_some());
-        }
-        for endpoint in round
-            .directory
-            .members
-            .iter()
-            .filter(|member| silent.contains(&member.job))
-            .flat_map(|member| &member.endpoint)
+        if let Some(hosted) = &mut self.hosted
+            && let Some(entry) = &hosted.joins_as
+            && changed.member(entry.actor).is_some()
         {
+            hosted.joins_as = None;
+        }
+        let evicted = round.directory.members.iter().filter(|member| silent.contains(&member.job));
+        for endpoint in evicted.filter_map(|member| member.endpoint.as_ref()) {
             warn(false, || format!("the replica at {} is silent, and was removed from the service", endpoint.address));
         }
         Ok(Next::Now)
@@ -222,7 +233,13 @@ impl Component for Presence {
         }
         let next = match self.round.take() {
             Some(round) => self.judge(engine, round),
-            None => self.read().map(|round| self.round = Some(round)).map(|()| Next::Now),
+            None => match self.read() {
+                Ok(round) => {
+                    self.round = Some(round);
+                    Ok(Next::Now)
+                }
+                Err(error) => Err(error),
+            },
         };
         next.unwrap_or_else(|error| {
             warn(false, || format!("this replica cannot renew its lease, so its entities wait: {error}"));

@@ -39,7 +39,8 @@ pub(crate) struct StoredRoster {
 
 impl StoredRoster {
     pub(crate) fn open(url: &StorageUrl, namespace: &str, role: Role) -> Result<Self, StorageError> {
-        let storage = Mutex::new(Some(url.open_namespace(None, namespace, role)?.into()));
+        let storage = url.open_namespace(None, namespace, role)?;
+        let storage = Mutex::new(Some(storage.into()));
         Ok(Self { storage, url: url.clone(), latest: Mutex::default(), changing: Mutex::default() })
     }
 
@@ -58,7 +59,11 @@ impl StoredRoster {
     }
 
     fn ask<T>(&self, request: impl FnOnce(&dyn Storage) -> Result<T, StorageError>) -> Result<T, StorageError> {
-        panics::catch(|| request(&*self.storage()?)).unwrap_or_else(|panic| Err(self.error(panic.message)))
+        let answer = panics::catch(|| {
+            let storage = self.storage()?;
+            request(&*storage)
+        });
+        answer.unwrap_or_else(|panic| Err(self.error(panic.message)))
     }
 
     fn claim(&self, partition: u16) -> Result<u64, StorageError> {
@@ -67,38 +72,45 @@ impl StoredRoster {
     }
 
     fn commit(&self, batch: Batch) -> Result<bool, StorageError> {
-        Ok(self.ask(|storage| storage.commit(&[batch]))? == [true])
+        let written = self.ask(|storage| storage.commit(&[batch]))?;
+        Ok(written == [true])
     }
 
     /// The directory as last read or written. It does not block.
     pub(crate) fn latest(&self) -> Arc<Directory> {
-        self.latest.lock().1.clone()
+        let (_, directory) = &*self.latest.lock();
+        directory.clone()
     }
 
     pub(crate) fn read(&self) -> Result<Arc<Directory>, StorageError> {
-        self.on_read(self.ask(|storage| storage.scan(DIRECTORY, KEY..&successor(KEY), 1))?)
+        let page = self.ask(|storage| storage.scan(DIRECTORY, KEY..&successor(KEY), 1))?;
+        self.on_read(page)
     }
 
     /// The counts are no older than the directory.
     pub(super) fn read_with_counts(&self) -> Result<(Arc<Directory>, Counts), StorageError> {
         let scans =
             [DIRECTORY, COUNTS].map(|partition| Scan { partition, keys: KEY.to_vec()..vec![u8::MAX], limit: 1_024 });
-        let [directory, counts] = self
-            .ask(|storage| storage.scan_many(&scans))?
-            .try_into()
-            .map_err(|_| self.error("a scan has given no page"))?;
-        Ok((self.on_read(directory)?, self.counts_from(counts)?))
+        let pages = self.ask(|storage| storage.scan_many(&scans))?;
+        let [directory, counts] = pages.try_into().map_err(|_| self.error("a scan has given no page"))?;
+        let directory = self.on_read(directory)?;
+        let counts = self.counts_from(counts)?;
+        Ok((directory, counts))
     }
 
     fn on_read(&self, mut page: Page) -> Result<Arc<Directory>, StorageError> {
-        let row = page.rows.pop();
-        let bytes = row.unwrap_or_default().1;
-        let mut latest = self.latest.lock();
-        if bytes != latest.0 {
-            let directory = if bytes.is_empty() { Ok(Directory::default()) } else { from_stored(&bytes) };
-            *latest = (bytes, Arc::new(directory.map_err(|error| self.error(error))?));
+        let (_, bytes) = page.rows.pop().unwrap_or_default();
+        let (latest_bytes, latest) = &mut *self.latest.lock();
+        if bytes != *latest_bytes {
+            let directory = if bytes.is_empty() {
+                Directory::default()
+            } else {
+                from_stored(&bytes).map_err(|error| self.error(error))?
+            };
+            *latest_bytes = bytes;
+            *latest = Arc::new(directory);
         }
-        Ok(latest.1.clone())
+        Ok(latest.clone())
     }
 
     /// One attempt to apply `change` to the current directory. Returns the new one. After an error, the change may have taken effect.
@@ -112,9 +124,11 @@ impl StoredRoster {
         if directory == *before {
             return Ok(before);
         }
-        let bytes: Vec<u8> = stored_record(&directory).map_err(|error| self.error(error))?.into();
+        let record = stored_record(&directory).map_err(|error| self.error(error))?;
+        let bytes: Vec<u8> = record.into();
         let puts = vec![(KEY.to_vec(), bytes.clone())];
-        if !self.commit(Batch { partition: DIRECTORY, epoch, deletes: Vec::new(), puts })? {
+        let is_written = self.commit(Batch { partition: DIRECTORY, epoch, deletes: Vec::new(), puts })?;
+        if !is_written {
             return Err(self.error("another replica has changed the directory at the same time"));
         }
         let directory = Arc::new(directory);
@@ -125,9 +139,12 @@ impl StoredRoster {
     fn counts_from(&self, first: Page) -> Result<Counts, StorageError> {
         let mut counts = Counts { epoch: 0, of_replicas: SortedMap::new() };
         let add = |(key, value): Row| {
-            let value = u64::from_be_bytes(value.try_into().map_err(|_| self.error("a count is damaged"))?);
+            let value = value.try_into().map_err(|_| self.error("a count is damaged"))?;
+            let value = u64::from_be_bytes(value);
             match key.try_into() {
-                Ok(replica) => _ = counts.of_replicas.insert(JobId(u32::from_be_bytes(replica)), value),
+                Ok(replica) => {
+                    counts.of_replicas.insert(JobId(u32::from_be_bytes(replica)), value);
+                }
                 Err(_) => counts.epoch = value,
             }
             Ok(())
@@ -138,16 +155,31 @@ impl StoredRoster {
 
     /// Writes the count of a replica with the epoch of its last read, and deletes those of `forgotten`.
     pub(super) fn beat(&self, epoch: u64, own: (JobId, u64), forgotten: &[JobId]) -> Result<(), StorageError> {
+        let (own_job, own_count) = own;
         let key = |replica: JobId| replica.0.to_be_bytes().to_vec();
         let write = |epoch: u64, is_new: bool| {
-            let mut puts = vec![(key(own.0), own.1.to_be_bytes().to_vec())];
-            puts.extend(is_new.then(|| (KEY.to_vec(), epoch.to_be_bytes().to_vec())));
+            if epoch == 0 {
+                return Ok(false);
+            }
+            let mut puts = vec![(key(own_job), own_count.to_be_bytes().to_vec())];
+            if is_new {
+                puts.push((KEY.to_vec(), epoch.to_be_bytes().to_vec()));
+            }
             let deletes = forgotten.iter().map(|replica| key(*replica)..successor(&key(*replica))).collect();
-            Ok::<_, StorageError>(epoch > 0 && self.commit(Batch { partition: COUNTS, epoch, deletes, puts })?)
+            self.commit(Batch { partition: COUNTS, epoch, deletes, puts })
         };
-        let is_written = write(epoch, false)?
-            || write(self.read_with_counts()?.1.epoch, false)?
-            || write(self.claim(COUNTS)?, true)?;
-        is_written.then_some(()).ok_or_else(|| self.error("another replica has claimed the counts at the same time"))
+        let mut is_written = write(epoch, false)?;
+        if !is_written {
+            let (_, counts) = self.read_with_counts()?;
+            is_written = write(counts.epoch, false)?;
+        }
+        if !is_written {
+            let new_epoch = self.claim(COUNTS)?;
+            is_written = write(new_epoch, true)?;
+        }
+        if !is_written {
+            return Err(self.error("another replica has claimed the counts at the same time"));
+        }
+        Ok(())
     }
 }

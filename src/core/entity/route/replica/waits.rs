@@ -40,7 +40,9 @@ pub(super) struct Questions {
 
 impl Questions {
     pub(super) fn on_answer(&self, number: u64, waits: Vec<(WaitPoint, WaitVertex)>) {
-        self.answers.lock().entry(number).and_modify(|answer| *answer = Some(waits.into_iter().collect()));
+        if let Some(answer) = self.answers.lock().get_mut(&number) {
+            *answer = Some(waits.into_iter().collect());
+        }
     }
 }
 
@@ -51,13 +53,19 @@ fn id_of(partition: u16, (sender, number): RequestId) -> TaskId {
 impl Replicas for Client {
     fn request_of(&self, call: &dyn Task) -> Option<WaitPoint> {
         let (partition, request) = Client::request_of(self, call)?;
-        let directory = self.replica.as_ref()?.roster.latest();
-        let node = directory.member(directory.owners.get(&partition)?.actor)?.node;
-        Some((Awaited::Task(id_of(partition, request)), ProcessId { node, ..self.engine.upgrade()?.process() }))
+        let replica = self.replica.as_ref()?;
+        let directory = replica.roster.latest();
+        let owner = directory.owners.get(&partition)?;
+        let host = directory.member(owner.actor)?;
+        let engine = self.engine.upgrade()?;
+        let process = ProcessId { node: host.node, ..engine.process() };
+        Some((Awaited::Task(id_of(partition, request)), process))
     }
 
     fn call_of(&self, request: TaskId) -> Option<Arc<dyn Task>> {
-        self.replica.as_ref()?.member()?.find_call(|partition, id| id_of(partition, id) == request)
+        let replica = self.replica.as_ref()?;
+        let member = replica.member()?;
+        member.find_call(|partition, id| id_of(partition, id) == request)
     }
 
     fn chains_at(&self, (start, process): WaitPoint) -> Option<Chains> {
@@ -77,7 +85,8 @@ impl Replicas for Client {
                     replica.exchange.send(*link, &Packet::AskWaits(number, start));
                 }
             }
-            answers.lock().get(&number).is_some_and(Option::is_some) || pace::instant() >= until
+            let is_answered = answers.lock().get(&number).is_some_and(Option::is_some);
+            is_answered || pace::instant() >= until
         });
         answers.lock().remove(&number).flatten()
     }
