@@ -3,7 +3,7 @@
 # The README describes what is installed and started, and how long it takes.
 set -euo pipefail
 
-ray_version=2.60.0
+ray_version=2.61.0
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 source "$here/../harness/peers.sh"
 home=${XDG_CACHE_HOME:-$HOME/.cache}/actinic-peers/ray-$ray_version

@@ -29,7 +29,7 @@ fn pipeline(number: usize, folder: &Path) -> Outcome<u64> {
         1 => {
             let late = flights.filter(col("dep_delay").gt(0)).with_column("gain", col("dep_delay") - col("arr_delay"));
             let target = tempfile::tempdir()?;
-            let written = late.write_parquet(target)?;
+            let written = late.write_parquet(&target)?;
             Ok(written.rows)
         }
         _ => {

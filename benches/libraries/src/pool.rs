@@ -71,7 +71,7 @@ fn busy_share(prompts: &Path) -> Outcome<f64> {
 pub(crate) fn convert(prompts: &Path) -> Outcome {
     let _rt = Runtime::init()?;
     let target = tempfile::tempdir()?;
-    Dataset::read_csv(prompts).filter(col("id").gt(0)).progress(false).write_parquet(target)?;
+    Dataset::read_csv(prompts).filter(col("id").gt(0)).progress(false).write_parquet(&target)?;
     let status = fs::read_to_string("/proc/self/status")?;
     let peak = status_bytes(&status, "VmHWM").ok_or("the peak of the memory is unknown")?;
     println!("{peak}");
