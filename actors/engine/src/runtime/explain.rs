@@ -51,22 +51,28 @@ fn is_elsewhere(engine: &Engine, object: &super::RemoteObject) -> bool {
 }
 
 pub(super) fn explain_task(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
+    let name = task.head().name();
+    match situation(engine, task, depth) {
+        Some(situation) => format!("`{name}` {situation}"),
+        None => format!("`{name}` runs"),
+    }
+}
+
+/// What a task does or waits for, as the words that follow its name. `None` if it runs here, and waits for nothing.
+pub(super) fn situation(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> Option<String> {
     let head = task.head();
-    let name = head.name();
-    match head.state() {
-        TaskState::Done => format!("`{name}` has just ended"),
+    let situation = match head.state() {
+        TaskState::Done => "has just ended".to_owned(),
         TaskState::Running if head.run_mark() == RunMark::Elsewhere || runner_of(engine, &**task).is_some() => {
-            format!("`{name}` was sent to another process, and waits or runs there")
+            "was sent to another process, and waits or runs there".to_owned()
         }
         TaskState::Running | TaskState::Notified => {
             // A separate statement, so that the lock is released before the object is examined and dropped.
             let waits_for = engine.waits.lock().waits_for(head.id).next();
-            match waits_for {
-                Some(object) => format!("`{name}` runs, and waits in a get for {}", what(&object)),
-                None => format!("`{name}` runs"),
-            }
+            let object = waits_for?;
+            format!("runs, and waits in a get for {}", what(&object))
         }
-        TaskState::Suspended => format!("`{name}` has started and waits at an await"),
+        TaskState::Suspended => "has started and waits at an await".to_owned(),
         TaskState::Waiting => {
             let mut missing = Vec::new();
             task.each_dependency(&mut |object| {
@@ -75,7 +81,7 @@ pub(super) fn explain_task(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: us
                 }
             });
             let Some(first) = missing.first() else {
-                return format!("`{name}` is about to be queued, or waits for the recovery of a lost argument");
+                return Some("is about to be queued, or waits for the recovery of a lost argument".to_owned());
             };
             let why = match first.clone().producer() {
                 Some(producer) if depth < CHAIN_MAX => explain_task(engine, &producer, depth + 1),
@@ -83,15 +89,15 @@ pub(super) fn explain_task(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: us
             };
             let more = missing.len() - 1;
             let others = if more > 0 { format!(" and {more} more") } else { String::new() };
-            format!("`{name}` waits for its argument {}{others}: {why}", what(first))
+            format!("waits for its argument {}{others}: {why}", what(first))
         }
         TaskState::Queued => queued(engine, task, depth),
-    }
+    };
+    Some(situation)
 }
 
 fn queued(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
     let head = task.head();
-    let name = head.name();
     let is_here = match head.kind() {
         TaskKind::Method(actor) => engine.actors.get(actor).is_some(),
         _ => head.is_kept_here(),
@@ -101,17 +107,17 @@ fn queued(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
         && let Some(cluster) = &engine.config.cluster
         && let Some(why) = cluster.explain(&**task)
     {
-        return format!("`{name}` has its arguments; {why}");
+        return format!("has its arguments; {why}");
     }
     match head.kind() {
         TaskKind::Method(actor) => match engine.actors.get(actor) {
-            Some(actor) => format!("`{name}` waits in the mailbox of {}", mailbox(engine, actor, depth)),
-            None => format!("`{name}` waits for an actor that has ended"),
+            Some(actor) => format!("waits in the mailbox of {}", mailbox(engine, actor, depth)),
+            None => "waits for an actor that has ended".to_owned(),
         },
         _ => match engine.scheduler.explain(head.id) {
-            Some(why) => format!("`{name}` has its arguments; {why}"),
+            Some(why) => format!("has its arguments; {why}"),
             None => format!(
-                "`{name}` has its arguments and waits for a CPU: {} of {} are free, {} tasks are queued",
+                "has its arguments and waits for a CPU: {} of {} are free, {} tasks are queued",
                 engine.run_queue.free_permits().max(0),
                 engine.cpus_whole(),
                 engine.run_queue.queued()

@@ -22,7 +22,7 @@ use super::{Ending, DETAIL_BYTES_MAX};
 use crate::runtime::{
     cancel, context,
     engine::Engine,
-    explain::explain_task,
+    explain::situation,
     task::{RunMark, Task, TaskHead, TaskKind, TaskState},
     task_registry,
 };
@@ -151,10 +151,7 @@ impl Engine {
         let mut shown: SortedMap<_, _> = page.rows.iter_mut().take(explained).map(|row| (row.id, row)).collect();
         for task in tasks.iter().filter(|task| task.head().state() != TaskState::Done) {
             if let Some(row) = shown.remove(&task.head().id) {
-                let why = explain_task(self, task, 0);
-                let name = format!("`{}` ", task.head().name());
-                let why = why.strip_prefix(&name).unwrap_or(&why);
-                row.detail = if why == "runs" { None } else { Some(shortened(why, DETAIL_BYTES_MAX)) };
+                row.detail = situation(self, task, 0).map(|text| shortened(&text, DETAIL_BYTES_MAX));
             }
         }
         page
