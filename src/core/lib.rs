@@ -839,7 +839,7 @@ pub(crate) fn is_interrupted() -> bool {
 /// The id of the current task or call. It is the same in each attempt. `None` outside of tasks.
 #[must_use]
 pub fn task_id() -> Option<ids::TaskId> {
-    Some(context::current_task()?.head().id)
+    context::current_task().map(|task| task.head().id)
 }
 
 /// The number of earlier attempts of the current task or call. In a constructor, it is the number of earlier lives of the actor.
@@ -864,7 +864,8 @@ pub fn task_id() -> Option<ids::TaskId> {
 #[must_use]
 pub fn attempt() -> u32 {
     use actinic_actors::runtime::{actor::cell::life_of, task::runs_before};
-    context::current_task().map_or(0, |task| runs_before(life_of(task.head())))
+    let Some(task) = context::current_task() else { return 0 };
+    runs_before(life_of(task.head()))
 }
 
 /// Whether the current method runs again to rebuild the state of its actor (option `replay_calls`). Its result is discarded then.

@@ -31,7 +31,8 @@ pub fn check_local_folder(folder: &Path) -> Result<(), String> {
     warn_if_temporary(folder);
     let text = folder.to_string_lossy();
     let Some((scheme, _)) = text.split_once("://") else { return Ok(()) };
-    if !scheme.chars().all(|letter| letter.is_ascii_alphanumeric() || "+-".contains(letter)) {
+    let is_url = scheme.chars().all(|letter| letter.is_ascii_alphanumeric() || "+-".contains(letter));
+    if !is_url {
         return Ok(());
     }
     if !folder.is_dir() {

@@ -187,35 +187,45 @@ where
 {
     /// Handles the message and catches a panic. Called by the code that `#[remote_message]` generates.
     pub fn handle(self, actor: &mut A, ctx: &mut Context<A>) -> GuardedReply<A, M> {
-        let Self { message, hosting, completion, claim, trace, waiting } = self;
+        let Self { message, hosting, mut completion, claim, trace, waiting } = self;
         drop(waiting);
-        let is_withdrawn = claim.is_some_and(|claim| !claim.take());
+        let is_withdrawn = match claim {
+            Some(claim) => !claim.take(),
+            None => false,
+        };
         if let Some(completion) = &completion {
             completion.on_taken();
         }
         let life = hosting.restarts();
         // The failed start answers a withdrawn message.
-        let completion = completion.filter(|_| !is_withdrawn);
+        if is_withdrawn {
+            completion = None;
+        }
         let handled = panics::catch(|| {
             if is_withdrawn {
                 return None;
             }
-            let mut response = Some(within(trace.as_deref(), || faults::run_handler(actor, message, ctx))?);
-            // Futures are polled by this module, so that their panics are caught with their text.
-            let any: &mut dyn Any = &mut response;
+            let response = within(trace.as_deref(), || faults::run_handler(actor, message, ctx))?;
+            // Futures are polled by this module, so that their panics are caught with their text. The `Option` lets a downcast move one out.
+            let mut slot = Some(response);
+            let any: &mut dyn Any = &mut slot;
             if let Some(future) = any.downcast_mut::<Option<ResponseFuture<M::Result>>>() {
                 return future.take().map(Reply::Future);
             }
             if let Some(future) = any.downcast_mut::<Option<ResponseActFuture<A, M::Result>>>() {
                 return future.take().map(Reply::ActFuture);
             }
+            let response = slot?;
             let (answer, answered) = oneshot::channel();
-            response?.handle(ctx, Some(answer));
+            response.handle(ctx, Some(answer));
             Some(Reply::Later(answered))
         });
         let reply = match handled {
             Ok(Some(reply)) => reply.in_trace(trace),
-            Ok(None) => Reply::Later(oneshot::channel().1),
+            Ok(None) => {
+                let (_, never_answered) = oneshot::channel();
+                Reply::Later(never_answered)
+            }
             Err(panic) => Reply::Panicked(panic),
         };
         GuardedReply { reply, hosting, life, completion }
@@ -281,7 +291,9 @@ enum Asker<M: Message> {
 impl<M: Message> Asker<M> {
     fn send(self, answer: Result<M::Result, AskError>) {
         match self {
-            Self::Actix(sender) => drop(sender.send(answer)),
+            Self::Actix(sender) => {
+                let _ = sender.send(answer);
+            }
             Self::Proxy(delivery) => delivery.answer(answer),
         }
     }
@@ -322,8 +334,10 @@ impl<A, M: Message> Drop for Answer<A, M> {
             let actor = type_name::<A>();
             let message = type_name::<M>();
             let cause = if self.hosting.lives.killed.is_closed() { "it was killed" } else { "the answer was dropped" };
-            let panic = self.hosting.lives.record.panic_of(self.life);
-            let reason = panic.map_or_else(|| cause.to_owned(), |panic| format!("the actor {panic}"));
+            let reason = match self.hosting.lives.record.panic_of(self.life) {
+                Some(panic) => format!("the actor {panic}"),
+                None => cause.to_owned(),
+            };
             asker.send(Err(AskError::Lost { actor, message, reason }));
         }
     }
@@ -339,8 +353,11 @@ where
         let Self { reply, hosting, life, completion } = self;
         hosting.lives.on_answer_begun();
         let thread = hosting.keep_thread();
-        let proxy = || completion.as_ref().map(|handled| Asker::Proxy(handled.0.clone()));
-        let answer = Answer::<A, M> { asker: sender.map(Asker::Actix).or_else(proxy), hosting, life };
+        let asker = match sender {
+            Some(sender) => Some(Asker::Actix(sender)),
+            None => completion.as_ref().map(|Handled(delivery)| Asker::Proxy(delivery.clone())),
+        };
+        let answer = Answer::<A, M> { asker, hosting, life };
         match reply {
             Reply::Panicked(panic) => {
                 answer.panicked(panic);
@@ -354,12 +371,12 @@ where
             // before.
             Reply::Future(mut future) => {
                 actix::spawn(async move {
-                    let polled = |cx: &mut TaskContext<'_>| match panics::catch(|| future.as_mut().poll(cx)) {
+                    let poll_caught = |cx: &mut TaskContext<'_>| match panics::catch(|| future.as_mut().poll(cx)) {
                         Ok(polled) => polled.map(Ok),
                         Err(panic) => Poll::Ready(Err(panic)),
                     };
                     let lives = answer.hosting.lives.clone();
-                    match select(std::future::poll_fn(polled), std::pin::pin!(lives.killed.acquire())).await {
+                    match select(std::future::poll_fn(poll_caught), std::pin::pin!(lives.killed.acquire())).await {
                         Either::Left((Ok(value), _)) => answer.give(value),
                         Either::Left((Err(panic), _)) => answer.panicked(panic),
                         Either::Right(_) => drop(answer),
@@ -381,7 +398,9 @@ where
                 }
             },
         }
-        if let Some(handled) = completion.filter(|_| ctx.waiting()) {
+        if let Some(handled) = completion
+            && ctx.waiting()
+        {
             handled.on_wait();
             // The context polls no other future during a `ctx.wait`.
             ctx.spawn(fut::ready(()).map(move |(), _, _| drop(handled)));
@@ -405,17 +424,19 @@ where
     fn poll(self: Pin<&mut Self>, state: &mut A, ctx: &mut Context<A>, cx: &mut TaskContext<'_>) -> Poll<()> {
         let this = self.get_mut();
         let polled = panics::catch(|| this.future.as_mut().poll(state, ctx, cx));
-        match (polled, this.answer.take()) {
-            (Ok(Poll::Pending), answer) => {
-                this.answer = answer;
-                return Poll::Pending;
+        match polled {
+            Ok(Poll::Pending) => return Poll::Pending,
+            Ok(Poll::Ready(value)) => {
+                if let Some(answer) = this.answer.take() {
+                    answer.give(value);
+                }
             }
-            (Ok(Poll::Ready(value)), Some(answer)) => answer.give(value),
-            (Err(panic), Some(answer)) => {
-                answer.panicked(panic);
-                std::panic::resume_unwind(Box::new("the actor has crashed"));
+            Err(panic) => {
+                if let Some(answer) = this.answer.take() {
+                    answer.panicked(panic);
+                    std::panic::resume_unwind(Box::new("the actor has crashed"));
+                }
             }
-            (_, None) => {}
         }
         Poll::Ready(())
     }

@@ -55,7 +55,8 @@ fn valid_name(name: &str, is_reserved: impl Fn(&str) -> bool) -> String {
 
 impl Metric {
     fn new(of: MetricType, name: &str, help: &str, buckets: Vec<(f64, f64)>) -> Self {
-        let series = Series { name: valid_name(name, |name| name.starts_with("actinic_")), labels: [].into() };
+        let name = valid_name(name, |name| name.starts_with("actinic_"));
+        let series = Series { name, labels: [].into() };
         let help = help.chars().take(TEXT_CHARS_MAX).collect();
         Self { series, empty: Sample { of, help, value: 0.0, buckets }, value: OnceLock::new() }
     }

@@ -151,10 +151,11 @@ fn wait_for(
         // With a short timeout the state of another process's object may still be unknown.
         borrowed::catch_up(&[object()]);
     }
-    match is_ready() {
-        true => Ok(()),
-        false => Err(waited.err().unwrap_or_else(|| TaskErrorKind::TimedOut { waited: Duration::ZERO }.into())),
+    if is_ready() {
+        return Ok(());
     }
+    waited?;
+    Err(TaskErrorKind::TimedOut { waited: Duration::ZERO }.into())
 }
 
 impl<T> ObjectRef<T> {
@@ -191,12 +192,13 @@ impl<T: Data> ObjectRef<T> {
     /// In a task, sleep between the checks of a loop. Then other tasks can use its CPU.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.has_come() || {
-            let object = [self.as_object()];
-            borrowed::catch_up(&object);
-            polling::on_not_ready(&object, Duration::ZERO);
-            self.has_come()
+        if self.has_come() {
+            return true;
         }
+        let object = [self.as_object()];
+        borrowed::catch_up(&object);
+        polling::on_not_ready(&object, Duration::ZERO);
+        self.has_come()
     }
 
     /// Whether a value or an error is ready, as far as this process knows.
@@ -206,15 +208,18 @@ impl<T: Data> ObjectRef<T> {
 
     /// The object, unless it has a value.
     pub(crate) fn unless_succeeded(&self) -> Option<Arc<dyn Object>> {
-        (!matches!(self.cell().slot().outcome(), Some(Ok(_)))).then(|| self.as_object())
+        match self.cell().slot().outcome() {
+            Some(Ok(_)) => None,
+            _ => Some(self.as_object()),
+        }
     }
 
     /// A copy of the value, if it is ready and needs no decoding.
     #[cfg(feature = "web")]
     #[inline]
     pub(crate) fn live_value(&self) -> Option<T> {
-        match self.cell().slot().outcome()? {
-            Ok(Stored::Live(value)) => Some(value.clone()),
+        match self.cell().slot().outcome() {
+            Some(Ok(Stored::Live(value))) => Some(value.clone()),
             _ => None,
         }
     }
@@ -264,18 +269,21 @@ impl<T: Data> ObjectRef<T> {
     pub(crate) fn get_all(objects: &[Self], deadline: Option<Instant>) -> Result<Vec<T>, TaskError> {
         let mut values = Vec::with_capacity(objects.len());
         for object in objects {
-            values.push(match object.cell().slot().outcome() {
+            let value = match object.cell().slot().outcome() {
                 Some(Ok(Stored::Live(value))) => value.clone(),
                 _ => object.get_until(deadline)?,
-            });
+            };
+            values.push(value);
         }
         Ok(values)
     }
 
     /// The wire form of the value.
     pub(crate) fn encoded(&self) -> Result<WireForm, TaskError> {
-        let pending = || Err(TaskErrorKind::TimedOut { waited: Duration::ZERO }.into());
-        self.cell().encoded().unwrap_or_else(pending)
+        match self.cell().encoded() {
+            Some(encoded) => encoded,
+            None => Err(TaskErrorKind::TimedOut { waited: Duration::ZERO }.into()),
+        }
     }
 
     /// The reference in the form that accompanies an encoded value.
@@ -333,7 +341,8 @@ fn without_task() -> TaskId {
     static PROCESS: OnceLock<u64> = OnceLock::new();
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let process = *PROCESS.get_or_init(|| RandomState::new().hash_one(std::process::id()));
-    TaskId(u128::from(process) << 64 | u128::from(NEXT.fetch_add(1, Ordering::Relaxed)))
+    let number = NEXT.fetch_add(1, Ordering::Relaxed);
+    TaskId((u128::from(process) << 64) | u128::from(number))
 }
 
 /// An object that is not the single result of a task: from `put`, or one of several results.
@@ -359,7 +368,9 @@ fn cancel_children_of(producer: &Mutex<Option<Producer>>, task: TaskId) {
         cancel::cancel_children_of_ended(children, task);
     }
     let _ = context::with_thread(|thread| {
-        CoreWorker::of(thread.engine()).map(|core| core.children.cancel_children_of(task))
+        if let Some(core) = CoreWorker::of(thread.engine()) {
+            core.children.cancel_children_of(task);
+        }
     });
 }
 

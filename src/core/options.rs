@@ -56,7 +56,10 @@ units!(i8 i16 i32 i64 isize u8 u16 u32 u64 usize f32 f64);
 /// Adds a selector to the fallbacks of a strategy.
 #[doc(hidden)]
 pub fn add_fallback(strategy: &mut SchedulingStrategy, labels: &[(&str, &str)]) {
-    let selector = labels.iter().fold(LabelSelector::default(), |selector, (key, text)| selector.with(key, text));
+    let mut selector = LabelSelector::default();
+    for (key, text) in labels {
+        selector = selector.with(key, text);
+    }
     match strategy {
         SchedulingStrategy::LabelFallback(fallbacks) => fallbacks.push(selector),
         _ => *strategy = SchedulingStrategy::LabelFallback(vec![selector]),

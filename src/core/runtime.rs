@@ -161,7 +161,7 @@ impl Runtime {
     /// `None` for a value from [`Runtime::current`].
     #[cfg(feature = "dashboard")]
     pub(crate) fn server(&self) -> Option<&ServerSlot> {
-        Some(&self._owner.as_ref()?.server)
+        self._owner.as_ref().map(|owner| &owner.server)
     }
 
     pub(crate) fn own(running: Arc<RunningEngine>) -> Self {
@@ -345,7 +345,8 @@ impl Runtime {
         let deadline = timeout.into().and_then(blocking::deadline_after);
         let mut refs = refs.into().into_owned();
         let count = count.min(refs.len());
-        if refs.iter().filter(|object| object.has_come()).take(count).count() < count {
+        let has_enough = refs.iter().filter(|object| object.has_come()).take(count).count() == count;
+        if !has_enough {
             let objects: Vec<Arc<dyn Object>> = refs.iter().map(ObjectRef::as_object).collect();
             blocking::sleep_for(&self.engine, WaitKind::Some, &objects, count, deadline)?;
             // With a short timeout the state of other processes' objects may still be unknown.
@@ -377,16 +378,16 @@ impl Runtime {
         let mut all = Vec::new();
         refs.each_open(&mut |object| all.push(object));
         let open: Vec<_> = all.iter().flatten().cloned().collect();
-        let count = count.min(all.len()).saturating_sub(all.len() - open.len());
-        blocking::sleep_for(
-            &self.engine,
-            WaitKind::Some,
-            &open,
-            count,
-            timeout.into().and_then(blocking::deadline_after),
-        )?;
+        let closed_count = all.len() - open.len();
+        let missing_count = count.min(all.len()).saturating_sub(closed_count);
+        let deadline = timeout.into().and_then(blocking::deadline_after);
+        blocking::sleep_for(&self.engine, WaitKind::Some, &open, missing_count, deadline)?;
         borrowed::catch_up(&open);
-        Ok(all.iter().map(|object| object.as_ref().is_none_or(|object| object.is_ready())).collect())
+        let are_ready = all.iter().map(|object| match object {
+            Some(object) => object.is_ready(),
+            None => true,
+        });
+        Ok(are_ready.collect())
     }
 
     /// Returns the references in the order in which their values or errors become ready: as an iterator that blocks, and as a
@@ -571,7 +572,10 @@ impl Runtime {
     /// The id of this process's node: that of the cluster, or of the embedded runtime.
     #[must_use]
     pub fn node_id(&self) -> NodeId {
-        self.engine.config.cluster.as_ref().map_or(self.engine.id, |cluster| cluster.me().node)
+        match &self.engine.config.cluster {
+            Some(cluster) => cluster.me().node,
+            None => self.engine.id,
+        }
     }
 
     /// The total resources of all living nodes, or of the embedded runtime. Empty if the node of the cluster does not answer.
@@ -589,29 +593,36 @@ impl Runtime {
     pub fn available_resources(&self) -> ResourceSet {
         match CoreWorker::of(&self.engine) {
             None => self.engine.scheduler.free().unwrap_or_default(),
-            Some(cluster) => self.sum(&cluster, |node| node.load.draining.is_none().then_some(&node.load.free)),
+            Some(cluster) => {
+                self.sum(&cluster, |node| if node.load.draining.is_none() { Some(&node.load.free) } else { None })
+            }
         }
     }
 
     /// As [`Runtime::available_resources`], for each node.
     #[must_use]
     pub fn available_resources_per_node(&self) -> BTreeMap<NodeId, FreeResources> {
+        let mut per_node = BTreeMap::new();
         let Some(cluster) = CoreWorker::of(&self.engine) else {
-            let both = self.engine.scheduler.free().zip(self.engine.scheduler.room());
-            return both
-                .map(|(sum, largest_demand)| (self.engine.id, FreeResources { sum, largest_demand }))
-                .into_iter()
-                .collect();
+            if let Some(sum) = self.engine.scheduler.free()
+                && let Some(largest_demand) = self.engine.scheduler.room()
+            {
+                per_node.insert(self.engine.id, FreeResources { sum, largest_demand });
+            }
+            return per_node;
         };
-        let room = |NodeStatus { spec, load }| {
+        let status = blocking::briefly_blocked(&self.engine, || cluster.link.status());
+        for NodeStatus { spec, load } in status.unwrap_or_default().nodes {
+            if load.draining.is_some() {
+                continue;
+            }
             let mut largest_demand = load.free.clone();
             if let Some(largest) = load.gpus_max {
                 largest_demand.set(GPU, largest);
             }
-            load.draining.is_none().then_some((spec.id, FreeResources { sum: load.free, largest_demand }))
-        };
-        let status = blocking::briefly_blocked(&self.engine, || cluster.link.status());
-        status.unwrap_or_default().nodes.into_iter().filter_map(room).collect()
+            per_node.insert(spec.id, FreeResources { sum: load.free, largest_demand });
+        }
+        per_node
     }
 
     fn sum(&self, cluster: &Arc<CoreWorker>, of: impl Fn(&NodeStatus) -> Option<&ResourceSet>) -> ResourceSet {
@@ -638,12 +649,8 @@ impl Runtime {
             return self.engine.supervisor.restarts();
         }
         let lifetime = Lifetime::Job(self.engine.config.job);
-        let actors = self
-            .ask(|| self.engine.gcs.actors())
-            .unwrap_or_default()
-            .into_iter()
-            .filter(|actor| actor.spec.lifetime == lifetime);
-        actors.map(|actor| u64::from(actor.incarnation)).sum()
+        let actors = self.ask(|| self.engine.gcs.actors()).unwrap_or_default();
+        actors.iter().filter(|actor| actor.spec.lifetime == lifetime).map(|actor| u64::from(actor.incarnation)).sum()
     }
 
     /// Whether [`Runtime::drain`] or a shutdown has begun.
@@ -730,8 +737,11 @@ impl Runtime {
     ///
     /// On a cluster, a drain does not stop detached actors, and it reaches workers a moment after it begins.
     pub fn drain(self, timeout: Duration) -> bool {
-        let is_drained = running(&self.engine).is_none_or(|running| running.drain(timeout))
-            && !Services::of(&self.engine).has_cut_off.load(Ordering::Relaxed);
+        let has_ended_in_time = match running(&self.engine) {
+            Some(running) => running.drain(timeout),
+            None => true,
+        };
+        let is_drained = has_ended_in_time && !Services::of(&self.engine).has_cut_off.load(Ordering::Relaxed);
         if !is_drained && is_only_thread_of_executor() {
             report::warn(
                 "a drain has timed out while it blocked the timers and sockets of its thread; \

@@ -176,8 +176,7 @@ impl ReplicaId {
     /// The id of this runtime.
     #[must_use]
     pub fn of(rt: &Runtime) -> Self {
-        let node = rt.engine.config.cluster.as_ref().map_or(rt.engine.id, |cluster| cluster.me().node);
-        Self { node, job: rt.engine.config.job.origin() }
+        Self { node: rt.node_id(), job: rt.engine.config.job.origin() }
     }
 
     /// Whether the runtime with this id is still a part of the current runtime's service.
@@ -190,15 +189,27 @@ impl ReplicaId {
     pub fn is_running(self) -> Result<bool> {
         let rt = Runtime::current()?;
         let is_listed = |directory: Arc<Directory>| directory.members.iter().any(|member| member.node == self.node);
-        Ok(match EntitySystem::of(&rt.engine).replica() {
-            _ if self == Self::of(&rt) => true,
-            Some(replica) => is_listed(replica.roster.latest()) || is_listed(replica.roster.read()?),
-            None if rt.engine.config.cluster.is_none() => false,
-            None => {
-                rt.engine.gcs.nodes()?.iter().any(|node| node.spec.id == self.node && node.is_alive())
-                    && !directory::has_ended(&rt.engine, self.job)?
+        let replica = EntitySystem::of(&rt.engine).replica();
+        if self == Self::of(&rt) {
+            return Ok(true);
+        }
+        if let Some(replica) = replica {
+            if is_listed(replica.roster.latest()) {
+                return Ok(true);
             }
-        })
+            let stored = replica.roster.read()?;
+            return Ok(is_listed(stored));
+        }
+        if rt.engine.config.cluster.is_none() {
+            return Ok(false);
+        }
+        let nodes = rt.engine.gcs.nodes()?;
+        let is_node_alive = nodes.iter().any(|node| node.spec.id == self.node && node.is_alive());
+        if !is_node_alive {
+            return Ok(false);
+        }
+        let has_job_ended = directory::has_ended(&rt.engine, self.job)?;
+        Ok(!has_job_ended)
     }
 }
 
@@ -209,13 +220,25 @@ fn objection(directory: &Directory, release: &str, percent: u8) -> Option<String
         let running: SortedSet<&str> = staying().map(|member| member.release.as_str()).collect();
         return Some(format!("no replica of it runs; the running releases are {running:?}"));
     };
-    let behind = |earlier: &Member, later: &Member| {
-        let class = earlier.class_behind(later)?;
-        let earlier = &earlier.release;
-        let later = &later.release;
-        Some(format!("`{later}` has a later version of `{class}`, and `{earlier}` cannot load those states"))
-    };
-    staying().find_map(|other| behind(chosen, other).or_else(|| behind(other, chosen).filter(|_| percent < 100)))
+    for other in staying() {
+        if let Some(objection) = version_objection(chosen, other) {
+            return Some(objection);
+        }
+        if percent < 100
+            && let Some(objection) = version_objection(other, chosen)
+        {
+            return Some(objection);
+        }
+    }
+    None
+}
+
+/// Why `earlier` cannot take the states of `later`.
+fn version_objection(earlier: &Member, later: &Member) -> Option<String> {
+    let class = earlier.class_behind(later)?;
+    let earlier = &earlier.release;
+    let later = &later.release;
+    Some(format!("`{later}` has a later version of `{class}`, and `{earlier}` cannot load those states"))
 }
 
 impl Service {
@@ -227,23 +250,26 @@ impl Service {
     /// If the storage does not exist, or cannot be read.
     pub fn open(url: &str, namespace: &str) -> Result<Self> {
         let service = Self(Source::Storage(StorageUrl::from(url.to_owned()), namespace.to_owned()));
-        service.read().map(|_| service)
+        service.read()?;
+        Ok(service)
     }
 
     /// The service of a replica, or the hosts of a job's namespace on a cluster.
     #[must_use]
     pub fn of(rt: &Runtime) -> Self {
-        Self(match rt.engine.config.cluster {
-            Some(_) => Source::Cluster(rt.engine.clone()),
-            None => {
-                Source::Storage(EntitySystem::of(&rt.engine).url(&rt.engine), rt.engine.config.kv_namespace.clone())
-            }
-        })
+        if rt.engine.config.cluster.is_some() {
+            return Self(Source::Cluster(rt.engine.clone()));
+        }
+        let url = EntitySystem::of(&rt.engine).url(&rt.engine);
+        Self(Source::Storage(url, rt.engine.config.kv_namespace.clone()))
     }
 
     fn read(&self) -> Result<Arc<Directory>> {
         match &self.0 {
-            Source::Storage(url, namespace) => Ok(StoredRoster::open(url, namespace, Role::Reader)?.read()?),
+            Source::Storage(url, namespace) => {
+                let roster = StoredRoster::open(url, namespace, Role::Reader)?;
+                Ok(roster.read()?)
+            }
             Source::Cluster(engine) => directory::read(engine).map(Arc::new),
         }
     }
@@ -252,10 +278,14 @@ impl Service {
         let change = |directory: &mut Directory| directory.selection.clone_from(&selection);
         let roster = match &self.0 {
             Source::Storage(url, namespace) => StoredRoster::open(url, namespace, Role::Driver)?,
-            Source::Cluster(engine) => return directory::update(engine, change).map(drop),
+            Source::Cluster(engine) => {
+                directory::update(engine, change)?;
+                return Ok(());
+            }
         };
         wait_until(Some(Instant::now() + CHANGE_MAX), || roster.update(change).is_ok());
-        if roster.read()?.selection != selection {
+        let stored = roster.read()?;
+        if stored.selection != selection {
             roster.update(change)?;
         }
         Ok(())
@@ -308,7 +338,8 @@ impl Service {
                 hint: "give 0 to 100".to_owned(),
             });
         }
-        if let Some(hint) = objection(&*self.read()?, release, percent) {
+        let directory = self.read()?;
+        if let Some(hint) = objection(&directory, release, percent) {
             return Err(Error::Setting { name: "release", value: release.to_owned(), hint });
         }
         self.set(Some(core::Selection { release: release.to_owned(), percent }))

@@ -154,7 +154,10 @@ impl Simulation {
     /// If that replica ends first.
     pub async fn request<T>(&self, handler: impl Future<Output = T>) -> Result<T, Crashed> {
         let answer = self.attempt(handler).await;
-        answer.inspect(|_| self.0.on_answer())
+        if answer.is_ok() {
+            self.0.on_answer();
+        }
+        answer
     }
 
     async fn attempt<T>(&self, handler: impl Future<Output = T>) -> Result<T, Crashed> {
@@ -177,7 +180,9 @@ impl Simulation {
         &self,
         mut handler: impl FnMut() -> F,
     ) -> T {
-        client::until_ok(&self.0, async || self.attempt(async { handler().await }).await).await
+        // The `async` block delays the call of `handler` until a replica polls it.
+        let request = async || self.attempt(async { handler().await }).await;
+        client::until_ok(&self.0, request).await
     }
 
     /// Declares that later panics with `text` in their message are intended. [`Plan::strict`] then accepts them.
@@ -204,8 +209,8 @@ impl Simulation {
 
     /// For the next `time`, the storage answers the commits, leases and takeovers of all replicas `delay` late.
     pub fn slow_storage(&self, delay: Duration, time: Duration) {
-        let [delay, time] = [delay, time].map(|time| u64::from(u32::try_from(time.as_millis()).unwrap_or(u32::MAX)));
-        faults::slow_down(&self.0, delay, time);
+        let capped_millis = |time: Duration| u64::from(u32::try_from(time.as_millis()).unwrap_or(u32::MAX));
+        faults::slow_down(&self.0, capped_millis(delay), capped_millis(time));
     }
 
     /// Gives all replicas this [`dependency`](crate::dependency()), such as a mock. It survives their crashes.

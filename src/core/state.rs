@@ -123,10 +123,10 @@ impl Runtime {
     /// Returns the [`State`] that lists the tasks, actors and nodes of this runtime, or of its whole cluster.
     #[must_use]
     pub fn state(&self) -> State {
-        State(match Nodes::of(&self.engine) {
-            Some(nodes) => StateSource::Cluster(nodes),
-            None => StateSource::Embedded(Arc::downgrade(&self.engine)),
-        })
+        match Nodes::of(&self.engine) {
+            Some(nodes) => State(StateSource::Cluster(nodes)),
+            None => State(StateSource::Embedded(Arc::downgrade(&self.engine))),
+        }
     }
 }
 
@@ -292,18 +292,20 @@ impl State {
     /// # Errors
     /// If no living actor has such an id, or several have.
     pub fn kill_actor(&self, id: &str) -> Result<()> {
-        let named = self.snapshot()?.actors;
+        let actors = self.snapshot()?.actors;
         let mut named =
-            named.iter().filter(|actor| actor.state != ActorState::Dead && actor.name.as_deref() == Some(id));
-        let id = match (named.next(), named.next()) {
-            (Some(_), Some(_)) => {
-                return Err(StateError::Refused(format!("several jobs have an actor '{id}'; give its id")))
-            }
-            (one, _) => &one.map_or(id.to_owned(), |actor| actor.id.to_string()),
+            actors.iter().filter(|actor| actor.state != ActorState::Dead && actor.name.as_deref() == Some(id));
+        let id_prefix = match named.next() {
+            Some(actor) => actor.id.to_string(),
+            None => id.to_owned(),
         };
-        let actor = self.only(id, "state!=dead", "living actor", |actor: &ActorRow| actor.id)?;
+        if named.next().is_some() {
+            return Err(StateError::Refused(format!("several jobs have an actor '{id}'; give its id")));
+        }
+        let actor = self.only(&id_prefix, "state!=dead", "living actor", |actor: &ActorRow| actor.id)?;
         self.check_is_live()?;
-        self.report(&Want::KillActor(actor)).map(drop)
+        self.report(&Want::KillActor(actor))?;
+        Ok(())
     }
 
     /// Sends SIGTERM to the driver of a job, and SIGKILL five seconds later. Its workers and actors end with it.
@@ -312,7 +314,9 @@ impl State {
     /// If the job does not run, or this is an embedded runtime.
     pub fn stop_job(&self, job: u32) -> Result<()> {
         self.check_is_cluster()?;
-        if self.list::<JobRow>(&StateQuery::new().filter(format!("id={job}")).filter("state=running"))?.total > 0 {
+        let query = StateQuery::new().filter(format!("id={job}")).filter("state=running");
+        let running = self.list::<JobRow>(&query)?;
+        if running.total > 0 {
             self.report(&Want::Flush(JobId(job)))?;
         }
         self.command(&Want::StopJob(JobId(job)), || {
@@ -376,7 +380,9 @@ impl State {
     }
 
     fn snapshot_of(&self, want: &Want, at_us: u64) -> Result<StateSnapshot> {
-        Ok(StateSnapshot::new(self.report(want)?, matches!(self.0, StateSource::Files(_)), at_us))
+        let report = self.report(want)?;
+        let is_history = matches!(self.0, StateSource::Files(_));
+        Ok(StateSnapshot::new(report, is_history, at_us))
     }
 
     fn select<R: Row>(
@@ -386,12 +392,14 @@ impl State {
         rows: fn(&StateSnapshot) -> &Vec<R>,
     ) -> Result<RowPage<R>> {
         let snapshot = self.snapshot_of(want, query.at_us())?;
-        Ok(RowPage { warnings: snapshot.warnings.clone(), ..RowPage::select(query, rows(&snapshot))? })
+        let page = RowPage::select(query, rows(&snapshot))?;
+        Ok(RowPage { warnings: snapshot.warnings.clone(), ..page })
     }
 
     fn page<R>(&self, want: &Want, page: fn(Report) -> RowPage<R>) -> Result<RowPage<R>> {
         let mut report = self.report(want)?;
-        Ok(RowPage { warnings: std::mem::take(&mut report.warnings), ..page(report) })
+        let warnings = std::mem::take(&mut report.warnings);
+        Ok(RowPage { warnings, ..page(report) })
     }
 
     /// The rows with an id that begins with `id`.
@@ -406,19 +414,22 @@ impl State {
 
     fn only<R: Listed, I: PartialEq>(&self, id: &str, filter: &str, what: &str, id_of: fn(&R) -> I) -> Result<I> {
         let RowPage { rows, warnings, .. } = self.with_id(id, StateQuery::new().filter(filter))?;
-        match rows.first().map(id_of) {
-            Some(first) if rows.iter().all(|row| id_of(row) == first) => Ok(first),
-            Some(_) => Err(StateError::Refused(format!("several ids begin with '{id}'; give more digits"))),
-            None => Err(not_found(what, id, &warnings)),
+        let Some(first) = rows.first().map(id_of) else { return Err(not_found(what, id, &warnings)) };
+        if rows.iter().any(|row| id_of(row) != first) {
+            return Err(StateError::Refused(format!("several ids begin with '{id}'; give more digits")));
         }
+        Ok(first)
     }
 
     fn command(&self, want: &Want, missing: impl FnOnce() -> String) -> Result<()> {
         self.check_is_live()?;
-        match self.report(want)? {
-            report if report.is_found => Ok(()),
-            report if report.warnings.is_empty() => Err(StateError::NotFound(missing())),
-            report => Err(StateError::Refused(format!("the outcome is unknown: {}", report.warnings.join("; ")))),
+        let report = self.report(want)?;
+        if report.is_found {
+            Ok(())
+        } else if report.warnings.is_empty() {
+            Err(StateError::NotFound(missing()))
+        } else {
+            Err(StateError::Refused(format!("the outcome is unknown: {}", report.warnings.join("; "))))
         }
     }
 

@@ -15,7 +15,8 @@ const LOG_TARGET: &str = "actinic::entity::tenure";
 /// Reports a problem that no caller learns of, at most ten times in ten seconds.
 pub(crate) fn warn(is_on_cluster: bool, text: impl FnOnce() -> String) {
     if let Some(simulator) = pace::simulator() {
-        return simulator.note(&text());
+        simulator.note(&text());
+        return;
     }
     static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(10, Duration::from_secs(10)));
     let Some(omitted) = LINES.on_event(Instant::now()) else { return };

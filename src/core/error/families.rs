@@ -83,7 +83,8 @@ impl AskError {
     pub fn is_safe_to_retry(&self) -> bool {
         match self {
             Self::Task(error) => error.is_safe_to_retry(),
-            _ => matches!(self, Self::Gone { .. } | Self::Full { .. } | Self::NotStarted { .. }),
+            Self::Gone { .. } | Self::Full { .. } | Self::NotStarted { .. } => true,
+            Self::Panicked { .. } | Self::Lost { .. } => false,
         }
     }
 }

@@ -26,7 +26,8 @@ impl Backlog {
     }
 
     fn check(&mut self, actor: &str) {
-        if self.since.get_or_insert_with(Instant::now).elapsed() > BEHIND_MAX {
+        let since = *self.since.get_or_insert_with(Instant::now);
+        if since.elapsed() > BEHIND_MAX {
             self.since = None;
             report::warn_once(&format!("a mailbox of `{actor}` has not been empty for {BEHIND_MAX:?}; with `do_send` it can grow without limit, so await `send`"));
         }

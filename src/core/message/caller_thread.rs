@@ -24,12 +24,14 @@ struct SharedHost {
 
 impl SharedHost {
     fn poll(&mut self) -> Poll<()> {
-        self.host.take_if(|host| host.poll_unpin(&mut Context::from_waker(&self.waker)).is_ready());
-        if self.host.is_some() {
-            Poll::Pending
-        } else {
-            Poll::Ready(())
+        if let Some(host) = &mut self.host {
+            let polled = host.poll_unpin(&mut Context::from_waker(&self.waker));
+            if polled.is_pending() {
+                return Poll::Pending;
+            }
         }
+        self.host = None;
+        Poll::Ready(())
     }
 }
 
@@ -61,9 +63,10 @@ pub(super) fn spawn(host: KeptHost) {
 
 /// Lets an actor handle messages if it belongs to this thread, unless it is running.
 pub(super) fn poll_host(lives: &Lives) {
-    let Some(host) = HOSTS.with_borrow(|hosts| hosts.get(&key_of(lives))?.upgrade()) else { return };
-    if let (Ok(mut host), Ok(_executor)) = (host.try_borrow_mut(), tokio::runtime::Handle::try_current()) {
-        let _ = host.poll();
-        host.waker.wake_by_ref();
-    };
+    let host = HOSTS.with_borrow(|hosts| hosts.get(&key_of(lives)).and_then(Weak::upgrade));
+    let Some(host) = host else { return };
+    let Ok(mut host) = host.try_borrow_mut() else { return };
+    let Ok(_executor) = tokio::runtime::Handle::try_current() else { return };
+    let _ = host.poll();
+    host.waker.wake_by_ref();
 }

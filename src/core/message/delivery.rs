@@ -68,10 +68,13 @@ impl Delivery {
 
     /// A life has crashed before it has taken the message. `failed_start` is the reason if it has not started.
     pub(super) fn on_crash(&self, failed_start: Option<&str>) {
-        if let Some(reason) = failed_start.filter(|_| self.claim.as_ref().is_some_and(Claim::take))
-            && let Some(reply) = self.take_reply()
+        if let Some(reason) = failed_start
+            && let Some(claim) = &self.claim
         {
-            reply.fail(reason);
+            let is_withdrawn = claim.take();
+            if is_withdrawn && let Some(reply) = self.take_reply() {
+                reply.fail(reason);
+            }
         }
         let _ = self.events.send(HandlerEvent::Ended);
     }
@@ -93,7 +96,11 @@ impl Delivery {
     /// Makes a stop of `proxy` wait until a life has taken the message.
     pub(super) fn delay_stop(&self, proxy: Arc<dyn AnyActor>) {
         let mut delayed = self.delayed.lock();
-        if !self.is_taken() && delayed.replace(Arc::downgrade(&proxy)).is_none() {
+        if self.is_taken() {
+            return;
+        }
+        let was_counted = delayed.replace(Arc::downgrade(&proxy)).is_some();
+        if !was_counted {
             proxy.change_backlog(1);
         }
     }
@@ -101,9 +108,15 @@ impl Delivery {
     /// Encodes the result of the handler, which runs user code, and answers with it.
     pub(super) fn answer(&self, answer: Result<impl Any, AskError>) {
         let Some(reply) = self.take_reply() else { return };
-        match answer.map(|result| (self.codec.encode_result)(&result)) {
-            Ok(Ok(result)) => reply.send(Ok(result)),
-            Ok(Err(error)) => reply.fail(error),
+        match answer {
+            Ok(result) => {
+                let encoded = (self.codec.encode_result)(&result);
+                drop(result);
+                match encoded {
+                    Ok(encoded) => reply.send(Ok(encoded)),
+                    Err(error) => reply.fail(error),
+                }
+            }
             Err(AskError::Panicked { text, location, .. }) => reply.send(Err(Unanswered::Panicked { text, location })),
             Err(AskError::Lost { reason, .. }) => reply.send(Err(Unanswered::Lost(reason))),
             Err(_) => reply.send(Err(Unanswered::Gone)),
@@ -117,10 +130,8 @@ impl Delivery {
 
 impl Drop for Delivery {
     fn drop(&mut self) {
-        let unanswered = match self.is_taken() {
-            true => Unanswered::Lost("the actor has ended".to_owned()),
-            false => Unanswered::Gone,
-        };
+        let unanswered =
+            if self.is_taken() { Unanswered::Lost("the actor has ended".to_owned()) } else { Unanswered::Gone };
         if let Some(reply) = self.reply.get_mut().take() {
             reply.send(Err(unanswered.clone()));
         }

@@ -33,7 +33,8 @@ pub(super) fn run_handler<A: Handler<M>, M: Message>(
 /// Runs the handler of any message to `actor`. It meets faults here if it is surely from an `Addr`.
 pub(super) fn around_plain_handler(actor: &str, is_plain: impl FnOnce() -> bool, handle: &mut dyn FnMut()) {
     if !inject::is_active() || !is_plain() {
-        return handle();
+        handle();
+        return;
     }
     let faults = CallFaults::of(actor, CallKind::PlainMessage);
     faults.before();

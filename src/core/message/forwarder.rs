@@ -73,7 +73,10 @@ impl<A: ActorClass> ActorHandle<A> {
     /// Whether the mailbox counts as full in this process.
     pub(super) fn is_full(&self) -> bool {
         match self.place() {
-            Ok(ActorPlace::Here(cell)) => cell.load().0 >= cell.options().max_pending_calls,
+            Ok(ActorPlace::Here(cell)) => {
+                let (waiting, _) = cell.load();
+                waiting >= cell.options().max_pending_calls
+            }
             Ok(ActorPlace::There(remote)) => {
                 let (waiting, under_way) = remote.load();
                 waiting + under_way > remote.wire().max_pending_calls
@@ -95,20 +98,28 @@ where
     let engine = actor.engine()?;
     let id = actor.id()?;
     let place = Place::new(&engine, false, None)?;
-    let key = (id, context::next_child(&engine).1);
-    let shared_as = (size_of::<S>() == 0).then(|| (id, TypeId::of::<S>()));
+    let (_, child) = context::next_child(&engine);
+    let key = (id, child);
+    let captures_nothing = size_of::<S>() == 0;
+    let shared_as = if captures_nothing { Some((id, TypeId::of::<S>())) } else { None };
     let forwarders = &MessageSystem::of(&engine).forwarders;
     let mut shared = forwarders.shared.lock();
-    let found = shared_as.and_then(|key| shared.get(&key)?.downcast_ref::<Shared<A, M>>());
-    if let Some((address, holds)) = found.and_then(|found| found.address.upgrade().zip(found.holds.upgrade())) {
+    if let Some(shared_key) = shared_as
+        && let Some(found) = shared.get(&shared_key)
+        && let Some(found) = found.downcast_ref::<Shared<A, M>>()
+        && let Some(address) = found.address.upgrade()
+        && let Some(holds) = found.holds.upgrade()
+    {
         address.do_send(Hold::<M> { actor: actor.clone().cast(), _counted: holds, message: PhantomData });
         return Ok(address.recipient());
     }
-    let (exit, watch) = future::abortable(match A::IS_ENTITY {
+    let actor_end = if A::IS_ENTITY {
         // The next message activates an entity again.
-        true => Either::Left(future::pending()),
-        false => Either::Right(actor.watch()),
-    });
+        Either::Left(future::pending())
+    } else {
+        Either::Right(actor.watch())
+    };
+    let (exit, watch) = future::abortable(actor_end);
     let forwarder = Forwarder {
         actor: Some(A::Handle::from_raw(actor.clone())),
         weak_actor: actor.downgrade(),
@@ -120,7 +131,8 @@ where
         answered: Arc::default(),
         watch,
         send: Box::new(move |handle, message| {
-            Forwarded::<M>(send(handle, message).map_err(|error| error.to_string()).boxed_local())
+            let answer = send(handle, message).map_err(|error| error.to_string());
+            Forwarded::<M>(answer.boxed_local())
         }),
     };
     let holds = Arc::downgrade(&forwarder.holds);
@@ -132,7 +144,9 @@ where
     // Unlike a weak address, it reaches a mailbox that has only messages left.
     let weak = address.clone().recipient::<Flush<M>>().downgrade();
     let flush: SendFlush = Arc::new(move |_guard, closes| {
-        weak.upgrade().inspect(|forwarder| forwarder.do_send(Flush { _guard, closes, message: PhantomData }));
+        if let Some(forwarder) = weak.upgrade() {
+            forwarder.do_send(Flush { _guard, closes, message: PhantomData });
+        }
     });
     forwarders.all.lock().insert(key, flush.clone());
     place.arbiter.spawn(exit.map(move |_| flush(Arc::new(()), true)));
@@ -187,7 +201,8 @@ impl Forwarders {
 
     /// Drops `guard` once the forwarders of an actor, or all of them, have passed on their messages. Those of one actor end then.
     pub(crate) fn flush(&self, actor: Option<ActorId>, guard: Guard) {
-        let (first, last) = actor.map_or((ActorId(0), ActorId(u128::MAX)), |actor| (actor, actor));
+        let first = actor.unwrap_or(ActorId(0));
+        let last = actor.unwrap_or(ActorId(u128::MAX));
         let keys = (first, TaskId(0))..=(last, TaskId(u128::MAX));
         let chosen: Vec<_> = self.all.lock().range(keys).map(|(_, flush)| flush.clone()).collect();
         for flush in &chosen {
@@ -218,7 +233,10 @@ struct Forwarder<A: ActorClass, M: Message> {
 impl<A: ActorClass, M: Message> Drop for Forwarder<A, M> {
     fn drop(&mut self) {
         self.watch.abort();
-        self.engine.upgrade().map(|engine| MessageSystem::of(&engine).forwarders.all.lock().remove(&self.key));
+        if let Some(engine) = self.engine.upgrade() {
+            let flush = MessageSystem::of(&engine).forwarders.all.lock().remove(&self.key);
+            drop(flush);
+        }
     }
 }
 
@@ -240,7 +258,8 @@ impl<A: ActorClass, M: Message + 'static> Actor for Forwarder<A, M> {
         if has_no_recipient && !is_flushed {
             return Running::Continue;
         }
-        let (Some(key), Some(engine)) = (self.shared_as, self.engine.upgrade()) else { return Running::Stop };
+        let Some(key) = self.shared_as else { return Running::Stop };
+        let Some(engine) = self.engine.upgrade() else { return Running::Stop };
         if has_no_recipient && !A::IS_ENTITY {
             self.actor = None;
             return Running::Continue;
@@ -292,8 +311,9 @@ where
         let Some(actor) = &self.actor else {
             return Forwarded(Box::pin(future::err("the actor has ended".to_owned())));
         };
-        let send = || panics::catch(|| (self.send)(actor, message));
-        let answer = match self.engine.upgrade().and_then(|engine| engine.actors.port.unless_ending(send)) {
+        let send_caught = || panics::catch(|| (self.send)(actor, message));
+        let sent = self.engine.upgrade().and_then(|engine| engine.actors.port.unless_ending(send_caught));
+        let answer = match sent {
             Some(Ok(Forwarded(answer))) => answer,
             Some(Err(panic)) => Box::pin(future::err(format!("a panic at {}: {}", panic.location, panic.message))),
             None => {
@@ -328,7 +348,11 @@ impl<A: Actor, M: Message + 'static> MessageResponse<A, M> for Forwarded<M> {
                 None => self.0.await,
             };
             match answer {
-                Ok(result) => drop(sender.map(|sender| sender.send(result))),
+                Ok(result) => {
+                    if let Some(sender) = sender {
+                        let _ = sender.send(result);
+                    }
+                }
                 Err(error) => log!(warn, %error, "a message of a recipient has no answer"),
             }
         });

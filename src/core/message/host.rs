@@ -92,10 +92,11 @@ pub(super) fn start<A>(place: Place, factory: Box<dyn Fn() -> A + Send + Sync>) 
 where
     A: Actor<Context = Context<A>> + Supervised,
 {
-    let thread = place.own.then(|| Arc::new(OwnThread(place.arbiter.clone())));
+    let thread = if place.own { Some(Arc::new(OwnThread(place.arbiter.clone()))) } else { None };
     let mailbox = Mailbox::new(place.mailbox);
     let address = mailbox.address();
-    let hosting = Hosting::new(place.engine, &mailbox, thread.as_ref().map(Arc::downgrade).unwrap_or_default());
+    let weak_thread = thread.as_ref().map(Arc::downgrade).unwrap_or_default();
+    let hosting = Hosting::new(place.engine, &mailbox, weak_thread);
     let end = End::of(&hosting);
     // As for a class, no hook runs on a crashed state. An `ActorRef` withdraws its own sends after a failed start.
     let rules = Rules {

@@ -70,7 +70,8 @@ struct ProxyKeeper {
 impl ProxyKeeper {
     fn draining_engine(&self) -> Option<Arc<Engine>> {
         match &self.program {
-            Some(engine) => engine.actors.port.is_draining().then(|| engine.clone()),
+            Some(engine) if engine.actors.port.is_draining() => Some(engine.clone()),
+            Some(_) => None,
             None => self.lives.engine.upgrade().filter(|engine| engine.actors.port.is_draining()),
         }
     }
@@ -108,7 +109,10 @@ impl Keeper for ProxyKeeper {
     }
 
     fn run(&self, code: &mut dyn FnMut()) -> Result<(), Panic> {
-        let run = || context::with_gpus(self.lives.gpus.get().cloned(), || panics::catch(code));
+        let run = || {
+            let gpus = self.lives.gpus.get().cloned();
+            context::with_gpus(gpus, || panics::catch(code))
+        };
         let result = match &self.program {
             // A drain refuses the calls of the program's threads, but not those of their actors.
             Some(engine) => continue_work(engine, run),
@@ -121,14 +125,16 @@ impl Keeper for ProxyKeeper {
     fn take_messages(&self, take: &mut dyn FnMut()) {
         // An actor from a value is closed after the end of its proxy, and then handles its own messages.
         let needs_proxy = !self.is_from_value || !self.lives.is_closing();
-        self.held_proxy.replace(self.proxy.borrow().as_ref().filter(|_| needs_proxy).and_then(Weak::upgrade));
+        let proxy = if needs_proxy { self.proxy.borrow().as_ref().and_then(Weak::upgrade) } else { None };
+        self.held_proxy.replace(proxy);
         let _entered = self.responses.enter();
         take();
     }
 
     fn run_handler(&self, handle: &mut dyn FnMut()) {
         // The message of an `ActorRef` or a proxy meets its faults in its own envelope, and looks like any other from here.
-        faults::around_plain_handler(self.lives.type_name, || !self.is_from_value && self.lives.waiting() == 0, handle);
+        let is_from_address = || !self.is_from_value && self.lives.waiting() == 0;
+        faults::around_plain_handler(self.lives.type_name, is_from_address, handle);
     }
 
     fn is_closing(&self) -> bool {
@@ -149,7 +155,8 @@ impl Keeper for ProxyKeeper {
 
     fn on_message(&self, is_last: bool) {
         self.backlog.borrow_mut().on_message(is_last, self.lives.type_name);
-        self.lives.taken.store(self.lives.taken.load(Ordering::Relaxed) + 1, Ordering::Release);
+        let taken = self.lives.taken.load(Ordering::Relaxed);
+        self.lives.taken.store(taken + 1, Ordering::Release);
     }
 
     fn on_dead_letters(&self, count: usize) {
@@ -205,7 +212,10 @@ impl KeptHost {
     /// During a drain, this skips the polls that only timers have caused.
     fn poll_unless_paused(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(engine) = self.keeper.draining_engine() else { return Pin::new(&mut self.host).poll(cx) };
-        let pause_ends = engine.actors.port.pause_ends().filter(|_| self.host.is_at_rest());
+        let mut pause_ends = engine.actors.port.pause_ends();
+        if pause_ends.is_some() && !self.host.is_at_rest() {
+            pause_ends = None;
+        }
         let pauses = self.pauses.get_or_insert_with(|| Pauses::new(self.keeper.lives.clone()));
         match pauses.waker_for_poll(pause_ends, cx) {
             Some(waker) => Pin::new(&mut self.host).poll(&mut Context::from_waker(&waker)),
@@ -215,8 +225,9 @@ impl KeptHost {
 
     /// The proxy restarts in real time. An actor that fails to start may never return, so it does not hold the clock.
     fn hold_clock_during_restart(&mut self) {
-        let is_real = self.keeper.program.as_ref().is_some_and(|engine| !engine.threads.are_simulated);
-        if !is_real || self.host.has_life() || self.keeper.lives.start_failure().is_some() {
+        let runs_in_real_time = self.keeper.program.as_ref().is_some_and(|engine| !engine.threads.are_simulated);
+        let needs_hold = runs_in_real_time && !self.host.has_life() && self.keeper.lives.start_failure().is_none();
+        if !needs_hold {
             self.clock_hold = None;
         } else if self.clock_hold.is_none() {
             self.clock_hold = ClockHold::if_paused();

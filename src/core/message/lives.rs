@@ -77,10 +77,12 @@ struct State {
 
 impl State {
     fn wanted(&self) -> Wanted {
-        match self {
-            Self { must_end: true, .. } => Wanted::End,
-            Self { is_permitted: false, .. } => Wanted::Wait,
-            Self { permits, .. } => Wanted::Life(permits.saturating_sub(1)),
+        if self.must_end {
+            Wanted::End
+        } else if self.is_permitted {
+            Wanted::Life(self.permits.saturating_sub(1))
+        } else {
+            Wanted::Wait
         }
     }
 }
@@ -170,10 +172,13 @@ impl Lives {
         let mut handle = Some(handle);
         self.change(|state| {
             state.proxy = Some(Arc::downgrade(proxy));
-            state.is_permitted |= state.permits == 0 && !waits;
-            state.handle = handle.take_if(|_| !state.has_ended);
+            if state.permits == 0 && !waits {
+                state.is_permitted = true;
+            }
+            state.handle = if state.has_ended { None } else { handle.take() };
         });
-        if handle.is_some() {
+        let has_host_ended = handle.is_some();
+        if has_host_ended {
             proxy.clone().stop();
         }
     }
@@ -226,13 +231,20 @@ impl Lives {
 
     /// Whether the thread of the host is this one, or may be waiting for the end of the runtime.
     pub(super) fn may_be_blocked(&self) -> bool {
-        let is_ending = |engine: Arc<Engine>| engine.actors.port.is_ending() || engine.actors.port.is_draining();
-        self.is_in_program() && (self.is_on_this_thread() || self.engine.upgrade().is_none_or(is_ending))
+        if !self.is_in_program() {
+            return false;
+        }
+        if self.is_on_this_thread() {
+            return true;
+        }
+        let Some(engine) = self.engine.upgrade() else { return true };
+        engine.actors.port.is_ending() || engine.actors.port.is_draining()
     }
 
     /// Reports `count` messages that the host has dropped as dead letters.
     pub(super) fn on_dead_letters(&self, count: usize) {
-        let Some((engine, proxy)) = self.engine.upgrade().zip(self.proxy()) else { return };
+        let Some(engine) = self.engine.upgrade() else { return };
+        let Some(proxy) = self.proxy() else { return };
         let message = format!("a message to `{}`", self.type_name);
         let letter =
             DeadLetter { actor: proxy.id(), message, caller: String::new(), reason: DeadLetterReason::ActorDead };
@@ -290,10 +302,14 @@ impl Lives {
 
     /// Whether the actor accepts a message from this thread.
     pub(super) fn is_open(&self) -> bool {
-        let is_refused =
-            |thread: &context::ThreadState| thread.is_refused_by_drain(context::current_id(thread.engine()));
-        let is_drained = self.is_draining.load(Ordering::Relaxed) && context::with_thread(is_refused).unwrap_or(true);
-        !is_drained && !self.is_closing()
+        if self.is_draining.load(Ordering::Relaxed) {
+            let is_refused =
+                context::with_thread(|thread| thread.is_refused_by_drain(context::current_id(thread.engine())));
+            if is_refused.unwrap_or(true) {
+                return false;
+            }
+        }
+        !self.is_closing()
     }
 
     pub(super) fn wanted(&self) -> Wanted {
@@ -328,7 +344,8 @@ impl Lives {
     }
 
     pub(super) fn on_answer_ended(&self) {
-        if self.unanswered.fetch_sub(1, Ordering::Relaxed) == 1 {
+        let unanswered_before = self.unanswered.fetch_sub(1, Ordering::Relaxed);
+        if unanswered_before == 1 {
             self.on_answered_all();
         }
     }
@@ -368,11 +385,14 @@ impl Lives {
         self.host.wake();
     }
 
+    /// Whether the host has ended, and its proxy is gone, ending or without a handle.
+    fn has_ended_with_proxy(&self) -> bool {
+        self.has_ended() && self.proxy().is_none_or(|proxy| !proxy.is_held() || proxy.is_ending())
+    }
+
     /// Returns at once on the thread of the host.
     pub(super) fn wait_for_end_or(&self, continues: impl Fn() -> bool) {
-        let is_decided = || {
-            continues() || (self.has_ended() && self.proxy().is_none_or(|proxy| !proxy.is_held() || proxy.is_ending()))
-        };
+        let is_decided = || continues() || self.has_ended_with_proxy();
         if !is_decided() && !self.is_on_this_thread() {
             crate::block_in_place(|| wait_until(blocking::deadline_after(END_WAIT_MAX), is_decided));
         }
@@ -386,13 +406,16 @@ impl Lives {
     /// The reason, if the latest life has panicked in its start.
     pub(super) fn start_failure(&self) -> Option<String> {
         let latest = self.state.lock().permits.saturating_sub(1);
-        self.failed_start.borrow().as_ref().filter(|(life, _)| *life == latest).map(|(_, reason)| reason.clone())
+        match &*self.failed_start.borrow() {
+            Some((life, reason)) if *life == latest => Some(reason.clone()),
+            _ => None,
+        }
     }
 
     /// Waits until the life with the number `first`, or a later one, has panicked in its start. Returns the reason.
     pub(super) async fn wait_for_failed_start(&self, first: u32) -> Option<String> {
         let mut changes = self.failed_start.subscribe();
-        let failed = changes.wait_for(|failed| failed.as_ref().is_some_and(|(life, _)| *life >= first)).await.ok()?;
+        let failed = changes.wait_for(|failed| matches!(failed, Some((life, _)) if *life >= first)).await.ok()?;
         failed.as_ref().map(|(_, reason)| reason.clone())
     }
 
@@ -403,7 +426,7 @@ impl Lives {
     /// Whether the host has dropped the state, and has ended if it must.
     pub(super) fn is_life_over(&self) -> bool {
         let state = self.state.lock();
-        state.has_ended || !(state.has_life || state.must_end)
+        state.has_ended || (!state.has_life && !state.must_end)
     }
 
     fn untaken(&self) -> Vec<Arc<Delivery>> {
@@ -425,7 +448,7 @@ impl Lives {
     /// The host has ended, and so does the proxy.
     pub(super) fn on_ended(&self) {
         let mut state = self.state.lock();
-        let proxy = state.proxy.as_ref().and_then(Weak::upgrade).filter(|_| !state.must_end);
+        let proxy = if state.must_end { None } else { state.proxy.as_ref().and_then(Weak::upgrade) };
         state.has_ended = true;
         let handle = state.handle.take();
         drop(state);
@@ -451,7 +474,7 @@ impl Lives {
         let reason = format!("`{}` panicked{when} at {location}: {}", self.type_name, panic.message);
         // The answers to an `Addr` are unknown. A row of bad messages must not delay the good ones by a growing back-off.
         let has_served = stage == LifeStage::HasServed || (stage == LifeStage::InFirstMessage && self.is_in_program());
-        let failed_start = (stage == LifeStage::Starting).then(|| reason.clone());
+        let failed_start = if stage == LifeStage::Starting { Some(reason.clone()) } else { None };
         let mut state = self.state.lock();
         state.failure.clone_from(&reason);
         state.has_crashed_early = matches!(stage, LifeStage::Starting | LifeStage::Started);
@@ -474,7 +497,9 @@ impl Lives {
 
     /// No life follows the crashed one. Ends the proxy with that failure.
     pub(super) fn fail_proxy(&self) {
-        if let Some((engine, proxy)) = self.engine.upgrade().zip(self.proxy()) {
+        if let Some(engine) = self.engine.upgrade()
+            && let Some(proxy) = self.proxy()
+        {
             let failure = self.state.lock().failure.clone();
             engine.supervisor.cannot_start(proxy.id(), failure);
         }
@@ -483,11 +508,8 @@ impl Lives {
     /// Ends the life of the proxy that has permitted the crashed one.
     pub(super) fn report_crash(&self) {
         let mut crash = self.crash.lock();
-        let Some((Crash { life, reason, has_served }, proxy)) =
-            crash.take().and_then(|crash| Some((crash, self.proxy()?)))
-        else {
-            return;
-        };
+        let Some(Crash { life, reason, has_served }) = crash.take() else { return };
+        let Some(proxy) = self.proxy() else { return };
         // A restart waits for the running method of the proxy, which may wait for this report.
         let is_current = || !self.is_taken_down(&*proxy) && self.wanted() == Wanted::Life(life);
         // The constructor may not have returned yet.

@@ -39,7 +39,9 @@ impl LocalActors {
     /// Stops the plain actor of `proxy` after its accepted messages. Returns whether there is one.
     pub(super) fn close(&self, proxy: ActorId) -> bool {
         let lives = self.0.lock().get(&proxy).cloned();
-        lives.inspect(|lives| lives.close()).is_some()
+        let Some(lives) = lives else { return false };
+        lives.close();
+        true
     }
 
     /// Stops all after their accepted messages. Returns whether they have ended.
@@ -73,18 +75,19 @@ impl LocalActors {
     pub(super) fn settle(&self, engine: &Engine, forwarders: &Forwarders, until: Option<Instant>) -> bool {
         // A probe can continue a future of a context, which submits its next task.
         let progress = |all: &[Arc<Lives>]| {
-            let submitted = (!all.is_empty()).then(|| engine.stats()).map(|stats| stats.tasks_submitted);
-            (all.iter().map(|lives| lives.taken.load(Ordering::Acquire)).sum::<u64>(), submitted)
+            let submitted = if all.is_empty() { None } else { Some(engine.stats().tasks_submitted) };
+            let taken: u64 = all.iter().map(|lives| lives.taken.load(Ordering::Acquire)).sum();
+            (taken, submitted)
         };
         wait_until(until, || {
             let all = self.all();
             let before = progress(&all);
+            let is_idle = probe(&all, until) && forwarders.wait_for_all(until) && let_all_end(engine, until);
+            if !is_idle {
+                return false;
+            }
             // The second probe makes each actor take the messages that were sent after its first one.
-            probe(&all, until)
-                && forwarders.wait_for_all(until)
-                && let_all_end(engine, until)
-                && probe(&self.all(), until)
-                && progress(&self.all()) == before
+            probe(&self.all(), until) && progress(&self.all()) == before
         })
     }
 
@@ -140,8 +143,13 @@ fn probe(all: &[Arc<Lives>], until: Option<Instant>) -> bool {
         caller_thread::poll_host(lives);
     }
     // The timers and sockets of this thread do not run before the drain has ended, so it cannot wait for its own actors.
-    let mut others = all.iter().filter(|lives| !lives.is_on_this_thread());
-    others.all(|lives| wait_until(until, || !lives.is_probed.load(Ordering::SeqCst) || lives.has_ended()))
+    for lives in all.iter().filter(|lives| !lives.is_on_this_thread()) {
+        let was_idle = wait_until(until, || !lives.is_probed.load(Ordering::SeqCst) || lives.has_ended());
+        if !was_idle {
+            return false;
+        }
+    }
+    true
 }
 
 /// Removes the actors that end by `until`, and returns whether all have.

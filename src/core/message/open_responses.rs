@@ -38,8 +38,13 @@ pub(super) struct OpenResponses {
 
 impl OpenResponses {
     pub(super) fn new(lives: Arc<Lives>) -> Rc<Self> {
-        let (count, all_ended, is_awaited, is_overdue) = Default::default();
-        Rc::new(Self { count, all_ended, is_awaited, is_overdue, lives })
+        Rc::new(Self {
+            count: Cell::new(0),
+            all_ended: Notify::new(),
+            is_awaited: Cell::new(false),
+            is_overdue: Cell::new(false),
+            lives,
+        })
     }
 
     /// Counts the responses of this thread's handlers until the result is dropped.
@@ -62,9 +67,10 @@ impl OpenResponses {
 
     /// The actor is about to end. Keeps its `thread` until the responses are over.
     pub(super) fn begin_wait(self: &Rc<Self>, thread: impl Sized + 'static) {
-        if self.are_over() || self.is_awaited.replace(true) {
+        if self.are_over() || self.is_awaited.get() {
             return;
         }
+        self.is_awaited.set(true);
         let this = self.clone();
         let side_work = self.lives.engine.upgrade().map(|engine| engine.actors.port.begin_side_work());
         actix::spawn(async move {
@@ -73,10 +79,12 @@ impl OpenResponses {
                     this.all_ended.notified().await;
                 }
             };
-            this.is_overdue.set(tokio::time::timeout(WAIT_MAX, all_ended).await.is_err());
+            let is_overdue = tokio::time::timeout(WAIT_MAX, all_ended).await.is_err();
+            this.is_overdue.set(is_overdue);
             this.is_awaited.set(false);
             this.lives.host.wake();
-            drop((thread, side_work));
+            drop(thread);
+            drop(side_work);
         });
     }
 }
@@ -93,9 +101,12 @@ impl OpenResponse {
 
 impl Drop for OpenResponse {
     fn drop(&mut self) {
-        if self.0.count.replace(self.0.count.get() - 1) == 1 {
-            self.0.all_ended.notify_one();
-            self.0.lives.on_answered_all();
+        let Self(responses) = self;
+        let left = responses.count.get() - 1;
+        responses.count.set(left);
+        if left == 0 {
+            responses.all_ended.notify_one();
+            responses.lives.on_answered_all();
         }
     }
 }
@@ -105,20 +116,22 @@ impl Drop for OpenResponse {
 pub fn track<A: Actor, M: Message, R: 'static>(handler: impl FnOnce() -> R) -> R {
     let mut response = Some(handler());
     let any: &mut dyn Any = &mut response;
-    if let Some(future) = any.downcast_mut::<Option<ResponseFuture<M::Result>>>() {
+    if let Some(slot) = any.downcast_mut::<Option<ResponseFuture<M::Result>>>()
+        && let Some(mut future) = slot.take()
+    {
         let open = OpenResponse::of_current();
-        let gpus = open.as_ref().and_then(|open| open.0.lives.gpus.get().cloned());
-        *future = future.take().map(|mut future| {
-            let polled = poll_fn(move |cx| context::with_gpus(gpus.clone(), || future.poll_unpin(cx)));
-            Box::pin(polled.inspect(|_| drop(open))) as _
-        });
-    } else if let Some(future) = any.downcast_mut::<Option<ResponseActFuture<A, M::Result>>>() {
+        let gpus = open.as_ref().and_then(|OpenResponse(responses)| responses.lives.gpus.get().cloned());
+        let with_gpus = poll_fn(move |cx| context::with_gpus(gpus.clone(), || future.poll_unpin(cx)));
+        *slot = Some(Box::pin(with_gpus.inspect(|_| drop(open))));
+    } else if let Some(slot) = any.downcast_mut::<Option<ResponseActFuture<A, M::Result>>>()
+        && let Some(future) = slot.take()
+    {
         let open = OpenResponse::of_current();
         let end = |value, _: &mut A, _: &mut A::Context| {
             drop(open);
             value
         };
-        *future = future.take().map(|future| Box::pin(ActorFutureExt::map(future, end)) as _);
+        *slot = Some(Box::pin(ActorFutureExt::map(future, end)));
     }
     response.expect("invariant: a future is replaced by another one")
 }

@@ -51,9 +51,16 @@ impl Pauses {
     /// The waker for a poll of the context. `None` if that poll must wait; `cx` is woken at the end of the pause then.
     pub(super) fn waker_for_poll(&mut self, pause_ends: Option<Instant>, cx: &mut Context<'_>) -> Option<Waker> {
         let has_work = self.waker.has_work.swap(false, Ordering::SeqCst);
-        self.waker.lives.polls_with_work.fetch_add(u64::from(has_work), Ordering::Relaxed);
-        self.end = pause_ends.filter(|_| !has_work).map(|end| Box::pin(sleep_until(end.into())));
-        let is_paused = self.end.as_mut().is_some_and(|end| end.as_mut().poll(cx).is_pending());
-        (!is_paused).then(|| self.waker.clone().into())
+        self.end = None;
+        if has_work {
+            self.waker.lives.polls_with_work.fetch_add(1, Ordering::Relaxed);
+        } else if let Some(pause_ends) = pause_ends {
+            let end = self.end.insert(Box::pin(sleep_until(pause_ends.into())));
+            let is_paused = end.as_mut().poll(cx).is_pending();
+            if is_paused {
+                return None;
+            }
+        }
+        Some(self.waker.clone().into())
     }
 }

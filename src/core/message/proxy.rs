@@ -93,7 +93,8 @@ impl ValueHosts {
         }
         let started = start()?;
         hosts.lock().insert(id, started.clone());
-        let lives = started.1.clone();
+        let (_, lives) = &started;
+        let lives = lives.clone();
         proxy.after_drop(Box::new(move || {
             // Between two lives, the proxy has no state that could do this in its `Drop`.
             if lives.proxy().is_some_and(|proxy| proxy.is_killed()) {
@@ -137,15 +138,18 @@ pub struct MessageCodec {
 
 pub(super) fn actor_codec(actor: &str) -> Result<ActorCodec, TaskError> {
     let mut entries = inventory::iter::<RegisteredMessage>.into_iter().filter(|entry| (entry.actor)() == actor);
-    let unknown = || TaskErrorKind::codec(actor, "it has no handler with #[remote_message]".to_owned());
-    entries.find_map(|entry| (entry.start)()).ok_or_else(unknown)
+    let codec = entries.find_map(|entry| (entry.start)());
+    codec.ok_or_else(|| TaskErrorKind::codec(actor, "it has no handler with #[remote_message]".to_owned()))
 }
 
 pub(super) fn codec_of(actor: &str, message: &str) -> Option<MessageCodec> {
     static CODECS: LazyLock<HashMap<&str, HashMap<&str, MessageCodec>>> = LazyLock::new(|| {
         let mut codecs = HashMap::<_, HashMap<_, _>>::new();
         for entry in inventory::iter::<RegisteredMessage> {
-            codecs.entry((entry.actor)()).or_default().extend((entry.codec)().map(|codec| ((entry.message)(), codec)));
+            let of_actor = codecs.entry((entry.actor)()).or_default();
+            if let Some(codec) = (entry.codec)() {
+                of_actor.insert((entry.message)(), codec);
+            }
         }
         codecs
     });
@@ -185,7 +189,7 @@ impl<A: Actor<Context = Context<A>> + Supervised + DeserializeOwned> Portable<Ac
     fn codec(&self) -> Option<ActorCodec> {
         Some(ActorCodec(|state, place| {
             // A state that cannot be decoded fails the constructor, and not the first life.
-            drop(state.decode::<A>()?);
+            state.decode::<A>()?;
             let state = state.clone();
             let factory = move || state.decode::<A>().expect("invariant: the state was decoded before");
             let (address, hosting) = host::start(place, Box::new(factory));
@@ -208,7 +212,10 @@ where
                 panics::catch(|| Opaque::of(result))
                     .unwrap_or_else(|panic| Err(TaskErrorKind::codec(type_name::<M::Result>(), panic.message)))
             },
-            decode_result: |result| Ok(Box::new(result.decode::<M::Result>()?)),
+            decode_result: |result| {
+                let result = result.decode::<M::Result>()?;
+                Ok(Box::new(result))
+            },
             deliver: deliver::<A, M>,
         })
     }
@@ -224,7 +231,12 @@ where
     let delivery = &handled.0;
     let message = match message.decode::<M>() {
         Ok(message) => message,
-        Err(error) => return delivery.take_reply().map_or((), |reply| reply.fail(error)),
+        Err(error) => {
+            if let Some(reply) = delivery.take_reply() {
+                reply.fail(error);
+            }
+            return;
+        }
     };
     let trace = crate::task::trace::current();
     let claim = delivery.claim.clone();
@@ -260,13 +272,18 @@ impl ActixActor {
             Source::Here(lives) => (lives.into_arc(), None),
             Source::Value { actor, state, own_thread } => {
                 let (address, lives) = ValueHosts::find_or_start(&engine, &cell, || {
-                    let start = actor_codec(&actor)?;
-                    Ok(start.0(&state, Place { is_from_value: true, ..Place::new(&engine, own_thread, None)? })?)
+                    let ActorCodec(start) = actor_codec(&actor)?;
+                    let mut place = Place::new(&engine, own_thread, None)?;
+                    place.is_from_value = true;
+                    Ok(start(&state, place)?)
                 })?;
                 (lives, Some((actor, address)))
             }
         };
-        let _ = Some(context::current_gpus()).filter(|gpus| !gpus.is_empty()).map(|gpus| lives.gpus.set(gpus));
+        let gpus = context::current_gpus();
+        if !gpus.is_empty() {
+            let _ = lives.gpus.set(gpus);
+        }
         lives.permit(&cell);
         Ok(Self { lives, own, in_wait: Mutex::default(), has_follow_up: false })
     }
@@ -275,7 +292,8 @@ impl ActixActor {
     #[doc(hidden)]
     #[remote(num_returns = 1)]
     fn __describe(&self) -> (String, Option<Local<Lives>>) {
-        (self.lives.type_name.to_owned(), self.own.is_none().then(|| self.lives.clone().into()))
+        let link = if self.own.is_none() { Some(self.lives.clone().into()) } else { None };
+        (self.lives.type_name.to_owned(), link)
     }
 
     /// Internal: passes an encoded message on.
@@ -302,25 +320,31 @@ impl ActixActor {
 impl ActixActor {
     fn pass_on(&mut self, type_name: &str, message: &Opaque, claim: Option<Claim>, reply: Reply<Answer>) {
         self.finish_wait();
-        let Some((codec, address)) =
-            self.own.as_ref().and_then(|(actor, address)| Some((codec_of(actor, type_name)?, address)))
-        else {
-            return reply.fail(format!("`{}` has no handler for `{type_name}`", self.lives.type_name));
+        let handler = match &self.own {
+            Some((actor, address)) => codec_of(actor, type_name).map(|codec| (codec, address)),
+            None => None,
+        };
+        let Some((codec, address)) = handler else {
+            reply.fail(format!("`{}` has no handler for `{type_name}`", self.lives.type_name));
+            return;
         };
         if context::is_cancelled() {
-            return reply.send(Err(Unanswered::Gone));
+            reply.send(Err(Unanswered::Gone));
+            return;
         }
-        let (events, is_handled) = mpsc::channel();
-        let delivery = Delivery::new(codec, claim, reply, events);
+        let (event_sender, events) = mpsc::channel();
+        let delivery = Delivery::new(codec, claim, reply, event_sender);
         self.lives.on_passed(&delivery);
         (codec.deliver)(&**address, message, Handled(delivery.clone()));
         self.lives.report_crash();
         // The other messages stay in the mailbox of the proxy, where its bound and a cancel apply to them.
-        while wait_for_handler(&self.lives, &is_handled) {
+        while wait_for_handler(&self.lives, &events) {
             // The answer leaves only when this method returns.
-            self.has_follow_up = self.has_follow_up || submit_follow_up();
+            if !self.has_follow_up {
+                self.has_follow_up = submit_follow_up();
+            }
             if self.has_follow_up {
-                *self.in_wait.get_mut() = Some(is_handled);
+                *self.in_wait.get_mut() = Some(events);
                 break;
             }
         }
@@ -331,16 +355,19 @@ impl ActixActor {
     }
 
     fn finish_wait(&mut self) {
-        if let Some(is_handled) = self.in_wait.get_mut().take() {
-            wait_for_handler(&self.lives, &is_handled);
+        if let Some(events) = self.in_wait.get_mut().take() {
+            wait_for_handler(&self.lives, &events);
         }
     }
 }
 
 /// Returns whether the current proxy has accepted the call. It does not after a stop.
 fn submit_follow_up() -> bool {
-    let call = ActixActorHandle::current().map(|proxy| context::with_essential_calls(|| proxy.__follow_up()));
-    call.is_some_and(|call| !call.has_come())
+    let Some(proxy) = ActixActorHandle::current() else { return false };
+    let call = context::with_essential_calls(|| proxy.__follow_up());
+    drop(proxy);
+    let is_refused = call.has_come();
+    !is_refused
 }
 
 /// Returns `true` when the handler has begun a `ctx.wait`, and `false` when both have ended, or the life has.
@@ -353,18 +380,21 @@ fn wait_for_handler(lives: &Lives, events: &Receiver<HandlerEvent>) -> bool {
             return false;
         }
         match events.recv_timeout(CHECK_EVERY) {
+            Ok(HandlerEvent::Waits) => return true,
+            Ok(HandlerEvent::Ended) | Err(RecvTimeoutError::Disconnected) => return false,
             Err(RecvTimeoutError::Timeout) => {}
-            received => return received == Ok(HandlerEvent::Waits),
         }
     })
+}
+
+fn wait_at_most(longest: Duration, is_done: impl FnMut() -> bool) {
+    crate::block_in_place(|| wait_until(blocking::deadline_after(longest), is_done));
 }
 
 impl Drop for ActixActor {
     fn drop(&mut self) {
         let lives = &self.lives;
         let proxy = self.lives.proxy();
-        let wait =
-            |longest| crate::block_in_place(|| wait_until(blocking::deadline_after(longest), || lives.has_ended()));
         if proxy.as_ref().is_some_and(|proxy| proxy.is_killed()) {
             lives.killed.close();
         }
@@ -374,19 +404,19 @@ impl Drop for ActixActor {
             if proxy.is_some_and(|proxy| proxy.options().name.is_some() && proxy.is_ending()) {
                 lives.end();
                 if !lives.may_be_blocked() {
-                    wait(STOP_WAIT_MAX);
+                    wait_at_most(STOP_WAIT_MAX, || lives.has_ended());
                 }
             }
             return;
         }
-        let Some(proxy) =
-            proxy.map(AnyActor::into_cell).filter(|proxy| proxy.class() == std::any::TypeId::of::<Self>())
-        else {
-            return lives.end();
+        let cell = proxy.map(AnyActor::into_cell);
+        let Some(proxy) = cell.filter(|cell| cell.class() == std::any::TypeId::of::<Self>()) else {
+            lives.end();
+            return;
         };
         if proxy.ends_in_order() {
             lives.close();
-            wait(ANSWERS_WAIT_MAX);
+            wait_at_most(ANSWERS_WAIT_MAX, || lives.has_ended());
         }
         if let Some(message) = lives.start_failure() {
             let node = proxy.engine().name.clone();
@@ -399,11 +429,13 @@ impl Drop for ActixActor {
             proxy.refuse_calls();
         }
         // The end of the host answers its messages before the report of the death, which would say that they may have run.
-        match proxy.is_killed() || proxy.ends_in_order() || proxy.phase() == ActorPhase::Dead {
-            true => lives.end(),
-            false => lives.revoke(),
+        let is_last_life = proxy.is_killed() || proxy.ends_in_order() || proxy.phase() == ActorPhase::Dead;
+        if is_last_life {
+            lives.end();
+        } else {
+            lives.revoke();
         }
-        crate::block_in_place(|| wait_until(blocking::deadline_after(STOP_WAIT_MAX), || lives.is_life_over()));
+        wait_at_most(STOP_WAIT_MAX, || lives.is_life_over());
         if gives_up {
             lives.fail_proxy();
         }

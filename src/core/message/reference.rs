@@ -60,10 +60,20 @@ impl<A: Actor> Hosted<A> {
         async move {
             let answer = match select(pin!(sent), pin!(lives.wait_for_failed_start(life))).await {
                 Either::Left((answer, _)) => answer,
-                Either::Right((Some(reason), _)) if claim.take() => return Err(not_started::<A, M>(reason)),
-                Either::Right((_, sent)) => sent.await,
+                Either::Right((failure, sent)) => {
+                    if let Some(reason) = failure {
+                        let is_withdrawn = claim.take();
+                        if is_withdrawn {
+                            return Err(not_started::<A, M>(reason));
+                        }
+                    }
+                    sent.await
+                }
             };
-            answer.unwrap_or_else(|_| Err(lives.start_failure().map_or_else(gone::<A, M>, not_started::<A, M>)))
+            answer.unwrap_or_else(|_| match lives.start_failure() {
+                Some(reason) => Err(not_started::<A, M>(reason)),
+                None => Err(gone::<A, M>()),
+            })
         }
     }
 
@@ -164,12 +174,12 @@ fn ask_error<A, M>(error: TaskError) -> AskError {
     let actor = type_name::<A>();
     let message = type_name::<M>();
     let failed_start = format!("`{actor}` panicked{IN_START}");
+    if let TaskErrorKind::ActorDied { reason, .. } | TaskErrorKind::Failed { message: reason, .. } = error.kind()
+        && reason.starts_with(&failed_start)
+    {
+        return not_started::<A, M>(reason.clone());
+    }
     match error.kind() {
-        TaskErrorKind::ActorDied { reason, .. } | TaskErrorKind::Failed { message: reason, .. }
-            if reason.starts_with(&failed_start) =>
-        {
-            not_started::<A, M>(reason.clone())
-        }
         TaskErrorKind::ActorDied { .. } => gone::<A, M>(),
         TaskErrorKind::PendingCallsLimitExceeded { .. } => AskError::Full { actor, message },
         TaskErrorKind::ActorUnavailable { reason, .. } => AskError::Lost { actor, message, reason: reason.clone() },
@@ -183,15 +193,14 @@ fn result_of<A, M: Message<Result: 'static>>(
 ) -> Result<M::Result, AskError> {
     let actor = type_name::<A>();
     let message = type_name::<M>();
-    let result = answer.map_err(ask_error::<A, M>)?.map_err(|unanswered| match unanswered {
+    let answer = answer.map_err(ask_error::<A, M>)?;
+    let encoded = answer.map_err(|unanswered| match unanswered {
         Unanswered::Panicked { text, location } => AskError::Panicked { actor, message, text, location },
         Unanswered::Lost(reason) => AskError::Lost { actor, message, reason },
         Unanswered::Gone => gone::<A, M>(),
     })?;
-    Ok(*(codec.decode_result)(&result)
-        .map_err(AskError::Task)?
-        .downcast()
-        .expect("invariant: a codec is found by its type"))
+    let result = (codec.decode_result)(&encoded).map_err(AskError::Task)?;
+    Ok(*result.downcast().expect("invariant: a codec is found by its type"))
 }
 
 impl<A: Actor<Context = Context<A>>> ActorRef<A> {
@@ -206,10 +215,12 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         let codec = codec.ok_or_else(|| AskError::Task(TaskErrorKind::codec(type_name::<M>(), needs.to_owned())))?;
         let message = (codec.encode)(message).map_err(AskError::Task)?;
         let has_ask = self.is_of_this_build || matches!(self.proxy.place(), Ok(ActorPlace::Here(_)));
-        match is_awaited && has_ask {
-            true => Ok((codec, self.proxy.__ask(type_name::<M>(), message))),
-            false => Ok((codec, self.proxy.__deliver(type_name::<M>(), message))),
-        }
+        let answer = if is_awaited && has_ask {
+            self.proxy.__ask(type_name::<M>(), message)
+        } else {
+            self.proxy.__deliver(type_name::<M>(), message)
+        };
+        Ok((codec, answer))
     }
 
     /// Sends a message now, and returns a future of its answer, which does not borrow the reference. If the mailbox is full, the
@@ -249,21 +260,30 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
             }
         };
         async move {
-            match sent? {
-                Either::Left(sent) => lending_cpu(sent).await,
-                Either::Right(mut sent) => {
-                    result_of::<A, M>(sent.0, future::poll_fn(|cx| Pin::new(&mut sent.1).poll(cx)).await)
+            match sent {
+                Ok(Either::Left(sent)) => lending_cpu(sent).await,
+                Ok(Either::Right(mut delivered)) => {
+                    let (codec, call) = &mut *delivered;
+                    let answer = future::poll_fn(|cx| Pin::new(&mut *call).poll(cx)).await;
+                    result_of::<A, M>(*codec, answer)
                 }
+                Err(error) => Err(error),
             }
         }
     }
 
     /// Passes a message to the proxy. Returns it if the proxy has refused it at once.
     fn offer<M: 'static>(&self, message: M) -> Result<(), (AskError, M)> {
-        let refusal = |(_, answer): (_, ObjectRef<Answer>)| {
-            answer.as_object().error().filter(TaskError::is_safe_to_retry).map(ask_error::<A, M>)
+        let answer = match self.deliver(&message, false) {
+            Ok((_, answer)) => answer,
+            Err(error) => return Err((error, message)),
         };
-        self.deliver(&message, false).map_or_else(Some, refusal).map_or(Ok(()), |error| Err((error, message)))
+        if let Some(error) = answer.as_object().error()
+            && error.is_safe_to_retry()
+        {
+            return Err((ask_error::<A, M>(error), message));
+        }
+        Ok(())
     }
 
     /// Sends a message without awaiting an answer. Fails if the mailbox is full, or if this process knows that the actor has ended.
@@ -308,14 +328,16 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     {
         let error = match &self.hosted {
             Some(hosted) if hosted.is_open() && hosted.address.connected() => {
-                return hosted.address.do_send(hosted.guarded(message))
+                hosted.address.do_send(hosted.guarded(message));
+                return;
             }
-            Some(_) => Some(gone::<A, M>()),
-            None => context::with_essential_calls(|| self.offer(message)).err().map(|(error, _)| error),
+            Some(_) => gone::<A, M>(),
+            None => match context::with_essential_calls(|| self.offer(message)) {
+                Ok(()) => return,
+                Err((error, _)) => error,
+            },
         };
-        if let Some(error) = &error {
-            actinic_actors::report::warn(&format!("dead letter: {error}"));
-        }
+        actinic_actors::report::warn(&format!("dead letter: {error}"));
     }
 
     /// The recipient of Actix for one type of message, as in `Subscribe(actor.recipient()?)`. If the message has no answer, its sender gets
@@ -334,7 +356,8 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         match &self.hosted {
             Some(hosted) => Ok(Addr::clone(&hosted.address).recipient()),
             None => super::forwarder::start(self.handle(), |proxy, message| {
-                Self { proxy: proxy.clone(), hosted: None, is_of_this_build: false }.request::<M>(message, false)
+                let reference = Self { proxy: proxy.clone(), hosted: None, is_of_this_build: false };
+                reference.request::<M>(message, false)
             }),
         }
     }
@@ -349,7 +372,10 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     /// is in `ctx.wait` then, `stopped` does not run. Neither a stop nor a drain waits for the response future of a
     /// `ctx.notify`, which may be an endless loop.
     pub fn stop(&self) -> ObjectRef<Exit> {
-        self.hosted.as_ref().map_or_else(|| self.proxy.stop(), |hosted| close(&hosted.hosting.lives, &self.proxy))
+        match &self.hosted {
+            Some(hosted) => close(&hosted.hosting.lives, &self.proxy),
+            None => self.proxy.stop(),
+        }
     }
 
     /// The handle of the class actor that stands for this one, for `watch`, `link`, `kill`, `restart` and `id`.
@@ -427,20 +453,21 @@ enum EncodedRef<A: Actor<Context = Context<A>>> {
 
 impl<A: Actor<Context = Context<A>>> Serialize for ActorRef<A> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.hosted {
+        let encoded = match self.hosted {
             Some(_) => EncodedRef::Here(Local::new(self.clone())),
             None => EncodedRef::Anywhere(self.proxy.clone()),
-        }
-        .serialize(serializer)
+        };
+        encoded.serialize(serializer)
     }
 }
 
 impl<'de, A: Actor<Context = Context<A>>> Deserialize<'de> for ActorRef<A> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(match EncodedRef::deserialize(deserializer)? {
-            EncodedRef::Here(reference) => Self::clone(&reference),
-            EncodedRef::Anywhere(proxy) => Self { proxy, hosted: None, is_of_this_build: false },
-        })
+        let encoded = EncodedRef::deserialize(deserializer)?;
+        match encoded {
+            EncodedRef::Here(reference) => Ok(Self::clone(&reference)),
+            EncodedRef::Anywhere(proxy) => Ok(Self { proxy, hosted: None, is_of_this_build: false }),
+        }
     }
 }
 
@@ -457,15 +484,14 @@ impl<A: Actor<Context = Context<A>>> WeakActorRef<A> {
     pub fn upgrade(&self) -> Option<ActorRef<A>> {
         let hosted = match &self.hosted {
             Some((address, hosting)) => {
-                Some(Hosted { address: Arc::new(address.upgrade()?), hosting: hosting.upgrade()? })
+                let address = address.upgrade()?;
+                let hosting = hosting.upgrade()?;
+                Some(Hosted { address: Arc::new(address), hosting })
             }
             None => None,
         };
-        Some(ActorRef {
-            proxy: Handle::from_raw(self.proxy.upgrade()?),
-            hosted,
-            is_of_this_build: self.is_of_this_build,
-        })
+        let proxy = self.proxy.upgrade()?;
+        Some(ActorRef { proxy: Handle::from_raw(proxy), hosted, is_of_this_build: self.is_of_this_build })
     }
 }
 
@@ -480,9 +506,10 @@ pub trait SendTimeout<R>: Future<Output = Result<R, AskError>> + Send + Sized {
     /// Fails with `TimedOut` after this time. A message that still waits is skipped then. It needs a Tokio or Actix runtime.
     fn timeout(self, waited: Duration) -> impl Future<Output = Result<R, AskError>> + Send {
         async move {
-            tokio::time::timeout(waited, self)
-                .await
-                .unwrap_or_else(|_| Err(AskError::Task(TaskErrorKind::TimedOut { waited }.into())))
+            match tokio::time::timeout(waited, self).await {
+                Ok(answer) => answer,
+                Err(_) => Err(AskError::Task(TaskErrorKind::TimedOut { waited }.into())),
+            }
         }
     }
 }

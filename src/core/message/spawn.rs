@@ -9,6 +9,7 @@ use actinic_actors::{
     supervision::{Backoff, Exit, RestartPolicy},
     type_names::type_name,
 };
+use actinic_gcs::ActorId;
 use actix::prelude::*;
 use serde::{de::DeserializeOwned, Serialize};
 
@@ -131,7 +132,9 @@ impl SpawnOptions {
 
     fn full_name<'a>(&'a self, engine: &'a Engine) -> Option<(&'a str, &'a str)> {
         let options = &self.creation.options;
-        Some((options.namespace.as_deref().unwrap_or(&engine.config.namespace), options.name.as_deref()?))
+        let name = options.name.as_deref()?;
+        let namespace = options.namespace.as_deref().unwrap_or(&engine.config.namespace);
+        Some((namespace, name))
     }
 }
 
@@ -173,7 +176,8 @@ where
     A: Actor<Context = Context<A>> + Supervised,
 {
     let engine = context::with_thread(|thread| thread.engine().clone())?;
-    let (address, hosting) = host::start(Place::new(&engine, options.own_thread, options.mailbox)?, Box::new(factory));
+    let place = Place::new(&engine, options.own_thread, options.mailbox)?;
+    let (address, hosting) = host::start(place, Box::new(factory));
     register(engine, &options, address, hosting)
 }
 
@@ -191,38 +195,50 @@ where
         report::warn_once(&format!("`max_pending_calls` has no effect on `{}`; set `mailbox`", type_name::<A>()));
     }
     let lives = hosting.lives.clone();
-    let weak = (address.downgrade(), Arc::downgrade(&hosting));
-    lives.set_lookup(Arc::new(Box::new(move || {
-        Some(Hosted { address: Arc::new(weak.0.upgrade()?), hosting: weak.1.upgrade()? })
-    }) as Lookup<A>));
+    let weak_address = address.downgrade();
+    let weak_hosting = Arc::downgrade(&hosting);
+    let lookup: Lookup<A> = Box::new(move || {
+        let address = weak_address.upgrade()?;
+        let hosting = weak_hosting.upgrade()?;
+        Some(Hosted { address: Arc::new(address), hosting })
+    });
+    lives.set_lookup(Arc::new(lookup));
     let is_detached = options.creation.options.lifetime == Lifetime::Detached;
     let is_supervised = options.creation.options.supervisor.is_some();
-    let found = find_or_create::<A>(&engine, options, &lives).inspect_err(|_| lives.end())?;
+    let found = match find_or_create::<A>(&engine, options, &lives) {
+        Ok(found) => found,
+        Err(error) => {
+            lives.end();
+            return Err(error);
+        }
+    };
     if options.creation.options.get_if_exists && found.address() != Some(&address) {
         lives.end();
         return Ok(found);
     }
     let proxy = found.proxy;
-    if let ActorPlace::Here(cell) = proxy.place()? {
+    let place = proxy.place()?;
+    if let ActorPlace::Here(cell) = place {
         let waits =
             options.full_name(&engine).is_some_and(|(namespace, name)| engine.actors.is_dropping(namespace, name));
         lives.begin(&(cell.clone() as _), proxy.clone(), waits);
     }
-    let weak = proxy.downgrade();
-    let closed = lives.clone();
+    let weak_proxy = proxy.downgrade();
+    let lives_to_stop = lives.clone();
     let stopper = Arc::new(move || {
-        let proxy = weak.upgrade()?;
-        if closed.is_on_this_thread() {
+        let proxy = weak_proxy.upgrade()?;
+        if lives_to_stop.is_on_this_thread() {
             let exit = proxy.watch();
-            closed.end_on_this_thread();
+            lives_to_stop.end_on_this_thread();
             // The actor itself may have begun the drain.
-            closed.proxy()?.stop();
+            let cell = lives_to_stop.proxy()?;
+            cell.stop();
             return Some(exit);
         }
-        Some(super::reference::close(&closed, &proxy))
+        Some(super::reference::close(&lives_to_stop, &proxy))
     });
     let id = proxy.id()?;
-    let kept = is_detached.then(|| address.clone());
+    let kept_address = if is_detached { Some(address.clone()) } else { None };
     let by = if lives.stops_with_type() { StopBy::Type(lives.type_name) } else { StopBy::Itself(stopper) };
     let on_death = Services::stop_in_order(&engine, id, is_supervised, by);
     let weak_engine = Arc::downgrade(&engine);
@@ -233,8 +249,10 @@ where
             lives.killed.close();
         }
         lives.end();
-        weak_engine.upgrade().map(|engine| MessageSystem::of(&engine).local_actors.0.lock().remove(&id));
-        drop(kept);
+        if let Some(engine) = weak_engine.upgrade() {
+            MessageSystem::of(&engine).local_actors.0.lock().remove(&id);
+        }
+        drop(kept_address);
         on_death(exit);
     });
     Ok(ActorRef { proxy, hosted: Some(Hosted { address: Arc::new(address), hosting }), is_of_this_build: true })
@@ -249,21 +267,34 @@ fn find_or_create<A: Actor<Context = Context<A>>>(
     let may_exist = options.creation.options.get_if_exists;
     let attempt = || {
         let holder = options.full_name(engine).and_then(|(namespace, name)| engine.actors.find(namespace, name));
-        match holder.and_then(|proxy| MessageSystem::of(engine).local_actors.0.lock().get(&proxy.id()).cloned()) {
+        let former = holder.and_then(|proxy| lives_of(engine, proxy.id()));
+        match former {
             Some(former) if former.is_closing() => former.wait_for_end_or(|| false),
             Some(former) if !may_exist => former.wait_if_unreferenced(),
             _ => {}
         }
         let creation = Creation { is_in_process: true, ..options.clone().creation };
-        let proxy = try_create::<ActixActor>((Arg::Value(Source::Here(lives.clone().into())),), creation)?;
+        let source = Source::Here(lives.clone().into());
+        let proxy = try_create::<ActixActor>((Arg::Value(source),), creation)?;
         if may_exist {
             reference_to(proxy)
         } else {
             Ok(ActorRef { proxy, hosted: None, is_of_this_build: true })
         }
     };
-    let has_ended = |found: &Result<_>| matches!(found, Err(Error::Ask(AskError::Gone { .. })));
-    (1..LOOKUPS_MAX).map(|_| attempt()).find(|found| !has_ended(found)).unwrap_or_else(attempt)
+    for _ in 1..LOOKUPS_MAX {
+        let found = attempt();
+        let has_ended = matches!(found, Err(Error::Ask(AskError::Gone { .. })));
+        if !has_ended {
+            return found;
+        }
+    }
+    attempt()
+}
+
+/// The link of a proxy whose plain actor is from a factory of this process.
+fn lives_of(engine: &Arc<Engine>, proxy: ActorId) -> Option<Arc<Lives>> {
+    MessageSystem::of(engine).local_actors.0.lock().get(&proxy).cloned()
 }
 
 /// Starts a plain Actix actor on any node of the cluster, or in this process if it is embedded. Each life begins with a copy of `state`.
@@ -326,11 +357,9 @@ where
     if options.mailbox.is_some() {
         report::warn_once(&format!("`mailbox` has no effect on `{}`; set `max_pending_calls`", type_name::<A>()));
     }
-    let source = Source::Value {
-        actor: type_name::<A>().to_owned(),
-        state: Opaque::of(&state)?,
-        own_thread: options.own_thread,
-    };
+    let encoded_state = Opaque::of(&state)?;
+    let source =
+        Source::Value { actor: type_name::<A>().to_owned(), state: encoded_state, own_thread: options.own_thread };
     let may_exist = options.creation.options.get_if_exists;
     let ends_with_job = options.creation.options.lifetime == Lifetime::Job;
     let is_supervised = options.creation.options.supervisor.is_some();
@@ -340,13 +369,14 @@ where
     }
     if ends_with_job {
         let engine = context::with_thread(|thread| thread.engine().clone())?;
-        let weak = proxy.downgrade();
-        proxy.after_death(Services::stop_in_order(
-            &engine,
-            proxy.id()?,
-            is_supervised,
-            StopBy::Itself(Arc::new(move || Some(weak.upgrade()?.stop()))),
-        ));
+        let weak_proxy = proxy.downgrade();
+        let id = proxy.id()?;
+        let stopper = Arc::new(move || {
+            let proxy = weak_proxy.upgrade()?;
+            Some(proxy.stop())
+        });
+        let on_death = Services::stop_in_order(&engine, id, is_supervised, StopBy::Itself(stopper));
+        proxy.after_death(on_death);
     }
     Ok(ActorRef { proxy, hosted: None, is_of_this_build: true })
 }
@@ -354,34 +384,47 @@ where
 /// Asks a proxy for its plain actor.
 fn reference_to<A: Actor<Context = Context<A>>>(proxy: ActixActorHandle) -> Result<ActorRef<A>> {
     let ended = || AskError::Gone { actor: type_name::<A>(), message: "the lookup" };
-    let (found, lives) = match describe(&proxy) {
-        Err(_) if matches!(proxy.place(), Ok(ActorPlace::Here(cell)) if !cell.is_held()) => return Err(ended().into()),
-        described => described?,
+    let (actor_type, lives) = match describe(&proxy) {
+        Ok(description) => description,
+        Err(error) => {
+            let is_unreferenced = matches!(proxy.place(), Ok(ActorPlace::Here(cell)) if !cell.is_held());
+            if is_unreferenced {
+                return Err(ended().into());
+            }
+            return Err(error.into());
+        }
     };
-    if found != type_name::<A>() {
+    if actor_type != type_name::<A>() {
         return Err(Error::WrongClass { name: format!("{:?}", *proxy), class: type_name::<A>() });
     }
-    let look_up = |lives: crate::Local<Lives>| {
-        let hosted = lives.lookup()?.downcast_ref::<Lookup<A>>()?();
-        lives.is_kept().then_some(hosted).flatten()
-    };
-    Ok(ActorRef {
-        hosted: lives.map(|lives| look_up(lives).ok_or_else(ended)).transpose()?,
-        proxy,
-        is_of_this_build: false,
-    })
+    let Some(lives) = lives else { return Ok(ActorRef { proxy, hosted: None, is_of_this_build: false }) };
+    let hosted = look_up(&lives).ok_or_else(ended)?;
+    Ok(ActorRef { proxy, hosted: Some(hosted), is_of_this_build: false })
+}
+
+/// A new address of an actor from a factory, if it comes in time to keep the actor.
+fn look_up<A: Actor>(lives: &Lives) -> Option<Hosted<A>> {
+    let untyped = lives.lookup()?;
+    let lookup = untyped.downcast_ref::<Lookup<A>>()?;
+    let hosted = lookup();
+    if lives.is_kept() {
+        hosted
+    } else {
+        None
+    }
 }
 
 /// The type of the plain actor of `proxy`, and its link if it is from a factory.
 fn describe(proxy: &ActixActorHandle) -> Result<(String, Option<crate::Local<Lives>>), crate::TaskError> {
     // A simulation cannot wait for an answer.
-    let simulated =
-        context::with_thread(|thread| thread.engine().clone()).ok().filter(|engine| engine.threads.are_simulated);
-    let find = |engine: Arc<Engine>| MessageSystem::of(&engine).local_actors.0.lock().get(&proxy.id().ok()?).cloned();
-    match simulated.and_then(find) {
-        Some(lives) => Ok((lives.type_name.to_owned(), Some(lives.into()))),
-        None => proxy.__describe().get(),
+    if let Ok(engine) = context::with_thread(|thread| thread.engine().clone())
+        && engine.threads.are_simulated
+        && let Ok(id) = proxy.id()
+        && let Some(lives) = lives_of(&engine, id)
+    {
+        return Ok((lives.type_name.to_owned(), Some(lives.into())));
     }
+    proxy.__describe().get()
 }
 
 impl Runtime {
@@ -392,7 +435,8 @@ impl Runtime {
     /// # Errors
     /// If there is none, or it has another type.
     pub fn get_actor_ref<A: Actor<Context = Context<A>>>(&self, name: &str) -> Result<ActorRef<A>> {
-        reference_to(self.get_actor(name)?).map_err(|error| match error {
+        let proxy = self.get_actor(name)?;
+        reference_to(proxy).map_err(|error| match error {
             Error::WrongClass { .. } => Error::WrongClass { name: name.to_owned(), class: type_name::<A>() },
             Error::Ask(AskError::Gone { .. }) => {
                 Error::NoSuchActor { name: name.to_owned(), namespace: self.engine.config.namespace.clone() }

@@ -243,10 +243,17 @@ impl SpawnOptions {
         hosting: Arc<Hosting<A>>,
     ) -> Result<Registered<A>> {
         let end = End::of(&hosting);
-        hosting.lives.set_in_program(!self.is_for_supervise && self.creation.options.supervisor.is_none());
+        let stops_with_type = !self.is_for_supervise && self.creation.options.supervisor.is_none();
+        hosting.lives.set_in_program(stops_with_type);
         // A drain either waits until the actor has its proxy, or refuses it.
-        let _work = if self.is_for_supervise { None } else { Some(accept_work(engine)?) };
-        match register(engine.clone(), self, address.clone(), hosting)?.address() {
+        let _work = if self.is_for_supervise {
+            None
+        } else {
+            let work = accept_work(engine)?;
+            Some(work)
+        };
+        let reference = register(engine.clone(), self, address.clone(), hosting)?;
+        match reference.address() {
             Some(found) if found == address => Ok(Registered::New(end)),
             Some(found) => Ok(Registered::Found(found.clone())),
             None => Err(Error::Unsupported(
@@ -260,7 +267,8 @@ impl SpawnOptions {
         A: Actor<Context = Context<A>>,
     {
         let mailbox = Mailbox::new(self.mailbox);
-        let Some(engine) = self.engine()? else { return Ok(self.without_runtime().spawn_here(plan(mailbox))) };
+        let engine = self.engine()?;
+        let Some(engine) = engine else { return Ok(self.without_runtime().spawn_here(plan(mailbox))) };
         let hosting = Hosting::new(Arc::downgrade(&engine), &mailbox, Weak::new());
         let plan = plan(mailbox);
         let address = plan.address();
@@ -330,13 +338,17 @@ impl InArbiter {
         simulator::on_escape("an actor of `in_arbiter` or `system_service`");
         let mailbox = Mailbox::new(options.mailbox);
         let address = mailbox.address();
-        let Some(engine) = options.engine()? else {
+        let engine = options.engine()?;
+        let Some(engine) = engine else {
             let options = options.without_runtime();
-            self.arbiter.spawn_fn(move || drop(options.spawn_here(plan(mailbox))));
+            self.arbiter.spawn_fn(move || {
+                options.spawn_here(plan(mailbox));
+            });
             return Ok(address);
         };
         let hosting = Hosting::new(Arc::downgrade(&engine), &mailbox, Weak::new());
-        match options.register(&engine, &address, hosting)? {
+        let registered = options.register(&engine, &address, hosting)?;
+        match registered {
             Registered::New(end) => {
                 let home = Home::Program(engine);
                 self.arbiter.spawn_fn(move || caller_thread::spawn(KeptHost::new(plan(mailbox), home, end)));

@@ -18,7 +18,8 @@ pub(crate) struct MessageSystem {
 impl MessageSystem {
     #[inline]
     pub(crate) fn of(engine: &Arc<Engine>) -> &Self {
-        let own: &dyn Any = &**Services::of(engine).messages.get_or_init(|| Box::<Self>::default());
+        let messages = Services::of(engine).messages.get_or_init(|| Box::<Self>::default());
+        let own: &dyn Any = &**messages;
         own.downcast_ref().expect("invariant: only this function sets that service")
     }
 

@@ -103,7 +103,12 @@ impl<T: Data, W> Completions<T, W> {
 
     /// Waits for the next reference. `None` if there are no more.
     pub(crate) fn next(&mut self) -> Option<(ObjectRef<T>, W)> {
-        while !self.refs.is_empty() && !self.wait(None) {}
+        while !self.refs.is_empty() {
+            let is_decided = self.wait(None);
+            if is_decided {
+                break;
+            }
+        }
         let index = self.ready.lock().indices.pop_front();
         if let Some(index) = index {
             return self.hand_out(index);
@@ -121,18 +126,28 @@ impl<T: Data, W> Completions<T, W> {
         if !ready.indices.is_empty() {
             return true;
         }
-        if std::mem::take(&mut ready.has_rung) {
+        if ready.has_rung {
+            ready.has_rung = false;
             return false;
         }
-        let signal = ready.signal.insert(Latch::after(1)).clone();
+        let signal = Latch::after(1);
+        ready.signal = Some(signal.clone());
         drop(ready);
-        // A list of all would make a loop over them quadratic. So the wait has one, and is left out of the search for deadlocks.
-        let sample = || self.refs.iter().next_back().map(|(_, (object, ..))| object.as_object()).into_iter().collect();
-        match context::with_thread(|thread| wait::sleep(thread.engine(), WaitKind::Next, sample, &signal, deadline)) {
+        // To list all references would make a loop over them quadratic. So the wait names only one, and is left out of the search for
+        // deadlocks.
+        let sample = || match self.refs.iter().next_back() {
+            Some((_, (object, ..))) => vec![object.as_object()],
+            None => Vec::new(),
+        };
+        let slept =
+            context::with_thread(|thread| wait::sleep(thread.engine(), WaitKind::Next, sample, &signal, deadline));
+        match slept {
             Ok(Ok(_)) => {}
             Ok(Err(_interrupted)) => return true,
             // Without a runtime every reference is ready, or gets an error when another process ends.
-            Err(_) => _ = signal.wait_until(deadline),
+            Err(_) => {
+                let _ = signal.wait_until(deadline);
+            }
         }
         self.has_next()
     }
@@ -211,6 +226,10 @@ impl<T: Data> Stream for AsCompleted<T> {
     type Item = ObjectRef<T>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<ObjectRef<T>>> {
-        self.0.poll_next(cx).map(|next| next.map(|(object, ())| object))
+        match self.0.poll_next(cx) {
+            Poll::Ready(Some((object, ()))) => Poll::Ready(Some(object)),
+            Poll::Ready(None) => Poll::Ready(None),
+            Poll::Pending => Poll::Pending,
+        }
     }
 }

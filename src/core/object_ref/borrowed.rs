@@ -69,14 +69,16 @@ impl<T: Data> Object for RemoteArg<T> {
     }
 
     fn register(&self, waiter: Waiter) -> Option<WaiterKey> {
-        let waits = self.slot.register(waiter);
-        if waits.is_some() && !self.asked.swap(true, Ordering::AcqRel) {
+        let key = self.slot.register(waiter)?;
+        let was_asked = self.asked.swap(true, Ordering::AcqRel);
+        if !was_asked {
             let slot = self.slot.clone();
             self.remote.bring_argument(Box::new(move |parts| {
-                slot.fill(parts.map(|parts| Stored::Encoded(Arc::new(parts))));
+                let outcome = parts.map(|parts| Stored::Encoded(Arc::new(parts)));
+                slot.fill(outcome);
             }));
         }
-        waits
+        Some(key)
     }
 
     fn unregister(&self, key: WaiterKey) {
@@ -129,14 +131,15 @@ impl<T: Data> Object for BorrowedObject<T> {
     }
 
     fn register(&self, waiter: Waiter) -> Option<WaiterKey> {
-        let waits = self.slot.register(waiter);
-        if waits.is_some() && !self.asked.swap(true, Ordering::AcqRel) {
+        let key = self.slot.register(waiter)?;
+        let was_asked = self.asked.swap(true, Ordering::AcqRel);
+        if !was_asked {
             let slot = self.slot.clone();
             self.borrowed.fetch(Box::new(move |outcome| {
                 slot.fill(outcome.map(came));
             }));
         }
-        waits
+        Some(key)
     }
 
     fn unregister(&self, key: WaiterKey) {
@@ -174,33 +177,49 @@ impl<T: Data> TypedObject<T> for BorrowedObject<T> {
 /// has no type: see [`retyped`]. `None` if the actor cannot outlive the object, or if the copy fails.
 pub(crate) async fn take_over(reference: AnyRef) -> Option<AnyRef> {
     let borrowed = reference.downcast::<BorrowedRef>().ok()?;
-    let core = CoreWorker::from_port(borrowed.core()?)?;
-    if core.host.owner_of_hosted(context::current_task()?.head().actor()) == Some(borrowed.wire().owner) {
+    let core = borrowed.core().and_then(CoreWorker::from_port)?;
+    let actor_owner = {
+        let task = context::current_task()?;
+        core.host.owner_of_hosted(task.head().actor())
+    };
+    if actor_owner == Some(borrowed.wire().owner) {
         return None;
     }
     let original = BorrowedObject::<()>::new(borrowed);
     until_ready(&original).await;
-    let mut value = original.encoded()?.ok()?;
+    let Some(Ok(mut value)) = original.encoded() else { return None };
     let engine = context::with_thread(|thread| thread.engine().clone()).ok()?;
     let (_, id) = context::next_put(&engine);
     if let WireForm::Remote(large) = &value {
         let fetching = large.fetch();
         until_ready(&*fetching).await;
-        let Parts { meta, buffers, refs } = fetching.parts()?.ok()?;
-        value = core.values.put(&engine, id, Encoded { meta: meta.into(), buffers, refs: refs.to_vec() }).ok()?.into();
+        let Some(Ok(Parts { meta, buffers, refs })) = fetching.parts() else { return None };
+        let encoded = Encoded { meta: meta.into(), buffers, refs: refs.to_vec() };
+        let large_copy = core.values.put(&engine, id, encoded).ok()?;
+        value = large_copy.into();
     }
     core.lineage.inherit(&value);
-    Some(ObjectRef::<()>::of(ObjectCell::filled(id, Ok(came(value)))).to_any())
+    let copy = ObjectCell::filled(id, Ok(came(value)));
+    Some(ObjectRef::<()>::of(copy).to_any())
 }
 
 /// A typed reference to a copy of [`take_over`], within its process.
 pub(crate) fn retyped<T: Data>(copy: &AnyRef) -> Option<ObjectRef<T>> {
-    let object = &copy.downcast_ref::<OwnedRef>()?.object;
-    Some(ObjectRef::of(ObjectCell::filled(object.id(), object.encoded()?.map(came))))
+    let OwnedRef { object, .. } = copy.downcast_ref::<OwnedRef>()?;
+    let outcome = object.encoded()?;
+    Some(ObjectRef::of(ObjectCell::filled(object.id(), outcome.map(came))))
 }
 
 async fn until_ready(object: &dyn Object) {
-    poll_fn(|cx| object.register(Waiter::Waker(cx.waker().clone())).map_or(Poll::Ready(()), |_| Poll::Pending)).await;
+    poll_fn(|cx| {
+        let is_waiting = object.register(Waiter::Waker(cx.waker().clone())).is_some();
+        if is_waiting {
+            Poll::Pending
+        } else {
+            Poll::Ready(())
+        }
+    })
+    .await;
 }
 
 /// Requests the value of an object of another process, without waiting for it.
@@ -224,7 +243,9 @@ pub(crate) fn catch_up(objects: &[Arc<dyn Object>]) {
         request(&**object);
         if borrowed.is_first_look() {
             owners.insert(borrowed.wire().owner);
-            core = core.or_else(|| borrowed.core().and_then(CoreWorker::from_port));
+            if core.is_none() {
+                core = borrowed.core().and_then(CoreWorker::from_port);
+            }
         }
     }
     if let Some(core) = core {
@@ -235,31 +256,42 @@ pub(crate) fn catch_up(objects: &[Arc<dyn Object>]) {
 
 /// Requests the owner of an object to cancel its task. Returns whether there was one.
 pub(crate) fn cancel(object: &dyn Object, mode: CancelMode) -> bool {
-    let answer =
-        ask(object, |id| if mode == CancelMode::Settle { Query::Cancel(id) } else { Query::CancelAs(id, mode) });
+    let query = |id| if mode == CancelMode::Settle { Query::Cancel(id) } else { Query::CancelAs(id, mode) };
+    let Some(answer) = ask(object, query) else { return false };
+    let is_cancelled = matches!(answer, Some(QueryResult::Cancelled(true)));
     // Without an answer the owner is lost, and a recovery would run the task.
-    if let (Some(None | Some(QueryResult::Cancelled(true))), Some(borrowed)) = (&answer, object.borrowed()) {
-        borrowed.core().and_then(CoreWorker::from_port).inspect(|core| core.lineage.cancel_origin(borrowed.wire().id));
+    let is_owner_lost = answer.is_none();
+    if (is_cancelled || is_owner_lost)
+        && let Some(borrowed) = object.borrowed()
+        && let Some(core) = borrowed.core().and_then(CoreWorker::from_port)
+    {
+        core.lineage.cancel_origin(borrowed.wire().id);
     }
-    matches!(answer, Some(Some(QueryResult::Cancelled(true))))
+    is_cancelled
 }
 
 /// Why an object of another process is not ready, as its owner explains it. `None` if it is ready, or belongs to this process.
 pub(crate) fn explain(object: &Arc<dyn Object>) -> Option<String> {
-    object.borrowed()?;
+    let borrowed = object.borrowed()?;
     catch_up(std::slice::from_ref(object));
-    Some(match ask(&**object, Query::Explain)? {
-        Some(QueryResult::Explained(why)) => why,
-        _ => format!(
+    let answer = ask(&**object, Query::Explain)?;
+    match answer {
+        Some(QueryResult::Explained(why)) => Some(why),
+        _ => Some(format!(
             "its owner, process {}, does not answer; if it is lost, a read recovers the object",
-            object.borrowed()?.wire().owner
-        ),
-    })
+            borrowed.wire().owner
+        )),
+    }
 }
 
-/// Sends a query to the owner of an object that is not ready. `None` if there is no query to send.
+/// Sends a query to the owner of an object that is not ready. `None` if there is no query to send, `Some(None)` if it has no answer.
 fn ask(object: &dyn Object, query: impl FnOnce(ObjectId) -> Query) -> Option<Option<QueryResult>> {
-    let borrowed = object.borrowed().filter(|_| !object.is_ready())?;
+    let borrowed = object.borrowed()?;
+    if object.is_ready() {
+        return None;
+    }
     let wire = borrowed.wire();
-    borrowed.core().and_then(CoreWorker::from_port)?.queries.query(&[(wire.owner, query(wire.id))]).pop()
+    let core = borrowed.core().and_then(CoreWorker::from_port)?;
+    let mut answers = core.queries.query(&[(wire.owner, query(wire.id))]);
+    answers.pop()
 }

@@ -63,7 +63,8 @@ impl Wait {
     }
 
     fn on_pending(&mut self, object: &dyn Fn() -> Arc<dyn Object>, cx: &Context<'_>) {
-        let is_first = !std::mem::replace(&mut self.asked, true);
+        let is_first = !self.asked;
+        self.asked = true;
         if is_first && context::cpu() != context::Cpu::None && !context::is_polled_with(cx.waker()) {
             // The future may be dropped at once, as by `now_or_never`.
             polling::on_not_ready(&[object()], polling::WAIT_COST);
@@ -109,10 +110,16 @@ impl<T: Data> Polled<T> {
             return Some(Poll::Ready(decode(&parts)));
         }
         let fetching = wait.fetching.get_or_insert_with(|| RemoteObject::fetch(remote)).clone();
-        if wait.begin(fetching.clone(), cx) {
+        let is_waiting = wait.begin(fetching.clone(), cx);
+        if is_waiting {
             return Some(Poll::Pending);
         }
-        Some(Poll::Ready(fetching.parts().unwrap_or_else(|| Err(lost())).and_then(|parts| decode(&parts))))
+        let value = match fetching.parts() {
+            Some(Ok(parts)) => decode(&parts),
+            Some(Err(error)) => Err(error),
+            None => Err(lost()),
+        };
+        Some(Poll::Ready(value))
     }
 }
 
@@ -121,17 +128,30 @@ impl<T: Data> Future for ObjectRef<T> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         if let Held::Plain(cell) = &self.held {
-            if let Some(outcome) = cell.slot().outcome().filter(|outcome| !matches!(outcome, Ok(Stored::Remote(_)))) {
+            if let Some(outcome) = cell.slot().outcome()
+                && !matches!(outcome, Ok(Stored::Remote(_)))
+            {
                 return Poll::Ready(read(outcome, None));
             }
-            self.held = Held::Polled(Some(Box::new(Polled { cell: cell.clone(), wait: Wait::default() })));
+            let polled = Box::new(Polled { cell: cell.clone(), wait: Wait::default() });
+            self.held = Held::Polled(Some(polled));
         }
         let Held::Polled(Some(this)) = &mut self.held else {
             unreachable!("invariant: only the drop takes the object")
         };
-        let mut polled = this.poll_ready(cx).or_else(|| Some(Poll::Ready(Err(this.wait.open.as_ref()?.error()?))));
-        if polled.is_none() && !this.wait.begin(this.cell.clone(), cx) {
-            polled = Some(this.poll_ready(cx).unwrap_or_else(|| Poll::Ready(Err(lost()))));
+        let mut polled = this.poll_ready(cx);
+        if polled.is_none()
+            && let Some(open) = &this.wait.open
+            && let Some(error) = open.error()
+        {
+            polled = Some(Poll::Ready(Err(error)));
+        }
+        if polled.is_none() {
+            let is_waiting = this.wait.begin(this.cell.clone(), cx);
+            if !is_waiting {
+                let second_poll = this.poll_ready(cx).unwrap_or_else(|| Poll::Ready(Err(lost())));
+                polled = Some(second_poll);
+            }
         }
         let Polled { cell, wait } = &mut **this;
         if let Some(Poll::Ready(ready)) = polled {

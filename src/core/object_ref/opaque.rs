@@ -12,7 +12,8 @@ pub struct Opaque(pub(crate) Parts);
 impl Opaque {
     /// Encodes a value, which runs user code.
     pub(crate) fn of<T: Serialize + 'static>(value: &T) -> Result<Self, TaskError> {
-        Ok(Self(codec::encode(value).map_err(|error| codec_error::<T>(&error))?.into()))
+        let encoded = codec::encode(value).map_err(|error| codec_error::<T>(&error))?;
+        Ok(Self(encoded.into()))
     }
 
     /// Decodes the value, which runs user code.
@@ -39,7 +40,7 @@ impl<'de> Deserialize<'de> for Opaque {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (meta, buffers, refs): (bytes::Bytes, Vec<Bytes>, Vec<RefIndex>) = Deserialize::deserialize(deserializer)?;
         let refs: Option<Vec<_>> = refs.into_iter().map(|RefIndex(index)| codec::decode_ref(index)).collect();
-        let refs = refs.ok_or_else(|| de::Error::custom("the value refers to a missing reference"))?.into();
-        Ok(Self(Parts { meta, buffers: buffers.into_iter().map(Into::into).collect(), refs }))
+        let refs = refs.ok_or_else(|| de::Error::custom("the value refers to a missing reference"))?;
+        Ok(Self(Parts { meta, buffers: buffers.into_iter().map(Into::into).collect(), refs: refs.into() }))
     }
 }

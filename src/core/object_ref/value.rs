@@ -32,13 +32,13 @@ enum Untyped<'a> {
 
 #[inline]
 fn live<T>(outcome: &Outcome<T>) -> Result<&T, Untyped<'_>> {
-    Err(match outcome {
-        Ok(Stored::Live(value)) => return Ok(value),
-        Ok(Stored::InStore(object)) => Untyped::InStore(object),
-        Ok(Stored::Encoded(parts)) => Untyped::Encoded(parts),
-        Ok(Stored::Remote(remote)) => Untyped::Remote(remote),
-        Err(error) => Untyped::Error(error),
-    })
+    match outcome {
+        Ok(Stored::Live(value)) => Ok(value),
+        Ok(Stored::InStore(object)) => Err(Untyped::InStore(object)),
+        Ok(Stored::Encoded(parts)) => Err(Untyped::Encoded(parts)),
+        Ok(Stored::Remote(remote)) => Err(Untyped::Remote(remote)),
+        Err(error) => Err(Untyped::Error(error)),
+    }
 }
 
 fn store_error(message: impl Into<String>) -> TaskError {
@@ -51,9 +51,12 @@ impl Untyped<'_> {
         match self {
             Self::InStore(object) => object.parts().map_err(|error| store_error(sentence(&error))),
             Self::Encoded(parts) => Ok(parts.clone()),
-            Self::Remote(remote) => context::with_thread(|thread| remote.parts(thread.engine(), deadline)).unwrap_or_else(|_| {
-                Err(store_error("the value was in the memory of the cluster, and the runtime was shut down; read it before that"))
-            }),
+            Self::Remote(remote) => match context::with_thread(|thread| remote.parts(thread.engine(), deadline)) {
+                Ok(parts) => parts,
+                Err(_) => Err(store_error(
+                    "the value was in the memory of the cluster, and the runtime was shut down; read it before that",
+                )),
+            },
             Self::Error(error) => Err(error.read()),
         }
     }
@@ -71,7 +74,10 @@ pub(super) fn read<T: Data>(outcome: &Outcome<T>, deadline: Option<Instant>) -> 
     match live(outcome) {
         Ok(value) => Ok(value.clone()),
         Err(Untyped::Encoded(parts)) => decode(parts),
-        Err(other) => decode(&other.parts(deadline)?),
+        Err(other) => {
+            let parts = other.parts(deadline)?;
+            decode(&parts)
+        }
     }
 }
 
@@ -80,7 +86,8 @@ pub(crate) fn decode<T: Data>(parts: &Parts) -> Result<T, TaskError> {
 }
 
 pub(crate) fn encode(value: &dyn Encodable) -> Result<Parts, TaskError> {
-    Ok(codec::encode(value).map_err(|error| TaskErrorKind::codec(value.name_of_type(), sentence(&error)))?.into())
+    let encoded = codec::encode(value).map_err(|error| TaskErrorKind::codec(value.name_of_type(), sentence(&error)))?;
+    Ok(encoded.into())
 }
 
 pub(crate) fn codec_error<T>(error: &CodecError) -> TaskError {
@@ -94,10 +101,11 @@ pub(crate) fn encoded<T: Data>(slot: &ResultSlot<T>) -> Option<Result<WireForm, 
         panics::catch(|| encode(value).map(WireForm::Inline))
             .unwrap_or_else(|panic| Err(TaskErrorKind::codec(value.name_of_type(), panic.message)))
     }
-    Some(match live(slot.outcome()?) {
-        Ok(value) => guarded(value),
-        Err(other) => other.wire_form(),
-    })
+    let outcome = slot.outcome()?;
+    match live(outcome) {
+        Ok(value) => Some(guarded(value)),
+        Err(other) => Some(other.wire_form()),
+    }
 }
 
 /// The locator of the value in `slot`, if it is a large one in the memory of some node.
@@ -108,12 +116,13 @@ pub(crate) fn remote<T>(slot: &ResultSlot<T>) -> Option<Arc<RemoteObject>> {
 
 /// The encoded value in `slot`, which is on this machine.
 pub(crate) fn parts_here(slot: &ResultSlot<()>) -> Result<Parts, TaskError> {
-    match slot.outcome().map(live) {
-        Some(Ok(()) | Err(Untyped::Remote(_))) | None => {
-            Err(store_error("its bytes were requested, but are not on this machine"))
-        }
-        Some(Err(here)) => here.parts(None),
+    if let Some(outcome) = slot.outcome()
+        && let Err(untyped) = live(outcome)
+        && !matches!(untyped, Untyped::Remote(_))
+    {
+        return untyped.parts(None);
     }
+    Err(store_error("its bytes were requested, but are not on this machine"))
 }
 
 fn count_object(size_bytes: usize) {
@@ -131,11 +140,12 @@ fn is_small<T>(engine: &Engine) -> bool {
 }
 
 fn typed<T>(large: Outcome<Infallible>) -> Outcome<T> {
-    Ok(match large? {
-        Stored::InStore(object) => Stored::InStore(object),
-        Stored::Encoded(parts) => Stored::Encoded(parts),
-        Stored::Remote(remote) => Stored::Remote(remote),
-    })
+    let stored = large?;
+    match stored {
+        Stored::InStore(object) => Ok(Stored::InStore(object)),
+        Stored::Encoded(parts) => Ok(Stored::Encoded(parts)),
+        Stored::Remote(remote) => Ok(Stored::Remote(remote)),
+    }
 }
 
 /// Creates an object of `value`: unencoded if it is small, otherwise in the store.
@@ -143,21 +153,25 @@ fn typed<T>(large: Outcome<Infallible>) -> Outcome<T> {
 pub(crate) fn seal<T: Data>(engine: &Arc<Engine>, id: ObjectId, mut value: T) -> Outcome<T> {
     fn take_if_large(engine: &Engine, id: ObjectId, value: &mut dyn Encodable) -> Result<Option<Encoded>, TaskError> {
         let is_hashed = id.is_put() && actinic_actors::core_worker::FingerprintHasher::is_needed(engine);
-        match codec::in_key_order(is_hashed, || codec::take_if_larger(value, engine.config.inline_bytes_max)) {
-            Ok(Measured::Large(encoded)) => return Ok(Some(encoded)),
-            Ok(Measured::Small(size_bytes)) => count_object(size_bytes),
-            Err(error) => return Err(TaskErrorKind::codec((*value).name_of_type(), sentence(&error))),
+        let measured = codec::in_key_order(is_hashed, || codec::take_if_larger(value, engine.config.inline_bytes_max));
+        match measured {
+            Ok(Measured::Large(encoded)) => Ok(Some(encoded)),
+            Ok(Measured::Small(size_bytes)) => {
+                count_object(size_bytes);
+                Ok(None)
+            }
+            Err(error) => Err(TaskErrorKind::codec((*value).name_of_type(), sentence(&error))),
         }
-        Ok(None)
     }
     if is_small::<T>(engine) {
         count_object(size_of::<T>());
-    } else if let Some(encoded) = take_if_large(engine, id, &mut value)? {
-        // It may be a view of an object, which the store must be able to evict.
-        drop(value);
-        return typed(store(engine, id, encoded));
+        return Ok(Stored::Live(value));
     }
-    Ok(Stored::Live(value))
+    let large = take_if_large(engine, id, &mut value)?;
+    let Some(encoded) = large else { return Ok(Stored::Live(value)) };
+    // The value may be a view of an object, which the store must be able to evict.
+    drop(value);
+    typed(store(engine, id, encoded))
 }
 
 /// Creates an object of `value` if it is large. `None` if it is small or cannot be encoded.
@@ -180,14 +194,19 @@ pub(crate) fn seal_if_large<T: Data>(engine: &Arc<Engine>, value: &T) -> Option<
 fn store(engine: &Arc<Engine>, id: ObjectId, encoded: Encoded) -> Outcome<Infallible> {
     count_object(encoded.size_bytes());
     let stored = if let Some(cluster) = CoreWorker::of(engine) {
-        Stored::Remote(cluster.values.put(engine, id, encoded)?)
+        let remote = cluster.values.put(engine, id, encoded)?;
+        Stored::Remote(remote)
     } else {
         let object =
             engine.store().and_then(|store| store.put(id, encoded)).map_err(|error| store_error(sentence(&error)))?;
         engine.observer.on_object(&object, (id, object.size_bytes() as u64, engine.id), true);
         Stored::InStore(object)
     };
-    let maker = context::current_task().map_or("the driver".to_owned(), |task| task.head().name().to_owned());
-    engine.observer.on_object_made(id, if id.is_put() { format!("an argument in {maker}") } else { maker });
+    let maker = match context::current_task() {
+        Some(task) => task.head().name().to_owned(),
+        None => "the driver".to_owned(),
+    };
+    let origin = if id.is_put() { format!("an argument in {maker}") } else { maker };
+    engine.observer.on_object_made(id, origin);
     Ok(stored)
 }

@@ -85,7 +85,8 @@ pub(crate) fn accept_work(engine: &Arc<Engine>) -> Result<AcceptedWork, TaskErro
     if engine.actors.port.is_draining() {
         let _entered = context::enter(engine);
         let (parent, _) = context::next_child(engine);
-        if context::with_thread(|thread| thread.is_refused_by_drain(parent))? {
+        let is_refused = context::with_thread(|thread| thread.is_refused_by_drain(parent))?;
+        if is_refused {
             return Err(refused_by_drain());
         }
     }
@@ -101,6 +102,7 @@ pub(crate) fn continue_work<R>(engine: &Arc<Engine>, submit: impl FnOnce() -> R)
         }
     }
     let _entered = context::enter_if_other(engine);
-    let _restore = context::with_thread(|thread| thread.set_of_program(false)).map(Restore);
+    let was_of_program = context::with_thread(|thread| thread.set_of_program(false));
+    let _restore = was_of_program.map(Restore);
     submit()
 }

@@ -82,15 +82,19 @@ impl<T: Data> Future for CancelOnDrop<T> {
         let Some(waited) = this.timeout else { return Poll::Pending };
         let timer = match &mut this.timer {
             Some(timer) => timer,
-            none => none.insert(context::with_thread(|thread| {
-                let _io = thread.engine().io.enter();
-                Box::pin(sleep(waited))
-            })?),
+            None => {
+                let timer = context::with_thread(|thread| {
+                    let _io = thread.engine().io.enter();
+                    Box::pin(sleep(waited))
+                })?;
+                this.timer.insert(timer)
+            }
         };
-        timer.as_mut().poll(cx).map(|()| {
-            leave(&this.value);
-            Err(TaskErrorKind::TimedOut { waited }.into())
-        })
+        if timer.as_mut().poll(cx).is_pending() {
+            return Poll::Pending;
+        }
+        leave(&this.value);
+        Poll::Ready(Err(TaskErrorKind::TimedOut { waited }.into()))
     }
 }
 
@@ -105,6 +109,8 @@ impl<T: Data> Drop for CancelOnDrop<T> {
 fn leave<T: Data>(value: &ObjectRef<T>) {
     match value.as_object().producer() {
         Some(task) => cancel::on_caller_left(&task),
-        None => _ = value.cancel(),
+        None => {
+            value.cancel();
+        }
     }
 }

@@ -58,18 +58,22 @@ impl DrainWatchers {
     /// Waits up to half of the time, and then accepts no further call of the watchers. Returns whether all actors have stopped.
     pub(super) fn wait(&self, until: Option<Instant>) -> bool {
         // Those of the calling thread cannot run meanwhile.
-        let own = thread::current().id();
+        let own_thread = thread::current().id();
         let readers_until = Instant::now() + READER_WAIT_MAX;
         wait_until(half_of(until), || {
             let awaits_readers = Instant::now() < readers_until;
-            let is_awaited =
-                |entry: &Entry| entry.thread != own && (awaits_readers || entry.watching != Watching::Reader);
-            !self.0.lock().iter().any(|(_, entry)| is_awaited(entry))
+            let entries = self.0.lock();
+            let mut of_other_threads = entries.iter().filter(|(_, entry)| entry.thread != own_thread);
+            let is_any_awaited =
+                of_other_threads.any(|(_, entry)| awaits_readers || entry.watching != Watching::Reader);
+            !is_any_awaited
         });
         let mut late_actor = None;
         for (_, entry) in self.0.lock().iter_mut() {
             entry.admission = None;
-            if let (Watching::Actor(type_name), true) = (entry.watching, entry.thread != own) {
+            if let Watching::Actor(type_name) = entry.watching
+                && entry.thread != own_thread
+            {
                 late_actor = Some(type_name);
             }
         }
@@ -88,14 +92,20 @@ pub(crate) struct DrainWatcher {
 impl DrainWatcher {
     /// `None` unless this thread polls a Tokio task of the program, and no drain has begun.
     pub(crate) fn of_this_task(engine: &Arc<Engine>, watching: Watching) -> Option<Self> {
-        let task = tokio::task::try_id().filter(|_| context::current_task().is_none())?;
+        let task = tokio::task::try_id()?;
+        if context::current_task().is_some() {
+            return None;
+        }
         engine.actors.port.admit(task);
         let admission = Some(Admission(Arc::downgrade(engine), task));
         let entry = Entry { watching, thread: thread::current().id(), admission };
         let key = Services::of(engine).drain_watchers.0.lock().insert(entry);
         let watcher = Self { engine: Arc::downgrade(engine), key };
         // Entered first: either the drain sees the watcher, or the watcher sees the drain.
-        (!engine.actors.port.is_draining()).then_some(watcher)
+        if engine.actors.port.is_draining() {
+            return None;
+        }
+        Some(watcher)
     }
 
     /// Drops it after the present poll of its task, if the executor has one thread.

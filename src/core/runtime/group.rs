@@ -125,8 +125,11 @@ impl PlacementGroup {
     /// The handle of a task's current group reads them from the control store. The list is empty if that fails.
     #[must_use]
     pub fn bundles(&self) -> &[ResourceSet] {
-        let read = || directory::bundles_of(self.id).map(|bundles| self.bundles.get_or_init(|| bundles.into()));
-        self.bundles.get().or_else(read).map_or(&[], |bundles| &bundles[..])
+        if let Some(known) = self.bundles.get() {
+            return known;
+        }
+        let Some(stored) = directory::bundles_of(self.id) else { return &[] };
+        self.bundles.get_or_init(|| stored.into())
     }
 
     /// Returns an object that is ready when all bundles are reserved.
@@ -134,8 +137,9 @@ impl PlacementGroup {
     /// A handle that was looked up, or came from another process, runs an empty task without resources in the group for this.
     #[must_use]
     pub fn ready(&self) -> ObjectRef<()> {
-        let submit = || placement_group_ready.options().num_cpus(0).placement_group(self, None).remote();
-        self.ready.get_or_init(submit).clone()
+        let ready =
+            self.ready.get_or_init(|| placement_group_ready.options().num_cpus(0).placement_group(self, None).remote());
+        ready.clone()
     }
 
     /// Waits until all bundles are reserved. Returns `false` after the timeout.
@@ -199,7 +203,7 @@ impl Runtime {
     /// The placement group in which the current task or actor runs.
     #[must_use]
     pub fn current_placement_group(&self) -> Option<PlacementGroup> {
-        Some(PlacementGroup::of_id(context::group::current()?.id))
+        context::group::current().map(|group| PlacementGroup::of_id(group.id))
     }
 
     fn create_group(
@@ -212,7 +216,7 @@ impl Runtime {
         let id = context::next_group(&self.engine);
         let (_, object) = context::next_put(&self.engine);
         let ready = ObjectCell::<()>::pending(object);
-        let ours = Placed(ready.clone());
+        let placement = Placed(ready.clone());
 
         let recorded = spec::PlacementGroupSpec { id, name, strategy, bundles: bundles.clone(), lifetime };
         if let Some(cluster) = CoreWorker::of(&self.engine) {
@@ -220,7 +224,7 @@ impl Runtime {
             request.check()?;
             Services::of(&self.engine).groups.forget_ended(&cluster);
             let creator = enter(&self.engine, id, &ready);
-            let on_placed = move |placed| ours.set(placed);
+            let on_placed = move |placed| placement.set(placed);
             cluster.groups.create(recorded, request, Box::new(on_placed));
             return Ok(created(&self.engine, id, creator, ready, bundles));
         }
@@ -231,7 +235,7 @@ impl Runtime {
             if placed.is_ok() {
                 engine.gcs.group_placed(id, nodes);
             }
-            ours.set(placed);
+            placement.set(placed);
         };
         let creator = enter(&self.engine, id, &ready);
         self.engine.gcs.group_created(recorded);
@@ -260,13 +264,16 @@ fn is_own(engine: &Arc<Engine>, group: PlacementGroupId) -> bool {
 
 fn detach(engine: &Arc<Engine>, group: PlacementGroupId) {
     Services::of(engine).groups.all.lock().retain(|(_, own), _| *own != group);
-    CoreWorker::of(engine).inspect(|core| core.groups.detach(group));
+    if let Some(core) = CoreWorker::of(engine) {
+        core.groups.detach(group);
+    }
 }
 
 fn remove(engine: &Arc<Engine>, group: PlacementGroupId) {
     Services::of(engine).groups.all.lock().retain(|(_, own), _| *own != group);
     if let Some(cluster) = CoreWorker::of(engine) {
-        return cluster.remove_group(group);
+        cluster.remove_group(group);
+        return;
     }
     engine.scheduler.remove_group(group);
     engine.gcs.group_removed(group);
@@ -304,7 +311,8 @@ impl GroupsOfTasks {
     /// Whether the groups of `task` are from another life than `life`. All of them are from the same one.
     fn are_stale(&self, task: TaskId, life: u32) -> bool {
         let all = self.all.lock();
-        all.range((task, PlacementGroupId(0))..).next().is_some_and(|((of, _), own)| *of == task && own.life != life)
+        let Some(((creator, _), group)) = all.range((task, PlacementGroupId(0))..).next() else { return false };
+        *creator == task && group.life != life
     }
 }
 
@@ -319,7 +327,9 @@ pub(crate) fn remove_of_failed(engine: &Arc<Engine>, task: TaskId) {
 /// Removes the groups of the current function, which the drop of its stream ends before it can remove them.
 #[cold]
 pub(crate) fn remove_of_interrupted(engine: &Arc<Engine>) {
-    if let Some(task) = context::current_task().filter(|task| task.head().kind() == TaskKind::Function) {
+    if let Some(task) = context::current_task()
+        && task.head().kind() == TaskKind::Function
+    {
         remove_of_failed(engine, task.head().id);
     }
 }
@@ -343,7 +353,8 @@ fn enter(engine: &Arc<Engine>, group: PlacementGroupId, ready: &Arc<ObjectCell<(
 
 /// Removes the groups of an actor once it is killed or has failed for good.
 fn remove_at_failure(engine: &Arc<Engine>, actor: ActorId) {
-    if !Services::of(engine).groups.watched.lock().insert(actor) {
+    let is_new = Services::of(engine).groups.watched.lock().insert(actor);
+    if !is_new {
         return;
     }
     let weak_engine = Arc::downgrade(engine);
@@ -393,7 +404,9 @@ pub(crate) fn cancel_unplaced(task: &TaskHead) {
     let groups = &Services::of(&engine).groups;
     for group in groups.of(task.id) {
         let ready = groups.all.lock().get(&(task.id, group)).map(|own| own.ready.clone());
-        if let Some(ready) = ready.filter(|ready| !ready.is_ready()) {
+        if let Some(ready) = ready
+            && !ready.is_ready()
+        {
             ready.fill(Err(task.cancelled_error()));
             remove(&engine, group);
         }

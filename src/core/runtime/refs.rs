@@ -37,13 +37,21 @@ type Visit<'a> = &'a mut dyn FnMut(Option<Arc<dyn Object>>);
 /// Waits until all references are ready, or one has failed. A single one and a timeout are left to the reads that follow.
 fn wait_all(refs: &impl Get, deadline: Option<Instant>) -> Result<(), TaskError> {
     let mut open = Vec::new();
-    refs.each_open(&mut |object| open.extend(object));
+    refs.each_open(&mut |object| {
+        if let Some(object) = object {
+            open.push(object);
+        }
+    });
     if open.len() < 2 {
         return Ok(());
     }
-    match context::with_thread(|thread| blocking::wait_all(thread.engine(), &open, deadline)) {
-        Ok(Err(error)) if deadline.is_none() || !matches!(error.kind(), TaskErrorKind::TimedOut { .. }) => Err(error),
-        _ => Ok(()),
+    let waited = context::with_thread(|thread| blocking::wait_all(thread.engine(), &open, deadline));
+    let Ok(Err(error)) = waited else { return Ok(()) };
+    let is_own_timeout = deadline.is_some() && matches!(error.kind(), TaskErrorKind::TimedOut { .. });
+    if is_own_timeout {
+        Ok(())
+    } else {
+        Err(error)
     }
 }
 
@@ -177,12 +185,15 @@ fn cancel_object(object: &Arc<dyn Object>, mode: CancelMode) -> bool {
     if let Some(task) = object.clone().producer() {
         // A result is visible before its task counts as ended.
         let had_result = object.is_ready();
-        return cancel::cancel_as(&task, mode) && !had_result;
+        let is_cancelled = cancel::cancel_as(&task, mode);
+        return is_cancelled && !had_result;
     }
     // One of several results leaves its task at the first cancel.
     if mode == CancelMode::Force && object.error().is_some() {
         let _ = context::with_thread(|thread| {
-            CoreWorker::of(thread.engine()).map(|core| core.submitter.force_at_worker(object.id().task))
+            if let Some(core) = CoreWorker::of(thread.engine()) {
+                core.submitter.force_at_worker(object.id().task);
+            }
         });
     }
     object.cancel_children();
@@ -205,8 +216,12 @@ impl<T: Data> Cancel for &[ObjectRef<T>] {
     }
 
     fn cancel_as(self, mode: CancelMode) -> bool {
-        // `count` visits every reference, also after the first task that was cancelled.
-        self.iter().filter(|object| Cancel::cancel_as(*object, mode)).count() > 0
+        let mut had_task = false;
+        for object in self {
+            let is_cancelled = Cancel::cancel_as(object, mode);
+            had_task |= is_cancelled;
+        }
+        had_task
     }
 }
 

@@ -66,15 +66,18 @@ struct Stop {
 fn number_by_families(stops: &mut SortedMap<ActorId, Stop>) {
     let mut children: SortedMap<Option<ActorId>, SortedMap<u64, ActorId>> = SortedMap::new();
     for (id, stop) in &*stops {
-        children.entry(stop.parent.filter(|parent| stops.contains_key(parent))).or_default().insert(stop.number, *id);
+        let parent = stop.parent.filter(|parent| stops.contains_key(parent));
+        children.entry(parent).or_default().insert(stop.number, *id);
     }
-    let mut children_of = |parent| children.remove(&parent).unwrap_or_default().into_values();
-    let mut next: Vec<_> = children_of(None).collect();
+    let mut take_children = |parent| children.remove(&parent).unwrap_or_default().into_values();
+    let mut next: Vec<_> = take_children(None).collect();
     let mut number = u64::MAX;
     while let Some(id) = next.pop() {
-        stops.entry(id).and_modify(|stop| stop.number = number);
+        if let Some(stop) = stops.get_mut(&id) {
+            stop.number = number;
+        }
         number -= 1;
-        next.extend(children_of(Some(id)));
+        next.extend(take_children(Some(id)));
     }
 }
 
@@ -188,7 +191,8 @@ impl Services {
                 has_ended: watch::Sender::new(false),
             })
         });
-        (&**services as &dyn Any).downcast_ref().expect("invariant: only this function sets the services")
+        let services: &dyn Any = &**services;
+        services.downcast_ref().expect("invariant: only this function sets the services")
     }
 
     pub(super) fn before_end(engine: &Arc<Engine>) {
@@ -215,8 +219,12 @@ impl Services {
         services.stoppers.lock().insert(actor, stop);
         let engine = Arc::downgrade(engine);
         move |_| {
-            let stopper = engine.upgrade().and_then(|engine| Self::of(&engine).stoppers.lock().remove(&actor));
-            drop((stopper, life));
+            if let Some(engine) = engine.upgrade() {
+                let stop = Self::of(&engine).stoppers.lock().remove(&actor);
+                drop(engine);
+                drop(stop);
+            }
+            drop(life);
         }
     }
 
@@ -230,13 +238,20 @@ impl Services {
     /// Ends the sources of new work, and waits for what they have accepted.
     fn end_requests(&self, engine: &Arc<Engine>, until: Option<Instant>) -> bool {
         self.is_closing.send_replace(true);
-        self.messages.get().inspect(|messages| messages.begin_drain());
+        if let Some(messages) = self.messages.get() {
+            messages.begin_drain();
+        }
         self.end_polls();
-        self.entities.get().inspect(|entities| entities.begin_drain(engine, until));
-        self.has_cut_off.fetch_or(!self.drain_watchers.wait(until), Ordering::Relaxed);
-        let have_ended = self.messages.get().is_none_or(|messages| messages.wait_for_recipients(until))
-            && wait_until(until, || self.accepted.are_zero());
-        if let Some(messages) = self.messages.get().filter(|_| have_ended) {
+        if let Some(entities) = self.entities.get() {
+            entities.begin_drain(engine, until);
+        }
+        let have_watchers_stopped = self.drain_watchers.wait(until);
+        if !have_watchers_stopped {
+            self.has_cut_off.store(true, Ordering::Relaxed);
+        }
+        let are_recipients_flushed = self.messages.get().is_none_or(|messages| messages.wait_for_recipients(until));
+        let have_ended = are_recipients_flushed && wait_until(until, || self.accepted.are_zero());
+        if have_ended && let Some(messages) = self.messages.get() {
             let _entered = context::enter(engine);
             messages.close_restless(engine, until);
         }
@@ -247,19 +262,32 @@ impl Services {
         let mut stopped_types = SortedSet::new();
         for stop in self.stop_order(engine) {
             match &stop.by {
-                StopBy::Itself(stopper) if !stop.run(stopper, until) => return false,
-                StopBy::Type(type_name) if stopped_types.insert(*type_name) => self.stop_type(type_name, until),
-                _ => {}
+                StopBy::Itself(stopper) => {
+                    let has_ended = stop.run(stopper, until);
+                    if !has_ended {
+                        return false;
+                    }
+                }
+                StopBy::Type(type_name) => {
+                    let is_first_of_type = stopped_types.insert(*type_name);
+                    if is_first_of_type {
+                        self.stop_type(type_name, until);
+                    }
+                }
             }
         }
         wait_until(until, || {
-            let type_name = self.messages.get().and_then(|messages| messages.type_left());
-            type_name.inspect(|type_name| self.stop_type(type_name, until)).is_none()
+            let type_left = self.messages.get().and_then(|messages| messages.type_left());
+            let Some(type_name) = type_left else { return true };
+            self.stop_type(type_name, until);
+            false
         })
     }
 
     fn stop_type(&self, type_name: &str, until: Option<Instant>) {
-        if self.messages.get().is_some_and(|messages| !messages.stop_type(type_name, until)) {
+        let Some(messages) = self.messages.get() else { return };
+        let have_all_stopped = messages.stop_type(type_name, until);
+        if !have_all_stopped {
             self.has_cut_off.store(true, Ordering::Relaxed);
         }
     }
@@ -270,26 +298,31 @@ impl Services {
         number_by_families(&mut stops);
         let mut tree = engine.supervisor.start_order();
         tree.retain(|id| stops.get(id).is_some_and(|stop| stop.is_supervised));
-        let mut order: Vec<_> = tree.iter().filter_map(|id| stops.remove(id)).collect();
+        let supervised: Vec<_> = tree.iter().filter_map(|id| stops.remove(id)).collect();
         let mut others: Vec<_> = stops.into_values().collect();
         others.order_by_key(|stop| stop.number);
-        let mut merged = Vec::with_capacity(order.len() + others.len());
-        while let Some(last) = order.last() {
-            let is_later = others.last().is_some_and(|other| other.number > last.number);
-            merged.extend(if is_later { others.pop() } else { order.pop() });
+        let mut order = Vec::with_capacity(supervised.len() + others.len());
+        for stop in supervised.into_iter().rev() {
+            while let Some(later) = others.pop_if(|other| other.number > stop.number) {
+                order.push(later);
+            }
+            order.push(stop);
         }
-        merged.into_iter().chain(others.into_iter().rev()).collect()
+        order.extend(others.into_iter().rev());
+        order
     }
 }
 
 impl services::Services for Services {
     fn drain(&self, phase: DrainPhase, until: Option<Instant>) -> bool {
         let Some(engine) = self.engine.upgrade() else { return true };
-        let _entered = (phase != DrainPhase::Requests).then(|| context::enter(&engine));
+        let _entered = if phase == DrainPhase::Requests { None } else { Some(context::enter(&engine)) };
         match phase {
             DrainPhase::Requests => self.end_requests(&engine, until),
             DrainPhase::Messages => {
-                self.messages.get().inspect(|messages| messages.settle(&engine, until));
+                if let Some(messages) = self.messages.get() {
+                    messages.settle(&engine, until);
+                }
                 true
             }
             DrainPhase::Entities => self.entities.get().is_none_or(|entities| entities.passivate(&engine, until)),
@@ -300,18 +333,25 @@ impl services::Services for Services {
     }
 
     fn on_drain_step(&self, step: DrainStep) -> bool {
-        if let Some(engine) = self.engine.upgrade().filter(|_| !self.polls.lock().is_empty()) {
-            engine.call_back("the end of subscriptions", |engine| Self::of(engine).end_polls());
+        if let Some(engine) = self.engine.upgrade() {
+            let has_polls = !self.polls.lock().is_empty();
+            if has_polls {
+                engine.call_back("the end of subscriptions", |engine| Self::of(engine).end_polls());
+            }
         }
         self.entities.get().is_some_and(|entities| entities.on_drain_step(step))
     }
 
     fn on_drain_timeout(&self) {
-        self.entities.get().inspect(|entities| entities.on_drain_timeout());
+        if let Some(entities) = self.entities.get() {
+            entities.on_drain_timeout();
+        }
     }
 
     fn flush_recipients(&self) {
-        self.messages.get().map(|messages| messages.wait_for_recipients(None));
+        if let Some(messages) = self.messages.get() {
+            messages.wait_for_recipients(None);
+        }
     }
 
     fn has_entity_calls(&self) -> bool {
@@ -319,7 +359,9 @@ impl services::Services for Services {
     }
 
     fn each_entity(&self, visit: &mut dyn FnMut(EntityRow)) {
-        if let Some((entities, engine)) = self.entities.get().zip(self.engine.upgrade()) {
+        if let Some(entities) = self.entities.get()
+            && let Some(engine) = self.engine.upgrade()
+        {
             entities.each(&engine, visit);
         }
     }
@@ -339,7 +381,9 @@ impl services::Services for Services {
     fn shut_down(&self, until: Instant) {
         self.is_closing.send_replace(true);
         self.has_ended.send_replace(true);
-        self.entities.get().inspect(|entities| entities.shut_down(self, until));
+        if let Some(entities) = self.entities.get() {
+            entities.shut_down(self, until);
+        }
         let left = std::mem::take(&mut *self.stoppers.lock());
         let dependencies = std::mem::take(&mut *self.dependencies.lock());
         actinic_actors::panics::contain_drop((left, dependencies));

@@ -34,7 +34,7 @@ thread_local! {
 #[inline]
 pub(crate) fn simulator() -> Option<std::rc::Rc<dyn Simulator>> {
     #[cfg(feature = "simulation")]
-    return SIMULATOR.try_with(|simulator| simulator.borrow().clone()).ok().flatten();
+    return SIMULATOR.try_with(|simulator| simulator.borrow().clone()).unwrap_or(None);
     #[cfg(not(feature = "simulation"))]
     None
 }
@@ -49,7 +49,11 @@ pub(crate) fn on_escape(what: &str) {
 /// Blocks a callback until `holds`.
 pub(crate) fn wait_until(mut holds: impl FnMut() -> bool) {
     match simulator() {
-        Some(simulator) => _ = simulator.block(None, &mut holds),
-        None => _ = shutdown::wait_until(None, holds),
+        Some(simulator) => {
+            simulator.block(None, &mut holds);
+        }
+        None => {
+            shutdown::wait_until(None, holds);
+        }
     }
 }

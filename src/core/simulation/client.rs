@@ -62,12 +62,14 @@ async fn stay_away(world: &World, time: Duration) {
     while passed < time {
         let steps = world.limits.steps() - first_step;
         if steps > ABSENCE_STEPS_MAX {
-            return world.note("the client returns early, since the replicas stay busy".to_owned());
+            world.note("the client returns early, since the replicas stay busy".to_owned());
+            return;
         }
         if steps > STEPS_BEFORE_DOZE {
             doze.get_or_insert_with(|| Doze::new(world));
         }
-        let piece = (passed + Duration::from_secs(1)).min(PIECE_MAX).min(time.saturating_sub(passed));
+        let left = time.saturating_sub(passed);
+        let piece = (passed + Duration::from_secs(1)).min(PIECE_MAX).min(left);
         sleep(piece).await;
         passed += piece;
     }

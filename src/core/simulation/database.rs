@@ -30,9 +30,10 @@ pub(super) struct Database(BTreeMap<u16, Partition>);
 
 impl Database {
     fn commit(&mut self, batch: &Batch) -> bool {
-        let Some(partition) = self.0.get_mut(&batch.partition).filter(|found| found.epoch == batch.epoch) else {
+        let Some(partition) = self.0.get_mut(&batch.partition) else { return false };
+        if partition.epoch != batch.epoch {
             return false;
-        };
+        }
         for keys in &batch.deletes {
             let deleted: Vec<Vec<u8>> = partition.rows.range(keys.clone()).map(|(key, _)| key.clone()).collect();
             for key in &deleted {
@@ -56,12 +57,16 @@ impl Database {
 
     /// Whether a stored message has neither taken effect nor failed.
     pub(super) fn has_messages(&self) -> bool {
-        self.0.range(..PARTITIONS).any(|(_, Partition { rows, .. })| {
+        for (_, Partition { rows, .. }) in self.0.range(..PARTITIONS) {
             let outbox = rows.range(OUTBOX.to_vec()..).map(|(key, _)| key).take_while(|key| key.starts_with(OUTBOX));
-            outbox
-                .filter_map(|key| rows::number_of(key))
-                .any(|number| !rows.contains_key(&rows::numbered(FAILURES, &[], number)))
-        })
+            for number in outbox.filter_map(|key| rows::number_of(key)) {
+                let has_failed = rows.contains_key(&rows::numbered(FAILURES, &[], number));
+                if !has_failed {
+                    return true;
+                }
+            }
+        }
+        false
     }
 }
 
@@ -91,17 +96,23 @@ impl Connection {
                 faults::tempt(&world, process);
             }
             let is_reached = process.is_alive() && now >= troubles.without_storage_until.get();
-            is_reached.then_some(()).ok_or_else(|| error("it cannot be reached"))
+            if is_reached {
+                Ok(())
+            } else {
+                Err(error("it cannot be reached"))
+            }
         };
         check(&process)?;
         let answer = request(&world);
         check(&process)?;
-        troubles.answers_at.set(
-            troubles.answers_at.get().max(troubles.stalled_until.get()).max(now + world.latency())
-                + world.faults.delay_of_storage(now),
-        );
+        let free_at = troubles.answers_at.get().max(troubles.stalled_until.get());
+        let arrives_at = free_at.max(now + world.latency());
+        troubles.answers_at.set(arrives_at + world.faults.delay_of_storage(now));
         let is_lost = now < troubles.loses_answers_until.get() && world.one_in(2);
-        (!is_lost).then_some(answer).ok_or_else(|| error("its answer was lost"))
+        if is_lost {
+            return Err(error("its answer was lost"));
+        }
+        Ok(answer)
     }
 }
 
@@ -109,19 +120,21 @@ impl Storage for Connection {
     fn claim(&self, partitions: &[u16]) -> Result<Vec<u64>, StorageError> {
         self.request(false, |world| {
             let mut database = world.database.borrow_mut();
-            let claim = |partition: &u16| {
-                let partition = database.0.entry(*partition).or_default();
+            let mut epochs = Vec::with_capacity(partitions.len());
+            for number in partitions {
+                let partition = database.0.entry(*number).or_default();
                 partition.epoch += 1;
-                partition.epoch
-            };
-            partitions.iter().map(claim).collect()
+                epochs.push(partition.epoch);
+            }
+            epochs
         })
     }
 
     fn commit(&self, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
         let is_routine = batches.iter().all(|batch| batch.partition > DIRECTORY);
         self.request(!is_routine, |world| {
-            let write = |batch: &Batch| {
+            let mut are_written = Vec::with_capacity(batches.len());
+            for batch in batches {
                 let is_written = world.database.borrow_mut().commit(batch);
                 if is_written && !is_routine {
                     world.limits.on_progress();
@@ -130,9 +143,9 @@ impl Storage for Connection {
                 if batch.partition == DIRECTORY {
                     world.disturb(0);
                 }
-                is_written
-            };
-            batches.iter().map(write).collect()
+                are_written.push(is_written);
+            }
+            are_written
         })
     }
 
@@ -143,6 +156,9 @@ impl Storage for Connection {
     }
 
     fn scan_many(&self, scans: &[Scan]) -> Result<Vec<Page>, StorageError> {
-        self.request(false, |world| scans.iter().map(|scan| world.database.borrow().scan(scan)).collect())
+        self.request(false, |world| {
+            let database = world.database.borrow();
+            scans.iter().map(|scan| database.scan(scan)).collect()
+        })
     }
 }

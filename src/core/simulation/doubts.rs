@@ -42,8 +42,12 @@ pub(super) fn on_blocking_thread() -> String {
 
 /// Runs in the panic hook.
 pub(super) fn on_panic(Panic { message, location, .. }: &Panic) {
-    let Some(world) = World::current().filter(|world| world.verdict.borrow().is_none()) else { return };
-    if world.doubts.expected.borrow().iter().any(|text| message.contains(text)) {
+    let Some(world) = World::current() else { return };
+    if world.verdict.borrow().is_some() {
+        return;
+    }
+    let is_expected = world.doubts.expected.borrow().iter().any(|text| message.contains(text));
+    if is_expected {
         return;
     }
     world.doubts.add(format!("code has panicked at {location}: {message}"));

@@ -97,22 +97,32 @@ pub(super) struct Faults {
 
 impl Faults {
     pub(super) fn new(random: &mut fastrand::Rng, ordinary_days: bool, script: Script) -> Self {
-        let mut kinds: Vec<Kind> = KINDS.into_iter().filter(|_| random.bool()).collect();
+        let mut kinds = Vec::new();
+        for kind in KINDS {
+            if random.bool() {
+                kinds.push(kind);
+            }
+        }
         if kinds.is_empty() {
             kinds.push(Kind::Crash);
         }
         if ordinary_days && random.bool() {
             kinds.push(Kind::StepClock);
         }
+        let rarity = [3, 10, 30, 100][random.usize(..4)];
+        let count = random.u32(1..=10);
+        let mut kinds_of_clients = Vec::new();
+        for kind in [Kind::ClientIsAway, Kind::ClientRepeats] {
+            if ordinary_days && random.bool() {
+                kinds_of_clients.push(kind);
+            }
+        }
         Self {
             kinds,
-            rarity: [3, 10, 30, 100][random.usize(..4)],
-            left: Cell::new(random.u32(1..=10)),
+            rarity,
+            left: Cell::new(count),
             script,
-            kinds_of_clients: [Kind::ClientIsAway, Kind::ClientRepeats]
-                .into_iter()
-                .filter(|_| ordinary_days && random.bool())
-                .collect(),
+            kinds_of_clients,
             has_used_mock: Cell::new(false),
             clock_offset: Cell::new(0),
             processes: Cell::new(0),
@@ -148,6 +158,12 @@ impl Faults {
     }
 }
 
+/// One of `choices`, which the seed decides.
+fn pick<T: Copy>(world: &World, choices: &[T]) -> T {
+    let index = world.random(0..choices.len() as u64);
+    choices[index as usize]
+}
+
 /// Returns the fault of an opportunity, if it has one. `choose` lets the seed decide its kind, and whether it hits another replica.
 fn next_strike(
     world: &World,
@@ -172,11 +188,17 @@ pub(super) fn tempt(world: &Rc<World>, process: &Rc<Process>) {
     if !process.is_alive() {
         return;
     }
-    let any_kind = || kinds[world.random(0..kinds.len() as u64) as usize];
-    let choose = || world.one_in(*rarity).then(|| (any_kind(), world.one_in(4)));
+    let choose = || {
+        if !world.one_in(*rarity) {
+            return None;
+        }
+        let kind = pick(world, kinds);
+        let hits_other = world.one_in(4);
+        Some((kind, hits_other))
+    };
     if let Some(strike) = next_strike(world, |kind| !kind.strikes_client(), choose) {
         world.with_seed(strike.seed, || {
-            let other = strike.hits_other.then(|| world.any_serving()).flatten();
+            let other = if strike.hits_other { world.any_serving() } else { None };
             inject(world, other.as_ref().unwrap_or(process), strike.kind);
         });
     }
@@ -185,9 +207,13 @@ pub(super) fn tempt(world: &Rc<World>, process: &Rc<Process>) {
 /// An opportunity after a poll of a handler, a plain actor or a spawned future. Only tests that ask for the newer checks have it.
 pub(super) fn tempt_after_poll(world: &Rc<World>, process: &Rc<Process>) {
     let is_wanted = world.settings.is_strict || !world.programs.borrow().is_empty();
+    if !is_wanted {
+        return;
+    }
+    let has_used_mock = world.faults.has_used_mock.take();
     // With such a seed, a frequent timer gets all faults of the run.
     let strikes_any_poll = world.settings.seed % 3 == 2;
-    if is_wanted && (world.faults.has_used_mock.take() || strikes_any_poll) {
+    if has_used_mock || strikes_any_poll {
         tempt(world, process);
     }
 }
@@ -195,14 +221,24 @@ pub(super) fn tempt_after_poll(world: &Rc<World>, process: &Rc<Process>) {
 /// A client has fewer opportunities than a replica, so more of them have a fault.
 fn tempt_client(world: &World, kind: Kind) -> Option<Strike> {
     let Faults { kinds_of_clients, rarity, .. } = &world.faults;
-    let choose = || (kinds_of_clients.contains(&kind) && world.one_in(5.min(*rarity))).then_some((kind, false));
+    let choose = || {
+        let strikes = kinds_of_clients.contains(&kind) && world.one_in(5.min(*rarity));
+        if strikes {
+            Some((kind, false))
+        } else {
+            None
+        }
+    };
     next_strike(world, |given| given == kind, choose)
 }
 
 /// An opportunity before a request, or before its repetition.
 pub(super) fn absence_of_client(world: &World) -> Option<Time> {
     let strike = tempt_client(world, Kind::ClientIsAway)?;
-    let hours = world.with_seed(strike.seed, || world.random(1..[6, 30, 8 * 24][world.random(0..3) as usize]));
+    let hours = world.with_seed(strike.seed, || {
+        let hours_max = pick(world, &[6, 30, 8 * 24]);
+        world.random(1..hours_max)
+    });
     world.note(format!("FAULT: a client is away for {hours} h"));
     Some(hours * HOUR)
 }
@@ -217,14 +253,15 @@ pub(super) fn loses_answer_to_client(world: &World) -> bool {
 }
 
 fn step_clock(world: &World) {
-    let size = world.random(1..[1_000, 60_000, HOUR][world.random(0..3) as usize]) as i64;
+    let size_max = pick(world, &[1_000, 60_000, HOUR]);
+    let size = world.random(1..size_max) as i64;
     let step = if world.one_in(2) { size } else { -size };
     world.note(format!("FAULT: the wall clock steps by {step} ms"));
     world.faults.clock_offset.set(world.faults.clock_offset.get() + step);
     world.disturb(0);
 }
 
-/// Most are shorter than a lease, or a little longer. Some outlast the patience with a storage.
+/// The duration of a fault. Most are shorter than a lease, or a little longer. Some outlast the patience with a storage.
 fn duration(world: &World) -> Time {
     match world.random(0..8) {
         0 => world.random(4_000..15_000),
@@ -242,11 +279,8 @@ pub(super) fn slow_down(world: &World, delay: Time, time: Time) {
 fn crash(world: &Rc<World>, victim: &Rc<Process>, silence: Time) {
     let back_after = duration(world);
     let is_replaced = victim.is_serving();
-    world.note(format!(
-        "FAULT: replica {} {}",
-        victim.number,
-        if silence > 0 { "loses its machine" } else { "crashes" }
-    ));
+    let what = if silence > 0 { "loses its machine" } else { "crashes" };
+    world.note(format!("FAULT: replica {} {what}", victim.number));
     victim.kill(world, silence);
     // A drain has its own replacement.
     if is_replaced {
@@ -264,7 +298,11 @@ fn inject(world: &Rc<World>, victim: &Rc<Process>, kind: Kind) {
         world.note(format!("FAULT: replica {number} {what} for {time} ms"));
         world.disturb(time);
     };
-    let fall_silent = || (time > SILENCE).then(|| links::break_all(world, number, SILENCE));
+    let fall_silent = || {
+        if time > SILENCE {
+            links::break_all(world, number, SILENCE);
+        }
+    };
     match kind {
         Kind::Crash => crash(world, victim, 0),
         Kind::LoseMachine => crash(world, victim, SILENCE),
@@ -328,18 +366,18 @@ fn inject(world: &Rc<World>, victim: &Rc<Process>, kind: Kind) {
 
 /// Replaces a replica by one of the other release, which may be a rollback. After `time`, an operator selects one of the two.
 fn deploy(world: &Rc<World>, victim: &Rc<Process>, time: Time) {
-    world.faults.release.set(3 - world.faults.release.get());
+    let other_release = if world.faults.release.get() == 1 { 2 } else { 1 };
+    world.faults.release.set(other_release);
     world.note(format!("FAULT: release {} replaces replica {}", world.faults.release(), victim.number));
     world.at(world.now(), Process::start);
     victim.drain(world, |_| ());
     world.disturb(time);
     world.at(world.now() + time, |world| {
         let release = format!("v{}", world.random(1..3));
-        let percent = [10, 50, 100][world.random(0..3) as usize];
+        let percent = pick(world, &[10, 50, 100]);
         world.note(format!("an operator selects release {release} with {percent} %"));
-        let select = |roster: StoredRoster| {
-            roster.update(|directory| directory.selection = Some(Selection { release, percent }))
-        };
-        drop(StoredRoster::open(&database::url(), "", Role::Driver).and_then(select));
+        if let Ok(roster) = StoredRoster::open(&database::url(), "", Role::Driver) {
+            let _ = roster.update(|directory| directory.selection = Some(Selection { release, percent }));
+        }
     });
 }

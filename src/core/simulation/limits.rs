@@ -34,7 +34,8 @@ impl Limits {
 
     fn work(&self) -> u64 {
         let ticks = self.idle_ticks.get();
-        self.steps().saturating_sub(STEPS_PER_TICK * ticks) + ticks / TICKS_PER_STEP
+        let steps_without_ticks = self.steps().saturating_sub(STEPS_PER_TICK * ticks);
+        steps_without_ticks + ticks / TICKS_PER_STEP
     }
 
     pub(super) fn on_step(&self) {

@@ -32,29 +32,34 @@ pub(super) fn listen(world: &World, replica: u32, on_event: OnLinkEvent) -> Box<
 }
 
 fn report(world: &World, end: (LinkId, u32), event: LinkEvent) {
+    let (link, replica) = end;
     let mut links = world.links.borrow_mut();
-    let is_open = match event {
-        LinkEvent::Closed(_) => links.ends.remove(&end).is_some(),
-        _ => links.ends.contains_key(&end),
-    };
-    let listener = links.listeners.get(&end.1).filter(|_| is_open).cloned();
+    if !links.ends.contains_key(&end) {
+        return;
+    }
+    if matches!(event, LinkEvent::Closed(_)) {
+        links.ends.remove(&end);
+    }
+    let listener = links.listeners.get(&replica).cloned();
     drop(links);
     if let Some(listener) = listener {
-        listener(end.0, event);
+        listener(link, event);
     }
 }
 
 /// The time from which packets pass between two replicas.
 fn passable_from(world: &World, replicas: [u32; 2]) -> Time {
-    let cuts = replicas.into_iter().filter_map(|replica| Some(world.process(replica)?.troubles.cut_until.get()));
-    cuts.fold(world.now(), Time::max)
+    let processes = replicas.into_iter().filter_map(|replica| world.process(replica));
+    processes.map(|process| process.troubles.cut_until.get()).fold(world.now(), Time::max)
 }
 
 /// Reports an event to an end after its earlier ones.
 fn carry(world: &World, to: (LinkId, u32), from: Time, event: LinkEvent) {
     let mut links = world.links.borrow_mut();
     let Some(end) = links.ends.get_mut(&to) else { return };
-    end.busy_until = end.busy_until.max(passable_from(world, [to.1, end.peer]).max(from) + world.latency());
+    let (_, replica) = to;
+    let leaves_at = passable_from(world, [replica, end.peer]).max(from);
+    end.busy_until = end.busy_until.max(leaves_at + world.latency());
     world.at(end.busy_until, move |world| report(world, to, event));
 }
 
@@ -66,8 +71,10 @@ fn close_at(world: &World, end: (LinkId, u32), time: Time, reason: &str) {
 /// Closes the links of a replica after `silence`. The packets that are under way then are lost.
 pub(super) fn break_all(world: &World, replica: u32, silence: Time) {
     let reason = if silence > 0 { "it is silent" } else { "its connection was reset" };
-    for (key, _) in world.links.borrow().ends.iter().filter(|(key, end)| key.1 == replica || end.peer == replica) {
-        close_at(world, *key, world.now() + silence + world.latency(), reason);
+    for (&(link, owner), end) in &world.links.borrow().ends {
+        if owner == replica || end.peer == replica {
+            close_at(world, (link, owner), world.now() + silence + world.latency(), reason);
+        }
     }
 }
 
@@ -79,7 +86,7 @@ impl Port {
 
     fn pass(&self, link: LinkId, event: LinkEvent) -> Option<Rc<World>> {
         let world = self.world()?;
-        let peer = world.links.borrow().ends.get(&(link, self.0))?.peer;
+        let peer = world.links.borrow().ends.get(&(link, self.0)).map(|end| end.peer)?;
         carry(&world, (link, peer), 0, event);
         Some(world)
     }
@@ -98,21 +105,19 @@ impl Network for Port {
         links.latest += 1;
         let link = links.latest;
         links.ends.insert((link, self.0), End { peer, busy_until: now });
-        let answers_at = world
-            .process(peer)
-            .map(|process| process.troubles.paused_until.get().max(passable_from(&world, [self.0, peer])));
-        match answers_at {
-            None => close_at(&world, (link, self.0), now + world.latency(), "it refuses connections"),
-            Some(at) if at > now + HANDSHAKE_MAX => {
-                close_at(&world, (link, self.0), now + HANDSHAKE_MAX, "it is silent")
-            }
-            Some(at) => {
-                links.ends.insert((link, peer), End { peer: self.0, busy_until: now });
-                drop(links);
-                for end in [peer, self.0] {
-                    carry(&world, (link, end), at, LinkEvent::Opened);
-                }
-            }
+        let Some(peer_process) = world.process(peer) else {
+            close_at(&world, (link, self.0), now + world.latency(), "it refuses connections");
+            return link;
+        };
+        let answers_at = peer_process.troubles.paused_until.get().max(passable_from(&world, [self.0, peer]));
+        if answers_at > now + HANDSHAKE_MAX {
+            close_at(&world, (link, self.0), now + HANDSHAKE_MAX, "it is silent");
+            return link;
+        }
+        links.ends.insert((link, peer), End { peer: self.0, busy_until: now });
+        drop(links);
+        for end in [peer, self.0] {
+            carry(&world, (link, end), answers_at, LinkEvent::Opened);
         }
         link
     }

@@ -106,7 +106,10 @@ fn millis(time: Duration) -> Time {
 impl Process {
     /// Starts a replica of the current release, unless the test has ended.
     pub(super) fn start(world: &Rc<World>) {
-        if let Some(Err(error)) = { world.verdict.borrow().is_none() }.then(|| Self::try_start(world)) {
+        if world.verdict.borrow().is_some() {
+            return;
+        }
+        if let Err(error) = Self::try_start(world) {
             world.end(Err(format!("a replica cannot start: {error}")));
         }
     }
@@ -116,9 +119,17 @@ impl Process {
         let release = world.faults.release();
         let settings = Runtime::builder().num_cpus(2).num_gpus(0).memory(1 << 30).task_events(0);
         let config = settings.config()?;
-        let id = u128::from(number) << 96 | u128::from(world.random(0..u64::MAX)) << 32;
-        let tokio_tasks = world.settings.has_runtime_per_replica.then(|| TokioTasks::new(world.now(), world.clock()));
-        let io = tokio_tasks.as_ref().map_or(world.tokio(), TokioTasks::handle).clone();
+        let random_bits = world.random(0..u64::MAX);
+        let id = (u128::from(number) << 96) | (u128::from(random_bits) << 32);
+        let tokio_tasks = if world.settings.has_runtime_per_replica {
+            Some(TokioTasks::new(world.now(), world.clock()))
+        } else {
+            None
+        };
+        let io = match &tokio_tasks {
+            Some(tasks) => tasks.handle().clone(),
+            None => world.tokio().clone(),
+        };
         let control = world.control.handle();
         let running = world.in_executor(|| RunningEngine::start_simulated(config, NodeId(id), number, io, &control));
         let process = Rc::new(Self {
@@ -144,9 +155,10 @@ impl Process {
             let engine = &process.runtime.engine;
             let url = database::url();
             let roster = StoredRoster::open(&url, &engine.config.kv_namespace, Role::Driver)?;
-            let job = JobId((world.random(0..1 << 15) as u32) << 16 | number);
-            Replica::start(engine, (job, release), (url, roster), |on_event| Ok(links::listen(world, number, on_event)))
-                .map(drop)
+            let job_bits = world.random(0..1 << 15) as u32;
+            let job = JobId((job_bits << 16) | number);
+            let listen = |on_event| Ok(links::listen(world, number, on_event));
+            Replica::start(engine, (job, release), (url, roster), listen).map(drop)
         })?;
         for launch in world.programs.borrow().clone() {
             launch(world, &process);
@@ -201,20 +213,25 @@ impl Process {
         let number = self.number;
         let part = &mut self.parts.borrow_mut()[index];
         let time = time.max(part.not_before);
-        if part.step.is_none_or(|(planned, _)| time < planned) {
-            let step = move |world: &Rc<World>| {
-                if let Some(process) = &world.process(number) {
-                    process.step(world, index);
-                }
-            };
-            if let Some(later) = part.step.replace(world.at(time, step)) {
-                world.cancel(later);
+        if part.step.is_some_and(|(planned, _)| planned <= time) {
+            return;
+        }
+        let step = world.at(time, move |world| {
+            if let Some(process) = &world.process(number) {
+                process.step(world, index);
             }
+        });
+        let replaced = part.step.replace(step);
+        if let Some(later) = replaced {
+            world.cancel(later);
         }
     }
 
     pub(super) fn resume_routines(&self, world: &World) {
-        let len = if self.is_alive() { self.parts.borrow().len() } else { 0 };
+        if !self.is_alive() {
+            return;
+        }
+        let len = self.parts.borrow().len();
         for index in 0..len {
             let routine = self.parts.borrow_mut()[index].routine.take();
             if let Some(time) = routine {
@@ -227,7 +244,8 @@ impl Process {
         let now = world.now();
         self.parts.borrow_mut()[index].step = None;
         if !self.runs(now) {
-            return self.plan(world, index, self.troubles.paused_until.get());
+            self.plan(world, index, self.troubles.paused_until.get());
+            return;
         }
         let Some(mut component) = self.parts.borrow_mut()[index].component.take() else { return };
         let bell = self.parts.borrow()[index].bell.clone();
@@ -236,7 +254,8 @@ impl Process {
         let next = self.within(world, || component.step(&self.runtime.engine));
         if next == Next::End {
             self.within(world, || drop(component));
-            return bell.serve(None);
+            bell.serve(None);
+            return;
         }
         // A step that has called the storage ends with its answer.
         let ended = self.troubles.answers_at.get();
@@ -250,15 +269,22 @@ impl Process {
             Next::Wait { due, routine } => (ended, due.map(after), routine.map(after)),
             Next::Now | Next::End => (ended, Some(ended), None),
         };
-        let skipped = routine.filter(|time| world.is_calm_at(*time));
-        let rung = {
+        let is_routine_skipped = routine.is_some_and(|time| world.is_calm_at(time));
+        let planned_routine = if is_routine_skipped { None } else { routine };
+        let rung_step = {
             let part = &mut self.parts.borrow_mut()[index];
             part.component = Some(component);
             part.not_before = not_before;
-            part.routine = skipped;
-            part.step.take().inspect(|step| world.cancel(*step)).map(|_| ended)
+            part.routine = if is_routine_skipped { routine } else { None };
+            part.step.take()
         };
-        let times = [due, rung, routine.filter(|_| skipped.is_none())];
+        // If the bell has rung during this step, the next one follows at its end.
+        let mut rung = None;
+        if let Some(step) = rung_step {
+            world.cancel(step);
+            rung = Some(ended);
+        }
+        let times = [due, rung, planned_routine];
         if let Some(time) = times.into_iter().flatten().min() {
             self.plan(world, index, time);
         }
@@ -331,7 +357,8 @@ impl Process {
     /// A step of a drain. Returns whether the plain actors have ended.
     fn stop_actors(&self, is_overdue: bool) -> bool {
         let engine = &self.runtime.engine;
-        let may_stop = is_overdue || !(self.has_requests() || Services::of(engine).drain_watchers.have_actors());
+        let is_in_use = || self.has_requests() || Services::of(engine).drain_watchers.have_actors();
+        let may_stop = is_overdue || !is_in_use();
         may_stop && MessageSystem::of(engine).close_all()
     }
 
@@ -345,14 +372,12 @@ impl Process {
             let is_idle = self.runs(world.now()) && self.stop_actors(is_overdue) && !self.has_requests();
             let has_left = is_idle && self.within(world, try_leave);
             if self.is_alive() && !has_left && now < until {
-                return self.go_on_draining(world, until, then);
+                self.go_on_draining(world, until, then);
+                return;
             }
             if self.is_alive() {
-                world.note(format!(
-                    "replica {} ends {}",
-                    self.number,
-                    if has_left { "in order" } else { "at the timeout of its drain" }
-                ));
+                let how = if has_left { "in order" } else { "at the timeout of its drain" };
+                world.note(format!("replica {} ends {how}", self.number));
             }
             self.kill(world, 0);
             then(world);

@@ -155,7 +155,10 @@ impl<S: 'static> Program<S> {
         handler: impl FnOnce(Rc<S>) -> F,
     ) -> Result<T, Crashed> {
         let answer = self.attempt(handler).await;
-        answer.inspect(|_| self.sim.0.on_answer())
+        if answer.is_ok() {
+            self.sim.0.on_answer();
+        }
+        answer
     }
 
     async fn attempt<T, F: Future<Output = T> + 'static>(
@@ -166,7 +169,9 @@ impl<S: 'static> Program<S> {
         let state_of = |process: &Process| self.states.borrow().get(&process.number).and_then(Weak::upgrade);
         loop {
             let process = world.any_serving_with(|process| state_of(process).is_some());
-            if let Some((state, process)) = process.and_then(|process| Some((state_of(&process)?, process))) {
+            if let Some(process) = process
+                && let Some(state) = state_of(&process)
+            {
                 let handler = process.on_arbiter(world, || handler(state));
                 return process.serve(world, handler, Process::keep_until_verdict).await;
             }

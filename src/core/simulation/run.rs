@@ -68,9 +68,11 @@ impl fmt::Display for Failure {
                 "the trace of seed {seed}; of its first {left_out} lines, only faults and panics are shown:"
             )?,
         }
-        let is_cause = |line: &str| line.contains("  FAULT: ") || line.contains("  PANIC at ");
-        for (_, line) in trace.iter().enumerate().filter(|(at, line)| *at >= left_out || is_cause(line)) {
-            writeln!(f, "  {line}")?;
+        for (at, line) in trace.iter().enumerate() {
+            let is_cause = line.contains("  FAULT: ") || line.contains("  PANIC at ");
+            if at >= left_out || is_cause {
+                writeln!(f, "  {line}")?;
+            }
         }
         write!(f, "seed {seed} fails: {message}\nreplay it with {SEED_VARIABLE}={seed}")
     }
@@ -85,7 +87,10 @@ impl fmt::Debug for Failure {
 impl std::error::Error for Failure {}
 
 fn variable(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok().filter(|text| !text.is_empty())?;
+    let text = std::env::var(name).ok()?;
+    if text.is_empty() {
+        return None;
+    }
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}; give a number")))
 }
 
@@ -220,9 +225,15 @@ impl Plan {
         self,
         test: impl Fn(Simulation) -> F + Sync,
     ) -> Result<(), Failure> {
-        let all = || 0..=variable(SEEDS_VARIABLE).unwrap_or(self.seeds).max(1) - 1;
+        let seeds = match variable(SEED_VARIABLE) {
+            Some(seed) => seed..=seed,
+            None => {
+                let count = variable(SEEDS_VARIABLE).unwrap_or(self.seeds).max(1);
+                0..=count - 1
+            }
+        };
         let mut doubts = Vec::new();
-        for seed in variable(SEED_VARIABLE).map_or_else(all, |seed| seed..=seed) {
+        for seed in seeds {
             let (settings, first) = self.run_first(seed, &test);
             let run = |strikes| self.run_once(Settings { strikes, is_quiet: true, ..settings.clone() }, &test);
             if first.verdict.is_err() || seed < REPEATED_FIRST || seed.is_multiple_of(REPEATED) {
@@ -239,7 +250,9 @@ impl Plan {
             if variable(SEED_VARIABLE).is_some() {
                 println!("seed {seed} passes:\n  {}", first.trace.lines().join("\n  "));
             }
-            doubts.extend(first.doubt.map(|doubt| (seed, doubt)));
+            if let Some(doubt) = first.doubt {
+                doubts.push((seed, doubt));
+            }
         }
         warn_of(&doubts);
         Ok(())
@@ -280,15 +293,19 @@ impl Plan {
             for _ in 0..self.replicas {
                 Process::start(&world);
             }
-            let own = Rc::downgrade(&world);
+            let weak_world = Rc::downgrade(&world);
             let test = test(Simulation(world.clone()));
             let judge = async move {
-                let error = AssertUnwindSafe(test)
-                    .catch_unwind()
-                    .await
-                    .map_or_else(|panic| Some(text_of(&*panic)), Verdict::error);
-                if let Some(world) = own.upgrade() {
-                    world.end(error.map_or(Ok(()), Err));
+                let error = match AssertUnwindSafe(test).catch_unwind().await {
+                    Ok(result) => result.error(),
+                    Err(panic) => Some(text_of(&*panic)),
+                };
+                let verdict = match error {
+                    Some(error) => Err(error),
+                    None => Ok(()),
+                };
+                if let Some(world) = weak_world.upgrade() {
+                    world.end(verdict);
                 }
             };
             let judge = world.in_executor(|| actix_rt::spawn(judge));
@@ -296,11 +313,17 @@ impl Plan {
             judge.abort();
             let doubt = world.doubts.take_first();
             let needs_runtime_per_replica = world.needs_runtime_per_replica.get();
-            let verdict = match (world.verdict.take(), &doubt) {
-                _ if needs_runtime_per_replica => Ok(()),
-                (Some(Err(message)), _) => Err(message),
-                (_, Some(doubt)) if self.is_strict => Err(doubt.clone()),
-                _ => Ok(()),
+            let own_verdict = world.verdict.take();
+            let verdict = if needs_runtime_per_replica {
+                Ok(())
+            } else if let Some(Err(message)) = own_verdict {
+                Err(message)
+            } else if self.is_strict
+                && let Some(doubt) = &doubt
+            {
+                Err(doubt.clone())
+            } else {
+                Ok(())
             };
             Outcome {
                 verdict,
@@ -312,19 +335,20 @@ impl Plan {
             }
         };
         let thread = std::thread::Builder::new().name("actinic-simulation".to_owned()).stack_size(STACK_BYTES);
-        let ran = std::thread::scope(|scope| thread.spawn_scoped(scope, run).map(|thread| thread.join()));
-        match ran {
-            Ok(Ok(ran)) => ran,
-            Ok(Err(panic)) => Outcome::aborted(text_of(&*panic)),
+        std::thread::scope(|scope| match thread.spawn_scoped(scope, run) {
+            Ok(running) => running.join().unwrap_or_else(|panic| Outcome::aborted(text_of(&*panic))),
             Err(error) => Outcome::aborted(format!("a thread cannot be started: {error}")),
-        }
+        })
     }
 }
 
 fn not_repeated(seed: u64, first: Outcome, second: &Outcome) -> Failure {
+    let failure = match first.verdict {
+        Ok(()) => String::new(),
+        Err(message) => message + "\nAlso, ",
+    };
     let message = format!(
-        "{}the run does not repeat. Use `actinic::now`, `random` and `new_id`. Avoid statics, threads, further arbiters, a `select!` without `biased;`, and calls in the order of a `HashMap`\n{}",
-        first.verdict.err().map(|message| message + "\nAlso, ").unwrap_or_default(),
+"{failure}the run does not repeat. Use `actinic::now`, `random` and `new_id`. Avoid statics, threads, further arbiters, a `select!` without `biased;`, and calls in the order of a `HashMap`\n{}",
         first.trace.difference(&second.trace),
     );
     Failure { seed, message, repeats: false, trace: first.trace.lines() }
@@ -343,6 +367,9 @@ fn warn_of(doubts: &[(u64, String)]) {
 }
 
 pub(super) fn text_of(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+    if let Some(text) = panic.downcast_ref::<String>() {
+        return text.clone();
+    }
+    let text = panic.downcast_ref::<&str>().copied();
     text.unwrap_or("the test has panicked").to_owned()
 }

@@ -72,7 +72,8 @@ impl Script {
             Some(given) => {
                 let mut given = given.borrow_mut();
                 let due = given.iter().position(|strike| strike.moment <= moment && suits(strike.kind))?;
-                Strike { moment, ..given.remove(due)? }
+                let strike = given.remove(due)?;
+                Strike { moment, ..strike }
             }
             None => chosen?,
         };

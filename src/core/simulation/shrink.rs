@@ -26,15 +26,18 @@ fn script_of(strikes: &[Strike], set: u32, shift: Option<i64>) -> Vec<Strike> {
     let mut script = Vec::new();
     let mut gap: Option<Moment> = None;
     for (bit, strike) in strikes.iter().enumerate() {
-        if set & (1 << bit) == 0 {
-            gap = gap.filter(|gap| gap.is_in_request_of(strike.moment)).or(Some(strike.moment));
+        let gap_in_request = gap.filter(|gap| gap.is_in_request_of(strike.moment));
+        let is_missing = set & (1 << bit) == 0;
+        if is_missing {
+            gap = Some(gap_in_request.unwrap_or(strike.moment));
             continue;
         }
-        let moment = match (gap, shift) {
-            (Some(gap), Some(shift)) if gap.is_in_request_of(strike.moment) => gap.moved_by(shift),
-            (Some(_), Some(shift)) => strike.moment.moved_by(shift),
-            _ => strike.moment,
-        };
+        let mut moment = strike.moment;
+        if gap.is_some()
+            && let Some(shift) = shift
+        {
+            moment = gap_in_request.unwrap_or(strike.moment).moved_by(shift);
+        }
         script.push(Strike { moment, ..*strike });
     }
     script
@@ -44,18 +47,25 @@ fn script_of(strikes: &[Strike], set: u32, shift: Option<i64>) -> Vec<Strike> {
 fn smaller_scripts(strikes: &[Strike]) -> Vec<Vec<Strike>> {
     // A run has at most ten faults.
     let all = (1_u32 << strikes.len()) - 1;
-    let without_one = (0..strikes.len()).rev().map(|bit| (all & !(1 << bit), None));
+    let mut tries = Vec::new();
+    for bit in (0..strikes.len()).rev() {
+        let without_one = all & !(1 << bit);
+        tries.push((without_one, None));
+    }
     let mut sets: Vec<u32> = (0..all).collect();
     sets.sort_by_key(|set| set.count_ones());
-    let shifts = || std::iter::once(None).chain(SHIFTS.map(Some));
-    let tries = sets.into_iter().flat_map(|set| shifts().map(move |shift| (set, shift)));
+    for set in sets {
+        tries.push((set, None));
+        tries.extend(SHIFTS.map(|shift| (set, Some(shift))));
+    }
 
     let mut seen = BTreeSet::new();
     let mut scripts = Vec::new();
-    for (set, shift) in without_one.chain(tries) {
+    for (set, shift) in tries {
         let script = script_of(strikes, set, shift);
         let moments: Vec<_> = script.iter().map(|strike| strike.moment).collect();
-        if seen.insert((set, moments)) {
+        let is_new = seen.insert((set, moments));
+        if is_new {
             scripts.push(script);
         }
     }
@@ -66,7 +76,9 @@ fn smaller_scripts(strikes: &[Strike]) -> Vec<Vec<Strike>> {
 pub(super) fn find_smallest(mut failed: Outcome, run: impl Fn(Vec<Strike>) -> Outcome) -> Outcome {
     let mut steps = failed.steps;
     let mut scripts = smaller_scripts(&failed.strikes).into_iter();
-    while let Some(script) = scripts.next().filter(|_| steps <= STEPS_MAX) {
+    while steps <= STEPS_MAX
+        && let Some(script) = scripts.next()
+    {
         let outcome = run(script);
         steps += outcome.steps;
         if kind_of(&outcome) == kind_of(&failed) {

@@ -27,9 +27,10 @@ impl Spawned {
     /// Runs `f`, in which `actix::spawn` adds to these futures.
     pub(super) fn collect<R>(&self, f: impl FnOnce() -> R) -> R {
         // During a poll, the set is current already.
-        let set = self.set.try_borrow().ok();
-        let entered = set.as_ref().and_then(|set| set.as_ref()).map(LocalSet::enter);
-        drop(set);
+        let entered = match self.set.try_borrow() {
+            Ok(set) => set.as_ref().map(LocalSet::enter),
+            Err(_) => None,
+        };
         let result = f();
         drop(entered);
         result

@@ -40,7 +40,8 @@ impl SpawnWatch {
         let alive = self.shared.metrics().num_alive_tasks();
         let own = own_tasks::spawned();
         let (alive_before, own_before) = self.seen.replace((alive, own));
-        alive > alive_before + (own - own_before)
+        let new_own = own - own_before;
+        alive > alive_before + new_own
     }
 }
 
@@ -108,8 +109,14 @@ impl TokioTasks {
         let runtime = self.runtime.borrow();
         let Some(runtime) = &*runtime else { return false };
         // Timers fire after each task, so at the latest after the first marker.
-        let has_run = runtime.block_on(async { run_ready_tasks().await | run_ready_tasks().await });
-        self.next_tick.set(now + ((now - self.active_at.get()) / SLACK).max(1));
+        let has_run = runtime.block_on(async {
+            let has_run_first = run_ready_tasks().await;
+            let has_run_second = run_ready_tasks().await;
+            has_run_first || has_run_second
+        });
+        let time_without_code = now - self.active_at.get();
+        let interval = (time_without_code / SLACK).max(1);
+        self.next_tick.set(now + interval);
         self.is_busy.set(has_run);
         if has_run {
             self.on_activity(now);

@@ -15,22 +15,29 @@ enum What {
     Rows(u16, Vec<Row>),
 }
 
+/// The key of a row, and how often each byte occurs in its value. `None` for an answer, which is not compared.
+fn summary((key, value): &Row) -> Option<(Vec<u8>, [u32; 256])> {
+    // An answer begins with a hash of its arguments, and its second row has one of its request.
+    if key.starts_with(crate::entity::record::rows::ANSWER) {
+        return None;
+    }
+    let mut counts = [0; 256];
+    for byte in value {
+        counts[usize::from(*byte)] += 1;
+    }
+    Some((key.clone(), counts))
+}
+
 /// The order of a `HashMap` or `HashSet` differs between runs, so the order of a value's bytes does not count.
 impl PartialEq for What {
     fn eq(&self, other: &Self) -> bool {
-        let summary = |(key, value): &Row| {
-            // An answer begins with a hash of its arguments, and its second row has one of its request.
-            let is_answer = key.starts_with(crate::entity::record::rows::ANSWER);
-            let mut counts = [0_u32; 256];
-            for byte in value {
-                counts[usize::from(*byte)] += 1;
-            }
-            (!is_answer).then(|| (key.clone(), counts))
-        };
         match (self, other) {
             (Self::Text(one), Self::Text(other)) => one == other,
-            (Self::Rows(at, one), Self::Rows(other_at, other)) => {
-                at == other_at && (one == other || one.iter().map(summary).eq(other.iter().map(summary)))
+            (Self::Rows(partition, rows), Self::Rows(other_partition, other_rows)) => {
+                if partition != other_partition {
+                    return false;
+                }
+                rows == other_rows || rows.iter().map(summary).eq(other_rows.iter().map(summary))
             }
             _ => false,
         }
@@ -53,11 +60,13 @@ pub(super) struct Trace {
 
 fn shares(directory: &[u8]) -> Option<String> {
     let directory: Directory = from_stored(directory).ok()?;
-    let shares = directory.members.iter().filter_map(|member| {
+    let mut shares = Vec::new();
+    for member in &directory.members {
+        let Some(endpoint) = &member.endpoint else { continue };
         let count = directory.owners.values().filter(|owner| owner.actor == member.actor).count();
-        Some(format!("{} {count}", member.endpoint.as_ref()?.address))
-    });
-    Some(format!("changes the partitions: {}", shares.collect::<Vec<_>>().join(", ")))
+        shares.push(format!("{} {count}", endpoint.address));
+    }
+    Some(format!("changes the partitions: {}", shares.join(", ")))
 }
 
 pub(super) fn time_of_day(time: Time) -> String {
@@ -75,20 +84,27 @@ impl Entry {
             What::Rows(_, rows) => rows.iter().filter_map(|(key, value)| describe::row(key, value)).collect(),
         };
         let time = time_of_day(self.time);
-        let replica = self.replica.map_or("test".to_owned(), |number| format!("replica {number}"));
+        let replica = match self.replica {
+            Some(number) => format!("replica {number}"),
+            None => "test".to_owned(),
+        };
         texts.iter().map(|text| format!("{time}  {replica:<10}  {text}")).collect()
     }
 }
 
 impl Trace {
     fn add(&mut self, time: Time, replica: Option<u32>, what: What) {
-        self.entries.extend((!self.is_closed).then_some(Entry { time, replica, what }));
+        if !self.is_closed {
+            self.entries.push(Entry { time, replica, what });
+        }
     }
 
     pub(super) fn note(&mut self, time: Time, replica: Option<u32>, text: String) {
-        // An outage repeats its warning.
         let what = What::Text(text);
-        if self.entries.iter().rev().find(|entry| entry.replica == replica).is_none_or(|latest| latest.what != what) {
+        let latest = self.entries.iter().rfind(|entry| entry.replica == replica);
+        // An outage repeats its warning.
+        let is_repetition = latest.is_some_and(|latest| latest.what == what);
+        if !is_repetition {
             self.add(time, replica, what);
         }
     }
@@ -106,13 +122,16 @@ impl Trace {
         self.entries.iter().flat_map(Entry::lines).collect()
     }
 
+    fn first_line_from(&self, entry: usize) -> String {
+        let line = self.entries[entry..].iter().flat_map(Entry::lines).next();
+        line.unwrap_or("(its end)".to_owned())
+    }
+
     /// Shows where two runs part.
     pub(super) fn difference(&self, other: &Self) -> String {
         let same = self.entries.iter().zip(&other.entries).take_while(|(one, other)| one == other).count();
-        let next =
-            |trace: &Self| trace.entries[same..].iter().flat_map(Entry::lines).next().unwrap_or("(its end)".to_owned());
-        let one = next(self);
-        let other = next(other);
+        let one = self.first_line_from(same);
+        let other = other.first_line_from(same);
         let hint = if one == other { "\n  (the stored bytes differ)" } else { "" };
         format!("  first run:  {one}\n  second run: {other}{hint}")
     }

@@ -211,11 +211,15 @@ impl World {
         }
         self.control.stop();
         let events = self.events.take();
-        drop((events, self.programs.take(), self.links.take(), SIMULATOR.take(), WORLD.take()));
+        let programs = self.programs.take();
+        let links = self.links.take();
+        let simulator = SIMULATOR.take();
+        let world = WORLD.take();
+        drop((events, programs, links, simulator, world));
     }
 
     pub(super) fn current() -> Option<Rc<Self>> {
-        WORLD.try_with(|world| world.borrow().clone()).ok().flatten()
+        WORLD.try_with(|world| world.borrow().clone()).unwrap_or(None)
     }
 
     /// Only the first verdict counts.
@@ -237,7 +241,7 @@ impl World {
 
     /// The present time, as Tokio gives it to the test.
     pub(super) fn clock(&self) -> Instant {
-        let _entered = self.settings.has_runtime_per_replica.then(|| self.tokio().enter());
+        let _entered = if self.settings.has_runtime_per_replica { Some(self.tokio().enter()) } else { None };
         Instant::now()
     }
 
@@ -252,7 +256,9 @@ impl World {
         }
         let former = self.current.replace(next);
         let may_spawn = !self.settings.has_runtime_per_replica && self.verdict.borrow().is_none();
-        if may_spawn && self.executor.spawns.has_new_task() && former.is_some() {
+        // The watch must also count the tasks that were spawned outside of a replica.
+        let has_new_task = may_spawn && self.executor.spawns.has_new_task();
+        if has_new_task && former.is_some() {
             self.needs_runtime_per_replica.set(true);
             self.at(self.now(), |world| world.end(Ok(())));
             self.end_idle_if_due();
@@ -284,7 +290,8 @@ impl World {
 
     /// The time of a packet or a request to the storage.
     pub(super) fn latency(&self) -> Time {
-        self.random(0..if self.one_in(30) { 30 } else { 3 })
+        let latency_max = if self.one_in(30) { 30 } else { 3 };
+        self.random(0..latency_max)
     }
 
     pub(super) fn note(&self, text: String) {
@@ -309,7 +316,11 @@ impl World {
     pub(super) fn any_serving_with(&self, suits: impl Fn(&Process) -> bool) -> Option<Rc<Process>> {
         let mut serving = self.processes();
         serving.retain(|process| process.is_serving() && suits(process));
-        (!serving.is_empty()).then(|| serving.swap_remove(self.random(0..serving.len() as u64) as usize))
+        if serving.is_empty() {
+            return None;
+        }
+        let index = self.random(0..serving.len() as u64) as usize;
+        Some(serving.swap_remove(index))
     }
 
     pub(super) fn has_open_request(&self) -> bool {
@@ -340,7 +351,10 @@ impl World {
     }
 
     pub(super) fn cancel(&self, key: EventKey) {
-        let event = self.events.borrow_mut().0.remove(&key);
+        let event = {
+            let (events, _) = &mut *self.events.borrow_mut();
+            events.remove(&key)
+        };
         drop(event);
     }
 
@@ -349,9 +363,11 @@ impl World {
         let now = self.now();
         let mut unrest = self.unrest.get();
         if now > unrest.until {
-            unrest = Unrest { since: now, until: now, base: unrest.base + unrest.until - unrest.since };
+            let lease_time = unrest.base + unrest.until - unrest.since;
+            unrest = Unrest { since: now, until: now, base: lease_time };
         }
-        self.unrest.set(Unrest { until: unrest.until.max(now + time + CALM_AFTER), ..unrest });
+        unrest.until = unrest.until.max(now + time + CALM_AFTER);
+        self.unrest.set(unrest);
         for process in self.processes.borrow().iter() {
             process.resume_routines(self);
         }
@@ -362,15 +378,38 @@ impl World {
     }
 
     pub(super) fn time_until_calm(&self) -> Option<Duration> {
-        self.unrest.get().until.checked_sub(self.now()).map(|left| Duration::from_millis(left + 1))
+        let left = self.unrest.get().until.checked_sub(self.now())?;
+        Some(Duration::from_millis(left + 1))
     }
 
     // --- the scheduler ---------------------------------------------------------------------------------------------
 
+    fn first_event_time(&self) -> Option<Time> {
+        let (events, _) = &*self.events.borrow();
+        events.keys().next().map(|(time, _)| *time)
+    }
+
+    fn take_first_event(&self) -> Option<Event> {
+        let (events, _) = &mut *self.events.borrow_mut();
+        events.pop_first().map(|(_, event)| event)
+    }
+
+    /// Finds the turn with this index among those of all processes. Returns its process, and its index there.
+    fn find_turn(&self, mut index: usize, now: Time) -> Option<(Rc<Process>, usize)> {
+        for process in self.processes.borrow().iter() {
+            let turns = process.work_len(self, now);
+            if index < turns {
+                return Some((process.clone(), index));
+            }
+            index -= turns;
+        }
+        None
+    }
+
     fn next_event(&self) -> Time {
-        let event = self.events.borrow().0.keys().next().map(|(time, _)| *time);
+        let event = self.first_event_time().unwrap_or(TIME_MAX);
         let tick = self.processes.borrow().iter().filter_map(|process| process.next_tick(self)).min();
-        [event, tick].into_iter().flatten().fold(TIME_MAX, Time::min)
+        event.min(tick.unwrap_or(TIME_MAX)).min(TIME_MAX)
     }
 
     /// Ends a run that is beyond its limits.
@@ -388,20 +427,18 @@ impl World {
         self.count_step();
         let now = self.now();
         let turns: usize = self.processes.borrow().iter().map(|process| process.work_len(self, now)).sum();
-        let has_event = self.events.borrow().0.keys().next().is_some_and(|(time, _)| *time <= now);
-        let ready = (turns + usize::from(has_event)) as u64;
-        if ready == 0 || self.one_in(16) {
-            return self.run_tokio();
+        let has_event = self.first_event_time().is_some_and(|time| time <= now);
+        let choices = if has_event { turns + 1 } else { turns };
+        if choices == 0 || self.one_in(16) {
+            self.run_tokio();
+            return;
         }
-        let mut index = self.random(0..ready) as usize;
-        let has_turn =
-            |process: &&Rc<Process>| index.checked_sub(process.work_len(self, now)).map(|rest| index = rest).is_none();
-        let process = self.processes.borrow().iter().find(has_turn).cloned();
-        let ran = panics::catch(|| match process {
-            Some(process) => process.run(self, index),
+        let choice = self.random(0..choices as u64) as usize;
+        let turn = self.find_turn(choice, now);
+        let ran = panics::catch(|| match turn {
+            Some((process, index)) => process.run(self, index),
             None => {
-                let event = self.events.borrow_mut().0.pop_first();
-                if let Some((_, event)) = event {
+                if let Some(event) = self.take_first_event() {
                     event(self);
                 }
             }
@@ -430,22 +467,25 @@ impl World {
         let until = self.next_event();
         if self.needs_runtime_per_replica.get() {
             // A task of the program may never rest, and only the end of the replicas matters.
-            return system.block_on(tokio::time::advance(Duration::from_millis(until.saturating_sub(self.now()))));
+            let wait = Duration::from_millis(until.saturating_sub(self.now()));
+            system.block_on(tokio::time::advance(wait));
+            return;
         }
         idle.replace(Some(Idle { until, ..Idle::default() }));
         let is_later = until > self.now();
         let rest = async {
             let mut timer = pin!(tokio::time::sleep_until(*began + Duration::from_millis(until)));
-            poll_fn(|cx| match idle.borrow_mut().as_mut().filter(|idle| !idle.is_over) {
-                Some(idle) => {
-                    idle.waker = Some(cx.waker().clone());
-                    if is_later {
-                        timer.as_mut().poll(cx)
-                    } else {
-                        Poll::Pending
-                    }
+            poll_fn(|cx| {
+                let Some(idle) = &mut *idle.borrow_mut() else { return Poll::Ready(()) };
+                if idle.is_over {
+                    return Poll::Ready(());
                 }
-                None => Poll::Ready(()),
+                idle.waker = Some(cx.waker().clone());
+                if is_later {
+                    timer.as_mut().poll(cx)
+                } else {
+                    Poll::Pending
+                }
             })
             .await;
         };
@@ -459,7 +499,9 @@ impl World {
         let now = self.now();
         let next = self.next_event();
         let has_turns = || self.processes.borrow().iter().any(|process| process.work_len(self, now) > 0);
-        if next.min(idle.until) <= now || next < idle.until || has_turns() {
+        let is_due = next.min(idle.until) <= now;
+        let has_earlier_event = next < idle.until;
+        if is_due || has_earlier_event || has_turns() {
             idle.is_over = true;
             if let Some(waker) = &idle.waker {
                 waker.wake_by_ref();
@@ -492,12 +534,20 @@ impl Simulator for Rc<World> {
 
     fn block(&self, recheck: Option<Duration>, holds: &mut dyn FnMut() -> bool) -> bool {
         let process = self.current.borrow().clone();
-        let Some(process) = process.filter(|_| !self.executor.is_polling.get()) else { return false };
-        let mut checked_at = None;
-        while !(process.may_continue(self.now()) && holds()) {
-            if let Some(recheck) = recheck.filter(|_| checked_at.is_none_or(|at| at <= self.now())) {
+        let Some(process) = process else { return false };
+        if self.executor.is_polling.get() {
+            return false;
+        }
+        let mut next_check = None;
+        while !process.may_continue(self.now()) || !holds() {
+            if let Some(recheck) = recheck
+                && next_check.is_none_or(|at| at <= self.now())
+            {
                 self.disturb(0);
-                checked_at = Some(self.at(self.now() + 1 + recheck.as_millis() as u64, |_| ()).0);
+                let check_at = self.now() + 1 + recheck.as_millis() as u64;
+                // The empty event stops the clock at that time.
+                self.at(check_at, |_| ());
+                next_check = Some(check_at);
             }
             let _entered = self.tokio().enter();
             self.switch_to(None);

@@ -20,8 +20,8 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// `used` has the epochs of the rows that it gets. The numbers of messages derive from the epoch, and a receiver ignores one that is
-    /// not new.
+    /// Claims the partitions until each has at least its epoch in `used`, the latest one in the rows that will be written. The numbers of
+    /// messages derive from the epoch, and a receiver ignores a number that is not new.
     pub(super) fn claim(store: &'a Store, used: &[u64]) -> Result<Self> {
         let url = store.stopped_url()?;
         let partitions = Vec::from_iter(0..PARTITIONS);
@@ -39,19 +39,27 @@ impl<'a> Target<'a> {
         for (partition, change) in changes {
             parts.entry(partition).or_default().push(change);
         }
-        let batch = |(partition, changes)| rows::batch_of(partition, self.epochs[usize::from(partition)], changes);
-        let batches: Vec<_> = parts.into_iter().map(batch).collect();
-        if batches.is_empty() || self.storage.commit(&batches)? == vec![true; batches.len()] {
+        let batches: Vec<_> = parts
+            .into_iter()
+            .map(|(partition, changes)| rows::batch_of(partition, self.epochs[usize::from(partition)], changes))
+            .collect();
+        if batches.is_empty() {
             return Ok(());
         }
-        Err(StorageError::new(self.url, "another process has claimed it during the change").into())
+        let written = self.storage.commit(&batches)?;
+        if written != vec![true; batches.len()] {
+            return Err(StorageError::new(self.url, "another process has claimed it during the change").into());
+        }
+        Ok(())
     }
 
     /// Replaces all rows, and returns their number. Runtimes refuse the namespace until that is complete.
     pub(super) fn fill(&self, rows: impl Iterator<Item = Result<(u16, Row)>>) -> Result<u64> {
         let clear = |partition| (partition, Change::Delete(all_keys()));
         self.write([clear(0), (0, Change::Put(FORMAT_MARK.to_vec(), INCOMPLETE.to_vec()))])?;
-        (1..PARTITIONS).try_for_each(|partition| self.write([clear(partition)]))?;
+        for partition in 1..PARTITIONS {
+            self.write([clear(partition)])?;
+        }
         let mut puts = Vec::new();
         let mut mark = Change::delete(FORMAT_MARK.to_vec());
         let mut count = 0;
@@ -60,11 +68,11 @@ impl<'a> Target<'a> {
             let (partition, (key, value)) = row?;
             count += 1;
             bytes += key.len() + value.len();
-            match key == FORMAT_MARK {
-                true => mark = Change::Put(key, value),
-                // The tables of the target do not have these entities.
-                false if key == rows::TABLES_MARK => {}
-                false => puts.push((partition, Change::Put(key, value))),
+            // `TABLES_MARK` is left out, since the tables of the target do not have these entities.
+            if key == FORMAT_MARK {
+                mark = Change::Put(key, value);
+            } else if key != rows::TABLES_MARK {
+                puts.push((partition, Change::Put(key, value)));
             }
             if bytes >= COMMIT_BYTES {
                 self.write(std::mem::take(&mut puts))?;
@@ -72,21 +80,28 @@ impl<'a> Target<'a> {
             }
         }
         self.write(puts)?;
-        self.write([(0, mark)]).map(|()| count)
+        self.write([(0, mark)])?;
+        Ok(count)
     }
 }
 
 impl Store {
     /// As [`Store::open_stopped`], but it creates the storage, and accepts one that is incomplete.
     pub(super) fn open_target(url: &StorageUrl, namespace: &str) -> Result<Self> {
-        Ok(Self { storage: url.open_namespace(None, namespace, Role::Embedded)?.into(), stopped: Some(url.clone()) })
+        let storage = url.open_namespace(None, namespace, Role::Embedded)?;
+        Ok(Self { storage: storage.into(), stopped: Some(url.clone()) })
     }
 
     /// Whether it has no data, or only that of an interrupted [`Target::fill`].
     pub(super) fn is_vacant(&self) -> Result<bool> {
-        let mark = self.rows(0..1, FORMAT_MARK.to_vec()..successor(FORMAT_MARK)).next().transpose()?;
-        Ok(mark.is_some_and(|(_, (_, mark))| mark == INCOMPLETE)
-            || self.rows(0..PARTITIONS, vec![0]..SCHEMA.to_vec()).next().transpose()?.is_none())
+        let mark_row = self.rows(0..1, FORMAT_MARK.to_vec()..successor(FORMAT_MARK)).next().transpose()?;
+        if let Some((_, (_, mark))) = mark_row
+            && mark == INCOMPLETE
+        {
+            return Ok(true);
+        }
+        let first_row = self.rows(0..PARTITIONS, vec![0]..SCHEMA.to_vec()).next().transpose()?;
+        Ok(first_row.is_none())
     }
 
     /// Copies all states, messages, reminders and topics of a stopped service to another storage. Returns the number of rows.
@@ -100,13 +115,15 @@ impl Store {
         let source = Self::open_stopped(from, namespace)?;
         let url = StorageUrl::from(to.to_owned());
         if source.rows(0..PARTITIONS, all_keys()).next().is_none() {
-            return Err(StorageError::new(source.stopped_url()?, "it has no rows in this namespace").into());
+            let source_url = source.stopped_url()?;
+            return Err(StorageError::new(source_url, "it has no rows in this namespace").into());
         }
         let copy = Self::open_target(&url, namespace)?;
         if !copy.is_vacant()? {
             return Err(StorageError::new(url, "it has rows in this namespace; copy to an empty one").into());
         }
         let used = Target::claim(&source, &[])?.epochs;
-        Target::claim(&copy, &used)?.fill(source.rows(0..PARTITIONS, all_keys()))
+        let target = Target::claim(&copy, &used)?;
+        target.fill(source.rows(0..PARTITIONS, all_keys()))
     }
 }

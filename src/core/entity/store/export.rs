@@ -2,6 +2,7 @@
 
 use std::{
     io::{BufWriter, Write},
+    iter::Peekable,
     ops::Range,
 };
 
@@ -12,6 +13,7 @@ use super::{all_keys, lines::Record, of_class, Store, StoredAddress, TABLES_OF_E
 use crate::{
     entity::record::rows::{self, FORMAT_MARK, PARTITIONS, STATE},
     error::Result,
+    storage::Row,
 };
 
 /// The version of the records.
@@ -24,7 +26,8 @@ struct Digest(Xxh3);
 impl Digest {
     fn add(&mut self, record: &Record) {
         for part in record.rows.iter().flat_map(|(key, value)| [key, value]) {
-            self.0.update(&[u64::from(record.partition), part.len() as u64].map(u64::to_be_bytes).concat());
+            let header = [u64::from(record.partition), part.len() as u64];
+            self.0.update(&header.map(u64::to_be_bytes).concat());
             self.0.update(part);
         }
     }
@@ -38,7 +41,8 @@ fn write_records(records: impl Iterator<Item = Result<Record>>, output: impl Wri
     let mut output = BufWriter::new(output);
     let mut count = 0;
     for record in records {
-        for line in record?.to_lines() {
+        let record = record?;
+        for line in record.to_lines() {
             writeln!(output, "{line}")?;
             count += 1;
         }
@@ -47,29 +51,45 @@ fn write_records(records: impl Iterator<Item = Result<Record>>, output: impl Wri
     Ok(count)
 }
 
+fn is_mark(row: &Result<(u16, Row)>) -> bool {
+    let Ok((_, (key, _))) = row else { return false };
+    key == FORMAT_MARK || key == rows::TABLES_MARK
+}
+
+/// The record that begins with the row `first`. If that is a snapshot, it takes the events of its entity from `rest`.
+fn read_record(
+    first: Result<(u16, Row)>,
+    rest: &mut Peekable<impl Iterator<Item = Result<(u16, Row)>>>,
+) -> Result<Record> {
+    let (partition, first) = first?;
+    let (first_key, _) = &first;
+    let is_event_or_error = |row: &Result<(u16, Row)>| {
+        let Ok((row_partition, (key, _))) = row else { return true };
+        *row_partition == partition && key.starts_with(STATE) && rows::owner_of(key) == rows::owner_of(first_key)
+    };
+    let mut events = Vec::new();
+    while let Some(row) = rest.next_if(is_event_or_error) {
+        let (_, event) = row?;
+        events.push(event);
+    }
+    Ok(Record { partition, rows: [first].into_iter().chain(events).collect() })
+}
+
 impl Store {
     fn records(&self, partitions: Range<u16>, keys: Range<Vec<u8>>) -> impl Iterator<Item = Result<Record>> + '_ {
-        let rows = self
-            .rows(partitions, keys)
-            .filter(|row| !row.as_ref().is_ok_and(|(_, (key, _))| key == FORMAT_MARK || key == rows::TABLES_MARK));
-        let mut rows = rows.peekable();
+        let mut rows = self.rows(partitions, keys).filter(|row| !is_mark(row)).peekable();
         std::iter::from_fn(move || {
-            Some(rows.next()?.and_then(|(partition, first)| {
-                let is_event = |of: u16, key: &[u8]| {
-                    of == partition && key.starts_with(STATE) && rows::owner_of(key) == rows::owner_of(&first.0)
-                };
-                let events = std::iter::from_fn(|| {
-                    rows.next_if(|row| row.as_ref().map_or(true, |(of, (key, _))| is_event(*of, key)))
-                });
-                let events = events.map(|row| row.map(|(_, row)| row)).collect::<Result<Vec<_>>>()?;
-                Ok(Record { partition, rows: [first].into_iter().chain(events).collect() })
-            }))
+            let first = rows.next()?;
+            Some(read_record(first, &mut rows))
         })
     }
 
     pub(super) fn digest(&self) -> Result<Vec<u8>> {
         let mut digest = Digest::default();
-        self.records(0..PARTITIONS, all_keys()).try_for_each(|record| record.map(|record| digest.add(&record)))?;
+        for record in self.records(0..PARTITIONS, all_keys()) {
+            let record = record?;
+            digest.add(&record);
+        }
         Ok(digest.finish())
     }
 
@@ -80,17 +100,16 @@ impl Store {
     pub fn export(&self, mut output: impl Write) -> Result<u64> {
         self.stopped_url()?;
         let mut digest = Digest::default();
-        writeln!(output, "{}", Json::object([("kind", Json::text("namespace")), ("format", Json::number(FORMAT))]))?;
-        let records = self.records(0..PARTITIONS, all_keys());
-        let count = write_records(
-            records.inspect(|record| {
-                if let Ok(record) = record {
-                    digest.add(record);
-                }
-            }),
-            &mut output,
-        )?;
-        writeln!(output, "{}", Json::object([("kind", Json::text("end")), ("digest", Json::hex(&digest.finish()))]))?;
+        let first_line = Json::object([("kind", Json::text("namespace")), ("format", Json::number(FORMAT))]);
+        writeln!(output, "{first_line}")?;
+        let digested_records = self.records(0..PARTITIONS, all_keys()).map(|record| {
+            let record = record?;
+            digest.add(&record);
+            Ok(record)
+        });
+        let count = write_records(digested_records, &mut output)?;
+        let last_line = Json::object([("kind", Json::text("end")), ("digest", Json::hex(&digest.finish()))]);
+        writeln!(output, "{last_line}")?;
         output.flush()?;
         Ok(count)
     }

@@ -38,7 +38,8 @@ fn mark(epoch: u64) -> Vec<u8> {
         let keys = if class.has_plain_keys() { "" } else { "readable keys" };
         xxh3_64(format!("{definition:?}{keys}").as_bytes())
     });
-    [epoch, hashes.fold(0, u64::wrapping_add)].map(u64::to_be_bytes).concat()
+    let tables_hash = hashes.fold(0, u64::wrapping_add);
+    [epoch, tables_hash].map(u64::to_be_bytes).concat()
 }
 
 enum Stop {
@@ -67,9 +68,12 @@ impl Fill<'_> {
         for (partition, change) in changes {
             parts.entry(*partition).or_default().push(change.clone());
         }
-        let batch = |(partition, changes)| rows::batch_of(partition, self.epochs[&partition], changes);
-        let batches: Vec<_> = parts.into_iter().map(batch).collect();
-        match self.storage.commit_with_tables(&batches)? {
+        let batches: Vec<_> = parts
+            .into_iter()
+            .map(|(partition, changes)| rows::batch_of(partition, self.epochs[&partition], changes))
+            .collect();
+        let outcome = self.storage.commit_with_tables(&batches)?;
+        match outcome {
             Ok(written) if written.contains(&false) => {
                 Err(StorageError::new(self.url, "another process has claimed a partition").into())
             }
@@ -107,11 +111,17 @@ impl Fill<'_> {
             let address = &entity.address;
             let partition = address.partition();
             let claim = claim_of(partition);
-            let [former, key] = [key_text::of_releases(address.key()), address.key_text()].map(|key| without_nul(&key));
-            if former != key {
-                renames.push((partition, table.shape.change(RowAction::Rename, claim, &former, vec![key.into()])));
+            let former_key = without_nul(&key_text::of_releases(address.key()));
+            let key = without_nul(&address.key_text());
+            if former_key != key {
+                let rename = table.shape.change(RowAction::Rename, claim, &former_key, vec![key.into()]);
+                renames.push((partition, rename));
             }
-            match entity.run(|| table.change(RowAction::Fill, claim, address, Some(&*entity.state(class)?))) {
+            let change = entity.run(|| {
+                let state = entity.state(class)?;
+                table.change(RowAction::Fill, claim, address, Some(&*state))
+            });
+            match change {
                 Ok(change) => {
                     bytes += change.size_bytes();
                     puts.push((partition, change));
@@ -124,9 +134,12 @@ impl Fill<'_> {
                 bytes = 0;
             }
         }
-        let sweep =
-            |partition: &u16| (*partition, table.shape.change(RowAction::Sweep, claim_of(*partition), "", Vec::new()));
-        self.write(&stale.iter().map(sweep).collect::<Vec<_>>())
+        let mut sweeps = Vec::with_capacity(stale.len());
+        for &partition in stale {
+            let sweep = table.shape.change(RowAction::Sweep, claim_of(partition), "", Vec::new());
+            sweeps.push((partition, sweep));
+        }
+        self.write(&sweeps)
     }
 }
 
@@ -140,7 +153,8 @@ pub(crate) fn fill(
     let fill = Fill { storage, url, epochs: claims.iter().copied().collect() };
     let mut stale = Vec::new();
     for ((partition, epoch), page) in claims.iter().zip(marks) {
-        if !page.rows.iter().any(|(_, found)| *found == mark(epoch - 1)) {
+        let has_previous_mark = page.rows.iter().any(|(_, found)| *found == mark(epoch - 1));
+        if !has_previous_mark {
             stale.push(*partition);
         }
     }
@@ -158,8 +172,11 @@ pub(crate) fn fill(
             }
         }
     }
-    let put_mark = |(partition, epoch)| (partition, Change::Put(TABLES_MARK.to_vec(), mark(epoch)));
-    fill.write(&current.into_iter().map(put_mark).collect::<Vec<_>>()).map_err(|stop| match stop {
+    let new_marks: Vec<_> = current
+        .into_iter()
+        .map(|(partition, epoch)| (partition, Change::Put(TABLES_MARK.to_vec(), mark(epoch))))
+        .collect();
+    fill.write(&new_marks).map_err(|stop| match stop {
         Stop::Failed(error) => error,
         Stop::Locked(refusal) => StorageError::new(url, refusal.message),
     })

@@ -46,21 +46,30 @@ fn fault(line: usize, cause: impl Into<String>) -> ImportError {
 
 /// Decodes UTF-8, or UTF-16 as PowerShell writes it.
 fn text_of(bytes: Vec<u8>) -> Result<String, ImportError> {
-    let unit = match bytes[..] {
+    // Without a byte order mark, the zero byte of the first letter tells the order.
+    let decode_unit = match bytes[..] {
         [0xFF, 0xFE, ..] | [1..=255, 0, ..] => u16::from_le_bytes,
         [0xFE, 0xFF, ..] | [0, 1..=255, ..] => u16::from_be_bytes,
-        _ => {
-            return String::from_utf8(bytes).map_err(|error| {
-                let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-                fault(valid.split(|byte| *byte == b'\n').count(), "it is not UTF-8; save the file with that encoding")
-            })
-        }
+        _ => return text_of_utf8(bytes),
     };
+    let (units, _) = bytes.as_chunks();
     let mut text = String::new();
-    for letter in char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit)) {
-        text.push(letter.map_err(|_| fault(text.split('\n').count(), "it is not valid UTF-16"))?);
+    for letter in char::decode_utf16(units.iter().copied().map(decode_unit)) {
+        let Ok(letter) = letter else {
+            let line = text.split('\n').count();
+            return Err(fault(line, "it is not valid UTF-16"));
+        };
+        text.push(letter);
     }
     Ok(text)
+}
+
+fn text_of_utf8(bytes: Vec<u8>) -> Result<String, ImportError> {
+    String::from_utf8(bytes).map_err(|error| {
+        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+        let line = valid.split(|byte| *byte == b'\n').count();
+        fault(line, "it is not UTF-8; save the file with that encoding")
+    })
 }
 
 #[derive(Default)]
@@ -77,45 +86,60 @@ impl Input {
         let mut parser =
             Parser::new(text.trim_start_matches('\u{feff}')).map_err(|(line, cause)| fault(line, cause))?;
         let mut input = Self::default();
-        let mut last = 1;
+        let mut last_line = 1;
         while let Some((line, record)) = parser.next_record() {
-            record.and_then(|record| input.add(line, &record)).map_err(|cause| fault(line, cause))?;
-            last = line;
+            let record = record.map_err(|cause| fault(line, cause))?;
+            input.add(line, &record).map_err(|cause| fault(line, cause))?;
+            last_line = line;
         }
-        match (input.is_whole, &input.digest) {
-            (true, None) => Err(fault(last, "the export is cut off, since its last record is not of the kind `end`")),
-            (false, _) if input.records.is_empty() => Err(fault(last, "the input has no records")),
-            _ => Ok(input),
+        if input.is_whole && input.digest.is_none() {
+            return Err(fault(last_line, "the export is cut off, since its last record is not of the kind `end`"));
         }
+        if !input.is_whole && input.records.is_empty() {
+            return Err(fault(last_line, "the input has no records"));
+        }
+        Ok(input)
     }
 
     fn add(&mut self, line: usize, json: &Json) -> Result<(), String> {
         const NOT_WHOLE: &str =
             "this record belongs to a whole export, which begins with a record of the kind `namespace`";
         let mut fields = Fields::of(json)?;
-        match fields.kind()? {
-            _ if self.digest.is_some() => return Err("a record follows the end of the export".to_owned()),
-            "namespace" if self.is_whole || !self.records.is_empty() => {
-                return Err("a whole export must begin the input; import one export at a time".to_owned())
-            }
-            "namespace" => match fields.read("format", Json::to_integer)? {
-                FORMAT => self.is_whole = true,
-                other => {
-                    return Err(format!(
-                        "it has format {other}, and this build reads format {FORMAT}; use a newer version of Actinic"
-                    ))
+        let kind = fields.kind()?;
+        if self.digest.is_some() {
+            return Err("a record follows the end of the export".to_owned());
+        }
+        match kind {
+            "namespace" => {
+                if self.is_whole || !self.records.is_empty() {
+                    return Err("a whole export must begin the input; import one export at a time".to_owned());
                 }
-            },
-            "end" if self.is_whole => self.digest = Some(fields.read("digest", Json::to_bytes)?),
-            "end" => return Err(NOT_WHOLE.to_owned()),
-            _ => {
-                let record = Record::of_line(Fields::of(json)?)?;
-                let key = record.rows[0].0.clone();
-                // Messages and receipts are valid only together with all the others.
-                if !self.is_whole && !TABLES_OF_ENTITIES.iter().any(|table| key.starts_with(table)) {
+                let format: u32 = fields.read("format", Json::to_integer)?;
+                if format != FORMAT {
+                    return Err(format!(
+                        "it has format {format}, and this build reads format {FORMAT}; use a newer version of Actinic"
+                    ));
+                }
+                self.is_whole = true;
+            }
+            "end" => {
+                if !self.is_whole {
                     return Err(NOT_WHOLE.to_owned());
                 }
-                if let Some((former, _)) = self.records.insert((record.partition, key), (line, record)) {
+                let digest = fields.read("digest", Json::to_bytes)?;
+                self.digest = Some(digest);
+            }
+            _ => {
+                let all_fields = Fields::of(json)?;
+                let record = Record::of_line(all_fields)?;
+                let (first_key, _) = &record.rows[0];
+                // Messages and receipts are valid only together with all the others.
+                if !self.is_whole && !TABLES_OF_ENTITIES.iter().any(|table| first_key.starts_with(table)) {
+                    return Err(NOT_WHOLE.to_owned());
+                }
+                let place = (record.partition, first_key.clone());
+                let replaced = self.records.insert(place, (line, record));
+                if let Some((former, _)) = replaced {
                     return Err(format!("line {former} has a record with the same key"));
                 }
             }
@@ -131,9 +155,17 @@ impl Input {
             if record.rows.iter().any(|(_, value)| value.len() > limit) {
                 return Err(fault(*line, format!("it exceeds the {limit} bytes that this storage allows")).into());
             }
-            let is_new = is_snapshot(key)
-                && (is_vacant || store.storage.scan(*partition, &key[..]..&successor(key)[..], 1)?.rows.is_empty());
-            new_entities += u64::from(is_new);
+            if !is_snapshot(key) {
+                continue;
+            }
+            if is_vacant {
+                new_entities += 1;
+                continue;
+            }
+            let stored = store.storage.scan(*partition, &key[..]..&successor(key)[..], 1)?;
+            if stored.rows.is_empty() {
+                new_entities += 1;
+            }
         }
         Ok(Imported { records: self.records.len() as u64, new_entities })
     }
@@ -189,30 +221,39 @@ impl Store {
     pub fn import(url: &str, namespace: &str, mut input: impl Read) -> Result<Imported> {
         let mut bytes = Vec::new();
         input.read_to_end(&mut bytes)?;
-        let input = Input::parse(&text_of(bytes)?)?;
-        match input.is_whole {
-            true => Self::replace_namespace(&StorageUrl::from(url.to_owned()), namespace, input),
-            false => Self::open_stopped(url, namespace)?.replace_records(input),
+        let text = text_of(bytes)?;
+        let input = Input::parse(&text)?;
+        drop(text);
+        if input.is_whole {
+            Self::replace_namespace(&StorageUrl::from(url.to_owned()), namespace, input)
+        } else {
+            Self::open_stopped(url, namespace)?.replace_records(input)
         }
     }
 
     fn replace_namespace(url: &StorageUrl, namespace: &str, input: Input) -> Result<Imported> {
         let store = Self::open_target(url, namespace)?;
         let is_vacant = store.is_vacant()?;
-        if !is_vacant && Some(store.digest()?) != input.digest {
-            let hint = "this namespace has other rows than at the export; import into an empty one, or only a class or an entity";
-            return Err(StorageError::new(url, hint).into());
+        if !is_vacant {
+            let digest = store.digest()?;
+            if input.digest != Some(digest) {
+                let hint = "this namespace has other rows than at the export; import into an empty one, or only a class or an entity";
+                return Err(StorageError::new(url, hint).into());
+            }
         }
         let imported = input.examine(&store, is_vacant)?;
         let mut used = vec![0; PARTITIONS.into()];
         for (sender, epoch) in input.records.keys().filter_map(|(partition, key)| epoch_in(*partition, key)) {
-            used[usize::from(sender)] = used[usize::from(sender)].max(epoch);
+            let latest_epoch = &mut used[usize::from(sender)];
+            *latest_epoch = epoch.max(*latest_epoch);
         }
         let rows = input
             .records
             .into_values()
             .flat_map(|(_, Record { partition, rows })| rows.into_iter().map(move |row| (partition, row)));
-        Target::claim(&store, &used)?.fill(rows.map(Ok::<_, Error>)).map(|_| imported)
+        let target = Target::claim(&store, &used)?;
+        target.fill(rows.map(Ok::<_, Error>))?;
+        Ok(imported)
     }
 
     fn replace_records(&self, input: Input) -> Result<Imported> {
@@ -232,6 +273,7 @@ impl Store {
                 bytes = 0;
             }
         }
-        target.write(changes).map(|()| imported)
+        target.write(changes)?;
+        Ok(imported)
     }
 }

@@ -36,65 +36,56 @@ pub(super) struct Record {
 
 impl Record {
     pub(super) fn to_lines(&self) -> Vec<Json> {
-        let is_exact = |line: &Json| Fields::of(line).and_then(Self::of_line).is_ok_and(|read| read == *self);
-        let raw = |(key, value): &Row| {
-            let place = [("kind", Json::text("row")), ("partition", Json::number(self.partition))];
-            Json::object(place.into_iter().chain([("key", Json::hex(key)), ("value", Json::hex(value))]))
-        };
-        let readable = self.entries().map(Json::object).filter(is_exact);
-        readable.map_or_else(|| self.rows.iter().map(raw).collect(), |line| vec![line])
+        if let Some(entries) = self.entries() {
+            let line = Json::object(entries);
+            let read_back = Fields::of(&line).and_then(Self::of_line);
+            if read_back.is_ok_and(|record| record == *self) {
+                return vec![line];
+            }
+        }
+        self.rows.iter().map(|row| self.raw_line(row)).collect()
+    }
+
+    fn raw_line(&self, (key, value): &Row) -> Json {
+        Json::object([
+            ("kind", Json::text("row")),
+            ("partition", Json::number(self.partition)),
+            ("key", Json::hex(key)),
+            ("value", Json::hex(value)),
+        ])
     }
 
     fn entries(&self) -> Option<Entries> {
         let ((key, value), events) = self.rows.split_first()?;
         let table = [STATE, REMINDER, OUTBOX, LOG].into_iter().find(|table| key.starts_with(table))?;
         if table == OUTBOX {
-            let Message { to, action } = from_stored(value.get(2..)?).ok()?;
-            let number = rows::number_of(key)?;
-            let mut entries = head("message", &to);
-            entries.push(("id", Json::Text(format!("{}-{number}", self.partition))));
-            if let Some((_, name)) =
-                Address::split(key.get(table.len()..key.len() - 8)?).filter(|_| key.len() > table.len() + 8)
-            {
-                entries.push(("reminder", Json::text(std::str::from_utf8(name).ok()?)));
-            }
-            return Some([entries, call_entries(&to, action)?].concat());
+            return self.message_entries(key, value);
         }
         let (address, rest) = Address::split(&key[table.len()..])?;
-        let of_value = |value: &[u8]| values::to_json(value, form_of(&address));
-        let (kind, entries) = match table {
-            STATE => {
-                let (version, state) = value.split_first_chunk()?;
-                let event = |(_, event): &Row| {
-                    let (version, method, arguments) = rows::split_event(event)?;
-                    let method = Json::text(std::str::from_utf8(method).ok()?);
-                    Some(Json::object([
-                        ("method", method),
-                        ("arguments", of_value(arguments)),
-                        ("version", Json::number(version)),
-                    ]))
-                };
-                let version = u32::from_be_bytes(*version);
-                let events = events.iter().map(event).collect::<Option<_>>()?;
-                (
-                    "entity",
-                    vec![
-                        ("version", Json::number(version)),
-                        ("state", of_value(state)),
-                        ("events", Json::List(events)),
-                    ],
-                )
-            }
-            REMINDER => {
-                let ((due, period_ms), message) = reminders::split_row(value)?;
-                let period = if period_ms > 0 { values::of_integer(period_ms.into()) } else { Json::Null };
-                let name = Json::text(std::str::from_utf8(rest).ok()?);
-                let schedule = vec![("name", name), ("due_ms", values::of_integer(due.into())), ("period_ms", period)];
-                ("reminder", [schedule, call_entries(&address, from_stored::<Message>(message).ok()?.action)?].concat())
-            }
-            _ => ("publication", vec![("offset", Json::number(rows::number_of(rest)?)), ("value", of_value(value))]),
-        };
-        Some(head(kind, &address).into_iter().chain(entries).collect())
+        match table {
+            STATE => entity_entries(&address, value, events),
+            REMINDER => reminder_entries(&address, rest, value),
+            _ => publication_entries(&address, rest, value),
+        }
+    }
+
+    fn message_entries(&self, key: &[u8], value: &[u8]) -> Option<Entries> {
+        let message = value.get(size_of::<u16>()..)?;
+        let Message { to, action } = from_stored(message).ok()?;
+        let number = rows::number_of(key)?;
+        let mut entries = head("message", &to);
+        entries.push(("id", Json::Text(format!("{}-{number}", self.partition))));
+        // The tick of a reminder has the address and the name of that reminder before its number.
+        let tick = key.get(OUTBOX.len()..key.len() - size_of::<u64>())?;
+        if let Some((_, name)) = Address::split(tick)
+            && !tick.is_empty()
+        {
+            let name = std::str::from_utf8(name).ok()?;
+            entries.push(("reminder", Json::text(name)));
+        }
+        let call = call_entries(&to, action)?;
+        entries.extend(call);
+        Some(entries)
     }
 
     /// # Errors
@@ -115,31 +106,39 @@ impl Record {
         let rows = match kind {
             "entity" => {
                 let version: u32 = line.read("version", Json::to_integer)?;
-                let snapshot = [&version.to_be_bytes()[..], &line.read("state", values::to_stored)?].concat();
-                let event = |(at, event)| event_row(event).map_err(|error| within(at, error));
-                let events: Vec<_> =
-                    line.read("events", |all| all.as_list()?.iter().enumerate().map(event).collect())?;
-                (0..)
-                    .map(|position| rows::numbered(STATE, own, position))
-                    .zip([snapshot].into_iter().chain(events))
-                    .collect()
+                let state = line.read("state", values::to_stored)?;
+                let snapshot = [&version.to_be_bytes()[..], &state].concat();
+                let events = line.read("events", event_rows)?;
+                let keys = (0..).map(|position| rows::numbered(STATE, own, position));
+                let values = [snapshot].into_iter().chain(events);
+                keys.zip(values).collect()
             }
             "reminder" => {
-                let key = [REMINDER, own, line.read("name", short_text)?.as_bytes()].concat();
-                let schedule = (line.read("due_ms", to_u64)?, line.optional("period_ms", to_u64)?.unwrap_or(0));
-                vec![(key, reminders::join_row(schedule, &message_of(&address, &mut line)?))]
+                let name = line.read("name", short_text)?;
+                let due_ms = line.read("due_ms", to_u64)?;
+                let period_ms = line.optional("period_ms", to_u64)?;
+                let message = message_of(&address, &mut line)?;
+                let key = [REMINDER, own, name.as_bytes()].concat();
+                let schedule = (due_ms, period_ms.unwrap_or(0));
+                vec![(key, reminders::join_row(schedule, &message))]
             }
             "message" => {
-                let value = [&partition.to_be_bytes()[..], &message_of(&address, &mut line)?].concat();
-                let tick = line.optional("reminder", short_text)?.map(|name| [own, name.as_bytes()].concat());
-                let id = |id: &Json| super::parse_id(id.as_text()?).ok_or_else(|| id.is_not("the id of a message"));
-                let number;
-                (partition, number) = line.read("id", id)?;
+                let message = message_of(&address, &mut line)?;
+                let value = [&partition.to_be_bytes()[..], &message].concat();
+                let reminder = line.optional("reminder", short_text)?;
+                let tick = reminder.map(|name| [own, name.as_bytes()].concat());
+                let (sender_partition, number) = line.read("id", message_id)?;
+                partition = sender_partition;
                 vec![(rows::numbered(OUTBOX, &tick.unwrap_or_default(), number), value)]
             }
-            _ => vec![(rows::numbered(LOG, own, line.read("offset", to_u64)?), line.read("value", values::to_stored)?)],
+            _ => {
+                let offset = line.read("offset", to_u64)?;
+                let value = line.read("value", values::to_stored)?;
+                vec![(rows::numbered(LOG, own, offset), value)]
+            }
         };
-        line.finish().map(|()| Self { partition, rows })
+        line.finish()?;
+        Ok(Self { partition, rows })
     }
 }
 
@@ -159,6 +158,48 @@ fn head(kind: &str, address: &Address) -> Entries {
     ]
 }
 
+fn entity_entries(address: &Address, snapshot: &[u8], events: &[Row]) -> Option<Entries> {
+    let (version, state) = snapshot.split_first_chunk()?;
+    let events = events.iter().map(|(_, event)| event_object(address, event)).collect::<Option<_>>()?;
+    let mut entries = head("entity", address);
+    entries.push(("version", Json::number(u32::from_be_bytes(*version))));
+    entries.push(("state", values::to_json(state, form_of(address))));
+    entries.push(("events", Json::List(events)));
+    Some(entries)
+}
+
+fn event_object(address: &Address, event: &[u8]) -> Option<Json> {
+    let (version, method, arguments) = rows::split_event(event)?;
+    let method = std::str::from_utf8(method).ok()?;
+    Some(Json::object([
+        ("method", Json::text(method)),
+        ("arguments", values::to_json(arguments, form_of(address))),
+        ("version", Json::number(version)),
+    ]))
+}
+
+fn reminder_entries(address: &Address, name: &[u8], value: &[u8]) -> Option<Entries> {
+    let ((due_ms, period_ms), message) = reminders::split_row(value)?;
+    let period = if period_ms > 0 { values::of_integer(period_ms.into()) } else { Json::Null };
+    let name = std::str::from_utf8(name).ok()?;
+    let Message { action, .. } = from_stored(message).ok()?;
+    let call = call_entries(address, action)?;
+    let mut entries = head("reminder", address);
+    entries.push(("name", Json::text(name)));
+    entries.push(("due_ms", values::of_integer(due_ms.into())));
+    entries.push(("period_ms", period));
+    entries.extend(call);
+    Some(entries)
+}
+
+fn publication_entries(address: &Address, key_end: &[u8], value: &[u8]) -> Option<Entries> {
+    let offset = rows::number_of(key_end)?;
+    let mut entries = head("publication", address);
+    entries.push(("offset", Json::number(offset)));
+    entries.push(("value", values::to_json(value, form_of(address))));
+    Some(entries)
+}
+
 fn call_entries(to: &Address, action: Action) -> Option<Entries> {
     let Action::Call { method, input: Input::Stored(arguments), version, trace, key, request, schedule, .. } = action
     else {
@@ -167,28 +208,61 @@ fn call_entries(to: &Address, action: Action) -> Option<Entries> {
     let arguments = values::to_json(&arguments, form_of(to));
     let mut entries =
         vec![("method", Json::Text(method)), ("arguments", arguments), ("version", Json::number(version))];
-    entries.extend(trace.and_then(|trace| Some(("trace", values::to_json(&stored_record(&trace).ok()?, Form::Plain)))));
-    entries.extend(key.map(|key| ("idempotency_key", Json::hex(&key.to_be_bytes()))));
-    entries.extend(request.map(|request| ("request", values::of_integer(request.into()))));
-    entries.extend(schedule.map(|schedule| ("schedule", Json::text(schedule))));
+    if let Some(trace) = trace
+        && let Ok(trace) = stored_record(&trace)
+    {
+        entries.push(("trace", values::to_json(&trace, Form::Plain)));
+    }
+    if let Some(key) = key {
+        entries.push(("idempotency_key", Json::hex(&key.to_be_bytes())));
+    }
+    if let Some(request) = request {
+        entries.push(("request", values::of_integer(request.into())));
+    }
+    if let Some(schedule) = schedule {
+        entries.push(("schedule", Json::text(schedule)));
+    }
     Some(entries)
 }
 
 fn message_of(to: &Address, line: &mut Fields<'_>) -> Result<Bytes, String> {
-    let trace = |trace: &Json| from_stored(&values::to_stored(trace)?).map_err(|error| error.to_string());
-    let key = |key: &Json| key.to_bytes()?.try_into().map(u128::from_be_bytes).map_err(|_| key.is_not("16 bytes"));
+    let method = line.read("method", short_text)?;
+    let arguments = line.read("arguments", values::to_stored)?;
+    let version = line.read("version", Json::to_integer)?;
+    let trace = line.optional("trace", |trace| {
+        let stored = values::to_stored(trace)?;
+        from_stored(&stored).map_err(|error| error.to_string())
+    })?;
+    let key = line.optional("idempotency_key", to_u128)?;
+    let request = line.optional("request", to_u64)?;
+    let schedule = line.optional("schedule", Json::as_text)?;
     let action = Action::Call {
-        method: line.read("method", short_text)?.to_owned(),
-        input: Input::Stored(line.read("arguments", values::to_stored)?.into()),
-        version: line.read("version", Json::to_integer)?,
-        trace: line.optional("trace", trace)?,
-        key: line.optional("idempotency_key", key)?,
-        request: line.optional("request", to_u64)?,
+        method: method.to_owned(),
+        input: Input::Stored(arguments.into()),
+        version,
+        trace,
+        key,
+        request,
         first_key: None,
         rules: crate::entity::record::identity::KeyRules::default(),
-        schedule: line.optional("schedule", Json::as_text)?.map(Into::into),
+        schedule: schedule.map(Into::into),
     };
     stored_record(&Message { to: to.clone(), action }).map_err(|error| error.to_string())
+}
+
+fn message_id(id: &Json) -> Result<(u16, u64), String> {
+    let text = id.as_text()?;
+    super::parse_id(text).ok_or_else(|| id.is_not("the id of a message"))
+}
+
+fn event_rows(events: &Json) -> Result<Vec<Vec<u8>>, String> {
+    let events = events.as_list()?;
+    let mut rows = Vec::new();
+    for (at, event) in events.iter().enumerate() {
+        let row = event_row(event).map_err(|error| within(at, error))?;
+        rows.push(row);
+    }
+    Ok(rows)
 }
 
 fn event_row(event: &Json) -> Result<Vec<u8>, String> {
@@ -196,35 +270,46 @@ fn event_row(event: &Json) -> Result<Vec<u8>, String> {
     let version: u32 = event.read("version", Json::to_integer)?;
     let method = event.read("method", short_text)?;
     let arguments = event.read("arguments", values::to_stored)?;
-    event.finish().map(|()| [&version.to_be_bytes()[..], &[method.len() as u8], method.as_bytes(), &arguments].concat())
+    event.finish()?;
+    Ok([&version.to_be_bytes()[..], &[method.len() as u8], method.as_bytes(), &arguments].concat())
 }
 
 fn raw_record(mut line: Fields<'_>) -> Result<Record, String> {
     let partition = line.read("partition", Json::to_integer)?;
     let key = line.read("key", Json::to_bytes)?;
     let value = line.read("value", Json::to_bytes)?;
-    if partition >= PARTITIONS || !super::all_keys().contains(&key) || key.len() > KEY_BYTES_MAX || key == FORMAT_MARK {
+    let is_valid_key = super::all_keys().contains(&key) && key.len() <= KEY_BYTES_MAX && key != FORMAT_MARK;
+    if partition >= PARTITIONS || !is_valid_key {
         return Err("no row of a namespace has this partition and key".to_owned());
     }
-    // A service does not start with such a row.
-    if rows::ledger().contains(&key)
-        && LedgerCore::new(partition, 0, 0, |_| Addressee::default()).load(&key, &value, 0).is_none()
-    {
-        return Err("this row is damaged".to_owned());
+    // A service does not start with a damaged row of its ledger.
+    if rows::ledger().contains(&key) {
+        let mut ledger = LedgerCore::new(partition, 0, 0, |_| Addressee::default());
+        let is_damaged = ledger.load(&key, &value, 0).is_none();
+        if is_damaged {
+            return Err("this row is damaged".to_owned());
+        }
     }
-    line.finish().map(|()| Record { partition, rows: vec![(key, value)] })
+    line.finish()?;
+    Ok(Record { partition, rows: vec![(key, value)] })
 }
 
 fn short_text(text: &Json) -> Result<&str, String> {
-    text.as_text()
-        .ok()
-        .filter(|text| text.len() <= usize::from(u8::MAX))
-        .ok_or_else(|| text.is_not("a text of up to 255 bytes"))
+    match text.as_text() {
+        Ok(text) if text.len() <= usize::from(u8::MAX) => Ok(text),
+        _ => Err(text.is_not("a text of up to 255 bytes")),
+    }
 }
 
 fn to_u64(number: &Json) -> Result<u64, String> {
-    let read = from_stored(&values::to_stored(number)?);
-    read.map_err(|_| number.is_not("a whole number that is not negative"))
+    let stored = values::to_stored(number)?;
+    from_stored(&stored).map_err(|_| number.is_not("a whole number that is not negative"))
+}
+
+fn to_u128(hex: &Json) -> Result<u128, String> {
+    let bytes = hex.to_bytes()?;
+    let bytes = bytes.try_into().map_err(|_| hex.is_not("16 bytes"))?;
+    Ok(u128::from_be_bytes(bytes))
 }
 
 /// The fields of an object that are not read yet.
@@ -239,12 +324,14 @@ impl<'a> Fields<'a> {
     pub(super) fn kind(&mut self) -> Result<&'a str, String> {
         let missing =
             "the field `kind` is missing; only the output of `export` can be imported, since that of `get` omits types";
-        self.optional("kind", Json::as_text)?.ok_or_else(|| missing.to_owned())
+        let kind = self.optional("kind", Json::as_text)?;
+        kind.ok_or_else(|| missing.to_owned())
     }
 
     fn take(&mut self, name: &str) -> Option<&'a Json> {
         let at = self.0.iter().position(|(field, _)| field == name)?;
-        Some(&self.0.remove(at).1)
+        let (_, value) = self.0.remove(at);
+        Some(value)
     }
 
     pub(super) fn read<T>(
@@ -252,8 +339,8 @@ impl<'a> Fields<'a> {
         name: &str,
         read: impl FnOnce(&'a Json) -> Result<T, String>,
     ) -> Result<T, String> {
-        read(self.take(name).ok_or_else(|| format!("the field `{name}` is missing"))?)
-            .map_err(|error| within(name, error))
+        let value = self.take(name).ok_or_else(|| format!("the field `{name}` is missing"))?;
+        read(value).map_err(|error| within(name, error))
     }
 
     fn optional<T>(
@@ -261,10 +348,16 @@ impl<'a> Fields<'a> {
         name: &str,
         read: impl FnOnce(&'a Json) -> Result<T, String>,
     ) -> Result<Option<T>, String> {
-        self.take(name).filter(|value| **value != Json::Null).map(read).transpose().map_err(|error| within(name, error))
+        match self.take(name) {
+            None | Some(Json::Null) => Ok(None),
+            Some(value) => read(value).map(Some).map_err(|error| within(name, error)),
+        }
     }
 
     fn finish(self) -> Result<(), String> {
-        self.0.first().map_or(Ok(()), |(name, _)| Err(format!("the field {name:?} is unknown, or occurs twice")))
+        match self.0.first() {
+            Some((name, _)) => Err(format!("the field {name:?} is unknown, or occurs twice")),
+            None => Ok(()),
+        }
     }
 }

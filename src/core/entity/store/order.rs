@@ -49,7 +49,8 @@ pub(super) fn give(storage: &dyn Storage, order: Order) -> Result<bool, Error> {
                 service, or change a stopped service with `Store::open_stopped`";
     let inbox = storage.inbox().ok_or_else(|| Error::Unsupported(hint.to_owned()))?;
     let key = pace::random_bits().to_be_bytes();
-    inbox.set(&key, Some(&stored_record(&InboxRow::Open(order))?))?;
+    let row = stored_record(&InboxRow::Open(order))?;
+    inbox.set(&key, Some(&row))?;
     let outcome = wait_for_outcome(storage, &key);
     inbox.set(&key, None)?;
     outcome
@@ -59,8 +60,10 @@ fn wait_for_outcome(storage: &dyn Storage, key: &[u8]) -> Result<bool, Error> {
     let began = Instant::now();
     while began.elapsed() < WAIT_MAX {
         std::thread::sleep(PAUSE);
-        let Some((_, row)) = storage.scan(INBOX, key..&successor(key), 1)?.rows.pop() else { continue };
-        if let InboxRow::Done(found) = from_stored(&row)? {
+        let mut page = storage.scan(INBOX, key..&successor(key), 1)?;
+        let Some((_, value)) = page.rows.pop() else { continue };
+        let row = from_stored(&value)?;
+        if let InboxRow::Done(found) = row {
             return Ok(found?);
         }
     }

@@ -101,47 +101,36 @@ impl StoredEntity {
         let class = address.class_name().to_owned();
         let key = json(address.key())?;
         let key_text = other_text(&address, &key);
-        Some(Self {
-            class,
-            key,
-            key_text,
-            version: u32::from_be_bytes(*version),
-            state: json_of(&address, state)?,
-            events,
-        })
+        let state = json_of(&address, state)?;
+        Some(Self { class, key, key_text, version: u32::from_be_bytes(*version), state, events })
     }
 }
 
 impl StoredCall {
     fn of_event(to: &Address, event: &[u8]) -> Option<Self> {
         let (_, method, arguments) = rows::split_event(event)?;
-        Some(Self { method: String::from_utf8_lossy(method).into_owned(), arguments: json_of(to, arguments)? })
+        let arguments = json_of(to, arguments)?;
+        Some(Self { method: String::from_utf8_lossy(method).into_owned(), arguments })
     }
 
     fn of_action(to: &Address, action: Action) -> Option<Self> {
         let Action::Call { method, input: Input::Stored(arguments), .. } = action else { return None };
-        Some(Self { method, arguments: json_of(to, &arguments)? })
+        let arguments = json_of(to, &arguments)?;
+        Some(Self { method, arguments })
     }
 }
 
 impl StoredMessage {
     pub(super) fn of(id: String, value: &[u8], failures: FailureRecord) -> Option<Self> {
-        let Message { to, action } = from_stored(value.get(size_of::<u16>()..)?).ok()?;
+        let message = value.get(size_of::<u16>()..)?;
+        let Message { to, action } = from_stored(message).ok()?;
         let FailureRecord { count, is_set_aside, error, .. } = failures;
         let class = to.class_name().to_owned();
         let key = json(to.key())?;
         let call = StoredCall::of_action(&to, action);
         let key_text = other_text(&to, &key);
-        Some(Self {
-            id,
-            class,
-            key,
-            key_text,
-            call,
-            failures: count,
-            is_set_aside,
-            error: (count > 0).then_some(error),
-        })
+        let error = if count > 0 { Some(error) } else { None };
+        Some(Self { id, class, key, key_text, call, failures: count, is_set_aside, error })
     }
 }
 
@@ -149,23 +138,31 @@ impl StoredReminder {
     pub(super) fn of(key: &[u8], value: &[u8]) -> Option<Self> {
         let (address, name) = Address::split(key)?;
         let ((due_ms, period_ms), message) = reminders::split_row(value)?;
-        let action = from_stored::<Message>(message).ok()?.action;
+        let Message { action, .. } = from_stored(message).ok()?;
         let Action::Call { schedule, .. } = &action else { return None };
         let key = json(address.key())?;
+        let schedule = schedule.as_deref().map(str::to_owned);
+        let has_period = period_ms > 0 && schedule.is_none();
+        let call = StoredCall::of_action(&address, action)?;
         Some(Self {
             class: address.class_name().to_owned(),
             key_text: other_text(&address, &key),
             key,
             name: String::from_utf8_lossy(name).into_owned(),
             due_ms,
-            period_ms: Some(period_ms).filter(|period| *period > 0 && schedule.is_none()),
-            schedule: schedule.as_deref().map(str::to_owned),
-            call: StoredCall::of_action(&address, action)?,
+            period_ms: has_period.then_some(period_ms),
+            schedule,
+            call,
         })
     }
 }
 
 /// The readable form of a key, unless `key` has it.
 fn other_text(address: &Address, key: &Value) -> Option<String> {
-    Some(address.key_text()).filter(|text| *text != key_text::unquoted(key.clone()))
+    let text = address.key_text();
+    if text == key_text::unquoted(key.clone()) {
+        None
+    } else {
+        Some(text)
+    }
 }

@@ -34,13 +34,19 @@ impl Store {
         // The ticks of its reminders.
         for row in self.rows(entity.partitions(), entity.keys_in(OUTBOX)) {
             let (_, (key, _)) = row?;
-            changes.extend(rows::number_of(&key).map(delete_failures).into_iter().chain([Change::delete(key)]));
+            if let Some(number) = rows::number_of(&key) {
+                changes.push(delete_failures(number));
+            }
+            changes.push(Change::delete(key));
         }
-        if changes.is_empty() && !self.has_rows(entity)? {
+        let has_anything = !changes.is_empty() || self.has_rows(entity)?;
+        if !has_anything {
             return Ok(false);
         }
         changes.extend(TABLES_OF_ENTITIES.map(|table| Change::Delete(entity.keys_in(table))));
-        Target::claim(self, &[])?.write(changes.into_iter().map(|change| (entity.0.partition(), change))).map(|()| true)
+        let target = Target::claim(self, &[])?;
+        target.write(changes.into_iter().map(|change| (entity.0.partition(), change)))?;
+        Ok(true)
     }
 
     /// Removes all that the storage has about an entity, as [`Entity::erase`](crate::Entity::erase) does.
@@ -52,30 +58,37 @@ impl Store {
     /// If the storage fails, or the service gives an error or no answer. Only a service on SQLite or PostgreSQL takes such a request.
     pub fn erase(&self, entity: &StoredAddress) -> Result<()> {
         if self.stopped.is_none() {
-            return order::give(&*self.storage, Order::Erase(entity.0.clone())).map(drop);
+            order::give(&*self.storage, Order::Erase(entity.0.clone()))?;
+            return Ok(());
         }
         let home = entity.0.partition();
         let mut changes = Vec::from(TABLES_OF_ENTITIES.map(|table| (home, Change::Delete(entity.keys_in(table)))));
         for row in self.rows(0..PARTITIONS, rows::starting_with(OUTBOX)) {
             let (partition, (key, value)) = row?;
-            let message = value.get(size_of::<u16>()..).and_then(|message| from_stored::<Message>(message).ok());
-            if message.is_some_and(|message| message.to == entity.0) {
-                changes.extend(rows::number_of(&key).map(|number| (partition, delete_failures(number))));
+            if let Some(message) = value.get(size_of::<u16>()..)
+                && let Ok(Message { to, .. }) = from_stored(message)
+                && to == entity.0
+            {
+                if let Some(number) = rows::number_of(&key) {
+                    changes.push((partition, delete_failures(number)));
+                }
                 changes.push((partition, Change::delete(key)));
             }
         }
         for row in self.rows(0..PARTITIONS, rows::starting_with(ANSWER)) {
-            let (partition, mark) = row?;
-            if answers::split_key(&mark.0)
-                .is_some_and(|(day, _)| answers::marks(day, entity.0.owner()).contains(&mark.0))
-            {
-                changes.extend(CallId::erase_answer(mark).into_iter().flatten().map(|change| (partition, change)));
+            let (partition, (key, value)) = row?;
+            let Some((day, _)) = answers::split_key(&key) else { continue };
+            let is_mark_of_entity = answers::marks(day, entity.0.owner()).contains(&key);
+            if is_mark_of_entity && let Some(erasures) = CallId::erase_answer((key, value)) {
+                changes.extend(erasures.map(|change| (partition, change)));
             }
         }
         // A receipt does not name its entity, and no caller of a stopped service needs its answer.
         for row in self.rows(entity.partitions(), rows::starting_with(RECEIPT)) {
             let (_, (key, value)) = row?;
-            if let Some((floor, _)) = Floor::from_bytes(&value).filter(|(_, answer)| !answer.is_empty()) {
+            if let Some((floor, answer)) = Floor::from_bytes(&value)
+                && !answer.is_empty()
+            {
                 changes.push((home, Change::Put(key, floor.to_bytes())));
             }
         }
@@ -107,10 +120,22 @@ impl Store {
             return order::give(&*self.storage, Order::Resolve { to, number, retries });
         }
         let mut outbox = self.rows(partition..partition + 1, rows::starting_with(OUTBOX));
-        let found = outbox.find(|row| row.as_ref().map_or(true, |(_, (key, _))| rows::number_of(key) == Some(number)));
-        let is_set_aside = self.failures(partition)?.get(&number).is_some_and(|failures| failures.is_set_aside);
-        let Some((_, (key, _))) = found.transpose()?.filter(|_| is_set_aside) else { return Ok(false) };
-        let changes = [delete_failures(number)].into_iter().chain((!retries).then(|| Change::delete(key)));
-        Target::claim(self, &[])?.write(changes.map(|change| (partition, change))).map(|()| true)
+        let row_or_error = outbox.find(|row| match row {
+            Ok((_, (key, _))) => rows::number_of(key) == Some(number),
+            Err(_) => true,
+        });
+        let failures = self.failures(partition)?;
+        let Some(row) = row_or_error else { return Ok(false) };
+        let (_, (key, _)) = row?;
+        let is_set_aside = failures.get(&number).is_some_and(|record| record.is_set_aside);
+        if !is_set_aside {
+            return Ok(false);
+        }
+        let mut changes = vec![(partition, delete_failures(number))];
+        if !retries {
+            changes.push((partition, Change::delete(key)));
+        }
+        Target::claim(self, &[])?.write(changes)?;
+        Ok(true)
     }
 }

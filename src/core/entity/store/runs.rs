@@ -77,7 +77,8 @@ fn step_of((key, step): (&String, &StepState)) -> StoredStep {
         Some((.., StepOutcome::Cancelled)) => ("CANCELLED", None),
         Some(_) => ("DONE", None),
         None if step.is_left => ("DROPPED", None),
-        None => (if kind == "run" { "RUNNING" } else { "WAITING" }, None),
+        None if kind == "run" => ("RUNNING", None),
+        None => ("WAITING", None),
     };
     StoredStep {
         kind: kind.to_owned(),
@@ -98,12 +99,14 @@ pub(crate) fn state_of_run(rows: &EntityRows) -> Option<(RunKey, RunState)> {
         _ => from_stored(snapshot).ok()?,
     };
     for event in &rows.events {
-        let (entries,): (Vec<Entry>,) = from_stored(rows::split_event(event)?.2).ok()?;
+        let (_, _, arguments) = rows::split_event(event)?;
+        let (entries,): (Vec<Entry>,) = from_stored(arguments).ok()?;
         for entry in entries {
             run.apply(entry);
         }
     }
-    Some((from_stored(rows.address.key()).ok()?, run))
+    let key = from_stored(rows.address.key()).ok()?;
+    Some((key, run))
 }
 
 fn run_of((workflow, id): RunKey, run: RunState) -> StoredRun {
@@ -116,7 +119,8 @@ fn run_of((workflow, id): RunKey, run: RunState) -> StoredRun {
         Phase::Failed(error) => ("FAILED", Some(error)),
         Phase::Cancelled => ("CANCELLED", None),
     };
-    let steps: SortedMap<u64, StoredStep> = run.steps.iter().map(|step| (step.1.number, step_of(step))).collect();
+    let steps: SortedMap<u64, StoredStep> =
+        run.steps.iter().map(|(key, step)| (step.number, step_of((key, step)))).collect();
     StoredRun {
         workflow,
         id,
@@ -142,8 +146,14 @@ impl Store {
     ) -> impl Iterator<Item = Result<T>> + use<'_, T> {
         self.entity_rows(CLASS, (0..PARTITIONS).collect()).map(move |rows| {
             let rows = rows?;
-            let examined = rows.run(|| Ok(state_of_run(&rows).map(|(key, run)| examine(key, run))));
-            examined.ok().flatten().ok_or_else(|| damaged(rows.address.partition(), rows.address.as_bytes()))
+            let examined = rows.run(|| {
+                let Some((key, run)) = state_of_run(&rows) else { return Ok(None) };
+                Ok(Some(examine(key, run)))
+            });
+            match examined {
+                Ok(Some(finding)) => Ok(finding),
+                Ok(None) | Err(_) => Err(damaged(rows.address.partition(), rows.address.as_bytes())),
+            }
         })
     }
 }

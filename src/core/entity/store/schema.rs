@@ -20,20 +20,30 @@ use crate::{
 };
 
 fn own_classes() -> Classes {
-    let own = class::of_program().filter(|class| !class.is_built_in());
-    own.filter_map(|class| Some((class.name.to_owned(), class.schema()?))).collect()
+    class::of_program()
+        .filter(|class| !class.is_built_in())
+        .filter_map(|class| {
+            let schema = class.schema()?;
+            Some((class.name.to_owned(), schema))
+        })
+        .collect()
 }
 
 fn read(storage: &dyn Storage, url: &StorageUrl) -> Result<Schema, StorageError> {
-    let row = storage.scan(0, SCHEMA..&successor(SCHEMA), 1)?.rows.pop();
-    row.map_or(Ok(Schema::default()), |(_, schema)| from_stored(&schema).map_err(|error| StorageError::new(url, error)))
+    let mut page = storage.scan(0, SCHEMA..&successor(SCHEMA), 1)?;
+    let Some((_, schema)) = page.rows.pop() else { return Ok(Schema::default()) };
+    from_stored(&schema).map_err(|error| StorageError::new(url, error))
 }
 
 /// `epoch` is that of partition 0.
 pub(crate) fn record(storage: &dyn Storage, url: &StorageUrl, epoch: u64) -> Result<(), StorageError> {
     let mut schema = read(storage, url)?;
-    let is_new = trial_load::executable().is_some_and(|own| schema.add_executable(own));
-    if schema.adopt(own_classes()) || is_new {
+    let is_new_executable = match trial_load::executable() {
+        Some(executable) => schema.add_executable(executable),
+        None => false,
+    };
+    let have_classes_changed = schema.adopt(own_classes());
+    if have_classes_changed || is_new_executable {
         let value = stored_record(&schema).map_err(|error| StorageError::new(url, error))?;
         storage.commit(&[Batch {
             partition: 0,
@@ -51,44 +61,68 @@ pub(crate) fn check(storage: &Arc<dyn Storage>, url: &StorageUrl, is_rolling: bo
     let classes = own_classes();
     let store = Store::reading(storage.clone());
     for conflict in schema.conflicts(&classes) {
-        let Some(rows) = affected_rows(&store, &conflict).map_err(|error| StorageError::new(url, error))? else {
-            continue;
-        };
+        let rows = affected_rows(&store, &conflict).map_err(|error| StorageError::new(url, error))?;
+        let Some(rows) = rows else { continue };
         let error = StorageError::new(url, format!("it has {rows} of `{}`, but {}", conflict.class, conflict.text));
         let keeps_events = class::named(&conflict.class).is_some_and(|class| class.settings().keeps_events);
         // A refusal must not keep a service from its rollback.
-        if !(schema.knows(&classes) || (is_rolling && rows == EVENTS && !keeps_events)) {
+        let is_rollback = schema.knows(&classes);
+        let will_be_replaced = is_rolling && rows == EVENTS && !keeps_events;
+        if !is_rollback && !will_be_replaced {
             return Err(error);
         }
         warn(false, || error.to_string());
     }
-    match trial_load::executable().filter(|own| !schema.has_run(*own)) {
-        Some(_) => trial_load::check(&store).map_err(|why| StorageError::new(url, why)),
-        None => Ok(()),
+    if let Some(executable) = trial_load::executable()
+        && !schema.has_run(executable)
+    {
+        trial_load::check(&store).map_err(|why| StorageError::new(url, why))?;
     }
+    Ok(())
 }
 
 const EVENTS: &str = "events";
 
-fn any<T>(mut records: impl Iterator<Item = crate::Result<T>>, is_match: impl Fn(&T) -> bool) -> crate::Result<bool> {
-    Ok(records.find(|record| record.as_ref().map_or(true, &is_match)).transpose()?.is_some())
+fn any<T>(records: impl Iterator<Item = crate::Result<T>>, is_match: impl Fn(&T) -> bool) -> crate::Result<bool> {
+    for record in records {
+        let record = record?;
+        if is_match(&record) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The kind of stored rows that the conflict affects, if there are any.
 fn affected_rows(store: &Store, Conflict { class, affects, .. }: &Conflict) -> crate::Result<Option<&'static str>> {
     let (method, in_events, in_messages) = match affects {
-        Affects::States => return Ok(any(store.entities(Some(class)), |_| true)?.then_some("states")),
+        Affects::States => {
+            let has_states = any(store.entities(Some(class)), |_| true)?;
+            return Ok(has_states.then_some("states"));
+        }
         Affects::Calls { method, in_events, in_messages } => (method, in_events, in_messages),
     };
-    let is_match = |of: &String, call: &StoredCall| of == class && call.method == *method;
-    if *in_messages && any(store.reminders(), |reminder| is_match(&reminder.class, &reminder.call))? {
-        return Ok(Some("reminders"));
+    let is_match = |receiver: &String, call: &StoredCall| receiver == class && call.method == *method;
+    if *in_messages {
+        let has_reminders = any(store.reminders(), |reminder| is_match(&reminder.class, &reminder.call))?;
+        if has_reminders {
+            return Ok(Some("reminders"));
+        }
+        let has_messages = any(store.messages(), |message| match &message.call {
+            Some(call) => is_match(&message.class, call),
+            None => false,
+        })?;
+        if has_messages {
+            return Ok(Some("messages"));
+        }
     }
-    if *in_messages && any(store.messages(), |message| message.call.iter().any(|call| is_match(&message.class, call)))?
-    {
-        return Ok(Some("messages"));
+    if *in_events {
+        for entity in store.entities(Some(class)) {
+            let entity = entity?;
+            if entity.events.iter().any(|call| is_match(class, call)) {
+                return Ok(Some(EVENTS));
+            }
+        }
     }
-    let has_events = *in_events
-        && any(store.entities(Some(class)), |entity| entity.events.iter().any(|call| is_match(class, call)))?;
-    Ok(has_events.then_some(EVENTS))
+    Ok(None)
 }

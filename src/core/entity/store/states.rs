@@ -26,7 +26,8 @@ impl Store {
         self.entity_rows(class.name, (0..PARTITIONS).collect()).map(move |rows| {
             let rows = rows?;
             let state = rows.state(class).map_err(|why| TaskErrorKind::codec(&rows.address.to_string(), why))?;
-            Ok((from_stored(rows.address.key())?, *state.downcast().expect("invariant: a class loads its own type")))
+            let key = from_stored(rows.address.key())?;
+            Ok((key, *state.downcast().expect("invariant: a class loads its own type")))
         })
     }
 
@@ -35,8 +36,13 @@ impl Store {
         class: &str,
         partitions: Vec<u16>,
     ) -> Box<dyn Iterator<Item = Result<EntityRows>> + '_> {
-        Box::new(self.pages(partitions, rows::starting_with(&of_class(STATE, class))).flat_map(|page| {
-            match page.and_then(|(partition, page)| self.entities_of(partition, page)) {
+        let pages = self.pages(partitions, rows::starting_with(&of_class(STATE, class)));
+        Box::new(pages.flat_map(|page| {
+            let entities = match page {
+                Ok((partition, page)) => self.entities_of(partition, page),
+                Err(error) => Err(error),
+            };
+            match entities {
                 Ok(entities) => entities.into_iter().map(Ok).collect(),
                 Err(error) => vec![Err(error)],
             }
@@ -45,18 +51,19 @@ impl Store {
 
     /// The entities that have their snapshots in a page.
     fn entities_of(&self, partition: u16, Page { mut rows, has_more }: Page) -> Result<Vec<EntityRows>> {
-        let is_snapshot = |(key, _): &Row| rows::number_of(key) == Some(0);
-        if let Some(last) = rows.iter().rposition(is_snapshot).filter(|_| has_more) {
-            let whole = self.whole_entity(partition, &rows[last].0)?;
+        let is_snapshot = |key: &[u8]| rows::number_of(key) == Some(0);
+        if has_more && let Some(last) = rows.iter().rposition(|(key, _)| is_snapshot(key)) {
+            let (last_snapshot, _) = &rows[last];
+            let whole = self.whole_entity(partition, last_snapshot)?;
             rows.splice(last.., whole);
         }
         let mut entities = Vec::<EntityRows>::new();
-        for row in rows {
-            if is_snapshot(&row) {
-                let (address, _) = Address::split(&row.0[STATE.len()..]).ok_or_else(|| damaged(partition, &row.0))?;
-                entities.push(EntityRows { address, snapshot: row.1, events: Vec::new() });
+        for (key, value) in rows {
+            if is_snapshot(&key) {
+                let (address, _) = Address::split(&key[STATE.len()..]).ok_or_else(|| damaged(partition, &key))?;
+                entities.push(EntityRows { address, snapshot: value, events: Vec::new() });
             } else if let Some(entity) = entities.last_mut() {
-                entity.events.push(row.1);
+                entity.events.push(value);
             }
         }
         Ok(entities)
@@ -67,14 +74,18 @@ impl Store {
         let keys = rows::starting_with(rows::owner_of(snapshot));
         loop {
             let page = self.storage.scan(partition, &keys.start[..]..&keys.end[..], super::PAGE_LEN)?;
-            let Some((last, _)) = page.rows.last().filter(|_| page.has_more) else { return Ok(page.rows) };
+            if !page.has_more {
+                return Ok(page.rows);
+            }
+            let Some((last, _)) = page.rows.last() else { return Ok(page.rows) };
             let rest = successor(last)..keys.end.clone();
             let mut rows = page.rows;
             each_row(&*self.storage, partition, rest, |row| {
                 rows.push(row);
                 Ok::<(), StorageError>(())
             })?;
-            if self.storage.scan(partition, snapshot..&successor(snapshot), 1)?.rows.first() == rows.first() {
+            let afterwards = self.storage.scan(partition, snapshot..&successor(snapshot), 1)?;
+            if afterwards.rows.first() == rows.first() {
                 return Ok(rows);
             }
         }

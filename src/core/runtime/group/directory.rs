@@ -63,8 +63,9 @@ impl Runtime {
         strategy: PlacementStrategy,
     ) -> Result<PlacementGroup> {
         // Only with its name, since no later job could find it otherwise.
-        self.create_named(name, Lifetime::Detached, bundles, strategy)
-            .inspect(|group| super::detach(&self.engine, group.id))
+        let group = self.create_named(name, Lifetime::Detached, bundles, strategy)?;
+        super::detach(&self.engine, group.id);
+        Ok(group)
     }
 
     fn create_named(
@@ -77,7 +78,8 @@ impl Runtime {
         let key = self.group_key(name)?;
         // The group comes first, so that its node ends it if this process dies after the claim.
         let group = self.create_group(Some(name.into()), lifetime, bundles, strategy)?;
-        let error = match briefly_blocked(&self.engine, || claim(&self.engine.gcs, &key, group.id, self.node_id())) {
+        let claimed = briefly_blocked(&self.engine, || claim(&self.engine.gcs, &key, group.id, self.node_id()));
+        let error = match claimed {
             Ok(true) => return Ok(group),
             Ok(false) => GroupError::NameTaken { name: name.to_owned(), namespace: self.namespace().to_owned() }.into(),
             Err(error) => error.into(),
@@ -93,7 +95,10 @@ impl Runtime {
     pub fn get_placement_group(&self, name: &str) -> Result<Option<PlacementGroup>> {
         let key = self.group_key(name)?;
         let gcs = &self.engine.gcs;
-        let spec = briefly_blocked(&self.engine, || holder(gcs, gcs.kv_get(NAMESPACE, key)?.as_deref()))?;
+        let spec = briefly_blocked(&self.engine, || {
+            let claim = gcs.kv_get(NAMESPACE, key)?;
+            holder(gcs, claim.as_deref())
+        })?;
         Ok(spec.map(|spec| PlacementGroup {
             bundles: Arc::<[_]>::from(spec.bundles).into(),
             ..PlacementGroup::of_id(spec.id)
@@ -111,13 +116,23 @@ impl Runtime {
 
 /// The group of a claim, unless the claim is void.
 fn holder(gcs: &GcsPort, claim: Option<&[u8]>) -> Result<Option<PlacementGroupSpec>, GcsError> {
-    let ([group, home], _) = claim.unwrap_or_default().as_chunks::<16>() else { return Ok(None) };
+    let Some(claim) = claim else { return Ok(None) };
+    let (ids, _) = claim.as_chunks::<16>();
+    let [group, home] = ids else { return Ok(None) };
     let info = gcs.group(PlacementGroupId(u128::from_be_bytes(*group)))?;
-    let Some(info) = info.filter(|info| info.state != PlacementGroupState::Removed) else { return Ok(None) };
+    let Some(info) = info else { return Ok(None) };
+    if info.state == PlacementGroupState::Removed {
+        return Ok(None);
+    }
     let home = gcs.node_info(NodeId(u128::from_be_bytes(*home)))?;
-    let lives = home.is_some_and(|home| home.is_alive())
-        || gcs.kv_get(CLUSTER_NAMESPACE, GroupHome::key(info.spec.id))?.is_some();
-    Ok(lives.then_some(info.spec))
+    if home.is_some_and(|home| home.is_alive()) {
+        return Ok(Some(info.spec));
+    }
+    let home_record = gcs.kv_get(CLUSTER_NAMESPACE, GroupHome::key(info.spec.id))?;
+    if home_record.is_none() {
+        return Ok(None);
+    }
+    Ok(Some(info.spec))
 }
 
 /// The error for a group that the control store lists as removed.
@@ -136,22 +151,26 @@ pub(super) fn check_not_removed(group: PlacementGroupId) -> Result<(), TaskError
 fn claim(gcs: &GcsPort, key: &str, group: PlacementGroupId, home: NodeId) -> Result<bool, GcsError> {
     let keys = gcs.kv_keys(NAMESPACE, "")?;
     // The id is a hash, so each key has the same chance.
-    for other in keys.iter().cycle().skip(group.0 as usize % keys.len().max(1)).take(SWEPT) {
+    let first_swept = group.0 as usize % keys.len().max(1);
+    for other in keys.iter().cycle().skip(first_swept).take(SWEPT) {
         replace_void(gcs, other, None)?;
     }
     // The read waits for the row of the group, without which the claim would be void.
     gcs.group(group)?;
-    replace_void(gcs, key.as_bytes(), Some([group.0, home.0].map(u128::to_be_bytes).as_flattened()))
+    let ids = [group.0, home.0].map(u128::to_be_bytes);
+    replace_void(gcs, key.as_bytes(), Some(ids.as_flattened()))
 }
 
 /// Replaces a void or missing claim. Returns `false` if it is valid.
 fn replace_void(gcs: &GcsPort, key: &[u8], new: Option<&[u8]>) -> Result<bool, GcsError> {
     loop {
         let old = gcs.kv_get(NAMESPACE, key.to_vec())?;
-        if holder(gcs, old.as_deref())?.is_some() {
+        let old_holder = holder(gcs, old.as_deref())?;
+        if old_holder.is_some() {
             return Ok(false);
         }
-        if gcs.kv_compare_and_swap(NAMESPACE, key.to_vec(), old, new.map(|new| new.to_vec().into()))? {
+        let is_replaced = gcs.kv_compare_and_swap(NAMESPACE, key.to_vec(), old, new.map(|new| new.to_vec().into()))?;
+        if is_replaced {
             return Ok(true);
         }
     }
@@ -165,11 +184,13 @@ pub(super) fn bundles_of(group: PlacementGroupId) -> Option<Vec<ResourceSet>> {
         let _ = notify.send(());
     });
     let info = briefly_blocked(&engine, || {
-        engine.gcs.group(group).ok()?.or_else(|| {
-            let _ = changed.recv_timeout(ROW_TIMEOUT);
-            engine.gcs.group(group).ok()?
-        })
+        let listed = engine.gcs.group(group).ok()?;
+        if listed.is_some() {
+            return listed;
+        }
+        let _ = changed.recv_timeout(ROW_TIMEOUT);
+        engine.gcs.group(group).ok()?
     });
     engine.gcs.unsubscribe(subscription);
-    Some(info?.spec.bundles)
+    info.map(|info| info.spec.bundles)
 }

@@ -52,11 +52,13 @@ impl Process {
         struct Leave<'a>(&'a World, Option<Rc<Process>>);
         impl Drop for Leave<'_> {
             fn drop(&mut self) {
-                self.0.switch_to(self.1.take());
+                let Self(world, outer) = self;
+                world.switch_to(outer.take());
             }
         }
         let _on_stack = Counted::new(&self.depth);
-        let _leave = Leave(world, world.switch_to(Some(self.clone())));
+        let outer = world.switch_to(Some(self.clone()));
+        let _leave = Leave(world, outer);
         let _tokio = self.tokio_tasks.as_ref().map(|tasks| tasks.handle().enter());
         f()
     }
@@ -83,7 +85,10 @@ impl Process {
 
     /// When its Tokio runtime must next fire its timers, if it has one.
     pub(in crate::simulation) fn next_tick(&self, world: &World) -> Option<Time> {
-        let tasks = self.tokio_tasks.as_ref().filter(|_| self.is_alive() && !world.is_dozing())?;
+        let tasks = self.tokio_tasks.as_ref()?;
+        if !self.is_alive() || world.is_dozing() {
+            return None;
+        }
         Some(tasks.next_tick().max(self.troubles.paused_until.get()))
     }
 
@@ -93,7 +98,12 @@ impl Process {
             return 0;
         }
         let has_tasks = self.tokio_tasks.as_ref().is_some_and(|tasks| tasks.needs_turn(now, world.is_dozing()));
-        self.seat.work_len() + usize::from(has_tasks)
+        let engine_turns = self.seat.work_len();
+        if has_tasks {
+            engine_turns + 1
+        } else {
+            engine_turns
+        }
     }
 
     pub(in crate::simulation) fn run(self: &Rc<Self>, world: &Rc<World>, index: usize) {
@@ -108,7 +118,8 @@ impl Process {
 
     fn run_tokio_tasks(self: &Rc<Self>, world: &Rc<World>, tasks: &TokioTasks) {
         let now = world.now();
-        if self.within(world, || world.without_blocking(|| tasks.run_turn(now))) {
+        let has_run_task = self.within(world, || world.without_blocking(|| tasks.run_turn(now)));
+        if has_run_task {
             faults::tempt_after_poll(world, self);
         } else {
             world.limits.on_idle_tick();
@@ -145,7 +156,10 @@ impl Process {
         .await;
         self.on_arbiter(world, || if answer.is_ok() { drop(handler) } else { leave(&self, handler) });
         // A handler can respond before its work is stored.
-        answer.inspect(|_| faults::tempt(world, &self))
+        if answer.is_ok() {
+            faults::tempt(world, &self);
+        }
+        answer
     }
 
     /// Drops the handler of a crashed request only after the verdict.
@@ -164,7 +178,10 @@ impl Process {
             while changed.as_mut().poll(cx).is_ready() {
                 changed.set(self.changed.notified());
             }
-            let Some(world) = World::current().filter(|_| self.is_alive()) else { return Poll::Ready(()) };
+            let Some(world) = World::current() else { return Poll::Ready(()) };
+            if !self.is_alive() {
+                return Poll::Ready(());
+            }
             if self.runs(world.now()) && !world.is_dozing() {
                 self.on_arbiter(&world, || self.spawned.poll(cx));
                 faults::tempt_after_poll(&world, &self);

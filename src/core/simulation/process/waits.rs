@@ -20,20 +20,19 @@ impl Process {
             return Vec::new();
         }
         let mut waits = Vec::new();
-        match self.requests.borrow()[..] {
+        match self.requests.borrow().as_slice() {
             [] => {}
-            [began] => waits.push(format!("a request has waited since {}", time_of_day(began))),
-            ref all @ [first, ..] => {
-                waits.push(format!("{} requests wait, one since {}", all.len(), time_of_day(first)))
-            }
+            [began] => waits.push(format!("a request has waited since {}", time_of_day(*began))),
+            all => waits.push(format!("{} requests wait, one since {}", all.len(), time_of_day(all[0]))),
         }
         let mut actors = self.on_arbiter(world, || MessageSystem::of(&self.runtime.engine).busy_types());
         actors.sort_unstable();
         for same in actors.chunk_by(|one, other| one == other) {
-            waits.push(match same {
+            let wait = match same {
                 [actor] => format!("the actor `{actor}` is in `ctx.wait`, or owes an answer"),
                 _ => format!("{} actors `{}` are in `ctx.wait`, or owe an answer", same.len(), same[0]),
-            });
+            };
+            waits.push(wait);
         }
         waits.extend(self.describe_calls());
         waits.iter().map(|wait| format!("on replica {}, {wait}", self.number)).collect()
@@ -46,20 +45,23 @@ impl Process {
         // A call of an entity has two tasks with one name: that of its caller, and that of its host.
         let mut waits: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
         for call in &open {
-            let other = match call.has_begun() {
-                true => open.iter().find(|other| other.parent == call.id).map(|child| ("for its call", child)),
-                false => open
-                    .iter()
-                    .find(|other| other.actor() == call.actor() && other.has_begun())
-                    .map(|ahead| ("behind", ahead)),
-            };
-            let wait = other.map(|(relation, other)| format!("{relation} `{}`", *other.function()));
-            waits.entry(*call.function()).or_default().extend(wait);
+            let waits_of_call = waits.entry(*call.function()).or_default();
+            if call.has_begun() {
+                if let Some(child) = open.iter().find(|other| other.parent == call.id) {
+                    waits_of_call.insert(format!("for its call `{}`", *child.function()));
+                }
+            } else if let Some(ahead) = open.iter().find(|other| other.actor() == call.actor() && other.has_begun()) {
+                waits_of_call.insert(format!("behind `{}`", *ahead.function()));
+            }
         }
-        let describe = |(call, waits): (&str, BTreeSet<String>)| match waits.is_empty() {
-            true => format!("the call `{call}` has not ended"),
-            false => format!("the call `{call}` waits {}", Vec::from_iter(waits).join(", and ")),
-        };
-        waits.into_iter().map(describe).collect()
+        let mut lines = Vec::new();
+        for (call, waits_of_call) in waits {
+            if waits_of_call.is_empty() {
+                lines.push(format!("the call `{call}` has not ended"));
+            } else {
+                lines.push(format!("the call `{call}` waits {}", Vec::from_iter(waits_of_call).join(", and ")));
+            }
+        }
+        lines
     }
 }

@@ -44,10 +44,17 @@ pub(crate) fn file_hash() -> u64 {
     /// It contains the linker's hash of the whole file, and the sizes of its segments.
     const HEAD_BYTES: u64 = 64 << 10;
     static OF_FILE: LazyLock<std::io::Result<u64>> = LazyLock::new(|| {
-        let file = std::fs::File::open("/proc/self/exe").or_else(|_| std::fs::File::open(std::env::current_exe()?))?;
+        let file = match std::fs::File::open("/proc/self/exe") {
+            Ok(file) => file,
+            Err(_) => {
+                let path = std::env::current_exe()?;
+                std::fs::File::open(path)?
+            }
+        };
         let mut head = Vec::new();
         (&file).take(HEAD_BYTES).read_to_end(&mut head)?;
-        Ok(xxh3_64_with_seed(&head, file.metadata()?.len()))
+        let metadata = file.metadata()?;
+        Ok(xxh3_64_with_seed(&head, metadata.len()))
     });
     *OF_FILE.as_ref().unwrap_or(&0)
 }
@@ -64,9 +71,12 @@ fn is_damaged(value: &[u8]) -> bool {
     from_stored::<IgnoredAny>(value).is_err()
 }
 
-/// The comparison of the schemas covers methods that are gone, and `upcast_event` earlier versions.
+/// Skips a method that is gone, which the comparison of the schemas covers, and a call of another version, which `upcast_event` reads.
 fn load_call(class: &EntityType, version: u32, method: &str, arguments: &[u8]) -> Result<(), String> {
-    let Some(found) = class.method(method).filter(|_| version == class.version()) else { return Ok(()) };
+    let Some(found) = class.method(method) else { return Ok(()) };
+    if version != class.version() {
+        return Ok(());
+    }
     match panics::catch(|| found.codec().load(arguments).map(drop)) {
         Ok(Err(error)) if !is_damaged(arguments) => {
             Err(format!("the arguments of `{method}`: {error}; raise `version`, and give `upcast_event`"))
@@ -76,69 +86,77 @@ fn load_call(class: &EntityType, version: u32, method: &str, arguments: &[u8]) -
 }
 
 fn load_entity(class: &EntityType, entity: &EntityRows) -> Result<(), String> {
-    let Some(((version, state), durability)) =
-        entity.snapshot.split_first_chunk().zip(class.settings().durability.as_ref())
-    else {
-        return Ok(());
-    };
+    let Some((version, state)) = entity.snapshot.split_first_chunk() else { return Ok(()) };
+    let Some(durability) = &class.settings().durability else { return Ok(()) };
     let loaded = entity.run(|| {
-        if let Some(StateCheck(_, check)) =
-            inventory::iter::<StateCheck>.into_iter().find(|check| check.0 == class.name)
-        {
-            return check(&*entity.state(class)?);
+        for StateCheck(class_name, check) in inventory::iter::<StateCheck> {
+            if *class_name == class.name {
+                let state = entity.state(class)?;
+                return check(&*state);
+            }
         }
         class.params_of(entity.address.key()).map_err(|error| format!("its key: {error}"))?;
         class.load_snapshot(durability, &entity.snapshot)?;
-        let mut events = entity.events.iter().filter_map(|event| rows::split_event(event));
-        events.try_for_each(|(version, method, arguments)| {
-            load_call(class, version, &String::from_utf8_lossy(method), arguments)
-        })
+        for event in &entity.events {
+            if let Some((version, method, arguments)) = rows::split_event(event) {
+                load_call(class, version, &String::from_utf8_lossy(method), arguments)?;
+            }
+        }
+        Ok(())
     });
-    let error = loaded.err().filter(|_| u32::from_be_bytes(*version) <= class.version() && !is_damaged(state));
-    error.map_or(Ok(()), |why| Err(format!("{}: {why}", entity.address)))
+    let Err(why) = loaded else { return Ok(()) };
+    let is_of_later_version = u32::from_be_bytes(*version) > class.version();
+    if is_of_later_version || is_damaged(state) {
+        return Ok(());
+    }
+    Err(format!("{}: {why}", entity.address))
 }
 
 fn load_reminder(row: &[u8]) -> Result<(), String> {
-    let message = reminders::split_row(row).and_then(|(_, message)| from_stored(message).ok());
-    let Some(Message { to, action: Action::Call { method, input: Input::Stored(arguments), version, .. } }) = message
-    else {
-        return Ok(());
-    };
-    let loaded = class::named(to.class_name()).map_or(Ok(()), |class| load_call(class, version, &method, &arguments));
-    loaded.map_err(|why| format!("a reminder of {to}: {why}"))
+    let Some((_, message)) = reminders::split_row(row) else { return Ok(()) };
+    let Ok(Message { to, action }) = from_stored(message) else { return Ok(()) };
+    let Action::Call { method, input: Input::Stored(arguments), version, .. } = action else { return Ok(()) };
+    let Some(class) = class::named(to.class_name()) else { return Ok(()) };
+    load_call(class, version, &method, &arguments).map_err(|why| format!("a reminder of {to}: {why}"))
 }
 
 /// Runs user code.
 pub(super) fn check(store: &Store) -> Result<(), String> {
-    let seconds = variable(SECONDS_VARIABLE).map_or(Some(SECONDS_DEFAULT), |seconds| seconds.to_str()?.parse().ok());
-    let limit = Duration::from_secs(seconds.ok_or(format!("`{SECONDS_VARIABLE}` must be a whole number"))?.into());
+    let seconds = match variable(SECONDS_VARIABLE) {
+        Some(value) => value.to_str().and_then(|text| text.parse().ok()),
+        None => Some(SECONDS_DEFAULT),
+    };
+    let seconds = seconds.ok_or(format!("`{SECONDS_VARIABLE}` must be a whole number"))?;
+    let limit = Duration::from_secs(seconds.into());
     // Each class costs one scan for each partition, also if it has no entities.
     let occupied = store.partitions_with(&rows::starting_with(STATE)).map_err(|error| error.to_string())?;
     let mut lists: Vec<Loads<'_>> = Vec::new();
     for class in classes() {
-        lists.push(Box::new(
-            store.entity_rows(class.name, occupied.clone()).map(move |entity| Ok(load_entity(class, &entity?))),
-        ));
+        let entity_loads = store.entity_rows(class.name, occupied.clone()).map(move |entity| {
+            let entity = entity?;
+            Ok(load_entity(class, &entity))
+        });
+        lists.push(Box::new(entity_loads));
     }
-    lists.push(Box::new(
-        store
-            .rows(0..PARTITIONS, rows::starting_with(REMINDER))
-            .map(|row| row.map(|(_, (_, row))| load_reminder(&row))),
-    ));
+    let reminder_loads = store.rows(0..PARTITIONS, rows::starting_with(REMINDER)).map(|row| {
+        let (_, (_, reminder)) = row?;
+        Ok(load_reminder(&reminder))
+    });
+    lists.push(Box::new(reminder_loads));
     let began = Instant::now();
     let mut count = 0;
     // The lists take turns, so that a large class leaves time for the others.
     while !lists.is_empty() && began.elapsed() < limit {
         let at = count % lists.len();
-        match lists[at].next().transpose().map_err(|error| error.to_string())? {
-            Some(Ok(())) => count += 1,
-            Some(Err(why)) => {
-                return Err(format!(
-                    "this build cannot load {why}. `{SECONDS_VARIABLE}=0` starts it without this check"
-                ))
-            }
-            None => drop(lists.swap_remove(at)),
+        let Some(next) = lists[at].next() else {
+            drop(lists.swap_remove(at));
+            continue;
+        };
+        let loaded = next.map_err(|error| error.to_string())?;
+        if let Err(why) = loaded {
+            return Err(format!("this build cannot load {why}. `{SECONDS_VARIABLE}=0` starts it without this check"));
         }
+        count += 1;
     }
     if !lists.is_empty() {
         warn(false, || {
