@@ -478,6 +478,12 @@ impl RemoteActor {
         self.inner.lock().core.load()
     }
 
+    /// Whether any call of this process is queued or in flight.
+    pub(super) fn has_calls(&self) -> bool {
+        let (waiting, under_way) = self.load();
+        waiting > 0 || under_way > 0
+    }
+
     /// Why a call of this actor has not ended.
     #[must_use]
     pub fn explain(&self) -> String {

@@ -32,7 +32,6 @@ use actinic_actors_base::{
 use actinic_actors_engine::runtime::{
     actor::{is_dropping_here, AnyActor},
     blocking,
-    engine::Engine,
     received::{CallImporter, DirectImporter},
     task::{Task, TaskEncoder, TaskHead},
 };
@@ -101,7 +100,7 @@ fn record_death(gcs: &GcsPort, info: &ActorInfo, death: ActorDeath) -> Result<()
 impl ActorClient {
     /// Registers a new actor with its managing node. The arguments follow with [`ActorClient::construct`].
     pub fn declare(self: &Arc<Self>, new: NewActor, wire: WireActor) -> Arc<RemoteActor> {
-        let supervised = new.options.supervisor.map(|_| new.options.clone());
+        let supervised = if new.options.supervisor.is_some() { Some(new.options.clone()) } else { None };
         let object = object_of(new.spec.id);
         let owner = new.owner;
         let actor = RemoteActor::new(wire, (object, owner), new.options.strategy.group(), self);
@@ -122,7 +121,9 @@ impl ActorClient {
         } else {
             self.link.to_actor_manager(actor.managing_node(), ActorRequest::Declare(Box::new(new)));
             // Only now, since commands of the supervisor must follow the declaration.
-            if let Some((options, engine)) = supervised.zip(self.link.engine()) {
+            if let Some(options) = supervised
+                && let Some(engine) = self.link.engine()
+            {
                 engine.supervisor.added_remote(actor.id(), &options);
             }
         }
@@ -139,12 +140,8 @@ impl ActorClient {
         let managing_node = ProcessId::manager(actor.managing_node());
         let exported = self.values.export(managing_node, |exporter| {
             let mut args = export(exporter)?;
-            let stored = self.values.make_fit(
-                managing_node,
-                &mut args,
-                WireArg::values_mut,
-                Values::argument_id(TaskId(actor.id().0)),
-            )?;
+            let argument_id = Values::argument_id(TaskId(actor.id().0));
+            let stored = self.values.make_fit(managing_node, &mut args, WireArg::values_mut, argument_id)?;
             let mut values = args.iter().flat_map(WireArg::values);
             let has_refs = values.any(|value| !value.refs.is_empty() || value.remote.is_some());
             if actor.wire().detached && has_refs {
@@ -161,7 +158,8 @@ impl ActorClient {
                 let objects: Vec<ObjectId> = refs.map(|wire| wire.id).collect();
                 let client = Arc::downgrade(self);
                 let has_refs = !objects.is_empty();
-                actor.keep(Arc::new(KeptRefs { client, managing_node, objects, _kept: (kept, stored) }), has_refs);
+                let kept_refs = KeptRefs { client, managing_node, objects, _kept: (kept, stored) };
+                actor.keep(Arc::new(kept_refs), has_refs);
                 self.link.to_actor_manager(actor.managing_node(), ActorRequest::Construct { actor: actor.id(), args });
             }
             Err(error) => actor.cannot_start(&error),
@@ -175,7 +173,8 @@ impl ActorClient {
     pub fn found(self: &Arc<Self>, wire: WireActor, owner: ProcessId) -> Option<Arc<RemoteActor>> {
         let object = object_of(wire.id);
         if wire.detached {
-            return Some(self.known_or(wire, object, owner).0);
+            let (actor, _) = self.known_or(wire, object, owner);
+            return Some(actor);
         }
         if let Some(actor) = self.live_actor(wire.id) {
             return Some(actor);
@@ -184,7 +183,8 @@ impl ActorClient {
             return None;
         }
         // The owner counts this process only once it has answered. Without that, the actor could end meanwhile.
-        self.request_actor(Query::FindActor(wire.id), wire, object, owner).ok().flatten()
+        let requested = self.request_actor(Query::FindActor(wire.id), wire, object, owner);
+        requested.unwrap_or(None)
     }
 
     /// The actor, if it lives: pending calls keep it alive too.
@@ -200,11 +200,11 @@ impl ActorClient {
         object: ObjectId,
         owner: ProcessId,
     ) -> Result<Option<Arc<RemoteActor>>, NoAnswer> {
-        match self.queries.query(&[(owner, query)]).pop().flatten() {
-            Some(QueryResult::HeldActor(Some(_))) => Ok(Some(self.receive_actor(owner, (object, owner), wire))),
-            Some(_) => Ok(None),
-            None => Err(NoAnswer),
-        }
+        let mut answers = self.queries.query(&[(owner, query)]);
+        let Some(answer) = answers.pop().flatten() else { return Err(NoAnswer) };
+        let QueryResult::HeldActor(Some(_)) = answer else { return Ok(None) };
+        let actor = self.receive_actor(owner, (object, owner), wire);
+        Ok(Some(actor))
     }
 
     /// A handle that another process has sent.
@@ -215,18 +215,24 @@ impl ActorClient {
         wire: WireActor,
     ) -> Arc<RemoteActor> {
         if wire.detached {
-            return self.known_or(wire, object, owner).0;
+            let (actor, _) = self.known_or(wire, object, owner);
+            return actor;
         }
         let mut effects = self.values.references.on_receive(WireRef::new(object, owner), from);
-        let home = (owner == self.link.me()).then(|| self.values.references.actor(object)).flatten();
-        let actor = home.and_then(RemoteActor::of_shared).unwrap_or_else(|| {
-            let (actor, new) = self.known_or(wire, object, owner);
-            if !new && owner != self.link.me() {
+        let is_own = owner == self.link.me();
+        let actor = if is_own
+            && let Some(shared) = self.values.references.actor(object)
+            && let Some(actor) = RemoteActor::of_shared(shared)
+        {
+            actor
+        } else {
+            let (actor, is_new) = self.known_or(wire, object, owner);
+            if !is_new && !is_own {
                 // All handles of this process share one reference.
                 effects.extend(self.values.references.on_dropped(object));
             }
             actor
-        });
+        };
         // The effects are carried out only after the handle exists. Before that, nothing would keep the actor alive.
         self.values.carry_out_refs(effects);
         actor
@@ -234,18 +240,22 @@ impl ActorClient {
 
     fn known_or(self: &Arc<Self>, wire: WireActor, object: ObjectId, owner: ProcessId) -> (Arc<RemoteActor>, bool) {
         let id = wire.id;
-        let (actor, new) = self.find_or_insert(id, || RemoteActor::new(wire, (object, owner), None, self));
-        if new {
+        let (actor, is_new) = self.find_or_insert(id, || RemoteActor::new(wire, (object, owner), None, self));
+        if is_new {
             self.link.to_manager_of(id, owner, ActorRequest::Watch(id));
         }
-        (actor, new)
+        (actor, is_new)
     }
 
     /// The actor, if it lives, and if this process has a handle to it or has sent one to any process except `besides`.
     fn held_actor(&self, actor: ActorId, besides: Option<ProcessId>) -> Option<Arc<RemoteActor>> {
         let known = self.live_actor(actor)?;
         let is_held = known.has_handles() || self.values.references.is_lent(known.object(), besides);
-        is_held.then_some(known)
+        if is_held {
+            Some(known)
+        } else {
+            None
+        }
     }
 
     /// The actor, if it lives and a handle to it exists in any process.
@@ -263,8 +273,13 @@ impl ActorClient {
             return Ok(Some(actor));
         }
         if weak.wire.detached {
-            // It lives without handles.
-            return Ok(self.lives(id)?.then(|| self.known_or(weak.wire.clone(), object, owner).0));
+            // A detached actor lives without handles.
+            let is_alive = self.lives(id)?;
+            if !is_alive {
+                return Ok(None);
+            }
+            let (actor, _) = self.known_or(weak.wire.clone(), object, owner);
+            return Ok(Some(actor));
         }
         if owner == self.link.me() {
             return Ok(None);
@@ -279,7 +294,10 @@ impl ActorClient {
         if self.find(actor).is_some() || self.timers_for(actor).is_some() {
             return Ok(true);
         }
-        let Some(engine) = self.link.engine().filter(|_| !self.link.is_gone()) else { return Ok(false) };
+        let Some(engine) = self.link.engine() else { return Ok(false) };
+        if self.link.is_gone() {
+            return Ok(false);
+        }
         let info = blocking::blocked(&engine, || engine.gcs.actor(actor)).map_err(|_| NoAnswer)?;
         Ok(info.is_some_and(|info| info.state != ActorState::Dead))
     }
@@ -287,7 +305,8 @@ impl ActorClient {
     /// Another process has no handle to an actor of this one, and requests a reference to it. `has_lent`: it has sent a handle to a
     /// third process. Without that, its own reference can only be for calls that it waits for.
     pub(super) fn hold_actor_for(&self, from: ProcessId, actor: ActorId, has_lent: bool) -> Option<ObjectId> {
-        let actor = self.held_actor(actor, (!has_lent).then_some(from))?;
+        let besides = if has_lent { None } else { Some(from) };
+        let actor = self.held_actor(actor, besides)?;
         self.values.references.send_actor(&(actor.clone() as _), from);
         Some(actor.object())
     }
@@ -324,9 +343,10 @@ impl ActorClient {
     /// # Errors
     /// If the control store does not answer.
     pub fn check_actor(&self, gcs: &GcsPort, actor: ActorId) -> Result<(), GcsError> {
-        let info = gcs.actor(actor)?.filter(|info| info.state == ActorState::DependenciesUnready);
-        let owner = info.and_then(|info| info.spec.owner);
-        if let Some(owner) = &owner {
+        let Some(info) = gcs.actor(actor)? else { return Ok(()) };
+        if info.state == ActorState::DependenciesUnready
+            && let Some(owner) = &info.spec.owner
+        {
             self.link.to_actor_manager(owner.node, ActorRequest::Watch(actor));
         }
         Ok(())
@@ -338,11 +358,14 @@ impl ActorClient {
     /// If the control store does not answer.
     pub fn free_name(&self, gcs: &GcsPort, actor: ActorId) -> Result<(), GcsError> {
         let Some(death) = self.requested_death(actor) else { return Ok(()) };
-        if let (ActorDeath::OutOfScope, Some(engine)) = (&death, self.link.engine()) {
+        if matches!(death, ActorDeath::OutOfScope)
+            && let Some(engine) = self.link.engine()
+        {
             // Its `Drop` may save what the next actor with this name loads.
             engine.wait_for_drop(|| self.link.is_gone() || is_dropping_here(actor) || !self.owns(actor));
         }
-        gcs.actor(actor)?.map_or(Ok(()), |info| record_death(gcs, &info, death))
+        let Some(info) = gcs.actor(actor)? else { return Ok(()) };
+        record_death(gcs, &info, death)
     }
 
     /// Returns the size of the arguments if they are large and the nodes relay them, otherwise 0.
@@ -354,10 +377,10 @@ impl ActorClient {
         at_once: bool,
     ) -> Result<usize, TaskError> {
         let run = self.submitter.export_task(to, task)?;
-        let bytes: usize = run.args.iter().flat_map(WireArg::values).map(WireValue::size_bytes).sum();
-        let bytes = bytes + run.payload.len();
-        // The method may drop a handle and await the end of that actor. Retries and stored values still need the arguments.
         let values = || run.args.iter().flat_map(WireArg::values);
+        let args_bytes: usize = values().map(WireValue::size_bytes).sum();
+        let bytes = args_bytes + run.payload.len();
+        // The method may drop a handle and await the end of that actor. Retries and stored values still need the arguments.
         let releases_args = task.max_task_retries() == 0
             && values().any(|value| !value.actors.is_empty())
             && values().all(|value| value.remote.is_none());
@@ -369,7 +392,8 @@ impl ActorClient {
         if releases_args {
             task.release_args();
         }
-        Ok(if bytes >= RELAYED_BYTES_MIN && self.peers.is_relayed(to) { bytes } else { 0 })
+        let is_counted = bytes >= RELAYED_BYTES_MIN && self.peers.is_relayed(to);
+        Ok(if is_counted { bytes } else { 0 })
     }
 
     pub(crate) fn restart_at(&self, host: ProcessId, actor: ActorId, reason: String) {
@@ -401,35 +425,40 @@ impl ActorClient {
     /// The status of an actor has changed.
     pub(super) fn update_actor(self: &Arc<Self>, actor: ActorId, place: ActorStatus) {
         self.end_move(actor, &place);
-        let exit = match place {
-            ActorStatus::Dead { ref exit, .. } => Some(exit.clone()),
-            ActorStatus::Moving { managing_node, round } => return self.pause_calls(actor, managing_node, round),
-            _ => None,
-        };
+        if let ActorStatus::Moving { managing_node, round } = place {
+            self.pause_calls(actor, managing_node, round);
+            return;
+        }
         if let Some(actor) = self.find(actor) {
             let before = actor.place();
             actor.on_place(place.clone());
-            match (before, &place) {
-                (_, ActorStatus::Alive { process, .. }) => self.on_host_alive(*process),
-                (ActorStatus::Alive { process, .. }, ActorStatus::Dead { host_answers: true, .. })
-                    if actor.load() != (0, 0) && !self.await_answers(&actor, process) =>
-                {
+            if let ActorStatus::Alive { process, .. } = place {
+                self.on_host_alive(process);
+            } else if let ActorStatus::Dead { host_answers: true, .. } = place
+                && let ActorStatus::Alive { process: host, .. } = before
+                && actor.has_calls()
+            {
+                let host_lives = self.await_answers(&actor, host);
+                if !host_lives {
                     actor.on_host_ended();
                 }
-                _ => {}
             }
         }
         if place != ActorStatus::Pending {
             self.on_start_over(actor);
         }
 
-        if let Some(exit) = exit {
+        if let ActorStatus::Dead { exit, .. } = place {
             self.notify_of_death(actor, &exit);
-            while let Some((engine, owner)) = self.link.engine().zip(self.timers_for(actor)) {
+            while let Some(engine) = self.link.engine()
+                && let Some(owner) = self.timers_for(actor)
+            {
                 engine.actors.timers.end_on_workers(owner, &engine);
             }
             let Some(dependants) = self.take_dependants(actor) else { return };
-            if let Some(engine) = self.link.engine().filter(|_| dependants.is_supervised) {
+            if dependants.is_supervised
+                && let Some(engine) = self.link.engine()
+            {
                 engine.supervisor.remote_dead(actor);
             }
             self.run_user_code(move |_| drop(dependants));
@@ -455,9 +484,12 @@ impl ActorClient {
 
     /// Whether any call of this process to an actor or an entity has no answer.
     pub(super) fn has_any_calls(&self) -> bool {
-        let calls_entities =
-            |engine: Arc<Engine>| engine.actors.port.services.get().is_some_and(|services| services.has_entity_calls());
-        self.has_calls() || self.link.engine().is_some_and(calls_entities)
+        if self.has_calls() {
+            return true;
+        }
+        let Some(engine) = self.link.engine() else { return false };
+        let Some(services) = engine.actors.port.services.get() else { return false };
+        services.has_entity_calls()
     }
 
     /// The status of an actor has changed. If its host has ended, the status waits until the last answers of the host are read.
@@ -474,13 +506,13 @@ impl ActorClient {
 
     pub(super) fn apply_actor_status(self: &Arc<Self>, actor: ActorId, place: ActorStatus) {
         self.peers.forget_status(actor);
-        let there = match &place {
+        let is_reachable = match &place {
             ActorStatus::Alive { process, endpoints } => {
                 self.peers.reach_or_connect(*process, endpoints, || DeferredEvent::Actor(actor, place.clone()))
             }
             _ => true,
         };
-        if there {
+        if is_reachable {
             self.update_actor(actor, place);
         }
     }
@@ -501,7 +533,11 @@ impl ActorHost {
     /// # Errors
     /// If the control store does not answer.
     pub fn free_name_during_drop(&self, gcs: &GcsPort, actor: ActorId) -> Result<bool, GcsError> {
-        let Some(info) = gcs.actor(actor)?.filter(|info| self.has_ended_in_host(info)) else { return Ok(false) };
-        record_death(gcs, &info, ActorDeath::OutOfScope).map(|()| true)
+        let Some(info) = gcs.actor(actor)? else { return Ok(false) };
+        if !self.has_ended_in_host(&info) {
+            return Ok(false);
+        }
+        record_death(gcs, &info, ActorDeath::OutOfScope)?;
+        Ok(true)
     }
 }

@@ -78,9 +78,16 @@ impl BlockedDetector {
 
     /// Returns the reply to a probe. `is_used` tells whether a task of the lease runs, or its owner has answered.
     pub(super) fn on_probe(&mut self, lease: LeaseId, is_used: bool) -> Option<WorkerToNode> {
-        let probes = self.probed.filter(|(probed, _)| *probed == lease).map_or(0, |(_, probes)| probes) + 1;
-        self.probed = (!is_used).then_some((lease, probes));
-        match self.probed?.1 {
+        if is_used {
+            self.probed = None;
+            return None;
+        }
+        let probes = match self.probed {
+            Some((probed, earlier_probes)) if probed == lease => earlier_probes + 1,
+            _ => 1,
+        };
+        self.probed = Some((lease, probes));
+        match probes {
             1 => None,
             2 => Some(WorkerToNode::Quiet(lease)),
             _ => {
@@ -110,11 +117,16 @@ impl BlockedDetector {
         let serving = self.serving?;
         self.progress = progress;
         self.looks = LOOKS;
-        (self.notified.replace(serving) != Some(serving)).then_some(WorkerToNode::Blocked(serving))
+        if self.notified == Some(serving) {
+            return None;
+        }
+        self.notified = Some(serving);
+        Some(WorkerToNode::Blocked(serving))
     }
 
     pub(super) fn check(&mut self, look: &Look) -> Checked {
-        let progressed = std::mem::replace(&mut self.progress, look.progress) != look.progress;
+        let progressed = self.progress != look.progress;
+        self.progress = look.progress;
         // The checks continue between consecutive tasks: starting them again for each task would wake a thread each time.
         let runs = look.busy || progressed;
         let mut checked = Checked {
@@ -135,16 +147,21 @@ impl BlockedDetector {
             self.notified = None;
         }
         let looks_min = if look.lacks_argument { LOOKS_FOR_ARGUMENT } else { LOOKS };
-        checked.for_node = match self.notified {
-            None if self.looks >= looks_min => Some(WorkerToNode::Blocked(serving)),
-            Some(_) if self.looks == 0 => Some(WorkerToNode::Unblocked(serving)),
-            _ => None,
-        };
-        if let Some(change) = &checked.for_node {
-            self.notified = matches!(change, WorkerToNode::Blocked(_)).then_some(serving);
+        if self.notified.is_none() && self.looks >= looks_min {
+            self.notified = Some(serving);
+            checked.for_node = Some(WorkerToNode::Blocked(serving));
+        } else if self.notified.is_some() && self.looks == 0 {
+            self.notified = None;
+            checked.for_node = Some(WorkerToNode::Unblocked(serving));
         }
-        checked.long_loan =
-            self.owner.zip(self.notified).filter(|_| self.has_cpu && self.looks == looks_min.max(LOOKS_UNTIL_SLOW));
+        let has_become_long = self.looks == looks_min.max(LOOKS_UNTIL_SLOW);
+        if self.has_cpu
+            && has_become_long
+            && let Some(owner) = self.owner
+            && let Some(lease) = self.notified
+        {
+            checked.long_loan = Some((owner, lease));
+        }
         let waiting = if look.can_take_more { look.at_await } else { 0 };
         let reported = std::mem::replace(&mut self.reported, waiting);
         // The owner sends more after each report. So the same number is reported again after some have run.
@@ -162,7 +179,8 @@ impl BlockedDetector {
 pub(super) fn all_wait(engine: &Engine) -> bool {
     let run_queue = &engine.run_queue;
     let cpus = i64::try_from(engine.cpus_whole()).unwrap_or(i64::MAX);
-    run_queue.free_permits() >= cpus.saturating_add(engine.scheduler.running_elsewhere().max(0))
-        && !run_queue.has_tasks()
-        && !run_queue.has_turns()
+    let free_permits = run_queue.free_permits();
+    let running_elsewhere = engine.scheduler.running_elsewhere().max(0);
+    let are_permits_free = free_permits >= cpus.saturating_add(running_elsewhere);
+    are_permits_free && !run_queue.has_tasks() && !run_queue.has_turns()
 }

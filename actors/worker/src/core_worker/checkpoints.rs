@@ -40,12 +40,19 @@ const OWN_CALLS_MAX: Duration = Duration::from_millis(700);
 
 /// The value of a referenced object that is lost with this process, if it is ready, small and without references.
 fn own_value(reference: &AnyRef) -> Option<WireValue> {
-    let object = &reference.downcast_ref::<OwnedRef>().map(|owned| &owned.object);
-    let value = match (object, reference.downcast_ref::<BorrowedRef>()) {
-        (Some(object), _) => object.borrowed().map_or_else(|| object.encoded()?.ok(), |borrowed| borrowed.restored()),
-        (None, borrowed) => borrowed?.restored(),
+    let value = if let Some(owned) = reference.downcast_ref::<OwnedRef>() {
+        match owned.object.borrowed() {
+            Some(borrowed) => borrowed.restored()?,
+            None => {
+                let encoded = owned.object.encoded()?;
+                encoded.ok()?
+            }
+        }
+    } else {
+        let borrowed = reference.downcast_ref::<BorrowedRef>()?;
+        borrowed.restored()?
     };
-    match value? {
+    match value {
         WireForm::Inline(Parts { meta, buffers, refs }) if refs.is_empty() => {
             Some(WireValue { meta, buffers, ..WireValue::default() })
         }
@@ -70,16 +77,24 @@ fn ids(value: &WireValue) -> Vec<ObjectId> {
 impl ActorHost {
     /// See [`ClusterPort::export_checkpoint`](actinic_actors_engine::runtime::cluster_port::ClusterPort::export_checkpoint).
     pub(super) fn export_checkpoint(&self, actor: ActorId, state: &Parts) -> Result<Bytes, String> {
-        if let Some(engine) = self.link.engine().filter(|_| self.hosted.is_ahead(actor)) {
-            blocking::blocked(&engine, || shutdown::wait_until(None, || !self.hosted.is_ahead(actor)));
+        if let Some(engine) = self.link.engine()
+            && self.hosted.is_ahead(actor)
+        {
+            let has_caught_up = || !self.hosted.is_ahead(actor);
+            blocking::blocked(&engine, || shutdown::wait_until(None, has_caught_up));
         }
         let owner = self.hosted.owner_of(actor).ok_or("it has ended")?;
-        let values = (0..).zip(state.refs.iter()).filter_map(|(index, inner)| Some((index, own_value(inner)?)));
-        let values = values.collect();
-        let refs = Parts { meta: Bytes::new(), buffers: Vec::new(), refs: state.refs.clone() };
-        let refs = self.values.export(owner, |exporter| exporter.value(WireForm::Inline(refs)));
-        let refs = refs.map_err(|error| error.to_string())?;
-        let keeper = (!refs.refs.is_empty() && !owner.is_manager()).then_some(owner);
+        let mut values = Vec::new();
+        for (index, reference) in (0..).zip(state.refs.iter()) {
+            if let Some(value) = own_value(reference) {
+                values.push((index, value));
+            }
+        }
+        let only_refs = Parts { meta: Bytes::new(), buffers: Vec::new(), refs: state.refs.clone() };
+        let exported = self.values.export(owner, |exporter| exporter.value(WireForm::Inline(only_refs)));
+        let refs = exported.map_err(|error| error.to_string())?;
+        let has_keeper = !refs.refs.is_empty() && !owner.is_manager();
+        let keeper = if has_keeper { Some(owner) } else { None };
         let header = CheckpointHeader { keeper, refs, values };
         let checkpoint = header.encode(&state.meta, &state.buffers);
         if keeper.is_none() || checkpoint.len() > STATE_BYTES_MAX {
@@ -100,16 +115,11 @@ impl ActorHost {
     /// A hosted actor has saved a checkpoint, or has logged a call.
     pub(super) fn on_checkpoint(&self, actor: ActorId, calls: u64, update: StateUpdate) {
         let answers = self.hosted.on_checkpoint(actor, calls, &update);
-        let updates = vec![update];
-        match (self.hosted.lease_of(actor), &updates[0]) {
-            (Some((managing_node, lease)), _) => {
-                let request = ActorRequest::Checkpoint { actor, lease, calls, updates, answers };
-                self.link.to_actor_manager(managing_node, request);
-            }
-            (None, StateUpdate::Checkpoint(unsent)) => {
-                self.discard_checkpoint(unsent);
-            }
-            (None, StateUpdate::Call { .. }) => {}
+        if let Some((managing_node, lease)) = self.hosted.lease_of(actor) {
+            let request = ActorRequest::Checkpoint { actor, lease, calls, updates: vec![update], answers };
+            self.link.to_actor_manager(managing_node, request);
+        } else if let StateUpdate::Checkpoint(unsent) = &update {
+            self.discard_checkpoint(unsent);
         }
     }
 
@@ -125,19 +135,20 @@ impl ActorHost {
         let WireForm::Inline(state) = self.values.import(from, state) else { return Err(damaged()) };
         let keeper = CheckpointHeader::of(checkpoint).and_then(|header| header.keeper);
         if let Some(keeper) = keeper {
-            let objects = state.refs.iter().filter_map(|inner| Some(inner.downcast_ref::<BorrowedRef>()?.wire().id));
-            self.values.carry_out_refs(self.values.references.on_restored(&objects.collect::<Vec<_>>(), from, keeper));
+            let borrowed = state.refs.iter().filter_map(|inner| inner.downcast_ref::<BorrowedRef>());
+            let objects: Vec<ObjectId> = borrowed.map(|borrowed| borrowed.wire().id).collect();
+            let effects = self.values.references.on_restored(&objects, from, keeper);
+            self.values.carry_out_refs(effects);
         }
         self.values.take_over(managing_node, &counted);
         for (index, value) in values {
-            if let Some(borrowed) = state.refs.get(index as usize).and_then(|inner| inner.downcast_ref::<BorrowedRef>())
-            {
-                let value = self.values.import(from, value);
-                if keeper.is_none() {
-                    self.lineage.keep_restored(borrowed, value.clone());
-                }
-                borrowed.restore(value);
+            let Some(reference) = state.refs.get(index as usize) else { continue };
+            let Some(borrowed) = reference.downcast_ref::<BorrowedRef>() else { continue };
+            let value = self.values.import(from, value);
+            if keeper.is_none() {
+                self.lineage.keep_restored(borrowed, value.clone());
             }
+            borrowed.restore(value);
         }
         Ok(state)
     }
@@ -146,27 +157,30 @@ impl ActorHost {
     pub(super) fn save_for_move(self: &Arc<Self>, actor: ActorId, round: u32) {
         self.on_worker_thread(move |host| {
             let Some(engine) = host.link.engine() else { return };
-            let (Some(cell), Some(save), Some((managing_node, _))) =
-                (engine.actors.get(actor), host.hosted.saver_of(actor), host.hosted.lease_of(actor))
-            else {
-                return;
-            };
+            let Some(cell) = engine.actors.get(actor) else { return };
+            let Some(save) = host.hosted.saver_of(actor) else { return };
+            let Some((managing_node, _)) = host.hosted.lease_of(actor) else { return };
             let timers = cell.timers_of_life();
             for timer in &timers {
                 timer.pause(round);
             }
             // Without this wait, the calls of the next host could overtake those of this one.
-            let is_quiet =
-                || !timers.iter().any(TimerHandle::is_ticking) && cell.load() == (0, 0) && !host.actors.has_any_calls();
+            let is_quiet = || {
+                if timers.iter().any(TimerHandle::is_ticking) {
+                    return false;
+                }
+                let (waiting, running) = cell.load();
+                waiting == 0 && running == 0 && !host.actors.has_any_calls()
+            };
             if !is_quiet() {
                 blocking::blocked(&engine, || shutdown::wait_until(blocking::deadline_after(OWN_CALLS_MAX), is_quiet));
             }
-            let state = match host.actors.timers_for(actor).is_some() {
-                true => Err("its process has set timers for it, which end with that process".to_owned()),
-                false if host.actors.has_delayed_calls() => {
-                    Err("its later calls could overtake those that wait in its process".to_owned())
-                }
-                false => save(cell).and_then(|state| host.export_for_move(actor, &state)),
+            let state = if host.actors.timers_for(actor).is_some() {
+                Err("its process has set timers for it, which end with that process".to_owned())
+            } else if host.actors.has_delayed_calls() {
+                Err("its later calls could overtake those that wait in its process".to_owned())
+            } else {
+                save(cell).and_then(|state| host.export_for_move(actor, &state))
             };
             if state.is_err() {
                 for timer in &timers {
@@ -199,7 +213,8 @@ impl ActorHost {
         let checkpoint = self.export_checkpoint(actor, state)?;
         // With a handle, this process learns when the actor runs elsewhere.
         if let Some(Ok(handle)) = self.share_hosted(actor) {
-            drop(self.actors.keep_for_move(handle, state.refs.clone()));
+            let kept_earlier = self.actors.keep_for_move(handle, state.refs.clone());
+            drop(kept_earlier);
         }
         Ok(checkpoint)
     }
@@ -209,8 +224,10 @@ impl ActorHost {
         // The last reference to a timer drops its callback, which is user code.
         self.on_worker_thread(move |host| {
             let cell = host.link.engine().and_then(|engine| engine.actors.get(actor));
-            for timer in cell.iter().flat_map(|cell| cell.timers_of_life()) {
-                timer.resume(round);
+            if let Some(cell) = &cell {
+                for timer in cell.timers_of_life() {
+                    timer.resume(round);
+                }
             }
             drop(host.actors.take_kept_for_move(actor));
         });
@@ -222,9 +239,13 @@ impl ActorClient {
     pub(super) fn keep_refs(self: &Arc<Self>, actor: ActorId, host: ProcessId, refs: WireValue, is_current: bool) {
         let refs = self.values.import(host, refs);
         // Counted for the manager, since a later host can register only for an object that is shared.
-        let shared =
-            self.values.export(ProcessId::manager(self.link.me().node), |exporter| exporter.value(refs.clone()));
-        let refs = KeptRefs::of(self, shared.as_ref().map(ids).unwrap_or_default(), Arc::new(refs));
+        let manager = ProcessId::manager(self.link.me().node);
+        let shared = self.values.export(manager, |exporter| exporter.value(refs.clone()));
+        let objects = match &shared {
+            Ok(shared) => ids(shared),
+            Err(_) => Vec::new(),
+        };
+        let refs = KeptRefs::of(self, objects, Arc::new(refs));
         let unneeded = if is_current { self.replace_refs(actor, refs) } else { Some(refs) };
         self.run_user_code(move |_| drop(unneeded));
     }

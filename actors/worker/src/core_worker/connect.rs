@@ -110,15 +110,18 @@ impl NodeConnection {
     /// # Errors
     /// [`ConnectError`].
     pub fn driver(address: &str, info: DriverInfo) -> Result<Self, ConnectError> {
-        let nodes = choose(run_dir::find().map_err(ConnectError::Folder)?, address)?;
+        let all_nodes = run_dir::find().map_err(ConnectError::Folder)?;
+        let nodes = choose(all_nodes, address)?;
         let exe = std::env::current_exe().unwrap_or_default().to_string_lossy().into_owned();
         let cwd = std::env::current_dir().unwrap_or_default().to_string_lossy().into_owned();
         let args: Vec<_> = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
         let entrypoint: String = args.join(" ").chars().take(ENTRYPOINT_MAX).collect();
         let DriverInfo { namespace, env, functions, share } = info;
         let caller = Caller::Driver { exe, namespace, entrypoint, cwd, env, functions, share };
-        first_to_answer(&nodes, |node| Self::open(&node.socket(), caller.clone(), true))
-            .unwrap_or_else(|| Err(ConnectError::NoNode { address: address.to_owned(), here: String::new() }))
+        match first_to_answer(&nodes, |node| Self::open(&node.socket(), caller.clone(), true)) {
+            Some(connection) => connection,
+            None => Err(ConnectError::NoNode { address: address.to_owned(), here: String::new() }),
+        }
     }
 
     /// Connects as a worker that the node has started.
@@ -136,7 +139,8 @@ impl NodeConnection {
         let mut stream = connect_unix(socket, &hello).map_err(failed)?;
         let first = first_byte(&mut stream, socket)?;
         stream.set_read_timeout(Some(WELCOME_MAX)).map_err(failed)?;
-        let answer = read_frame::<NodeToWorker>(&mut first.chain(&mut stream)).map_err(failed)?;
+        let mut reply = first.chain(&mut stream);
+        let answer = read_frame::<NodeToWorker>(&mut reply).map_err(failed)?;
         match answer {
             NodeToWorker::Accepted(hello) => {
                 stream.set_read_timeout(None).map_err(failed)?;
@@ -153,17 +157,19 @@ fn first_to_answer<T>(
     nodes: &[Found],
     mut open: impl FnMut(&Found) -> Result<T, ConnectError>,
 ) -> Option<Result<T, ConnectError>> {
-    let mut failed = None;
+    let mut first_error = None;
     for node in nodes {
         match open(node) {
             // The node hangs or is ending. Others of the cluster may work.
             Err(error @ (ConnectError::Silent { .. } | ConnectError::Io { .. })) => {
-                failed = failed.or(Some(Err(error)))
+                if first_error.is_none() {
+                    first_error = Some(error);
+                }
             }
             answer => return Some(answer),
         }
     }
-    failed
+    first_error.map(Err)
 }
 
 /// Waits for the first byte of the node's reply, as long as the node answers status requests: it may have to copy a large
@@ -191,6 +197,11 @@ fn is_silence(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
 }
 
+fn is_host_and_port(address: &str) -> bool {
+    let Some((_, port)) = address.trim().rsplit_once(':') else { return false };
+    !address.contains('/') && port.parse::<u16>().is_ok()
+}
+
 /// The text of [`ConnectError::NoNode`].
 fn no_node(address: &str) -> String {
     if run_dir::is_auto(address) {
@@ -198,9 +209,6 @@ fn no_node(address: &str) -> String {
                 ACTINIC_ADDRESS to run without a cluster"
             .to_owned();
     }
-    let is_host_and_port = |one: &str| {
-        !one.contains('/') && one.trim().rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
-    };
     if !address.split(',').all(is_host_and_port) {
         return format!("no node of the cluster {address} runs on this machine; write the address as HOST:PORT");
     }
@@ -217,30 +225,34 @@ fn no_node(address: &str) -> String {
 /// [`ConnectError`].
 pub fn node_of(address: &str) -> Result<Found, ConnectError> {
     let nodes = run_dir::find().map_err(ConnectError::Folder)?;
-    choose(nodes, address).map(|mut nodes| nodes.swap_remove(0))
+    let mut chosen = choose(nodes, address)?;
+    Ok(chosen.swap_remove(0))
 }
 
 /// Those of this machine's nodes that belong to the cluster at `address`, at least one. A node that has this very address comes
 /// first.
 fn choose(nodes: Vec<Found>, address: &str) -> Result<Vec<Found>, ConnectError> {
-    let named = |found: &Found| address.split(',').any(|one| one.trim() == found.card.address);
+    let is_named = |found: &Found| address.split(',').any(|one| one.trim() == found.card.address);
     let heads: SortedSet<String> = nodes.iter().map(|found| found.card.head.clone()).collect();
     let mut clusters = run_dir::clusters_at(nodes, address);
     // Nodes of an earlier cluster may still list the address.
-    if let Some(at) = clusters.iter().position(|nodes| nodes.iter().any(named)) {
-        clusters = vec![clusters.swap_remove(at)];
+    if let Some(at) = clusters.iter().position(|nodes| nodes.iter().any(is_named)) {
+        let named_cluster = clusters.swap_remove(at);
+        clusters = vec![named_cluster];
     }
     if clusters.len() > 1 {
         let addresses: Vec<&str> = clusters.iter().map(|nodes| nodes[0].card.address.as_str()).collect();
         return Err(ConnectError::SeveralClusters { addresses: addresses.join(", ") });
     }
     if let Some(mut nodes) = clusters.pop() {
-        nodes.order_by_key(|found| !named(found));
+        nodes.order_by_key(|found| !is_named(found));
         return Ok(nodes);
     }
-    let here = match heads.is_empty() {
-        true => String::new(),
-        false => format!("; nodes of these clusters run here: {}", heads.into_iter().collect::<Vec<_>>().join(", ")),
+    let here = if heads.is_empty() {
+        String::new()
+    } else {
+        let heads: Vec<String> = heads.into_iter().collect();
+        format!("; nodes of these clusters run here: {}", heads.join(", "))
     };
     Err(ConnectError::NoNode { address: address.to_owned(), here })
 }
@@ -263,7 +275,8 @@ pub(super) fn ask_at(socket: &Path, caller: Caller) -> Result<ClusterStatus, Con
 /// # Errors
 /// [`ConnectError`].
 pub fn ask_state(node: &Found, want: &Want) -> Result<Report, ConnectError> {
-    match exchange(&node.socket(), Caller::State(want.encode()), ANSWER_MAX)? {
+    let reply = exchange(&node.socket(), Caller::State(want.encode()), ANSWER_MAX)?;
+    match reply {
         NodeToWorker::State(StateMessage::Report { report, .. }) => Ok(Report::decode(&report)),
         other => Err(refusal(other)),
     }
@@ -307,9 +320,12 @@ fn refusal(reply: NodeToWorker) -> ConnectError {
 }
 
 pub(super) fn exchange(socket: &Path, caller: Caller, within: Duration) -> Result<NodeToWorker, ConnectError> {
-    let failed = |source: io::Error| match is_silence(&source) {
-        true => ConnectError::Silent { socket: socket.to_owned(), waited: within },
-        false => ConnectError::Io { socket: socket.to_owned(), source },
+    let failed = |source: io::Error| {
+        if is_silence(&source) {
+            ConnectError::Silent { socket: socket.to_owned(), waited: within }
+        } else {
+            ConnectError::Io { socket: socket.to_owned(), source }
+        }
     };
     let mut stream = connect_unix(socket, &Hello { version: PROTOCOL_VERSION, caller }).map_err(failed)?;
     stream.set_read_timeout(Some(within)).map_err(failed)?;

@@ -51,11 +51,16 @@ impl CoreWorker {
         match self.link.open(NodeHandler { core: self.clone() }) {
             Ok(true) => {}
             Ok(false) => return,
-            Err(error) => return self.node_died(&error.to_string()),
+            Err(error) => {
+                self.node_died(&error.to_string());
+                return;
+            }
         }
         let _ = std::fs::remove_file(&self.link.hello.listen);
         match UnixListener::bind(&self.link.hello.listen) {
-            Ok(listener) => drop(spawn::local(listen(self.clone(), listener))),
+            Ok(listener) => {
+                spawn::local(listen(self.clone(), listener));
+            }
             // Other processes then send through the node.
             Err(error) => actinic_actors_base::log!(warn, %error, "cannot open the socket for other processes"),
         }
@@ -88,7 +93,9 @@ impl CoreWorker {
             WorkerToWorker::CallerLeft(task) => self.runner.on_caller_left(from, task),
             WorkerToWorker::ForceCancel(task) => self.runner.cancel_here(from, task, CancelMode::Force),
             WorkerToWorker::NotStarted(actor, calls) => {
-                _ = self.actors.find(actor).map(|actor| actor.on_not_started(calls))
+                if let Some(actor) = self.actors.find(actor) {
+                    actor.on_not_started(calls);
+                }
             }
             WorkerToWorker::HasChildren(task) => self.children.on_has_children(task, from),
             WorkerToWorker::UnreturnedChildren(parent) => {
@@ -108,25 +115,32 @@ impl CoreWorker {
             WorkerToWorker::WithdrawCalls(actor, calls) => self.runner.on_calls_withdrawn(actor, &calls),
             WorkerToWorker::StealTasks { lease, tasks } => self.runner.give_back(from, lease, tasks),
             WorkerToWorker::TasksStolen { lease, tasks } => {
-                self.submitter.carry_out(self.submitter.on_tasks_stolen(lease, &tasks));
+                let effects = self.submitter.on_tasks_stolen(lease, &tasks);
+                self.submitter.carry_out(effects);
                 self.submitter.wake();
             }
             WorkerToWorker::KeepLease(lease) => self.runner.receiver.on_lease_kept(lease),
-            WorkerToWorker::LongLoan(lease) => self.submitter.carry_out(self.submitter.on_long_loan(lease)),
+            WorkerToWorker::LongLoan(lease) => {
+                let effects = self.submitter.on_long_loan(lease);
+                self.submitter.carry_out(effects);
+            }
             WorkerToWorker::WaitingTasks { lease, count } => {
-                self.submitter.carry_out(self.submitter.on_waiting_tasks(lease, count as usize));
+                let effects = self.submitter.on_waiting_tasks(lease, count as usize);
+                self.submitter.carry_out(effects);
             }
             WorkerToWorker::ConnectionsClosed(names) => self.peers.on_connections_closed(from, &names),
             WorkerToWorker::Fetch(object) => self.values.asked(from, object),
             WorkerToWorker::Borrow(object) => {
-                if !self.values.references.on_borrow(object, from) {
+                let is_counted = self.values.references.on_borrow(object, from);
+                if !is_counted {
                     actinic_actors_base::log!(warn, %object, %from, "a borrower asks for an object that is already freed");
                 }
             }
             WorkerToWorker::Release { object, count: 0 } => self.lineage.on_offered(from, object),
             WorkerToWorker::TakenOver { object, count } => self.lineage.on_taken_over(from, object, count),
             WorkerToWorker::Release { object, count } => {
-                self.values.carry_out_refs(self.values.references.on_release(object, from, count));
+                let effects = self.values.references.on_release(object, from, count);
+                self.values.carry_out_refs(effects);
             }
             WorkerToWorker::Query { number, query } => self.answer_query(from, number, query),
             WorkerToWorker::QueryResult { number, result } => self.queries.query_answered(from, number, result),
@@ -144,7 +158,9 @@ impl CoreWorker {
 
     /// Answers a request for state, on a thread that may block.
     fn report(self: &Arc<Self>, number: u64, want: &[u8]) {
-        let (core, Some(engine), Some(want)) = (self.clone(), self.link.engine(), Want::decode(want)) else { return };
+        let Some(engine) = self.link.engine() else { return };
+        let Some(want) = Want::decode(want) else { return };
+        let core = self.clone();
         engine.io.clone().spawn_blocking(move || {
             let report = engine.report(&want).encode();
             let _ = core.link.sender().send(&WorkerToNode::State(StateMessage::Report { number, report }));
@@ -164,7 +180,8 @@ impl CoreWorker {
             self.peers.spawn(async move {
                 delivery.await;
                 if let Some(core) = core.upgrade() {
-                    core.values.carry_out_refs(core.values.references.on_lost_over(&lent));
+                    let effects = core.values.references.on_lost_over(&lent);
+                    core.values.carry_out_refs(effects);
                 }
             });
         }
@@ -248,7 +265,11 @@ impl CoreWorker {
         match notice {
             ActorNotice::Linked(number) => self.queries.query_answered(self.link.me(), number, QueryResult::Ready),
             ActorNotice::KeepRefs { host, refs, is_current } => self.actors.keep_refs(actor, host, *refs, is_current),
-            ActorNotice::Granted(gpus) => self.actors.find(actor).map_or((), |actor| actor.on_granted(gpus)),
+            ActorNotice::Granted(gpus) => {
+                if let Some(actor) = self.actors.find(actor) {
+                    actor.on_granted(gpus);
+                }
+            }
             ActorNotice::DelaysDrain(node) => {
                 if let Some(actor) = &self.actors.find(actor) {
                     actor.on_delays_drain(node);
@@ -283,7 +304,8 @@ impl FrameHandler for NodeHandler {
         for (at, frame) in frames.iter().enumerate() {
             // The node repeats a loss for each message to the lost process, and each report causes a search of all references.
             let is_repeated = || frames.get(at + 1) == Some(frame);
-            match decode::<NodeToWorker>(frame)? {
+            let message: NodeToWorker = decode(frame)?;
+            match message {
                 NodeToWorker::ProcessDied { .. } if is_repeated() => {}
                 NodeToWorker::NodeDied { node, .. } if is_repeated() => {
                     core.link.send(&WorkerToNode::LossConfirmed(node))
@@ -291,15 +313,18 @@ impl FrameHandler for NodeHandler {
                 NodeToWorker::Granted { class, lease, worker, endpoints, gpus, are_cpus_lent } => {
                     core.submitter.on_cpus_lent(class, are_cpus_lent);
                     let later = || DeferredEvent::Granted { class, lease, gpus: gpus.clone() };
-                    if core.peers.reach_or_connect(worker, &endpoints, later) {
+                    let is_reachable = core.peers.reach_or_connect(worker, &endpoints, later);
+                    if is_reachable {
                         core.submitter.granted(class, lease, worker, gpus);
                     }
                 }
                 NodeToWorker::MayExit { question, retired } => {
-                    core.link.send(&WorkerToNode::MayExit { question, may: core.idle.may_exit(retired) });
+                    let may = core.idle.may_exit(retired);
+                    core.link.send(&WorkerToNode::MayExit { question, may });
                 }
                 NodeToWorker::Recall(lease) => {
-                    if !core.peers.defer_recall(lease) {
+                    let is_deferred = core.peers.defer_recall(lease);
+                    if !is_deferred {
                         core.submitter.recalled(lease);
                     }
                 }
@@ -309,19 +334,22 @@ impl FrameHandler for NodeHandler {
                     }
                 }
                 NodeToWorker::ProbeOwner { lease, worker } => {
-                    _ = core.peers.send(worker, &WorkerToWorker::KeepLease(lease))
+                    let _ = core.peers.send(worker, &WorkerToWorker::KeepLease(lease));
                 }
                 NodeToWorker::Yield(lease) => core.runner.receiver.on_yield(lease),
                 NodeToWorker::Revoked(lease) => core.run_user_code(move |core| core.idle.revoked(lease)),
                 NodeToWorker::ResourceShortage { class, node, lacking } => {
-                    core.submitter.carry_out(core.submitter.on_resource_shortage(class, node, lacking));
+                    let effects = core.submitter.on_resource_shortage(class, node, lacking);
+                    core.submitter.carry_out(effects);
                 }
                 NodeToWorker::SpreadNodes { class, nodes } => {
-                    core.submitter.carry_out(core.submitter.on_spread_nodes(class, &nodes));
+                    let effects = core.submitter.on_spread_nodes(class, &nodes);
+                    core.submitter.carry_out(effects);
                     core.submitter.wake();
                 }
                 NodeToWorker::Infeasible { class, reason } => {
-                    core.submitter.carry_out(core.submitter.on_infeasible(class, &reason));
+                    let effects = core.submitter.on_infeasible(class, &reason);
+                    core.submitter.carry_out(effects);
                 }
                 NodeToWorker::Group(group, news) => core.groups.on_group(group, news),
                 NodeToWorker::Unschedulable { class, reason } => {
@@ -340,9 +368,15 @@ impl FrameHandler for NodeHandler {
                     core.processes_of_node_died(node, &reason);
                     core.link.send(&WorkerToNode::LossConfirmed(node));
                 }
-                NodeToWorker::Relay { from, body, .. } => core.on_relayed_message(from, decode(&body)?),
+                NodeToWorker::Relay { from, body, .. } => {
+                    let relayed = decode(&body)?;
+                    core.on_relayed_message(from, relayed);
+                }
                 NodeToWorker::Segment { from, session, segment } => core.peers.on_segment(from, session, &segment),
-                NodeToWorker::NotRelayed { to, body } => core.on_not_relayed(to, decode(&body)?),
+                NodeToWorker::NotRelayed { to, body } => {
+                    let refused = decode(&body)?;
+                    core.on_not_relayed(to, refused);
+                }
                 NodeToWorker::Object(news) => core.values.objects.on_message(news),
                 NodeToWorker::Output(output) => core.link.log_output.print(&output),
                 NodeToWorker::LogsFlushed { by, others } => core.link.log_output.on_flushed(by, others),
@@ -380,7 +414,8 @@ async fn listen(core: Arc<CoreWorker>, listener: UnixListener) {
             tokio::time::sleep(ACCEPT_AGAIN).await;
             continue;
         };
-        if pending_handshakes.admit((), greet(core.clone(), stream)).is_some() {
+        let displaced = pending_handshakes.admit((), greet(core.clone(), stream));
+        if displaced.is_some() {
             actinic_actors_base::log!(warn, "too many unauthenticated connections: closed the oldest one");
         }
     }
@@ -390,9 +425,13 @@ async fn greet(core: Arc<CoreWorker>, mut stream: UnixStream) {
     let from = match read_hello::<Hello>(&mut stream).await.map(|hello| hello.caller) {
         Ok(Caller::Process(from)) => from,
         Ok(_) => {
-            return actinic_actors_base::log!(warn, "connection refused: the caller is not a process of this node")
+            actinic_actors_base::log!(warn, "connection refused: the caller is not a process of this node");
+            return;
         }
-        Err(why) => return actinic_actors_base::log!(warn, why, "connection refused: invalid handshake"),
+        Err(why) => {
+            actinic_actors_base::log!(warn, why, "connection refused: invalid handshake");
+            return;
+        }
     };
     let peer = ring_channel::accept(stream).await.and_then(|channel| core.peers.add(from, channel));
     match peer {
@@ -406,13 +445,18 @@ async fn tick(core: Arc<CoreWorker>) {
     loop {
         core.submitter.woken().await;
         loop {
-            let (effects, pause) = core.submitter.on_tick();
+            let (effects, submitter_pause) = core.submitter.on_tick();
             core.submitter.carry_out(effects);
-            let runs_child = !core.submitter.has_tasks() && !core.children.on_none_submitted();
-            let next_check = core.link.engine().and_then(|engine| core.idle.check_blocked(&engine));
-            let Some(pause) = pause.into_iter().chain(next_check).chain(runs_child.then_some(REST_TICK)).min() else {
-                break;
-            };
+            let mut children_pause = None;
+            if !core.submitter.has_tasks() {
+                let is_settled = core.children.on_none_submitted();
+                if !is_settled {
+                    children_pause = Some(REST_TICK);
+                }
+            }
+            let monitor_pause = core.link.engine().and_then(|engine| core.idle.check_blocked(&engine));
+            let shortest_pause = [submitter_pause, monitor_pause, children_pause].into_iter().flatten().min();
+            let Some(pause) = shortest_pause else { break };
             if pause == REST_TICK {
                 let _ = tokio::time::timeout(pause, core.submitter.woken()).await;
             } else {

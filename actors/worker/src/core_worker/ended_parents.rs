@@ -95,6 +95,14 @@ impl EndedParents {
     }
 }
 
+fn is_function(task: &Arc<dyn Task>) -> bool {
+    task.head().kind() == TaskKind::Function
+}
+
+fn remove_dropped(tasks: &mut Vec<Weak<dyn Task>>) {
+    tasks.retain(|task| task.strong_count() > 0);
+}
+
 /// Passes cancels to the children of ended tasks.
 pub struct ChildCancels {
     pub(super) peers: Arc<PeerConnections>,
@@ -114,20 +122,24 @@ impl ChildCancels {
     pub(super) fn remember_children(&self, task: &Weak<dyn Task>, owner: ProcessId) -> Option<FunctionName> {
         let task = task.upgrade()?;
         let head = task.head();
-        let unfinished = self.keep_children(head.id, head.children()?, &[owner]);
-        let is_function = |task: &Arc<dyn Task>| task.head().kind() == TaskKind::Function;
-        let has_tasks = is_function(&task) && task.stream().is_none() && unfinished.iter().any(is_function);
-        for child in unfinished.iter().filter(|child| has_tasks && is_function(child)) {
-            let prune = |all: &mut Vec<Weak<dyn Task>>| all.retain(|task| task.strong_count() > 0);
-            push_pruned(&mut self.ended_parents.left_behind.lock(), Arc::downgrade(child), prune);
+        let children = head.children()?;
+        let unfinished = self.keep_children(head.id, children, &[owner]);
+        let leaves_tasks = is_function(&task) && task.stream().is_none() && unfinished.iter().any(is_function);
+        if !leaves_tasks {
+            return None;
         }
-        has_tasks.then(|| head.function())
+        for child in unfinished.iter().filter(|child| is_function(child)) {
+            let mut left_behind = self.ended_parents.left_behind.lock();
+            push_pruned(&mut left_behind, Arc::downgrade(child), remove_dropped);
+        }
+        Some(head.function())
     }
 
     /// The function `parent` has left unfinished tasks behind, and its result contains no reference. Notifies its owner, once.
     pub(super) fn on_unreturned(&self, parent: &str, owner: ProcessId) {
         let mut owners = self.ended_parents.warned_owners.lock();
-        if owners.insert(owner) {
+        let is_first_warning = owners.insert(owner);
+        if is_first_warning {
             let _ = self.peers.send_soon(owner, &WorkerToWorker::UnreturnedChildren(Some(parent.to_owned())), false);
         }
     }
@@ -139,13 +151,16 @@ impl ChildCancels {
         let mut owners = self.ended_parents.warned_owners.lock();
         let mut left_behind = self.ended_parents.left_behind.lock();
         while let Some(last) = left_behind.last() {
-            children.extend(last.upgrade());
+            if let Some(child) = last.upgrade() {
+                children.push(child);
+            }
             if children.last().is_some_and(|child| child.head().state() != TaskState::Done) {
                 return owners.is_empty();
             }
             left_behind.pop();
         }
-        for owner in std::mem::take(&mut *owners) {
+        let warned = std::mem::take(&mut *owners);
+        for owner in warned {
             let _ = self.peers.send_soon(owner, &WorkerToWorker::UnreturnedChildren(None), true);
         }
         true
@@ -154,8 +169,11 @@ impl ChildCancels {
     /// The owner of these tasks is lost. The owner of their parents is unknown here, so all peers are notified.
     pub(super) fn remember_orphans(&self, orphans: &[Arc<dyn Task>]) {
         let mut by_parent: SortedMap<TaskId, Children> = SortedMap::new();
-        for head in orphans.iter().map(|task| task.head()).filter(|head| head.state() == TaskState::Running) {
-            by_parent.entry(head.parent).or_default().add(head.live());
+        for task in orphans {
+            let head = task.head();
+            if head.state() == TaskState::Running {
+                by_parent.entry(head.parent).or_default().add(head.live());
+            }
         }
         for (parent, children) in by_parent {
             let mut peers = self.peers.processes();
@@ -196,9 +214,12 @@ impl ChildCancels {
         for worker in self.ended_parents.take_workers(task) {
             self.lineage.cancel_lineage(task);
             self.lineage.cancel_inherited_from(task);
-            let cancel =
-                if self.ended_parents.is_forced(task) { WorkerToWorker::ForceCancel } else { WorkerToWorker::Cancel };
-            let _ = self.peers.send(worker, &cancel(task));
+            let cancel = if self.ended_parents.is_forced(task) {
+                WorkerToWorker::ForceCancel(task)
+            } else {
+                WorkerToWorker::Cancel(task)
+            };
+            let _ = self.peers.send(worker, &cancel);
         }
     }
 

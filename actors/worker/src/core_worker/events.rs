@@ -41,7 +41,8 @@ impl PeerEvents for CoreWorker {
     }
 
     fn on_closed(self: Arc<Self>, process: ProcessId, peer: &Weak<PeerConnection>, reason: &str) {
-        if !self.peers.remote_connection_ended(process, peer, reason) {
+        let is_life_in_doubt = self.peers.remote_connection_ended(process, peer, reason);
+        if !is_life_in_doubt {
             self.peers.on_closed(process, peer);
         }
         if let Some(reason) = self.peers.on_read_to_end(process, peer) {
@@ -90,11 +91,13 @@ impl Reruns for CoreWorker {
     }
 
     fn actor(&self, actor: ActorId) -> Option<Arc<dyn SharedActor>> {
-        Some(self.actors.find(actor)?)
+        let actor = self.actors.find(actor)?;
+        Some(actor)
     }
 
     fn open_stream(&self, task: TaskId) -> Option<Arc<dyn Task>> {
-        Some(self.submitter.streams.unfinished(task)?.1)
+        let (_, stream_task) = self.submitter.streams.unfinished(task)?;
+        Some(stream_task)
     }
 }
 

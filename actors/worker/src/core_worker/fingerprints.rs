@@ -41,6 +41,11 @@ use super::ports::HandleRef;
 /// A value of `put` has a fingerprint if others are nested in it at most so deep.
 const DEPTH_MAX: u32 = 32;
 
+/// Tags in front of the parts of a hash, so that parts of different kinds are never equal.
+const INLINE_TAG: u8 = 0;
+const REMOTE_TAG: u8 = 1;
+const OBJECT_TAG: u8 = 2;
+
 /// Hashes the parts of a call or a value. Its methods return `None` for a part that cannot be identified, and can run user code.
 #[derive(Default)]
 pub struct FingerprintHasher {
@@ -63,27 +68,35 @@ impl FingerprintHasher {
     #[inline]
     #[must_use]
     pub fn is_needed(engine: &Engine) -> bool {
-        engine.config.cluster.as_ref().is_some_and(|cluster| !cluster.is_driver())
-            && context::current_task().is_none_or(|task| task.head().kind() == TaskKind::Function)
+        let is_worker = engine.config.cluster.as_ref().is_some_and(|cluster| !cluster.is_driver());
+        is_worker && context::current_task().is_none_or(|task| task.head().kind() == TaskKind::Function)
     }
 
     /// The hash of the result with this index.
     #[inline]
     #[must_use]
     pub fn of_result(task: &TaskHead, index: u32) -> Option<NonZeroU64> {
-        Some(hash_of(("result", task.call_hash()?, index)))
+        let call_hash = task.call_hash()?;
+        Some(hash_of(("result", call_hash, index)))
     }
 
     pub fn add_value(&mut self, value: &WireForm) -> Option<()> {
         match value {
-            WireForm::Inline(parts) => (0_u8, &parts.meta, &parts.buffers).hash(self),
-            WireForm::Remote(remote) => (1_u8, remote.content_hash.get()?).hash(self),
+            WireForm::Inline(parts) => (INLINE_TAG, &parts.meta, &parts.buffers).hash(self),
+            WireForm::Remote(remote) => {
+                let content_hash = remote.content_hash.get()?;
+                (REMOTE_TAG, content_hash).hash(self);
+            }
         }
-        refs_of(&[value]).try_for_each(|inner| self.add_ref(inner))
+        for inner in refs_of(&[value]) {
+            self.add_ref(inner)?;
+        }
+        Some(())
     }
 
     pub fn add_object(&mut self, object: &Arc<dyn Object>) -> Option<()> {
-        (2_u8, hash_of_object(object, self.depth)?).hash(self);
+        let hash = hash_of_object(object, self.depth)?;
+        (OBJECT_TAG, hash).hash(self);
         Some(())
     }
 
@@ -93,7 +106,8 @@ impl FingerprintHasher {
         } else if let Some(borrowed) = inner.downcast_ref::<BorrowedRef>() {
             hash_of_borrowed(borrowed.wire())
         } else {
-            hash_of(inner.downcast_ref::<HandleRef>()?.0.wire().id)
+            let HandleRef(actor) = inner.downcast_ref::<HandleRef>()?;
+            hash_of(actor.wire().id)
         };
         hash.hash(self);
         Some(())
@@ -114,7 +128,8 @@ fn hash_of(value: impl Hash) -> NonZeroU64 {
 
 /// An object without a fingerprint equals only itself.
 fn hash_of_borrowed(WireRef { id, fingerprint, .. }: WireRef) -> NonZeroU64 {
-    let hash = u64::from(fingerprint.function) << 32 | u64::from(fingerprint.arguments);
+    let upper_half = u64::from(fingerprint.function) << 32;
+    let hash = upper_half | u64::from(fingerprint.arguments);
     NonZeroU64::new(hash).unwrap_or_else(|| hash_of(id))
 }
 
@@ -123,11 +138,15 @@ fn hash_of_object(object: &Arc<dyn Object>, depth: u32) -> Option<NonZeroU64> {
         return Some(hash_of_borrowed(borrowed.wire()));
     }
     let Some(kept) = object.kept_hash() else {
-        return FingerprintHasher::of_result(object.clone().producer()?.head(), object.id().index);
+        let producer = object.clone().producer()?;
+        return FingerprintHasher::of_result(producer.head(), object.id().index);
     };
     if kept.load(Ordering::Relaxed) == 0 && depth < DEPTH_MAX {
         let mut hasher = FingerprintHasher { state: 0, depth: depth + 1 };
-        hasher.add_value(&in_key_order(true, || object.encoded())?.ok()?)?;
+        let encoded = in_key_order(true, || object.encoded())?;
+        let value = encoded.ok()?;
+        hasher.add_value(&value)?;
+        drop(value);
         kept.store(hasher.into_hash().get(), Ordering::Relaxed);
     }
     NonZeroU64::new(kept.load(Ordering::Relaxed))
@@ -136,7 +155,8 @@ fn hash_of_object(object: &Arc<dyn Object>, depth: u32) -> Option<NonZeroU64> {
 /// The hash of the bytes of a large value.
 pub(in crate::core_worker) fn of_content(value: &Encoded) -> u64 {
     let mut hasher = FingerprintHasher::default();
-    for part in value.buffers.iter().map(|buffer| &buffer[..]).chain([&value.meta[..]]) {
+    let buffers = value.buffers.iter().map(|buffer| &buffer[..]);
+    for part in buffers.chain([&value.meta[..]]) {
         let mut checksum = Checksum::new();
         checksum.add(part);
         (part.len(), checksum.sum()).hash(&mut hasher);
@@ -160,15 +180,27 @@ pub(super) fn refs_of<'a>(values: &'a [&'a WireForm]) -> impl Iterator<Item = &'
 
 pub(super) fn outline_of(values: &[&WireForm]) -> ValueOutline {
     let mut hasher = FingerprintHasher::default();
-    // Other results of the task, such as a duration, do not tell which reference is which.
-    for value in values.iter().filter(|value| refs_of(&[**value]).next().is_some()) {
+    for value in values {
+        // Other results of the task, such as a duration, do not tell which reference is which.
+        let has_refs = refs_of(&[*value]).next().is_some();
+        if !has_refs {
+            continue;
+        }
         match value {
             WireForm::Inline(parts) => (&parts.meta, &parts.buffers).hash(&mut hasher),
             WireForm::Remote(remote) => remote.size_bytes().hash(&mut hasher),
         }
     }
-    let fingerprint = |inner: &AnyRef| {
-        Some(inner.downcast_ref::<BorrowedRef>()?.wire().fingerprint).filter(|fingerprint| fingerprint.is_complete())
-    };
-    ValueOutline { hash: hasher.finish(), refs: refs_of(values).map(fingerprint).collect() }
+    ValueOutline { hash: hasher.finish(), refs: refs_of(values).map(complete_fingerprint).collect() }
+}
+
+/// The fingerprint of a borrowed object, if it is known.
+fn complete_fingerprint(reference: &AnyRef) -> Option<Fingerprint> {
+    let borrowed = reference.downcast_ref::<BorrowedRef>()?;
+    let fingerprint = borrowed.wire().fingerprint;
+    if fingerprint.is_complete() {
+        Some(fingerprint)
+    } else {
+        None
+    }
 }

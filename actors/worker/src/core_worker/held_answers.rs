@@ -59,7 +59,8 @@ fn lost_answer(call: TaskId, method: &str, reason: &str) -> Option<SavedAnswer> 
     let actor = method.split('.').next().unwrap_or_default().to_owned();
     let error = TaskErrorKind::ActorUnavailable { actor, method: method.to_owned(), reason: reason.to_owned() };
     let outcomes: Vec<WireOutcome> = vec![Err(error.into())];
-    Some(SavedAnswer { call, outcomes: actinic_gcs::msgpack::to_vec(&outcomes).ok()?.into() })
+    let encoded = actinic_gcs::msgpack::to_vec(&outcomes).ok()?;
+    Some(SavedAnswer { call, outcomes: encoded.into() })
 }
 
 impl Answer {
@@ -76,15 +77,22 @@ impl Answer {
 
     /// The results in the form that another host can repeat. `None` if they contain references, or are large.
     fn saved_results(&self) -> Option<SavedAnswer> {
-        let has_refs = |value: &WireValue| !value.refs.is_empty() || value.remote.is_some();
-        let values = || self.outcomes.iter().flatten();
-        if values().any(has_refs) || values().map(WireValue::size_bytes).sum::<usize>() > SAVED_BYTES_MAX {
+        let mut bytes = 0;
+        for value in self.outcomes.iter().flatten() {
+            let has_refs = !value.refs.is_empty() || value.remote.is_some();
+            if has_refs {
+                return None;
+            }
+            bytes += value.size_bytes();
+        }
+        if bytes > SAVED_BYTES_MAX {
             return None;
         }
-        let outcomes = actinic_gcs::msgpack::to_vec(&self.outcomes)
-            .ok()
-            .filter(|outcomes| outcomes.len() <= 2 * SAVED_BYTES_MAX)?;
-        Some(SavedAnswer { call: self.call, outcomes: Bytes::from(outcomes) })
+        let encoded = actinic_gcs::msgpack::to_vec(&self.outcomes).ok()?;
+        if encoded.len() > 2 * SAVED_BYTES_MAX {
+            return None;
+        }
+        Some(SavedAnswer { call: self.call, outcomes: Bytes::from(encoded) })
     }
 }
 
@@ -93,7 +101,9 @@ impl TaskRunner {
         let Answer { caller, actor, call, outcomes, at_once, .. } = answer;
         if self.hosted.is_abandoned(actor) {
             // The actor restarts from a state that may lack the call, and the caller repeats it there.
-            return self.values.take_back(caller, &outcomes.iter().flatten().collect::<Vec<&WireValue>>());
+            let values: Vec<&WireValue> = outcomes.iter().flatten().collect();
+            self.values.take_back(caller, &values);
+            return;
         }
         let frame = WorkerToWorker::Answer { actor, task: call, outcomes };
         if let Err(error) = self.peers.send_soon(caller, &frame, at_once) {
@@ -104,23 +114,31 @@ impl TaskRunner {
 
     /// A call of a hosted actor has ended. If a checkpoint with this number is taken now, the answer waits for it.
     pub(super) fn on_call_ended(&self, actor: ActorId, call: TaskId, checkpoint: Option<u64>) {
-        if let Some(answer) = checkpoint.and_then(|_| self.answer_for_lost_reply(actor, call)) {
+        if checkpoint.is_some()
+            && let Some(answer) = self.answer_for_lost_reply(actor, call)
+        {
             self.hosted.on_deferred(actor, answer);
         }
-        self.send_answers(self.hosted.on_call_ended(actor, call, checkpoint));
+        if let Some(answer) = self.hosted.on_call_ended(actor, call, checkpoint) {
+            self.send_answer(answer);
+        }
     }
 
     /// If a call has kept its `Reply`: the error with which the next host answers a repetition, instead of running it again.
     fn answer_for_lost_reply(&self, actor: ActorId, call: TaskId) -> Option<SavedAnswer> {
         let task = self.receiver.task(call, ReplyTo::Call(actor))?;
         let is_needed = task.head().state() == TaskState::Suspended && task.max_task_retries() > 0;
-        let method = is_needed.then(|| *task.head().function())?;
+        if !is_needed {
+            return None;
+        }
+        let method = *task.head().function();
         lost_answer(call, method, "its `Reply` was lost with the worker, after the method had returned")
     }
 
     /// The managing node has a checkpoint of a hosted actor.
     pub(super) fn on_checkpoint_done(&self, actor: ActorId, checkpoint: u64) {
-        self.send_answers(self.hosted.on_saved(actor, checkpoint));
+        let answers = self.hosted.on_saved(actor, checkpoint);
+        self.send_answers(answers);
     }
 
     pub(super) fn send_answers(&self, answers: impl IntoIterator<Item = Answer>) {
@@ -134,18 +152,19 @@ impl TaskRunner {
     pub(super) fn repeat_answer(&self, caller: ProcessId, actor: ActorId, call: TaskId) -> bool {
         // A call is first running, then held. The checks follow that order, so they find a call that changes its state between them.
         let running = self.receiver.task(call, ReplyTo::Call(actor));
-        if let Some(streaming) = running.as_ref().filter(|call| call.stream().is_some()) {
+        if let Some(task) = &running
+            && task.stream().is_some()
+        {
             // Items may be lost with the connection, and the method cannot yield them again.
-            cancel::cancel(streaming);
+            cancel::cancel(task);
             return true;
         }
-        let runs = running.is_some();
         let Some(is_held) = self.hosted.is_held(actor, call) else { return false };
-        if runs || is_held {
+        if running.is_some() || is_held {
             return true;
         }
-        let outcomes = self.hosted.answered_before(actor, call).and_then(|outcomes| decode(&outcomes).ok());
-        let Some(outcomes) = outcomes else { return false };
+        let Some(encoded) = self.hosted.answered_before(actor, call) else { return false };
+        let Ok(outcomes) = decode(&encoded) else { return false };
         self.send_answer(Answer { caller, actor, call, outcomes, at_once: true, repetition: Repetition::Never });
         true
     }

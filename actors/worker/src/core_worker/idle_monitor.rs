@@ -73,7 +73,8 @@ struct RetiredProcess {
 impl RetiredProcess {
     /// Whether others may have its GPUs. User code that never ends keeps them only for a limited time.
     fn has_vacated(&self, builds_or_drops: bool) -> bool {
-        !(self.runs_task || self.runs_call || self.has_state || builds_or_drops) || self.questions > RUNS_ON_MAX
+        let runs_user_code = self.runs_task || self.runs_call || self.has_state || builds_or_drops;
+        !runs_user_code || self.questions > RUNS_ON_MAX
     }
 
     fn may_exit(&self) -> bool {
@@ -111,7 +112,8 @@ impl IdleMonitor {
         }
         let Some(task) = self.submitter.help() else { return false };
         task.head().set_grant(Grant::beside_others());
-        if task.head().put_back() {
+        let is_queued_again = task.head().put_back();
+        if is_queued_again {
             engine.enqueue(task, None);
         } else {
             engine.call_back("the end of a task", move |_| task.fail(task.head().cancelled_error()));
@@ -153,9 +155,8 @@ impl IdleMonitor {
             return true;
         }
         let Some(engine) = self.link.engine() else { return false };
-        actinic_actors_engine::runtime::task_registry::snapshot(engine.tag)
-            .iter()
-            .any(|task| task.head().state() != TaskState::Done)
+        let tasks = task_registry::snapshot(engine.tag);
+        tasks.iter().any(|task| task.head().state() != TaskState::Done)
     }
 
     /// Whether this process may exit. `retired` means that its actor has ended, or that the owner of its task was lost: then received
@@ -164,8 +165,10 @@ impl IdleMonitor {
         if !retired {
             return !self.peers.poller().has_unsent() && !self.is_needed();
         }
-        let process = self.retired_process(self.runner.hosted.on_exit_asked());
-        if !self.report_if_vacated(&process) {
+        let questions = self.runner.hosted.on_exit_asked();
+        let process = self.retired_process(questions);
+        let has_vacated = self.report_if_vacated(&process);
+        if !has_vacated {
             // The next question comes only after a second, so the regular checks continue until then.
             self.submitter.wake();
         }
@@ -213,7 +216,8 @@ impl IdleMonitor {
         let checked =
             self.runner.receiver.check_blocked(starts_or_ends, can_take_more, engine, |change| self.link.send(change));
         if checked.is_idle {
-            self.submitter.carry_out(self.submitter.on_parents_ended());
+            let effects = self.submitter.on_parents_ended();
+            self.submitter.carry_out(effects);
         }
         if let Some((owner, lease)) = checked.long_loan {
             let _ = self.peers.send(owner, &WorkerToWorker::LongLoan(lease));
@@ -222,17 +226,24 @@ impl IdleMonitor {
             // An error is ignored: without this message, the owner only sends fewer tasks.
             let _ = self.peers.send(owner, &WorkerToWorker::WaitingTasks { lease, count });
         }
-        let retired = self.runner.hosted.questions_while_vacating().map(|questions| self.retired_process(questions));
-        let is_vacating = retired.is_some_and(|process| !self.report_if_vacated(&process));
-        (checked.runs || is_vacating).then_some(if checked.is_at_rest { REST_TICK } else { WORK_TICK })
+        let mut is_vacating = false;
+        if let Some(questions) = self.runner.hosted.questions_while_vacating() {
+            let process = self.retired_process(questions);
+            let has_vacated = self.report_if_vacated(&process);
+            is_vacating = !has_vacated;
+        }
+        if !checked.runs && !is_vacating {
+            return None;
+        }
+        Some(if checked.is_at_rest { REST_TICK } else { WORK_TICK })
     }
 
     /// The tasks of a lease must end. Objects and children of earlier tasks must not be lost with this worker.
     pub(super) fn revoked(&self, lease: LeaseId) {
         let tasks = self.runner.receiver.tasks_under(lease);
-        if self.is_owner()
-            || self.link.engine().is_some_and(|engine| task_registry::has_work_beside(engine.tag, &tasks))
-        {
+        let must_stay = self.is_owner()
+            || self.link.engine().is_some_and(|engine| task_registry::has_work_beside(engine.tag, &tasks));
+        if must_stay {
             for task in &tasks {
                 let _ = cancel::cancel(task);
             }

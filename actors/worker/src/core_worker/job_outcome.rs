@@ -27,8 +27,9 @@ static JOBS: Mutex<Vec<Job>> = Mutex::new(Vec::new());
 
 impl Job {
     fn announce(&self, outcome: JobOutcome) {
+        let request = Want::JobOutcome(self.id, outcome).encode();
         // The node may have ended.
-        let _ = exchange(&self.socket, Caller::State(Want::JobOutcome(self.id, outcome).encode()), ANSWER_MAX);
+        let _ = exchange(&self.socket, Caller::State(request), ANSWER_MAX);
     }
 }
 
@@ -52,8 +53,10 @@ pub(super) fn begin(link: &NodeLink) {
 /// The runtime of a driver ends. The first outcome counts.
 pub(super) fn end(link: &NodeLink, outcome: JobOutcome) {
     let mut jobs = JOBS.lock();
-    let is_own = |job: &&mut Job| job.id == link.hello.code.job && job.socket == link.socket;
-    if let Some(job) = jobs.iter_mut().find(is_own).filter(|job| job.outcome.is_none()) {
+    let own = jobs.iter_mut().find(|job| job.id == link.hello.code.job && job.socket == link.socket);
+    if let Some(job) = own
+        && job.outcome.is_none()
+    {
         job.announce(outcome.clone());
         job.outcome = Some(outcome);
     }
@@ -62,13 +65,11 @@ pub(super) fn end(link: &NodeLink, outcome: JobOutcome) {
 fn on_exit(code: i32) {
     let Some(jobs) = JOBS.try_lock_for(ANSWER_MAX) else { return };
     for job in jobs.iter() {
-        match (&job.outcome, code) {
-            (None, 0) => job.announce(JobOutcome::Succeeded),
-            (Some(JobOutcome::Succeeded), 0) => {}
-            (None | Some(JobOutcome::Succeeded), _) => {
-                job.announce(JobOutcome::Failed { message: format!("its driver has exited with code {code}") });
-            }
-            (Some(_), _) => {}
+        let has_no_failure = matches!(job.outcome, None | Some(JobOutcome::Succeeded));
+        if code != 0 && has_no_failure {
+            job.announce(JobOutcome::Failed { message: format!("its driver has exited with code {code}") });
+        } else if job.outcome.is_none() {
+            job.announce(JobOutcome::Succeeded);
         }
     }
 }

@@ -73,15 +73,6 @@ const ENDED_MAX: usize = 16_384;
 /// The time after the last creation in which a drain waits for constructors.
 const START_MAX: Duration = Duration::from_secs(5);
 
-/// Whether the actor has ended, and no call is left that its host may still answer.
-fn has_ended_without_calls(actor: &RemoteActor) -> bool {
-    if !actor.is_ended() {
-        return false;
-    }
-    let (waiting, under_way) = actor.load();
-    waiting == 0 && under_way == 0
-}
-
 impl RunsUserCode for ActorClient {
     fn link(&self) -> &NodeLink {
         &self.link
@@ -133,7 +124,8 @@ impl ActorClient {
         // After a lost connection, an actor can count as dead here and live.
         let is_killed = state.ended.contains(&actor);
         let outdated = match known {
-            Some(known) if is_killed || !has_ended_without_calls(&known) => return (known, false),
+            // The host of an ended actor may still answer the calls in flight.
+            Some(known) if is_killed || !known.is_ended() || known.has_calls() => return (known, false),
             outdated => outdated,
         };
         let new = make();
@@ -344,8 +336,11 @@ impl ActorClient {
     /// Whether an actor of this process may be dropping its state, or will after its constructor.
     pub(in crate::core_worker) fn has_ending(&self) -> bool {
         let state = self.state.lock();
-        state.owned.iter().any(|actor| state.known.get(actor).is_none_or(|known| known.strong_count() == 0))
-            || state.starting.values().any(|actor| !actor.has_handles())
+        let is_dropped = |actor: &ActorId| match state.known.get(actor) {
+            Some(known) => known.strong_count() == 0,
+            None => true,
+        };
+        state.owned.iter().any(is_dropped) || state.starting.values().any(|actor| !actor.has_handles())
     }
 
     /// Whether an actor of this process is about to start. After [`START_MAX`] it may wait for resources that are never free.
@@ -356,11 +351,15 @@ impl ActorClient {
 
     /// The processes with living actors of this one.
     pub(in crate::core_worker) fn hosts_of_owned(&self) -> Vec<ProcessId> {
-        let host = |actor: Arc<RemoteActor>| match actor.place() {
-            ActorStatus::Alive { process, .. } if self.owns(actor.id()) => Some(process),
-            _ => None,
-        };
-        self.all().into_iter().filter_map(host).collect()
+        let mut hosts = Vec::new();
+        for actor in self.all() {
+            if let ActorStatus::Alive { process, .. } = actor.place()
+                && self.owns(actor.id())
+            {
+                hosts.push(process);
+            }
+        }
+        hosts
     }
 
     /// Ends the actors of this process after their calls. Those without a handle are ending already.
@@ -381,45 +380,55 @@ impl ActorClient {
     pub(in crate::core_worker) fn in_group(&self, group: PlacementGroupId) -> Vec<Arc<RemoteActor>> {
         let state = self.state.lock();
         let members = state.by_group.range((group, ActorId(0))..=(group, ActorId(u128::MAX)));
-        members.filter_map(|(_, actor)| state.known.get(actor)?.upgrade()).collect()
+        let known = members.filter_map(|(_, actor)| state.known.get(actor));
+        known.filter_map(Weak::upgrade).collect()
     }
 
     /// Whether any call of this process has no answer.
     pub(in crate::core_worker) fn has_calls(&self) -> bool {
-        self.all().iter().any(|actor| actor.load() != (0, 0))
+        self.all().iter().any(|actor| actor.has_calls())
     }
 
     /// Whether a call waits in this process for its arguments, for room, or for a restart. An actor that has never started does not count:
     /// it may need the resources of `ending`.
     pub(in crate::core_worker) fn has_unsent_calls(&self, ending: ActorId) -> bool {
-        let has_started = |actor: &RemoteActor| !matches!(actor.place(), ActorStatus::Pending);
-        self.all().iter().any(|actor| actor.load().0 > 0 && actor.id() != ending && has_started(actor))
+        self.all().iter().any(|actor| {
+            let (waiting, _) = actor.load();
+            waiting > 0 && actor.id() != ending && !actor.is_pending()
+        })
     }
 
     /// Whether a call waits in this process for its arguments, for room, or for a restart. Calls to a moving actor do not count, since
     /// its move may wait for this process.
     pub(in crate::core_worker) fn has_delayed_calls(&self) -> bool {
-        let stays =
-            |actor: &RemoteActor| matches!(actor.place(), ActorStatus::Alive { .. } | ActorStatus::Unavailable { .. });
-        self.all().iter().any(|actor| actor.load().0 > 0 && stays(actor))
+        self.all().iter().any(|actor| {
+            let (waiting, _) = actor.load();
+            waiting > 0 && matches!(actor.place(), ActorStatus::Alive { .. } | ActorStatus::Unavailable { .. })
+        })
     }
 
     /// The actors that this process calls at another one.
     pub(in crate::core_worker) fn at(&self, process: ProcessId) -> Vec<Arc<RemoteActor>> {
-        let is_there =
-            |actor: &Arc<RemoteActor>| matches!(actor.place(), ActorStatus::Alive { process: at, .. } if at == process);
-        self.all().into_iter().filter(is_there).collect()
+        let mut actors = self.all();
+        actors.retain(|actor| matches!(actor.place(), ActorStatus::Alive { process: host, .. } if host == process));
+        actors
     }
 
     /// The actors that outlive `node`, and that this process calls there or cannot call now.
     pub(in crate::core_worker) fn uncertain(&self, node: NodeId) -> Vec<Arc<RemoteActor>> {
-        let is_uncertain = |actor: &Arc<RemoteActor>| match actor.place() {
-            ActorStatus::Alive { process, .. } => process.node == node,
-            ActorStatus::Dead { .. } => false,
-            ActorStatus::Pending | ActorStatus::Moving { .. } | ActorStatus::Unavailable { .. } => true,
-        };
-        let outlives = |actor: &Arc<RemoteActor>| actor.wire.detached || actor.managing_node() != node;
-        self.all().into_iter().filter(|actor| outlives(actor) && is_uncertain(actor)).collect()
+        let mut actors = self.all();
+        actors.retain(|actor| {
+            let outlives_node = actor.wire.detached || actor.managing_node() != node;
+            if !outlives_node {
+                return false;
+            }
+            match actor.place() {
+                ActorStatus::Alive { process, .. } => process.node == node,
+                ActorStatus::Dead { .. } => false,
+                ActorStatus::Pending | ActorStatus::Moving { .. } | ActorStatus::Unavailable { .. } => true,
+            }
+        });
+        actors
     }
 
     /// The actors that this process calls or watches, with their owners.

@@ -44,15 +44,22 @@ impl ActorClient {
         first: ActorId,
     ) -> impl Iterator<Item = (ActorId, ProcessId)> + use<> {
         let engine = self.link.engine();
-        let from = move |id| engine.as_ref()?.actors.timers.remote_from(id);
-        std::iter::successors(from(first), move |(last, _)| from(ActorId(last.0.checked_add(1)?)))
+        let first_from = move |id| {
+            let engine = engine.as_ref()?;
+            engine.actors.timers.remote_from(id)
+        };
+        std::iter::successors(first_from(first), move |(last, _)| {
+            let next_id = last.0.checked_add(1)?;
+            first_from(ActorId(next_id))
+        })
     }
 
     pub(in crate::core_worker) fn timers_for(&self, actor: ActorId) -> Option<TimerOwner> {
-        self.timed_from(actor)
-            .next()
-            .filter(|(id, _)| *id == actor)
-            .map(|(_, owner)| TimerOwner::Remote(actor, Some(owner)))
+        let (first_timed, owner) = self.timed_from(actor).next()?;
+        if first_timed != actor {
+            return None;
+        }
+        Some(TimerOwner::Remote(actor, Some(owner)))
     }
 
     pub(in crate::core_worker) fn has_timers(&self) -> bool {

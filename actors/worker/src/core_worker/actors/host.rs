@@ -68,23 +68,22 @@ impl ActorHost {
         log_label::hosts(actor, &host.new.spec.class_name, host.new.spec.name.as_deref());
         self.lineage.on_constructor_args(host.new.owner, &host.args);
 
-        let held = host.new.spec.checkpoint_every.map(|_| HeldAnswers::new());
+        let has_checkpoints = host.new.spec.checkpoint_every.is_some();
+        let held = if has_checkpoints { Some(HeldAnswers::new()) } else { None };
 
         let mut answered = SavedAnswers::default();
         for answer in host.answers.iter().cloned() {
             answered.add(answer);
         }
         let is_detached = host.new.owner.is_manager();
-        let unsaved = Vec::new();
         let hosted = Hosted {
             managing_node,
             lease,
             is_detached,
             unconfirmed: Default::default(),
             held,
-
             answered,
-            unsaved,
+            unsaved: Vec::new(),
             deferred: None,
             description: None,
         };
@@ -125,7 +124,10 @@ impl ActorHost {
         if self.hosted.lease_of(actor).is_some_and(|(_, own)| own == lease) {
             self.hosted.state.lock().departure = Some(Departure::Moved);
             self.hosted.abandon(actor);
-            self.link.engine().and_then(|engine| engine.actors.get(actor)).inspect(|cell| cell.on_moved());
+            let cell = self.link.engine().and_then(|engine| engine.actors.get(actor));
+            if let Some(cell) = cell {
+                cell.on_moved();
+            }
             self.end(actor, "it has moved to another node", false);
         }
     }
@@ -156,32 +158,36 @@ impl ActorHost {
     /// Runs a call that another process has sent.
     pub(in crate::core_worker) fn run_call(&self, from: ProcessId, actor: ActorId, mut run: RunTask) {
         let inputs = run.large_inputs();
-        let args = ReceivedArgs::of(&*self.values, from, std::mem::take(&mut run.args));
-        if run.attempt > 0 && self.runner.repeat_answer(from, actor, run.id) {
-            return;
+        let wire_args = std::mem::take(&mut run.args);
+        let args = ReceivedArgs::of(&*self.values, from, wire_args);
+        if run.attempt > 0 {
+            let is_answered = self.runner.repeat_answer(from, actor, run.id);
+            if is_answered {
+                return;
+            }
         }
         let Some(engine) = self.link.engine() else { return };
         let id = run.id;
         let function = run.function;
         let classes = &self.hosted.classes;
         let direct = classes.direct.filter(|(direct, _)| *direct == function);
-        let imported = match direct {
-            Some((_, import)) => import(args, actor, &run),
-            None => match (engine.actors.get(actor), classes.methods.get(&function)) {
-                (Some(cell), Some(import)) => import(args, cell, run),
-                (None, _) => {
-                    let actor = actor.to_string();
-                    let method = "a call".to_owned();
-                    let reason = "it is no longer in this worker".to_owned();
-                    Err(TaskErrorKind::ActorUnavailable { actor, method, reason }.into())
-                }
-                (Some(cell), None) => {
+        let imported = if let Some((_, import)) = direct {
+            import(args, actor, &run)
+        } else if let Some(cell) = engine.actors.get(actor) {
+            match classes.methods.get(&function) {
+                Some(import) => import(args, cell, run),
+                None => {
                     const WHY: &str =
                         "the actor runs another build, which lacks this method or has other parameters for it; \
                         to change the code of a detached actor, read its state, kill it, and create it again";
                     Err(TaskError::failed(&format!("a call to {}", cell.label()), &engine.name, WHY.into()))
                 }
-            },
+            }
+        } else {
+            let actor = actor.to_string();
+            let method = "a call".to_owned();
+            let reason = "it is no longer in this worker".to_owned();
+            Err(TaskErrorKind::ActorUnavailable { actor, method, reason }.into())
         };
         match imported {
             // It is in a mailbox already, and has neither large arguments nor checkpoints.
@@ -214,7 +220,10 @@ impl ActorHost {
 
     /// The CPUs that the lease of a hosted actor has.
     pub(in crate::core_worker) fn cpus_of_hosted(&self, actor: ActorId) -> Option<Quantity> {
-        Some(self.hosted.state.lock().hosted.get(&actor)?.description.as_ref()?.3)
+        let state = self.hosted.state.lock();
+        let hosted = state.hosted.get(&actor)?;
+        let (.., cpus) = hosted.description.as_deref()?;
+        Some(*cpus)
     }
 
     /// A reference to a hosted actor that can leave this process. This may wait for the owner, which counts the handles. `None` if
@@ -226,12 +235,15 @@ impl ActorHost {
         };
         let state = self.hosted.state.lock();
         let Some(hosted) = state.hosted.get(&actor) else {
-            return state.ended.get(&actor).map(|reason| Err(died(actor.to_string(), reason)));
+            let reason = state.ended.get(&actor)?;
+            return Some(Err(died(actor.to_string(), reason)));
         };
-        let (wire, owner, ..) = *hosted.description.clone()?;
+        let description = hosted.description.as_deref()?;
+        let (wire, owner, ..) = description.clone();
         drop(state);
         let label = wire.label.clone();
-        Some(self.actors.found(wire, owner).ok_or_else(|| died(label, "no handle to it was left")))
+        let found = self.actors.found(wire, owner);
+        Some(found.ok_or_else(|| died(label, "no handle to it was left")))
     }
 
     /// Whether this process hosts the actor for a managing node.
@@ -280,7 +292,10 @@ impl ActorHost {
     fn answer_running_calls(&self, actor: ActorId, reason: &str) {
         for (owner, call) in self.runner.receiver.take_calls(actor) {
             let method = call.head().function().to_string();
-            let class = method.split_once('.').map_or_else(|| actor.to_string(), |(class, _)| class.to_owned());
+            let class = match method.split_once('.') {
+                Some((class, _)) => class.to_owned(),
+                None => actor.to_string(),
+            };
             let error = TaskErrorKind::ActorUnavailable { actor: class, method, reason: reason.to_owned() };
             let answer = WorkerToWorker::Answer { actor, task: call.head().id, outcomes: vec![Err(error.into())] };
             let _: Result<(), SendError> = self.peers.send(owner, &answer);
@@ -298,15 +313,21 @@ impl ActorHost {
     ) {
         /// This long after the last call has left, those without an answer have probably arrived.
         const ANSWERS_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(3);
-        let Some(engine) = self.link.engine().filter(|engine| exit == Exit::Normal && engine.actors.port.is_draining())
-        else {
-            return self.on_down(actor, lease, reason, exit);
+        let draining_engine = match exit {
+            Exit::Normal => self.link.engine().filter(|engine| engine.actors.port.is_draining()),
+            _ => None,
+        };
+        let Some(engine) = draining_engine else {
+            self.on_down(actor, lease, reason, exit);
+            return;
         };
         let reason = reason.to_owned();
         let host = self.clone();
         engine.call_back("the end of an actor", move |engine| {
             blocking::blocked(engine, || {
-                engine.actors.port.services.get().inspect(|services| services.flush_recipients());
+                if let Some(services) = engine.actors.port.services.get() {
+                    services.flush_recipients();
+                }
                 // The timeout of the drain limits this wait, since the worker ends with its job.
                 let mut until = Instant::now() + ANSWERS_WAIT_MAX;
                 shutdown::wait_until(None, || {

@@ -93,14 +93,18 @@ impl HostedActors {
     /// The node asks this process to exit because its actor has ended. Returns how often it has asked before.
     pub(in crate::core_worker) fn on_exit_asked(&self) -> u32 {
         let mut state = self.state.lock();
+        let asked_before = state.exits_asked;
         state.exits_asked += 1;
-        state.exits_asked - 1
+        asked_before
     }
 
     /// The latest result of [`HostedActors::on_exit_asked`], until the process has returned its resources.
     pub(in crate::core_worker) fn questions_while_vacating(&self) -> Option<u32> {
         let state = self.state.lock();
-        state.exits_asked.checked_sub(1).filter(|_| !state.has_vacated)
+        if state.has_vacated {
+            return None;
+        }
+        state.exits_asked.checked_sub(1)
     }
 
     pub(in crate::core_worker) fn on_vacated(&self) {
@@ -135,10 +139,11 @@ impl HostedActors {
     /// The state of an actor is built, or is being built again.
     pub(super) fn set_starting(&self, actor: ActorId, is_starting: bool) {
         let mut state = self.state.lock();
-        match is_starting && state.hosted.contains_key(&actor) {
-            true => state.starting.insert(actor),
-            false => state.starting.remove(&actor),
-        };
+        if is_starting && state.hosted.contains_key(&actor) {
+            state.starting.insert(actor);
+        } else {
+            state.starting.remove(&actor);
+        }
     }
 
     pub(in crate::core_worker) fn is_empty(&self) -> bool {
@@ -164,10 +169,16 @@ impl HostedActors {
     /// Returns the managing node of the actor, and its last answers. `None` if this process no longer hosts it under this lease.
     pub(super) fn remove(&self, actor: ActorId, lease: LeaseId) -> Option<(NodeId, Vec<Answer>)> {
         let mut state = self.state.lock();
-        state.hosted.get(&actor).filter(|hosted| hosted.lease == lease)?;
+        let current = state.hosted.get(&actor)?;
+        if current.lease != lease {
+            return None;
+        }
         state.starting.remove(&actor);
         let hosted = state.hosted.remove(&actor)?;
-        let answers = hosted.held.map(|mut held| held.take()).unwrap_or_default();
+        let answers = match hosted.held {
+            Some(mut held) => held.take(),
+            None => Vec::new(),
+        };
         Some((hosted.managing_node, answers))
     }
 
@@ -180,26 +191,27 @@ impl HostedActors {
 
     /// Holds the answer to a call that is about to end, if its actor has checkpoints. Otherwise returns it.
     pub(in crate::core_worker) fn hold(&self, answer: Answer) -> Option<Answer> {
-        // A call that ends outside of its method, for instance before it has started, changes no state.
-        let is_running = || context::current_task().is_some_and(|task| task.head().id == answer.call);
         if !self.has_checkpoints.load(Ordering::Relaxed) {
             return Some(answer);
         }
-        if !is_running() {
+        // A call that ends outside of its method, for instance before it has started, changes no state.
+        let is_running = context::current_task().is_some_and(|task| task.head().id == answer.call);
+        if !is_running {
             self.with_held(answer.actor, |held| held.on_not_run(answer.call));
             return Some(answer);
         }
         let mut state = self.state.lock();
-        match state.hosted.get_mut(&answer.actor).and_then(|hosted| hosted.held.as_mut()) {
-            Some(held) => held.on_answer(answer.call, answer),
-            None => return Some(answer),
-        }
+        let Some(hosted) = state.hosted.get_mut(&answer.actor) else { return Some(answer) };
+        let Some(held) = &mut hosted.held else { return Some(answer) };
+        held.on_answer(answer.call, answer);
         None
     }
 
     /// Changes the held answers of an actor, if it has checkpoints.
     pub(super) fn with_held<T>(&self, actor: ActorId, change: impl FnOnce(&mut HeldAnswers<Answer>) -> T) -> Option<T> {
-        self.state.lock().hosted.get_mut(&actor)?.held.as_mut().map(change)
+        let mut state = self.state.lock();
+        let hosted = state.hosted.get_mut(&actor)?;
+        hosted.held.as_mut().map(change)
     }
 
     pub(in crate::core_worker) fn on_call_ended(
@@ -223,7 +235,10 @@ impl HostedActors {
         let Some(hosted) = state.hosted.get_mut(&actor) else { return Vec::new() };
         hosted.unsaved.retain(|(calls, _)| *calls > checkpoint);
         hosted.unconfirmed.retain(|(calls, _)| *calls > checkpoint);
-        hosted.held.as_mut().map(|held| held.on_saved(checkpoint)).unwrap_or_default()
+        match &mut hosted.held {
+            Some(held) => held.on_saved(checkpoint),
+            None => Vec::new(),
+        }
     }
 
     /// Whether the answer to a call waits for a checkpoint. `None` if the actor has none.
@@ -238,27 +253,39 @@ impl HostedActors {
         checkpoint: u64,
         update: &StateUpdate,
     ) -> Vec<SavedAnswer> {
+        let mut state = self.state.lock();
+        let Some(hosted) = state.hosted.get_mut(&actor) else { return Vec::new() };
+        if let StateUpdate::Checkpoint(encoded) = update {
+            if encoded.len() >= COUNTED_BYTES_MIN {
+                hosted.unconfirmed.push_back((checkpoint, encoded.len()));
+            }
+            hosted.unsaved.clear();
+        }
+        if hosted.is_detached {
+            hosted.unsaved.push((checkpoint, update.clone()));
+        }
         let mut answers = Vec::new();
-        if let Some(hosted) = self.state.lock().hosted.get_mut(&actor) {
-            if let StateUpdate::Checkpoint(state) = update {
-                hosted.unconfirmed.extend((state.len() >= COUNTED_BYTES_MIN).then_some((checkpoint, state.len())));
-                hosted.unsaved.clear();
-            }
-            hosted.unsaved.extend(hosted.is_detached.then(|| (checkpoint, update.clone())));
-            if let Some(held) = &mut hosted.held {
-                held.on_checkpoint(checkpoint, |answer| answers.extend(answer.saved()));
-            }
-            answers.extend(hosted.deferred.take());
-            for answer in &answers {
-                hosted.answered.add(answer.clone());
-            }
+        if let Some(held) = &mut hosted.held {
+            held.on_checkpoint(checkpoint, |answer| {
+                if let Some(saved) = answer.saved() {
+                    answers.push(saved);
+                }
+            });
+        }
+        if let Some(deferred) = hosted.deferred.take() {
+            answers.push(deferred);
+        }
+        for answer in &answers {
+            hosted.answered.add(answer.clone());
         }
         answers
     }
 
     /// The encoded results of a call that is in a checkpoint of the actor.
     pub(in crate::core_worker) fn answered_before(&self, actor: ActorId, call: TaskId) -> Option<Bytes> {
-        self.state.lock().hosted.get(&actor)?.answered.of(call).cloned()
+        let state = self.state.lock();
+        let hosted = state.hosted.get(&actor)?;
+        hosted.answered.of(call).cloned()
     }
 
     pub(super) fn contains(&self, actor: ActorId) -> bool {
@@ -277,18 +304,25 @@ impl HostedActors {
 
     /// The process with which the actor ends.
     pub(in crate::core_worker) fn owner_of(&self, actor: ActorId) -> Option<ProcessId> {
-        Some(self.state.lock().hosted.get(&actor)?.description.as_ref()?.1)
+        let state = self.state.lock();
+        let hosted = state.hosted.get(&actor)?;
+        let (_, owner, ..) = hosted.description.as_deref()?;
+        Some(*owner)
     }
 
     /// Whether the actor saves its state faster than its managing node receives it.
     pub(in crate::core_worker) fn is_ahead(&self, actor: ActorId) -> bool {
         let state = self.state.lock();
-        let unconfirmed = state.hosted.get(&actor).into_iter().flat_map(|hosted| &hosted.unconfirmed);
-        unconfirmed.map(|(_, bytes)| bytes).sum::<usize>() > UNCONFIRMED_BYTES_MAX && !state.ended.contains(&actor)
+        let Some(hosted) = state.hosted.get(&actor) else { return false };
+        let unconfirmed_bytes: usize = hosted.unconfirmed.iter().map(|(_, bytes)| bytes).sum();
+        unconfirmed_bytes > UNCONFIRMED_BYTES_MAX && !state.ended.contains(&actor)
     }
 
     pub(in crate::core_worker) fn saver_of(&self, actor: ActorId) -> Option<StateSaver> {
-        Some(self.state.lock().hosted.get(&actor)?.description.as_ref()?.2)
+        let state = self.state.lock();
+        let hosted = state.hosted.get(&actor)?;
+        let (_, _, saver, _) = hosted.description.as_deref()?;
+        Some(*saver)
     }
 
     pub(super) fn all_with(&self, has: impl Fn(&Hosted) -> bool) -> Vec<ActorId> {
@@ -300,8 +334,12 @@ impl HostedActors {
     pub(super) fn take_over(&self, actor: ActorId, lease: LeaseId, node: NodeId, send: impl Fn(ActorRequest)) {
         let state = &mut *self.state.lock();
         let Some(hosted) = state.hosted.get_mut(&actor).filter(|hosted| hosted.lease == lease) else {
-            let reason = state.ended.get(&actor).map_or("it has ended", |reason| reason).to_owned();
-            return send(ActorRequest::Down { actor, lease, exit: Exit::Failed(reason.clone()), reason });
+            let reason = match state.ended.get(&actor) {
+                Some(reason) => reason.to_string(),
+                None => "it has ended".to_owned(),
+            };
+            send(ActorRequest::Down { actor, lease, exit: Exit::Failed(reason.clone()), reason });
+            return;
         };
         hosted.managing_node = node;
         if !state.starting.contains(&actor) {

@@ -4,7 +4,7 @@
 //!
 //! Invariant: a reference is paired only with one that has the same fingerprint.
 
-use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_base::sorted::{Entry, SortedMap};
 use actinic_actors_wire::protocol::Fingerprint;
 
 /// What is compared of the values of two runs.
@@ -21,8 +21,12 @@ impl ValueOutline {
     fn positions(&self) -> SortedMap<Fingerprint, Option<usize>> {
         let mut positions = SortedMap::new();
         for (position, fingerprint) in self.refs.iter().enumerate() {
-            if let Some(fingerprint) = *fingerprint {
-                positions.entry(fingerprint).and_modify(|known| *known = None).or_insert(Some(position));
+            let Some(fingerprint) = *fingerprint else { continue };
+            match positions.entry(fingerprint) {
+                Entry::Vacant(first) => {
+                    first.insert(Some(position));
+                }
+                Entry::Occupied(mut repeated) => *repeated.get_mut() = None,
             }
         }
         positions
@@ -33,13 +37,22 @@ impl ValueOutline {
 pub(crate) fn pair(before: &ValueOutline, after: &ValueOutline) -> Vec<Option<usize>> {
     // Equal calls are told apart only by their places in an unchanged value.
     if before == after {
-        return before.refs.iter().enumerate().map(|(position, fingerprint)| fingerprint.map(|_| position)).collect();
+        let mut same_positions = Vec::with_capacity(before.refs.len());
+        for (position, fingerprint) in before.refs.iter().enumerate() {
+            same_positions.push(if fingerprint.is_some() { Some(position) } else { None });
+        }
+        return same_positions;
     }
     let former = before.positions();
     let new = after.positions();
     let replacement = |fingerprint: &Option<Fingerprint>| {
         let fingerprint = fingerprint.as_ref()?;
-        former.get(fingerprint).copied().flatten().and(*new.get(fingerprint)?)
+        let was_unique = former.get(fingerprint).is_some_and(Option::is_some);
+        if !was_unique {
+            return None;
+        }
+        let new_position = new.get(fingerprint)?;
+        *new_position
     };
     before.refs.iter().map(replacement).collect()
 }

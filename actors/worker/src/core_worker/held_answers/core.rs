@@ -28,9 +28,13 @@ impl<T> HeldAnswers<T> {
     #[must_use]
     #[allow(clippy::new_without_default)]
     pub fn new() -> Self {
-        let ending = FxHashSet::default();
-        let new = FxHashMap::default();
-        Self { ending, new, covered: SortedMap::new(), unsaved: SortedSet::new(), saved: 0 }
+        Self {
+            ending: FxHashSet::default(),
+            new: FxHashMap::default(),
+            covered: SortedMap::new(),
+            unsaved: SortedSet::new(),
+            saved: 0,
+        }
     }
 
     /// A call has its results. [`HeldAnswers::on_answer`] or [`HeldAnswers::on_not_run`] follows.
@@ -52,15 +56,20 @@ impl<T> HeldAnswers<T> {
     /// A call has ended. If a checkpoint with this number is taken now, the answer waits for it. Returns an answer that does not wait.
     pub fn on_call_ended(&mut self, call: TaskId, checkpoint: Option<u64>) -> Option<T> {
         let answer = self.new.remove(&call)?;
-        let Some(number) = checkpoint.filter(|number| *number > self.saved) else { return Some(answer) };
+        let Some(number) = checkpoint else { return Some(answer) };
+        if number <= self.saved {
+            return Some(answer);
+        }
         self.unsaved.insert(number);
-        self.covered.insert(number, (call, answer)).map(|(_, answer)| answer)
+        let displaced = self.covered.insert(number, (call, answer));
+        displaced.map(|(_, answer)| answer)
     }
 
     /// Passes the answers to `visit` that are to be saved with this checkpoint.
     pub fn on_checkpoint(&mut self, checkpoint: u64, mut visit: impl FnMut(&T)) {
         let later = self.unsaved.split_off(&(checkpoint + 1));
-        for number in std::mem::replace(&mut self.unsaved, later) {
+        let due = std::mem::replace(&mut self.unsaved, later);
+        for number in due {
             if let Some((_, answer)) = self.covered.get(&number) {
                 visit(answer);
             }
@@ -72,14 +81,17 @@ impl<T> HeldAnswers<T> {
         self.saved = self.saved.max(checkpoint);
         let later = self.covered.split_off(&(checkpoint + 1));
         self.unsaved = self.unsaved.split_off(&(checkpoint + 1));
-        std::mem::replace(&mut self.covered, later).into_values().map(|(_, answer)| answer).collect()
+        let released = std::mem::replace(&mut self.covered, later);
+        released.into_values().map(|(_, answer)| answer).collect()
     }
 
     /// The actor has ended: returns all answers.
     pub fn take(&mut self) -> Vec<T> {
         self.unsaved.clear();
-        let covered = std::mem::take(&mut self.covered).into_values().map(|(_, answer)| answer);
-        covered.chain(std::mem::take(&mut self.new).into_values()).collect()
+        let covered = std::mem::take(&mut self.covered);
+        let new = std::mem::take(&mut self.new);
+        let covered_answers = covered.into_values().map(|(_, answer)| answer);
+        covered_answers.chain(new.into_values()).collect()
     }
 
     /// Whether the call's answer waits.

@@ -10,7 +10,7 @@ use actinic_actors_engine::runtime::{
     task::{Task, TaskKind},
 };
 use actinic_actors_wire::protocol::{ProcessId, RunTask};
-use actinic_gcs::{ActorId, FunctionId};
+use actinic_gcs::{ActorId, FunctionId, TaskId};
 use parking_lot::Mutex;
 
 use super::Lineage;
@@ -33,7 +33,8 @@ impl RepeatableCall {
     /// `None` for a function.
     pub(super) fn of(lineage: &Lineage, task: &dyn Task, host: ProcessId) -> Option<Self> {
         let TaskKind::Method(actor) = task.head().kind() else { return None };
-        let handle = lineage.port.upgrade().and_then(|port| port.actor(actor)).as_ref().map(Arc::downgrade);
+        let shared = lineage.port.upgrade().and_then(|port| port.actor(actor));
+        let handle = shared.map(|shared| Arc::downgrade(&shared));
         Some(Self {
             actor,
             retries_max: task.max_task_retries(),
@@ -56,12 +57,14 @@ impl RepeatableCall {
     fn actor_without_checkpoints(&self, lineage: &Lineage) -> Result<Arc<dyn SharedActor>, &'static str> {
         let actor =
             self.handle.as_ref().and_then(Weak::upgrade).ok_or("its caller has dropped all handles to the actor")?;
-        let info = lineage
-            .link
-            .engine()
-            .and_then(|engine| blocking::blocked(&engine, || engine.gcs.actor(self.actor)).ok()?);
-        let info = info.ok_or("its actor was not found in the control store")?;
-        info.spec.checkpoint_every.is_none().then_some(actor).ok_or(SURVIVED)
+        const NOT_FOUND: &str = "its actor was not found in the control store";
+        let engine = lineage.link.engine().ok_or(NOT_FOUND)?;
+        let answer = blocking::blocked(&engine, || engine.gcs.actor(self.actor));
+        let Ok(Some(info)) = answer else { return Err(NOT_FOUND) };
+        if info.spec.checkpoint_every.is_some() {
+            return Err(SURVIVED);
+        }
+        Ok(actor)
     }
 
     /// The call is about to be sent to `host`.
@@ -69,18 +72,29 @@ impl RepeatableCall {
     /// A refused call is sent without its method, since the loss of `host` may not be reported yet. A living host answers with an
     /// error. After the loss, the call is retried at the next one.
     pub(super) fn on_send(&self, lineage: Option<&Lineage>, host: ProcessId, run: &mut RunTask) {
-        let actor = self.handle.as_ref().and_then(Weak::upgrade).filter(|actor| !actor.may_have_moved());
-        let refusal = match actor.and(lineage) {
-            Some(lineage) if lineage.values.references.has_lent_result(run.id, host) => {
-                Some("its actor has a reference to it, and may wait for it in a method")
-            }
-            Some(_) if std::mem::replace(&mut *self.host.lock(), host) != host => None,
+        let actor = self.handle.as_ref().and_then(Weak::upgrade);
+        let has_never_moved = actor.is_some_and(|actor| !actor.may_have_moved());
+        let refusal = match lineage {
+            Some(lineage) if has_never_moved => self.check_host(lineage, host, run.id),
             _ => Some(SURVIVED),
         };
         *self.refusal.lock() = refusal;
         run.caller = Some(run.id);
         if refusal.is_some() {
             run.function = FunctionId(0);
+        }
+    }
+
+    /// Returns why the call must not run at `host`. Unless the actor may wait for the result, `host` counts as that of the last run.
+    fn check_host(&self, lineage: &Lineage, host: ProcessId, call: TaskId) -> Option<&'static str> {
+        if lineage.values.references.has_lent_result(call, host) {
+            return Some("its actor has a reference to it, and may wait for it in a method");
+        }
+        let last_host = std::mem::replace(&mut *self.host.lock(), host);
+        if last_host == host {
+            Some(SURVIVED)
+        } else {
+            None
         }
     }
 

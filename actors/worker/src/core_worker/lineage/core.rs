@@ -152,9 +152,14 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
         find: Find<'_, V>,
         effects: &mut Effects<R, V>,
     ) {
-        let is_awaited = self.awaits_recipe(task);
+        if !self.awaits_recipe(task) {
+            if let Ok(new) = recipe {
+                effects.push(LineageEffect::DropRecipe(new.recipe));
+            }
+            return;
+        }
         let recipe = match recipe {
-            Ok(new) if is_awaited => {
+            Ok(new) => {
                 self.link(&new.inputs);
                 self.bytes += new.bytes;
                 self.keep(&new.kept);
@@ -165,8 +170,6 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
                 self.by_age.insert(entry.number, task);
                 Known::Recipe(new.recipe)
             }
-            Ok(new) => return effects.push(LineageEffect::DropRecipe(new.recipe)),
-            Err(_) if !is_awaited => return,
             Err(reason) => Known::Missing(reason),
         };
         let Some(entry) = self.entries.get_mut(&task) else { return };
@@ -196,7 +199,9 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
                 effects.push(LineageEffect::DropRecipe(recipe));
             }
             // A task that runs already ends in any case.
-            if let Some(recovery) = entry.recovery.filter(|recovery| !recovery.has_started) {
+            if let Some(recovery) = entry.recovery
+                && !recovery.has_started
+            {
                 effects.push(LineageEffect::DropInputs(recovery.found));
                 effects.push(LineageEffect::Fail { task, reason: "it was freed".into() });
             }
@@ -223,9 +228,10 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
         find: Find<'_, V>,
         effects: &mut Effects<R, V>,
     ) -> bool {
-        let Some(entry) = self.entries.get_mut(&task).filter(|entry| entry.owner_losses < retries_max) else {
+        let Some(entry) = self.entries.get_mut(&task) else { return false };
+        if entry.owner_losses >= retries_max {
             return false;
-        };
+        }
         entry.owner_losses += 1;
         self.on_lost(task, find, effects)
     }
@@ -234,7 +240,8 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
     pub fn on_recomputed(&mut self, task: TaskId, results: &[(ObjectId, V)], effects: &mut Effects<R, V>) {
         let Some(entry) = self.entries.get_mut(&task) else { return };
         entry.recovery = None;
-        for (dependent, input) in std::mem::take(&mut entry.dependents) {
+        let dependents = std::mem::take(&mut entry.dependents);
+        for (dependent, input) in dependents {
             let found = results.iter().find(|(result, _)| *result == input);
             match found {
                 Some(found) => self.provide(dependent, found.clone(), effects),
@@ -267,7 +274,9 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
             };
             let Some(recovery) = entry.recovery.take() else { continue };
             let dependents = std::mem::take(&mut entry.dependents);
-            failed.extend(dependents.into_iter().map(|(dependent, _)| (dependent, for_dependents.clone())));
+            for (dependent, _) in dependents {
+                failed.push((dependent, for_dependents.clone()));
+            }
             effects.push(LineageEffect::DropInputs(recovery.found));
             effects.push(LineageEffect::Fail { task, reason });
         }
@@ -343,10 +352,14 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
 
     /// An input of a task was recovered.
     fn provide(&mut self, task: TaskId, input: (ObjectId, V), effects: &mut Effects<R, V>) {
-        let recovery = self.entries.get_mut(&task).and_then(|entry| entry.recovery.as_mut());
+        let (object, _) = input;
+        let Some(entry) = self.entries.get_mut(&task) else { return };
         // Its recovery may have failed meanwhile, because of another input.
-        let Some(recovery) = recovery.filter(|recovery| recovery.awaited.contains(&input.0)) else { return };
-        recovery.awaited.remove(&input.0);
+        let Some(recovery) = &mut entry.recovery else { return };
+        let was_awaited = recovery.awaited.remove(&object);
+        if !was_awaited {
+            return;
+        }
         recovery.found.push(input);
         self.start(task, effects);
     }
@@ -378,8 +391,10 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
         let Some(entry) = self.entries.get_mut(&task) else { return };
         self.by_age.remove(&entry.number);
         self.anchors.remove(task, effects);
-        self.bytes -= std::mem::take(&mut entry.bytes);
-        if let Known::Recipe(recipe) = std::mem::replace(&mut entry.recipe, Known::Missing(reason.to_owned())) {
+        self.bytes -= entry.bytes;
+        entry.bytes = 0;
+        let former = std::mem::replace(&mut entry.recipe, Known::Missing(reason.to_owned()));
+        if let Known::Recipe(recipe) = former {
             effects.push(LineageEffect::DropRecipe(recipe));
         }
         let inputs = std::mem::take(&mut entry.inputs);
@@ -429,11 +444,13 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
     /// # Panics
     /// If one is violated.
     pub fn sanity_check(&self) {
-        let bytes: u64 = self.entries.values().map(|entry| entry.bytes).sum();
-        let bytes = bytes + self.kept.values().map(|kept| kept.bytes).sum::<u64>();
+        let recipe_bytes: u64 = self.entries.values().map(|entry| entry.bytes).sum();
+        let kept_bytes: u64 = self.kept.values().map(|kept| kept.bytes).sum();
+        let bytes = recipe_bytes + kept_bytes;
         assert_eq!(bytes, self.bytes, "`bytes` is the size of all recipes and of what they keep");
-        let kept = self.entries.values().map(|entry| entry.kept.len()).sum::<usize>();
-        assert_eq!(kept, self.kept.values().map(|kept| kept.recipes).sum::<usize>(), "kept objects are counted");
+        let kept: usize = self.entries.values().map(|entry| entry.kept.len()).sum();
+        let counted: usize = self.kept.values().map(|kept| kept.recipes).sum();
+        assert_eq!(kept, counted, "kept objects are counted");
         assert!(bytes <= self.bytes_max, "recipes are bounded");
         let with_recipe = self.entries.iter().filter(|(_, entry)| matches!(entry.recipe, Known::Recipe(_)));
         let by_age: SortedMap<u64, TaskId> = with_recipe.map(|(task, entry)| (entry.number, *task)).collect();

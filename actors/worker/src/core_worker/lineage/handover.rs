@@ -57,8 +57,11 @@ impl Takeovers {
     /// Without a next one, the thread stops.
     fn next(&self) -> Option<Offered> {
         let mut queue = self.0.lock();
-        let next = queue.as_mut()?.pop_front();
-        queue.take_if(|_| next.is_none());
+        let waiting = queue.as_mut()?;
+        let next = waiting.pop_front();
+        if next.is_none() {
+            *queue = None;
+        }
         next
     }
 }
@@ -72,7 +75,8 @@ impl Lineage {
 
     fn offer(&self) {
         for (object, child) in self.values.references.offer(self.link.hello.code.driver) {
-            if self.peers.send(child, &WorkerToWorker::Release { object, count: 0 }).is_err() {
+            let sent = self.peers.send(child, &WorkerToWorker::Release { object, count: 0 });
+            if sent.is_err() {
                 self.values.references.on_offer_answered((object, child), 0);
             }
         }
@@ -80,7 +84,8 @@ impl Lineage {
     }
 
     pub(in crate::core_worker) fn on_taken_over(self: &Arc<Self>, from: ProcessId, object: ObjectId, count: u32) {
-        if self.values.references.on_offer_answered((object, from), count) {
+        let may_offer_more = self.values.references.on_offer_answered((object, from), count);
+        if may_offer_more {
             self.on_worker_thread(|lineage| lineage.offer());
         }
     }
@@ -88,12 +93,14 @@ impl Lineage {
     /// A worker that has sent a reference to this process is about to leave.
     pub(in crate::core_worker) fn on_offered(self: &Arc<Self>, from: ProcessId, object: ObjectId) {
         let Some(owner) = self.values.references.on_offered(object, from) else {
-            return self.answer_offer(from, object, false);
+            self.answer_offer(from, object, false);
+            return;
         };
         let reference = BorrowedRef::new(WireRef::new(object, owner), self.values.port.clone());
         let lineage = self.clone();
         reference.clone().fetch(Box::new(move |value| {
-            if lineage.takeovers.push(Offered { from, reference, value }) {
+            let must_start = lineage.takeovers.push(Offered { from, reference, value });
+            if must_start {
                 lineage.on_worker_thread(|lineage| lineage.take_over_all());
             }
         }));
@@ -121,8 +128,10 @@ impl Lineage {
     }
 
     fn take_over(&self, object: ObjectId, value: Result<WireForm, TaskError>) -> Result<(), TaskError> {
+        if self.inheritance.is_taken_over(object) {
+            return Ok(());
+        }
         let value = match value {
-            _ if self.inheritance.is_taken_over(object) => return Ok(()),
             Ok(WireForm::Remote(large)) => match self.copy(object, &large) {
                 Err(error) if !is_lost(&error) => return Err(error),
                 copy => copy,
@@ -130,7 +139,11 @@ impl Lineage {
             small => small,
         };
         // The sender cannot serve such an orphan either. This process may still recover it.
-        if value.as_ref().err().and_then(loss_of_owner).is_none() {
+        let is_orphan = match &value {
+            Ok(_) => false,
+            Err(error) => loss_of_owner(error).is_some(),
+        };
+        if !is_orphan {
             self.inheritance.take_over(object, value);
         }
         Ok(())
@@ -144,7 +157,8 @@ impl Lineage {
         let engine = self.link.engine().ok_or_else(disconnected)?;
         let Parts { meta, buffers, refs } = large.parts(&engine, None)?;
         let encoded = Encoded { meta: meta.into(), buffers, refs: refs.to_vec() };
-        Ok(self.values.objects.put(&engine, object, encoded)?.into())
+        let stored = self.values.objects.put(&engine, object, encoded)?;
+        Ok(stored.into())
     }
 
     fn answer_offer(&self, to: ProcessId, object: ObjectId, is_taken: bool) {

@@ -54,8 +54,9 @@ impl<V> Anchors<V> {
 impl<R: Clone, V: Clone> LineageCore<R, V> {
     /// An entered task has run with these inputs. Returns whether an anchor is due.
     pub fn on_ran(&mut self, task: TaskId, ran_us: u64, inputs: &[ObjectId]) -> bool {
-        let of_inputs = inputs.iter().filter_map(|input| Some(self.entries.get(&input.task)?.replay));
-        let before = of_inputs.max_by_key(|replay| replay.duration_us).unwrap_or_default();
+        let entries_of_inputs = inputs.iter().filter_map(|input| self.entries.get(&input.task));
+        let longest = entries_of_inputs.map(|entry| entry.replay).max_by_key(|replay| replay.duration_us);
+        let before = longest.unwrap_or_default();
         let Some(entry) = self.entries.get_mut(&task) else { return false };
         entry.replay =
             Replay { duration_us: before.duration_us.saturating_add(ran_us), tasks: before.tasks + 1, ..before };
@@ -64,24 +65,26 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
 
     /// Keeps the inputs of a task as an anchor, if there is room for their `bytes`. Returns whether there is.
     pub fn anchor(&mut self, task: TaskId, objects: &[(ObjectId, V)], bytes: u64, effects: &mut Effects<R, V>) -> bool {
-        let Some(Replay { from: previous, .. }) = self.entries.get(&task).map(|entry| entry.replay) else {
-            return false;
-        };
-        let outdated = previous.and_then(|previous| self.anchors.all.get(&previous)?.previous);
-        for outdated in outdated.into_iter().chain([task]) {
+        let Some(entry) = self.entries.get_mut(&task) else { return false };
+        let previous = entry.replay.from;
+        if let Some(previous) = previous
+            && let Some(anchor) = self.anchors.all.get(&previous)
+            && let Some(outdated) = anchor.previous
+        {
             self.anchors.remove(outdated, effects);
         }
-        let fits = |anchors: &Anchors<V>| anchors.bytes + bytes <= self.bytes_max / LIMIT_DIVISOR;
-        if let Some(previous) = previous.filter(|_| !fits(&self.anchors)) {
+        self.anchors.remove(task, effects);
+        let anchor_bytes_max = self.bytes_max / LIMIT_DIVISOR;
+        if let Some(previous) = previous
+            && self.anchors.bytes + bytes > anchor_bytes_max
+        {
             self.anchors.remove(previous, effects);
         }
-        let has_room = fits(&self.anchors);
+        let has_room = self.anchors.bytes + bytes <= anchor_bytes_max;
         if has_room {
             self.anchors.bytes += bytes;
             self.anchors.all.insert(task, Anchor { objects: objects.to_vec(), bytes, previous });
-            self.entries
-                .entry(task)
-                .and_modify(|entry| entry.replay = Replay { from: Some(task), ..Replay::default() });
+            entry.replay = Replay { from: Some(task), ..Replay::default() };
         }
         has_room
     }
