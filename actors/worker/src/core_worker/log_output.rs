@@ -128,7 +128,8 @@ impl LogPrinter {
         }
         state.bytes += text.len();
         state.texts.push_back((stderr, text));
-        if !std::mem::replace(&mut state.runs, true) {
+        if !state.runs {
+            state.runs = true;
             let queue = self.queue.clone();
             let started = std::thread::Builder::new().name("actinic-print".to_owned()).spawn(move || queue.print_all());
             if let Err(error) = started {
@@ -159,7 +160,8 @@ impl Queue {
         let mut state = self.state.lock();
         loop {
             let Some((stderr, text)) = state.texts.pop_front() else {
-                if self.changed.wait_for(&mut state, PARTING_MAX).timed_out() && state.texts.is_empty() {
+                let has_timed_out = self.changed.wait_for(&mut state, PARTING_MAX).timed_out();
+                if has_timed_out && state.texts.is_empty() {
                     state.runs = false;
                     return;
                 }
@@ -207,14 +209,19 @@ struct FlushReplies {
 
 impl FlushReplies {
     fn are_there(&self) -> bool {
-        self.gone || self.expected.as_ref().is_some_and(|all| all.iter().all(|node| self.came.contains(node)))
+        if self.gone {
+            return true;
+        }
+        let Some(expected) = &self.expected else { return false };
+        expected.iter().all(|node| self.came.contains(node))
     }
 }
 
 impl LogFlush {
     /// Starts the flush. Returns false if it was started before.
     fn begin(&self) -> bool {
-        !std::mem::replace(&mut self.answers.lock().asked, true)
+        let was_asked = std::mem::replace(&mut self.answers.lock().asked, true);
+        !was_asked
     }
 
     /// A node has forwarded everything, or was lost. The driver's own node also sends the `others` that will answer.

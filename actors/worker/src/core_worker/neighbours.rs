@@ -54,8 +54,14 @@ impl RingListener {
     /// `None` if this process accepts no connections from other nodes.
     #[must_use]
     pub fn bind(link: &NodeLink, peers: &Arc<PeerConnections>) -> Option<Self> {
-        let listener = RemoteListener::bind(link.hello.host.as_deref().filter(|_| !link.is_driver)?);
-        Some(Self { address: listener.address()?, socket: listener.take()?, peers: peers.clone() })
+        if link.is_driver {
+            return None;
+        }
+        let host = link.hello.host.as_deref()?;
+        let listener = RemoteListener::bind(host);
+        let address = listener.address()?;
+        let socket = listener.take()?;
+        Some(Self { address, socket, peers: peers.clone() })
     }
 
     /// Connects to the `previous` process and accepts the next one, within the time limit of a handshake. This process never sends
@@ -71,8 +77,8 @@ impl RingListener {
         let connected = async move {
             let membership = peers.link.hello.membership().map_err(io::Error::other)?;
             let source = Source { address: previous, membership: membership.clone() };
-            let acceptor =
-                Acceptor { listener: TcpListener::from_std(socket)?, membership, purpose: Purpose::Ring(address) };
+            let listener = TcpListener::from_std(socket)?;
+            let acceptor = Acceptor { listener, membership, purpose: Purpose::Ring(address) };
             let accepted = async { timeout(NetLimits::default().handshake_max, acceptor.accept()).await? };
             let (incoming, (channel, _)) = tokio::try_join!(source.call(0), accepted)?;
             let kept_bytes_max = ahead_bytes_max.min(KEPT_BYTES_MAX);
@@ -159,7 +165,8 @@ impl Acceptor {
             {
                 let mut stream = caller.accept(Vec::new()).await?;
                 let received = stream.read_u64().await?;
-                Ok((channel(stream)?, received))
+                let channel = channel(stream)?;
+                Ok((channel, received))
             }
             _ => Err(ErrorKind::PermissionDenied.into()),
         }
@@ -169,15 +176,21 @@ impl Acceptor {
     async fn serve(self, streams: Weak<Streams>) {
         let mut accepted = self.accept().await;
         while let Ok((channel, received)) = accepted {
-            let (Ok(socket), Some(shared)) = (channel.duplicate(), streams.upgrade()) else { return };
-            if !shared.outgoing.lock().resume(channel, received) {
+            let Ok(socket) = channel.duplicate() else { return };
+            let Some(shared) = streams.upgrade() else { return };
+            let is_resumed = shared.outgoing.lock().resume(channel, received);
+            if !is_resumed {
                 return;
             }
             shared.resumed.send_replace(());
             drop(shared);
+            let resend = async {
+                let _ = send_missing(socket, &streams).await;
+                pending().await
+            };
             accepted = tokio::select! {
                 accepted = self.accept() => accepted,
-                never = async { (send_missing(socket, &streams).await, pending().await).1 } => never,
+                never = resend => never,
             };
         }
     }
@@ -189,7 +202,12 @@ async fn send_missing(socket: Socket, streams: &Weak<Streams>) -> io::Result<()>
     let flush = || {
         let Some(streams) = streams.upgrade() else { return Ok(()) };
         let mut outgoing = streams.outgoing.lock();
-        (outgoing.flush() || outgoing.channel.is_none()).then_some(()).ok_or(ErrorKind::WouldBlock.into())
+        let is_flushed = outgoing.flush();
+        if is_flushed || outgoing.channel.is_none() {
+            Ok(())
+        } else {
+            Err(ErrorKind::WouldBlock.into())
+        }
     };
     socket.async_io(Interest::WRITABLE, flush).await
 }
@@ -221,42 +239,60 @@ fn is_blocked(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
 }
 
+/// Writes the last `missing` of the `kept` bytes, and counts down what the channel takes.
+fn write_missing(channel: &mut TcpChannel, kept: &VecDeque<u8>, missing: &mut usize) -> io::Result<()> {
+    while *missing > 0 {
+        let (front, back) = kept.as_slices();
+        let rest = if *missing > back.len() { &front[kept.len() - *missing..] } else { &back[back.len() - *missing..] };
+        let written = channel.write(rest)?;
+        *missing -= written;
+    }
+    channel.flush()
+}
+
 impl Outgoing {
     /// Continues on another channel. Returns false if that is not possible.
     fn resume(&mut self, channel: TcpChannel, received: u64) -> bool {
-        let missing = self.sent.checked_sub(received).filter(|missing| *missing <= self.kept.len() as u64);
-        self.missing = missing.unwrap_or(0) as usize;
-        self.channel = missing.map(|_| channel);
-        missing.is_some()
+        if let Some(missing) = self.sent.checked_sub(received)
+            && missing <= self.kept.len() as u64
+        {
+            self.missing = missing as usize;
+            self.channel = Some(channel);
+            true
+        } else {
+            self.missing = 0;
+            self.channel = None;
+            false
+        }
     }
 
     /// Returns whether all bytes have left this process.
     fn flush(&mut self) -> bool {
         let Self { channel: Some(channel), kept, missing, .. } = self else { return false };
-        let mut flush = || {
-            while *missing > 0 {
-                let (front, back) = kept.as_slices();
-                let rest = if *missing > back.len() {
-                    &front[kept.len() - *missing..]
-                } else {
-                    &back[back.len() - *missing..]
-                };
-                *missing -= channel.write(rest)?;
-            }
-            channel.flush()
-        };
-        let flushed = flush();
-        self.channel.take_if(|_| flushed.as_ref().is_err_and(|error| !is_blocked(error)));
+        let flushed = write_missing(channel, kept, missing);
+        if let Err(error) = &flushed
+            && !is_blocked(error)
+        {
+            self.channel = None;
+        }
         flushed.is_ok()
     }
 
     fn send(&mut self, bytes: &[u8]) -> usize {
         let is_behind = self.missing > 0 && !self.flush();
-        let Some(channel) = self.channel.as_mut().filter(|_| !is_behind) else { return 0 };
+        if is_behind {
+            return 0;
+        }
+        let Some(channel) = &mut self.channel else { return 0 };
         let outcome = channel.write(bytes);
-        self.channel.take_if(|_| outcome.as_ref().is_err_and(|error| !is_blocked(error)));
+        if let Err(error) = &outcome
+            && !is_blocked(error)
+        {
+            self.channel = None;
+        }
         let written = outcome.unwrap_or(0);
-        self.kept.drain(..(self.kept.len() + written).saturating_sub(self.kept_bytes_max).min(self.kept.len()));
+        let excess = (self.kept.len() + written).saturating_sub(self.kept_bytes_max);
+        self.kept.drain(..excess.min(self.kept.len()));
         self.kept.extend(&bytes[..written]);
         self.sent += written as u64;
         written
@@ -290,7 +326,11 @@ impl Neighbours {
             return Ok(0);
         }
         let mut incoming = self.streams.incoming.lock();
-        let Some(channel) = incoming.as_mut().map_err(|kind| io::Error::from(*kind))? else { return Ok(0) };
+        let channel = match &mut *incoming {
+            Ok(Some(channel)) => channel,
+            Ok(None) => return Ok(0),
+            Err(kind) => return Err(io::Error::from(*kind)),
+        };
         match channel.read(into) {
             Ok(read @ 1..) => {
                 self.received += read as u64;
@@ -328,12 +368,14 @@ impl Neighbours {
         let mut resumed = self.streams.resumed.subscribe();
         let (mut watcher, watch) = oneshot::channel();
         let previous = match &*self.streams.incoming.lock() {
-            Ok(channel) => channel.as_ref().filter(|_| receives).map(TcpChannel::duplicate).transpose()?,
+            Ok(Some(channel)) if receives => Some(channel.duplicate()?),
             Err(_) if receives => return Ok(watch),
-            Err(_) => None,
+            _ => None,
         };
-        let next =
-            self.streams.outgoing.lock().channel.as_ref().filter(|_| sends).map(TcpChannel::duplicate).transpose()?;
+        let next = match &self.streams.outgoing.lock().channel {
+            Some(channel) if sends => Some(channel.duplicate()?),
+            _ => None,
+        };
         self.peers.spawn(async move {
             let _signal = signal;
             tokio::select! {
@@ -350,5 +392,7 @@ impl Neighbours {
 /// Waits for ever without a socket.
 async fn ready(socket: Option<Socket>, interest: Interest) -> io::Result<()> {
     let Some(socket) = socket else { return pending().await };
-    TcpStream::from_std(socket)?.ready(interest).await.map(drop)
+    let socket = TcpStream::from_std(socket)?;
+    socket.ready(interest).await?;
+    Ok(())
 }

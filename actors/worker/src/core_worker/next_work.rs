@@ -22,21 +22,26 @@ thread_local! {
 pub(super) fn run_before<W: NextWork>(next: W, now: impl FnOnce()) -> Option<W> {
     let mut next = Some(Box::new(next) as Box<dyn NextWork>);
     // A thread that is ending has no list.
-    let is_listed = NEXT.try_with(|all| all.borrow_mut().push(next.take())).is_ok();
+    let is_listed = NEXT
+        .try_with(|all| {
+            let work = next.take();
+            all.borrow_mut().push(work);
+        })
+        .is_ok();
     panics::contain("user code of an argument or result", now);
     if is_listed {
-        next = NEXT.try_with(|all| all.borrow_mut().pop()).ok().flatten().flatten();
+        let Ok(Some(entry)) = NEXT.try_with(|all| all.borrow_mut().pop()) else { return None };
+        next = entry;
     }
-    (next? as Box<dyn Any>).downcast().ok().map(|next| *next)
+    let next = next?;
+    let work = (next as Box<dyn Any>).downcast::<W>().ok()?;
+    Some(*work)
 }
 
 /// This thread is about to wait: other threads do its next work.
 pub(super) fn hand_over() {
-    let take = |all: &RefCell<Vec<Option<Box<dyn NextWork>>>>| -> Vec<Box<dyn NextWork>> {
-        all.borrow_mut().iter_mut().filter_map(Option::take).collect()
-    };
-    let all = NEXT.try_with(take).unwrap_or_default();
-    for work in all {
+    let taken = NEXT.try_with(|all| all.borrow_mut().iter_mut().filter_map(Option::take).collect::<Vec<_>>());
+    for work in taken.unwrap_or_default() {
         work.hand_over();
     }
 }

@@ -114,8 +114,8 @@ impl NodeLink {
             return Err(SendError::TooLong { bytes: body.len() });
         }
         let is_refusable = frame.is_refusable();
-        self.sender
-            .send_within(relay_bytes_max(is_refusable), &WorkerToNode::Relay { to, body: body.into(), is_refusable })
+        let relay = WorkerToNode::Relay { to, body: body.into(), is_refusable };
+        self.sender.send_within(relay_bytes_max(is_refusable), &relay)
     }
 
     pub(super) fn on_session_suspended(&self) {
@@ -173,8 +173,8 @@ impl NodeLink {
     /// Completes with the reason when the node of this driver ends. A shutdown of the runtime does not complete it.
     pub async fn node_lost(&self) -> String {
         let mut loss = self.loss.subscribe();
-        let reason = loss.wait_for(Option::is_some).await;
-        reason.ok().and_then(|reason| reason.clone()).unwrap_or_default()
+        let Ok(reason) = loss.wait_for(Option::is_some).await else { return String::new() };
+        reason.clone().unwrap_or_default()
     }
 
     #[must_use]

@@ -162,12 +162,10 @@ impl PeerConnections {
         }
         // Processes of one node derive each other's socket path. The address of a process of another node arrives with a lease or
         // an actor.
-        let beside = to.node == self.me.node && self.connect_beside(to, Some(&self.socket_beside(to)));
-        let mut routes = self.routes.lock();
-        match routes.get(&to) {
-            Some(route) if beside => route.clone(),
-            _ => routes.entry(to).or_insert(Route::Relayed).clone(),
+        if to.node == self.me.node {
+            self.connect_beside(to, Some(&self.socket_beside(to)));
         }
+        self.routes.lock().entry(to).or_insert(Route::Relayed).clone()
     }
 
     /// The processes that this one has exchanged messages with.
@@ -186,21 +184,24 @@ impl PeerConnections {
         if routes.contains_key(&to) {
             return true;
         }
-        match socket.map(|socket| self.call(to, socket)) {
-            Some(Ok(peer)) => drop(routes.insert(to, Route::Direct(peer))),
-            Some(Err(error)) => {
-                actinic_actors_base::log!(debug, %to, %error, "cannot connect to a process's socket on this machine");
-                return false;
+        let Some(socket) = socket else { return false };
+        match self.call(to, socket) {
+            Ok(peer) => {
+                routes.insert(to, Route::Direct(peer));
+                true
             }
-            None => return false,
+            Err(error) => {
+                actinic_actors_base::log!(debug, %to, %error, "cannot connect to a process's socket on this machine");
+                false
+            }
         }
-        true
     }
 
     fn call(&self, to: ProcessId, socket: &str) -> io::Result<Arc<PeerConnection>> {
         let hello = Hello { version: PROTOCOL_VERSION, caller: Caller::Process(self.me) };
         let stream = connection::connect_unix(socket.as_ref(), &hello)?;
-        self.add(to, ring_channel::offer(stream)?)
+        let channel = ring_channel::offer(stream)?;
+        self.add(to, channel)
     }
 
     /// Reads messages of the process `from` from this channel.
@@ -224,7 +225,9 @@ impl PeerConnections {
     /// A connection to a process of this machine has ended.
     pub(super) fn on_closed(&self, from: ProcessId, peer: &Weak<PeerConnection>) {
         let mut routes = self.routes.lock();
-        if matches!(routes.get(&from), Some(Route::Direct(there)) if Arc::as_ptr(there) == peer.as_ptr()) {
+        if let Some(Route::Direct(current)) = routes.get(&from)
+            && Arc::as_ptr(current) == peer.as_ptr()
+        {
             routes.remove(&from);
         }
     }
@@ -241,10 +244,12 @@ impl PeerConnections {
         if self.routes.lock().contains_key(&to) || self.connect_beside(to, endpoints.socket.as_deref()) {
             return Reach::Ready;
         }
-        let address = endpoints.address.clone().filter(|_| !self.remote.lock().is_unreachable(self.now(), to.node));
-        let Some(address) = address else {
-            self.routes.lock().entry(to).or_insert(Route::Relayed);
-            return Reach::Ready;
+        let address = match &endpoints.address {
+            Some(address) if !self.remote.lock().is_unreachable(self.now(), to.node) => address.clone(),
+            _ => {
+                self.routes.lock().entry(to).or_insert(Route::Relayed);
+                return Reach::Ready;
+            }
         };
         if self.arbiter.get().is_none() {
             return Reach::Ready;
@@ -292,13 +297,16 @@ impl PeerConnections {
     /// A node recalls a lease. Returns false unless the lease waits for a connection attempt.
     pub(super) fn defer_recall(&self, lease: LeaseId) -> bool {
         let mut deferred_events = self.deferred_events.lock();
-        let of_lease =
-            |event: &DeferredEvent| matches!(event, DeferredEvent::Granted { lease: granted, .. } if *granted == lease);
-        match deferred_events.values_mut().find(|waiting| waiting.iter().any(of_lease)) {
-            Some(waiting) => waiting.push(DeferredEvent::Recalled(lease)),
-            None => return false,
+        for waiting in deferred_events.values_mut() {
+            let has_grant = waiting
+                .iter()
+                .any(|event| matches!(event, DeferredEvent::Granted { lease: granted, .. } if *granted == lease));
+            if has_grant {
+                waiting.push(DeferredEvent::Recalled(lease));
+                return true;
+            }
         }
-        true
+        false
     }
 
     /// Drops queued events that a newer status of the actor replaces.
@@ -329,7 +337,8 @@ impl PeerConnections {
             self.sessions.lock().on_opened(other, name, peer.clone());
             let mut remote = self.remote.lock();
             let closed_connections = remote.on_given_up(other, closed_connections);
-            lost = remote.on_connection(other, name, peer.clone()) || closed_connections.is_some();
+            let follows_loss = remote.on_connection(other, name, peer.clone());
+            lost = follows_loss || closed_connections.is_some();
             gone = closed_connections.unwrap_or_default();
             self.handler(other, peer)
         })?;
@@ -347,11 +356,11 @@ impl PeerConnections {
 
     /// The other process has closed these connections. Returns whether messages are lost.
     pub(super) fn on_closed_by(&self, from: ProcessId, names: &[ConnectionId]) -> bool {
-        let gone = self.remote.lock().on_given_up(from, names);
-        for peer in gone.iter().flatten().filter_map(Weak::upgrade) {
+        let Some(gone) = self.remote.lock().on_given_up(from, names) else { return false };
+        for peer in gone.iter().filter_map(Weak::upgrade) {
             peer.shut();
         }
-        gone.is_some()
+        true
     }
 
     /// A connection has ended. The process may have ended, too.
@@ -372,19 +381,17 @@ impl PeerConnections {
     /// Continues after the loss of connections to a live process, over a new connection if it has opened one. `relay` sends through
     /// the nodes. Both ways first report which connections are closed.
     pub(super) fn reconnect(&self, process: ProcessId, relay: impl FnOnce(&WorkerToWorker)) {
-        let (closed_connections, new) = {
-            let remote = self.remote.lock();
-            let new = remote.connections(process).find_map(Weak::upgrade);
-            (WorkerToWorker::ConnectionsClosed(remote.closed_connections(process)), new)
-        };
+        let remote = self.remote.lock();
+        let new = remote.connections(process).find_map(Weak::upgrade);
+        let closed_connections = WorkerToWorker::ConnectionsClosed(remote.closed_connections(process));
+        drop(remote);
         relay(&closed_connections);
         let mut routes = self.routes.lock();
-        if let Some(peer) = &new {
+        if let Some(peer) = new {
             let _ = peer.send(&closed_connections, true);
-        }
-        match new {
-            Some(peer) => drop(routes.insert(process, Route::Direct(peer))),
-            None => drop(routes.remove(&process)),
+            routes.insert(process, Route::Direct(peer));
+        } else {
+            routes.remove(&process);
         }
     }
 
@@ -467,6 +474,11 @@ impl PeerConnections {
             Route::Direct(peer) => peer.send(frame, at_once),
             Route::Relayed => self.link.relay(to, frame),
         };
-        sent.inspect_err(|_| self.port.upgrade().map_or((), |port| port.on_not_sent(to, frame)))
+        if sent.is_err()
+            && let Some(port) = self.port.upgrade()
+        {
+            port.on_not_sent(to, frame);
+        }
+        sent
     }
 }

@@ -52,14 +52,16 @@ impl PlacementGroups {
         let mut waiting = self.waiting.lock();
         let own = waiting.get_mut(&group)?;
         if own.is_detached {
-            return waiting.remove(&group)?.on_placed;
+            let removed = waiting.remove(&group)?;
+            return removed.on_placed;
         }
         own.on_placed.take()
     }
 
     /// Returns the callback of a group that was never placed.
     pub(super) fn remove(&self, group: PlacementGroupId) -> Option<OnPlaced> {
-        self.waiting.lock().remove(&group)?.on_placed
+        let removed = self.waiting.lock().remove(&group)?;
+        removed.on_placed
     }
 
     /// The node has ended, and with it all groups.
@@ -80,7 +82,8 @@ impl PlacementGroups {
         self.insert(request.id, on_placed);
         if self.link.is_gone() {
             // Checked after the insertion: `node_died` fails only the groups that were inserted before it.
-            return self.fail_all();
+            self.fail_all();
+            return;
         }
         self.link.send(&WorkerToNode::Group(PlacementGroupRequest::Create(request)));
     }
@@ -88,8 +91,11 @@ impl PlacementGroups {
     /// Lets a group outlive this process.
     pub fn detach(&self, group: PlacementGroupId) {
         self.waiting.lock().retain(|id, own| {
-            own.is_detached |= *id == group;
-            !own.is_detached || own.on_placed.is_some()
+            if *id == group {
+                own.is_detached = true;
+            }
+            let awaits_placement = own.on_placed.is_some();
+            !own.is_detached || awaits_placement
         });
         self.link.send(&WorkerToNode::Group(PlacementGroupRequest::Detach(group)));
     }
@@ -106,31 +112,30 @@ impl PlacementGroups {
         if !self.contains(group) {
             return;
         }
-        let over = matches!(news, PlacementGroupUpdate::Refused(_));
-        let given = match news {
+        let is_refused = matches!(news, PlacementGroupUpdate::Refused(_));
+        let outcome = match news {
             PlacementGroupUpdate::Placed(nodes) => {
                 engine.gcs.group_placed(group, nodes);
                 Ok(())
             }
             PlacementGroupUpdate::Lost(lost) => {
                 actinic_actors_base::log!(warn, %group, node = %lost, "a placement group has lost a node; its bundles are being placed again");
-                return engine.gcs.group_lost_node(group, lost);
+                engine.gcs.group_lost_node(group, lost);
+                return;
             }
             PlacementGroupUpdate::Unplaceable(why) => {
                 actinic_actors_base::log!(warn, "{why}");
-                return self.link.log_output.say(format!("(actinic) {why}\n"));
+                self.link.log_output.say(format!("(actinic) {why}\n"));
+                return;
             }
             PlacementGroupUpdate::Refused(why) => {
                 engine.gcs.group_removed(group);
                 Err(group_refused(group, &why))
             }
         };
-        let waiting = match over {
-            true => self.remove(group),
-            false => self.on_placed(group),
-        };
+        let waiting = if is_refused { self.remove(group) } else { self.on_placed(group) };
         if let Some(on_placed) = waiting {
-            on_placed(given);
+            on_placed(outcome);
         }
     }
 }

@@ -122,11 +122,10 @@ struct Lead {
 
 impl Lead {
     fn enter(&mut self, signal: &Arc<Latch>) -> Result<(), (Follower, Arc<AtomicBool>)> {
-        self.core.on_wait().map_err(|follower| {
-            let leads = Arc::new(AtomicBool::new(false));
-            self.waiting.insert(follower, Waiting { signal: signal.clone(), leads: leads.clone() });
-            (follower, leads)
-        })
+        let Err(follower) = self.core.on_wait() else { return Ok(()) };
+        let leads = Arc::new(AtomicBool::new(false));
+        self.waiting.insert(follower, Waiting { signal: signal.clone(), leads: leads.clone() });
+        Err((follower, leads))
     }
 
     /// A follower has stopped waiting. Returns whether it leads now.
@@ -361,12 +360,17 @@ impl Poller {
             for (_, peer) in connections.iter() {
                 peer.tick();
             }
-            self.is_crowded.store(connections.iter().any(|(_, peer)| peer.is_crowded()), Ordering::Relaxed);
+            let is_any_crowded = connections.iter().any(|(_, peer)| peer.is_crowded());
+            self.is_crowded.store(is_any_crowded, Ordering::Relaxed);
         }
         let unreported = ready.len();
         for event in &polling.events {
-            let peer = self.connections.lock().get(event.token().0).cloned();
-            ready.extend(peer.inspect(|peer| peer.on_event(event.is_read_closed())));
+            let Token(token) = event.token();
+            let peer = self.connections.lock().get(token).cloned();
+            if let Some(peer) = peer {
+                peer.on_event(event.is_read_closed());
+                ready.push(peer);
+            }
         }
         for peer in &ready[unreported..] {
             polling.on_event(peer);
@@ -382,7 +386,8 @@ impl Poller {
                 peer.serve();
             };
             if ready.is_empty() {
-                return read();
+                read();
+                return;
             }
             // The poll does not report the others again.
             let Some(others) = next_work::run_before(ready, read) else { return };

@@ -67,23 +67,30 @@ impl Queries {
         let mut all = self.state.lock();
         let first = all.next;
         all.next += queries.len() as u64;
-        let open = |(number, (to, _)): (u64, &(ProcessId, Query))| {
-            (number, Open { to: *to, asker: asker.clone(), result: None })
-        };
-        all.open.extend((first..).zip(queries).map(open));
+        for (number, (to, _)) in (first..).zip(queries) {
+            all.open.insert(number, Open { to: *to, asker: asker.clone(), result: None });
+        }
         first
     }
 
     /// Ends so many requests, from this number on, and returns their answers.
     fn close(&self, first: u64, count: usize) -> Vec<Option<QueryResult>> {
         let mut all = self.state.lock();
-        (first..).take(count).map(|number| all.open.remove(&number)?.result).collect()
+        let mut answers = Vec::with_capacity(count);
+        for number in (first..).take(count) {
+            let open = all.open.remove(&number);
+            answers.push(open.and_then(|open| open.result));
+        }
+        answers
     }
 
     /// Returns an answer for which no thread waits any more.
     fn on_answer(&self, number: u64, result: QueryResult) -> Option<QueryResult> {
         let mut all = self.state.lock();
-        let Some(open) = all.open.get_mut(&number).filter(|open| open.result.is_none()) else { return Some(result) };
+        let Some(open) = all.open.get_mut(&number) else { return Some(result) };
+        if open.result.is_some() {
+            return Some(result);
+        }
         open.result = Some(result);
         open.asker.notify();
         None
@@ -109,9 +116,12 @@ impl Queries {
         let asker = Latch::after(queries.len());
         let first = self.open(queries, &asker);
         for (number, (to, query)) in (first..).zip(queries) {
-            if self.link.is_gone()
-                || self.peers.send_soon(*to, &WorkerToWorker::Query { number, query: *query }, true).is_err()
-            {
+            if self.link.is_gone() {
+                self.on_lost(|other, _| other == number);
+                continue;
+            }
+            let message = WorkerToWorker::Query { number, query: *query };
+            if self.peers.send_soon(*to, &message, true).is_err() {
                 self.on_lost(|other, _| other == number);
             }
         }
@@ -121,17 +131,25 @@ impl Queries {
         self.close(first, queries.len())
     }
 
+    /// As [`Queries::query`], for one request.
+    pub(super) fn query_one(&self, to: ProcessId, query: Query) -> Option<QueryResult> {
+        self.query(&[(to, query)]).pop().flatten()
+    }
+
     /// The processes that another one names in its report on the job of this process. `None` if it does not answer.
     pub(super) fn known_to(&self, process: ProcessId) -> Option<Vec<ProcessId>> {
-        let query = Query::Work(self.link.engine()?.config.job, None);
-        let QueryResult::Work(report) = self.query(&[(process, query)]).pop()?? else { return None };
+        let job = self.link.engine()?.config.job;
+        let Some(QueryResult::Work(report)) = self.query_one(process, Query::Work(job, None)) else { return None };
         Some(report.known)
     }
 
     /// Sends one request to each of these actor managers, and waits for their answers. `send` gets the index and the number of a
     /// request. The loss of a node counts as an answer.
     pub(super) fn await_managers(&self, managers: &[ProcessId], send: impl Fn(usize, u64)) -> Result<(), NoAnswer> {
-        let engine = self.link.engine().filter(|_| !self.link.is_gone()).ok_or(NoAnswer)?;
+        let engine = self.link.engine().ok_or(NoAnswer)?;
+        if self.link.is_gone() {
+            return Err(NoAnswer);
+        }
         let asker = Latch::after(managers.len());
         let until = Instant::now() + Duration::from_millis(DELAY_MS_MAX);
         let queries: Vec<_> = managers.iter().map(|manager| (*manager, Query::Ready)).collect();
@@ -141,7 +159,11 @@ impl Queries {
         }
         blocking::sleep_on(&engine, &asker, Some(until));
         self.close(first, managers.len());
-        (Instant::now() < until).then_some(()).ok_or(NoAnswer)
+        if Instant::now() < until {
+            Ok(())
+        } else {
+            Err(NoAnswer)
+        }
     }
 
     pub(super) fn query_answered(&self, from: ProcessId, number: u64, result: QueryResult) {

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Instant};
 use actinic_actors_base::sorted::SortedSet;
 use actinic_actors_engine::runtime::{
     cancel,
+    engine::Engine,
     explain::explain,
     last_calls,
     task::TaskState,
@@ -17,7 +18,7 @@ use actinic_actors_wire::protocol::{
 };
 use actinic_gcs::{
     spec::{ActorInfo, ActorLocation},
-    ActorId, JobId,
+    ActorId, JobId, ObjectId,
 };
 
 use super::{actor_client::RemoteActor, actors::host::ActorHost, queries::time_limit, CoreWorker};
@@ -34,7 +35,7 @@ impl ActorHost {
         if host == self.link.me() {
             return self.has_ended_here(info.spec.id);
         }
-        match self.queries.query(&[(host, query)]).pop().flatten() {
+        match self.queries.query_one(host, query) {
             Some(QueryResult::HasEnded(has_ended)) => has_ended,
             // Without an answer before the time limit, the host was lost.
             _ => began.elapsed() < time_limit(query) && !info.spec.max_restarts.allows(info.incarnation),
@@ -48,15 +49,16 @@ impl ActorHost {
         if process == self.link.me() {
             return self.has_ended_here(actor.id());
         }
-        matches!(
-            self.queries.query(&[(process, Query::HasEnded(actor.id()))]).pop(),
-            Some(Some(QueryResult::HasEnded(true)))
-        )
+        let answer = self.queries.query_one(process, Query::HasEnded(actor.id()));
+        matches!(answer, Some(QueryResult::HasEnded(true)))
     }
 
     /// After a crash, this waits for the decision of the supervisor.
     fn has_ended_here(&self, actor: ActorId) -> bool {
-        let Some(engine) = self.link.engine().filter(|_| !self.hosted.is_abandoned(actor)) else { return false };
+        let Some(engine) = self.link.engine() else { return false };
+        if self.hosted.is_abandoned(actor) {
+            return false;
+        }
         engine.actors.get(actor).is_none_or(|cell| engine.has_ended(&*cell))
     }
 }
@@ -76,7 +78,8 @@ impl CoreWorker {
         if step.is_some() {
             port.begin_drain();
         }
-        let is_busy = step.zip(port.services.get()).is_some_and(|(step, services)| services.on_drain_step(step))
+        let has_requests = pass_step_to_services(&engine, step);
+        let is_busy = has_requests
             || task_registry::snapshot(engine.tag).iter().any(|task| task.head().state() != TaskState::Done)
             || self.actors.has_ending()
             || engine.actors.has_ending()
@@ -90,21 +93,30 @@ impl CoreWorker {
     pub(super) fn work_elsewhere(&self) -> Option<u64> {
         let engine = self.link.engine()?;
         let job = engine.config.job;
-        let step = engine.actors.port.drain_step().filter(|_| self.link.is_driver());
+        let drain_step = engine.actors.port.drain_step();
+        let step = if self.link.is_driver() { drain_step } else { None };
         // Read first, so that the host of an actor that starts meanwhile is known.
         let has_starting = step.is_some() && self.actors.has_starting();
         // A message that waits for a host is no task yet.
-        let has_requests =
-            step.zip(engine.actors.port.services.get()).is_some_and(|(step, services)| services.on_drain_step(step));
+        let has_requests = pass_step_to_services(&engine, step);
         let own = self.work_for(self.link.me(), job, step);
         let mut is_busy = self.actors.has_ending() || has_starting || has_requests;
         let mut submitted = own.submitted;
         for (_, report) in self.reports_of_others(job, step, own.known) {
-            // Without an answer, the process has ended and is soon forgotten, or it may be busy.
-            is_busy |= report.as_ref().is_none_or(|report| report.is_busy);
-            submitted += report.map_or(0, |report| report.submitted);
+            match report {
+                Some(report) => {
+                    is_busy |= report.is_busy;
+                    submitted += report.submitted;
+                }
+                // Without an answer, the process has ended and is soon forgotten, or it may be busy.
+                None => is_busy = true,
+            }
         }
-        (!is_busy).then_some(submitted)
+        if is_busy {
+            None
+        } else {
+            Some(submitted)
+        }
     }
 
     /// Asks the processes `next` for their work, and then all that their reports name. So all processes of the job get the step.
@@ -117,12 +129,18 @@ impl CoreWorker {
         let mut asked = SortedSet::from([self.link.me()]);
         let mut reports = Vec::new();
         loop {
-            next.retain(|process| !process.is_manager() && asked.insert(*process));
-            if next.is_empty() {
+            let mut queries = Vec::new();
+            for process in next.drain(..).filter(|process| !process.is_manager()) {
+                let is_new = asked.insert(process);
+                if is_new {
+                    queries.push((process, Query::Work(job, step)));
+                }
+            }
+            if queries.is_empty() {
                 return reports;
             }
-            let queries: Vec<_> = next.drain(..).map(|process| (process, Query::Work(job, step))).collect();
-            for ((process, _), answer) in queries.iter().zip(self.queries.query(&queries)) {
+            let answers = self.queries.query(&queries);
+            for ((process, _), answer) in queries.iter().zip(answers) {
                 let mut report = if let Some(QueryResult::Work(report)) = answer { Some(report) } else { None };
                 if let Some(report) = &mut report {
                     next.append(&mut report.known);
@@ -132,16 +150,18 @@ impl CoreWorker {
         }
     }
 
+    /// Cancels the task of an object of this process. Returns false if there is none, or if it has ended.
+    fn cancel_producer(&self, object: ObjectId, mode: CancelMode) -> bool {
+        let task = self.values.references.object(object).and_then(|object| object.producer());
+        task.is_some_and(|task| cancel::cancel_as(&task, mode))
+    }
+
     /// Answers a request about an object of this process.
     pub(super) fn answer_query(self: &Arc<Self>, from: ProcessId, number: u64, query: Query) {
-        let object = |id| self.values.references.object(id);
-        let cancel = |id, mode| {
-            object(id).and_then(|object| object.producer()).is_some_and(|task| cancel::cancel_as(&task, mode))
-        };
         let result = match query {
             Query::Ready => QueryResult::Ready,
-            Query::Cancel(id) => QueryResult::Cancelled(cancel(id, CancelMode::Settle)),
-            Query::CancelAs(id, mode) => QueryResult::Cancelled(cancel(id, mode)),
+            Query::Cancel(id) => QueryResult::Cancelled(self.cancel_producer(id, CancelMode::Settle)),
+            Query::CancelAs(id, mode) => QueryResult::Cancelled(self.cancel_producer(id, mode)),
             Query::HoldActor { actor, has_lent } => {
                 QueryResult::HeldActor(self.actors.hold_actor_for(from, actor, has_lent))
             }
@@ -149,21 +169,26 @@ impl CoreWorker {
             Query::Work(job, step) => QueryResult::Work(self.work_for(from, job, step)),
             Query::LastCalls => {
                 let Some(engine) = self.link.engine() else { return };
-                let left = move |_: &Self| QueryResult::LastCalls(Box::new(last_calls::on_driver_return(&engine)));
-                return self.answer_later(from, number, left);
+                self.answer_later(from, number, move |_| {
+                    QueryResult::LastCalls(Box::new(last_calls::on_driver_return(&engine)))
+                });
+                return;
             }
             Query::Explain(id) => {
-                let (Some(engine), Some(object)) = (self.link.engine(), object(id)) else { return };
-                return self.answer_later(from, number, move |_| QueryResult::Explained(explain(&engine, &object)));
+                let Some(engine) = self.link.engine() else { return };
+                let Some(object) = self.values.references.object(id) else { return };
+                self.answer_later(from, number, move |_| QueryResult::Explained(explain(&engine, &object)));
+                return;
             }
             Query::Waits(start) => {
-                return self.answer_later(from, number, move |core| {
+                self.answer_later(from, number, move |core| {
                     QueryResult::Waits(chains_here(core, start).into_iter().collect())
                 });
+                return;
             }
             Query::HasEnded(actor) => {
-                return self
-                    .answer_later(from, number, move |core| QueryResult::HasEnded(core.host.has_ended_here(actor)));
+                self.answer_later(from, number, move |core| QueryResult::HasEnded(core.host.has_ended_here(actor)));
+                return;
             }
         };
         let _ = self.peers.send_soon(from, &WorkerToWorker::QueryResult { number, result }, true);
@@ -176,11 +201,20 @@ impl CoreWorker {
         number: u64,
         answer: impl FnOnce(&Self) -> QueryResult + Send + 'static,
     ) {
-        let (Some(engine), core) = (self.link.engine(), self.clone()) else { return };
+        let Some(engine) = self.link.engine() else { return };
+        let core = self.clone();
         engine.io.spawn_blocking(move || {
-            let _ = core.peers.send_soon(to, &WorkerToWorker::QueryResult { number, result: answer(&core) }, true);
+            let result = answer(&core);
+            let _ = core.peers.send_soon(to, &WorkerToWorker::QueryResult { number, result }, true);
         });
     }
+}
+
+/// Passes the step of a drain, if there is one, to the services of this process. Returns whether they have work left.
+fn pass_step_to_services(engine: &Engine, step: Option<DrainStep>) -> bool {
+    let Some(step) = step else { return false };
+    let Some(services) = engine.actors.port.services.get() else { return false };
+    services.on_drain_step(step)
 }
 
 fn chains_here(core: &CoreWorker, start: Awaited) -> Chains {
@@ -196,8 +230,11 @@ pub(super) fn chains_at(core: &Arc<CoreWorker>, (start, process): WaitPoint) -> 
     if process == core.link.me() {
         return Some(chains_here(core, start));
     }
-    core.queries.known_to(process).filter(|known| !known.is_empty())?;
-    let answer = core.queries.query(&[(process, Query::Waits(start))]).pop()??;
+    let known = core.queries.known_to(process)?;
+    if known.is_empty() {
+        return None;
+    }
+    let answer = core.queries.query_one(process, Query::Waits(start))?;
     let QueryResult::Waits(chains) = answer else { return None };
     Some(chains.into_iter().collect())
 }

@@ -82,11 +82,11 @@ impl ReferenceCounter {
             // The reference would never be released.
             return false;
         }
-        let new = !self.entries.contains_key(&object);
+        let is_new = !self.entries.contains_key(&object);
         let entry = self.entries.entry(object).or_insert_with(|| Entry::of(owner));
         *entry.children.entry(to).or_insert(0) += 1;
         self.offers.on_changed((object, to));
-        new && owner == self.me
+        is_new && owner == self.me
     }
 
     /// A reference was received.
@@ -99,7 +99,8 @@ impl ReferenceCounter {
     ) {
         if owner == self.me {
             // The owner's own references keep the object.
-            return effects.push(ReferenceEffect::Release { to: from, object, count: 1 });
+            effects.push(ReferenceEffect::Release { to: from, object, count: 1 });
+            return;
         }
         let is_new = !self.entries.contains_key(&object);
         let entry = self.entries.entry(object).or_insert_with(|| Entry::of(owner));
@@ -110,16 +111,17 @@ impl ReferenceCounter {
             }
             *other != object
         });
-        let lost = self.gone.contains(&from);
+        let is_sender_lost = self.gone.contains(&from);
+        let can_be_parent = !is_sender_lost && (is_new || from == owner);
         match &mut entry.parent {
             Some((parent, count)) if *parent == from => *count += 1,
             Some(_) => effects.push(ReferenceEffect::Release { to: from, object, count: 1 }),
-            None if !lost && (is_new || from == owner) => entry.parent = Some((from, 1)),
+            None if can_be_parent => entry.parent = Some((from, 1)),
             None => {
                 // The sender may be a descendant of this process. Two processes that keep each other's reference would never
                 // release it.
                 turn_to_owner(object, entry, &self.gone, effects);
-                if !lost {
+                if !is_sender_lost {
                     effects.push(ReferenceEffect::Release { to: from, object, count: 1 });
                 }
             }
@@ -180,19 +182,18 @@ impl ReferenceCounter {
         let touched: Vec<ObjectId> = self
             .entries
             .iter()
-            .filter(|(_, entry)| {
-                entry.children.contains_key(&process) || entry.parent.is_some_and(|(parent, _)| parent == process)
-            })
+            .filter(|(_, entry)| entry.children.contains_key(&process) || entry.has_parent(process))
             .map(|(object, _)| *object)
             .collect();
         for object in touched {
             let Some(entry) = self.entries.get_mut(&object) else { continue };
-            if entry.children.remove(&process).is_some() {
+            let was_child = entry.children.remove(&process).is_some();
+            if was_child {
                 self.offers.on_ended((object, process));
                 entry.lost += 1;
                 lent.push(object);
             }
-            if entry.parent.is_some_and(|(parent, _)| parent == process) {
+            if entry.has_parent(process) {
                 turn_to_owner(object, entry, &self.gone, effects);
             }
         }
@@ -213,7 +214,7 @@ impl ReferenceCounter {
     pub fn on_sender_done(&mut self, objects: &[ObjectId], sender: ProcessId, effects: &mut Vec<ReferenceEffect>) {
         for object in objects {
             let Some(entry) = self.entries.get_mut(object) else { continue };
-            if entry.parent.is_some_and(|(parent, _)| parent == sender) {
+            if entry.has_parent(sender) {
                 turn_to_owner(*object, entry, &self.gone, effects);
             }
         }
@@ -229,11 +230,12 @@ impl ReferenceCounter {
         effects: &mut Vec<ReferenceEffect>,
     ) {
         if keeper == self.me || self.gone.contains(&keeper) {
-            return self.on_sender_done(objects, sender, effects);
+            self.on_sender_done(objects, sender, effects);
+            return;
         }
         for object in objects {
             let Some(entry) = self.entries.get_mut(object) else { continue };
-            if entry.parent.is_some_and(|(parent, _)| parent == sender) {
+            if entry.has_parent(sender) {
                 entry.parent = Some((keeper, 1));
                 effects.push(ReferenceEffect::Borrow { owner: keeper, object: *object });
             }
@@ -243,11 +245,16 @@ impl ReferenceCounter {
     /// The processes of a node that are a parent or a child of this one.
     #[must_use]
     pub fn processes_on(&self, node: NodeId) -> Vec<ProcessId> {
-        let all = self
-            .entries
-            .values()
-            .flat_map(|entry| entry.children.keys().copied().chain(entry.parent.map(|(parent, _)| parent)));
-        all.filter(|process| process.node == node).collect()
+        let mut processes = Vec::new();
+        for entry in self.entries.values() {
+            processes.extend(entry.children.keys().filter(|child| child.node == node));
+            if let Some((parent, _)) = entry.parent
+                && parent.node == node
+            {
+                processes.push(parent);
+            }
+        }
+        processes
     }
 
     fn free_if_done(&mut self, object: ObjectId, effects: &mut Vec<ReferenceEffect>) {
@@ -259,19 +266,22 @@ impl ReferenceCounter {
         if let Some((to, count)) = entry.parent {
             effects.push(ReferenceEffect::Release { to, object, count });
         }
-        effects.push(if entry.owner == self.me {
-            ReferenceEffect::Unpin(object)
+        if entry.owner == self.me {
+            effects.push(ReferenceEffect::Unpin(object));
         } else {
-            ReferenceEffect::Forget(object)
-        });
+            effects.push(ReferenceEffect::Forget(object));
+        }
     }
 
     /// Whether other processes have references that this one has sent, and have not taken their objects over.
     #[must_use]
     pub fn is_needed(&self) -> bool {
-        self.entries.iter().any(|(object, entry)| {
-            entry.lost > 0 || entry.children.keys().any(|child| !self.offers.is_accepted((*object, *child)))
-        })
+        for (object, entry) in &self.entries {
+            if entry.lost > 0 || entry.children.keys().any(|child| !self.offers.is_accepted((*object, *child))) {
+                return true;
+            }
+        }
+        false
     }
 
     // --- queries -----------------------------------------------------------------------------------------------------
@@ -280,8 +290,8 @@ impl ReferenceCounter {
     /// its reference on.
     #[must_use]
     pub fn is_lent(&self, object: ObjectId, besides: Option<ProcessId>) -> bool {
-        let entry = self.entries.get(&object);
-        entry.is_some_and(|entry| entry.lost > 0 || entry.children.keys().any(|child| Some(*child) != besides))
+        let Some(entry) = self.entries.get(&object) else { return false };
+        entry.lost > 0 || entry.children.keys().any(|child| Some(*child) != besides)
     }
 
     /// Whether another process needs the object from this one, or this one from another.
@@ -330,9 +340,11 @@ impl ReferenceCounter {
 
 /// The parent was lost: registers with the owner, unless the owner was lost too.
 fn turn_to_owner(object: ObjectId, entry: &mut Entry, gone: &DeadProcesses, effects: &mut Vec<ReferenceEffect>) {
-    let lost = entry.parent.map(|(parent, _)| parent);
-    entry.parent = (lost != Some(entry.owner) && !gone.contains(&entry.owner)).then_some((entry.owner, 1));
-    if entry.parent.is_some() {
+    let is_owner_lost = entry.has_parent(entry.owner) || gone.contains(&entry.owner);
+    if is_owner_lost {
+        entry.parent = None;
+    } else {
+        entry.parent = Some((entry.owner, 1));
         effects.push(ReferenceEffect::Borrow { owner: entry.owner, object });
     }
 }
@@ -340,6 +352,10 @@ fn turn_to_owner(object: ObjectId, entry: &mut Entry, gone: &DeadProcesses, effe
 impl Entry {
     fn of(owner: ProcessId) -> Self {
         Self { owner, local: 0, children: SortedMap::new(), parent: None, lost: 0, is_handle: false }
+    }
+
+    fn has_parent(&self, process: ProcessId) -> bool {
+        self.parent.is_some_and(|(parent, _)| parent == process)
     }
 
     /// Whether other processes have references that this one has sent.

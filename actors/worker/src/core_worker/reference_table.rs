@@ -38,6 +38,10 @@ struct Requested {
     waiting: Vec<Weak<BorrowedRef>>,
 }
 
+fn forget_dropped(waiting: &mut Vec<Weak<BorrowedRef>>) {
+    waiting.retain(|reference| reference.strong_count() > 0);
+}
+
 impl ReferenceTable {
     /// The references of process `me`.
     pub(super) fn new(me: ProcessId) -> Self {
@@ -57,7 +61,7 @@ impl ReferenceTable {
         let wire = WireRef::new(object.id(), self.me);
         let mut counter = self.counter.lock();
         let is_new = counter.on_send(wire.id, wire.owner, to);
-        let former = is_new.then(|| self.objects.lock().insert(wire.id, object));
+        let former = if is_new { self.objects.lock().insert(wire.id, object) } else { None };
         drop(counter);
         // Without a lock: its destructor runs user code.
         drop(former);
@@ -75,7 +79,7 @@ impl ReferenceTable {
         let mut counter = self.counter.lock();
         let is_new = counter.on_send(object, owner, to);
         counter.mark_handle(object);
-        let former = is_new.then(|| self.actors.lock().insert(object, actor.clone()));
+        let former = if is_new { self.actors.lock().insert(object, actor.clone()) } else { None };
         drop(counter);
         drop(former);
     }
@@ -243,15 +247,14 @@ impl ReferenceTable {
         let mut requested = self.requested.lock();
         let is_first = !requested.contains_key(&object);
         let of_object = requested.entry(object).or_insert_with(|| Requested { owner, waiting: Vec::new() });
-        let live = |all: &mut Vec<Weak<BorrowedRef>>| all.retain(|other| other.strong_count() > 0);
-        push_pruned(&mut of_object.waiting, Arc::downgrade(wanted), live);
+        push_pruned(&mut of_object.waiting, Arc::downgrade(wanted), forget_dropped);
         is_first
     }
 
     /// A requested value has arrived, or cannot arrive.
     pub(super) fn on_value(&self, object: ObjectId, outcome: &Result<WireForm, TaskError>) {
-        let requested = self.requested.lock().remove(&object);
-        for wanted in requested.iter().flat_map(|requested| &requested.waiting).filter_map(Weak::upgrade) {
+        let Some(requested) = self.requested.lock().remove(&object) else { return };
+        for wanted in requested.waiting.iter().filter_map(Weak::upgrade) {
             wanted.fetched(outcome.clone());
         }
     }

@@ -73,7 +73,8 @@ impl CoreWorker {
     pub(super) fn on_relayed_message(self: &Arc<Self>, from: ProcessId, message: WorkerToWorker) {
         match message {
             WorkerToWorker::Answer { actor, task, outcomes } => {
-                self.on_relayed(from, Relayed::Answer(self.actors.on_answer(actor, task), outcomes));
+                let call = self.actors.on_answer(actor, task);
+                self.on_relayed(from, Relayed::Answer(call, outcomes));
             }
             // It only ends a call, as the status of an actor can.
             WorkerToWorker::ActorDied { .. } => self.on_message(from, message),
@@ -119,7 +120,8 @@ impl CoreWorker {
 
     /// Queues what has arrived from a process, or its end.
     pub(super) fn on_relayed(self: &Arc<Self>, from: ProcessId, message: Relayed) {
-        if self.relayed.push(from, message) {
+        let must_start = self.relayed.push(from, message);
+        if must_start {
             self.handle_relayed(from);
         }
     }
@@ -128,24 +130,29 @@ impl CoreWorker {
     pub(super) fn handle_relayed(self: &Arc<Self>, from: ProcessId) {
         self.on_worker_thread(move |core| {
             while let Some(next) = core.relayed.next(from) {
-                let handler = || match next {
-                    Relayed::Message(message) => core.on_message(from, message),
-                    Relayed::Answer(call, outcomes) => {
-                        let results = TaskResults { ran_us: 0, from, task: call.map(PendingCall::into_task), outcomes };
-                        panics::contain("a value that came with a result", || core.submitter.store_results(results));
-                    }
-                    Relayed::End(reason) => {
-                        // Queued first: if user code waits for an actor of that process, another thread continues.
-                        core.on_relayed(from, Relayed::HeldStatus);
-                        panics::contain("user code after the end of a process", || core.process_died(from, &reason));
-                    }
-                    Relayed::HeldStatus => core.handle_held_status(from),
-                };
-                if handle(Source::Nodes(core.clone(), from), handler).is_none() {
+                let source = Source::Nodes(core.clone(), from);
+                let has_stepped_back = handle(source, || core.apply_relayed(from, next)).is_none();
+                if has_stepped_back {
                     return;
                 }
             }
         });
+    }
+
+    fn apply_relayed(self: &Arc<Self>, from: ProcessId, relayed: Relayed) {
+        match relayed {
+            Relayed::Message(message) => self.on_message(from, message),
+            Relayed::Answer(call, outcomes) => {
+                let results = TaskResults { ran_us: 0, from, task: call.map(PendingCall::into_task), outcomes };
+                panics::contain("a value that came with a result", || self.submitter.store_results(results));
+            }
+            Relayed::End(reason) => {
+                // Queued first: if user code waits for an actor of that process, another thread continues.
+                self.on_relayed(from, Relayed::HeldStatus);
+                panics::contain("user code after the end of a process", || self.process_died(from, &reason));
+            }
+            Relayed::HeldStatus => self.handle_held_status(from),
+        }
     }
 }
 

@@ -76,7 +76,9 @@ impl PeerSessions {
     }
 
     fn find(&self, other: ProcessId, name: ConnectionId) -> Option<Arc<PeerConnection>> {
-        self.open.get(&other)?.iter().find(|(open, _)| *open == name)?.1.upgrade()
+        let sessions = self.open.get(&other)?;
+        let (_, peer) = sessions.iter().find(|(open, _)| *open == name)?;
+        peer.upgrade()
     }
 }
 
@@ -98,17 +100,19 @@ pub(super) struct RemoteListener {
 impl RemoteListener {
     /// Opens the listener. If that fails, other nodes' processes send through the nodes.
     pub(super) fn bind(host: &str) -> Self {
-        let opened = || -> io::Result<Self> {
-            let address = (host, 0).to_socket_addrs()?.next().ok_or(io::ErrorKind::AddrNotAvailable)?;
-            let listener = BoundListener::bind(address)?;
-            listener.set_nonblocking(true)?;
-            let address = listener.local_addr()?.to_string();
-            Ok(Self { address: Some(address), socket: Mutex::new(Some(listener)) })
-        };
-        opened().unwrap_or_else(|error| {
+        Self::try_bind(host).unwrap_or_else(|error| {
             actinic_actors_base::log!(warn, host, %error, "cannot listen for processes of other nodes");
             Self::default()
         })
+    }
+
+    fn try_bind(host: &str) -> io::Result<Self> {
+        let mut addresses = (host, 0).to_socket_addrs()?;
+        let address = addresses.next().ok_or(io::ErrorKind::AddrNotAvailable)?;
+        let listener = BoundListener::bind(address)?;
+        listener.set_nonblocking(true)?;
+        let address = listener.local_addr()?.to_string();
+        Ok(Self { address: Some(address), socket: Mutex::new(Some(listener)) })
     }
 
     pub(super) fn address(&self) -> Option<String> {
@@ -131,7 +135,10 @@ impl PeerConnections {
         });
         let (listener, membership) = match opened {
             Ok(opened) => opened,
-            Err(error) => return actinic_actors_base::log!(warn, %error, "cannot listen for processes of other nodes"),
+            Err(error) => {
+                actinic_actors_base::log!(warn, %error, "cannot listen for processes of other nodes");
+                return;
+            }
         };
         let peers = self.clone();
         spawn::local(async move {
@@ -148,14 +155,17 @@ impl PeerConnections {
                 let places = places.clone();
                 let notes = refused.clone();
                 let displaced = pending_handshakes.admit(caller, async move {
-                    let hello = greet(peers, membership, places, socket);
-                    match timeout(HANDSHAKE_MAX, hello).await {
-                        Ok(Ok(None)) => {}
-                        Ok(Ok(Some(refusal))) => notes.note(caller, &refusal.to_string()),
-                        Ok(Err(error)) => {
+                    let greeting = greet(peers, membership, places, socket);
+                    let Ok(outcome) = timeout(HANDSHAKE_MAX, greeting).await else {
+                        notes.note(caller, "the handshake took too long");
+                        return;
+                    };
+                    match outcome {
+                        Ok(None) => {}
+                        Ok(Some(refusal)) => notes.note(caller, &refusal.to_string()),
+                        Err(error) => {
                             actinic_actors_base::log!(debug, %caller, %error, "connection closed during the handshake")
                         }
-                        Err(_) => notes.note(caller, "the handshake took too long"),
                     }
                 });
                 if let Some(slowest) = displaced {
@@ -219,12 +229,10 @@ impl PeerConnections {
             let membership = self.link.hello.membership().map_err(|error| error.to_string())?;
             let called =
                 handshake::call(address, &membership, purpose(to, name, &closed_connections), ANSWER_MAX).await;
-            let (stream, _) = called.map_err(|error| {
-                if matches!(error, NetError::Silent { .. }) {
-                    self.on_unreachable(to.node);
-                }
-                error.to_string()
-            })?;
+            if matches!(called, Err(NetError::Silent { .. })) {
+                self.on_unreachable(to.node);
+            }
+            let (stream, _) = called.map_err(|error| error.to_string())?;
             let peer = self.session_with(to, name, &[]).map_err(|error| error.to_string())?;
             use_socket(&peer, stream);
             spawn::local(reconnect(peer.clone(), address.to_owned(), membership, purpose(to, name, &[])));
@@ -259,7 +267,9 @@ impl PeerConnections {
         drop(sessions);
         let node = self.link.sender().clone();
         // A segment always fits into a frame.
-        let relay = move |segment| _ = node.send(&WorkerToNode::Segment { to: other, session: name, segment });
+        let relay = move |segment| {
+            let _ = node.send(&WorkerToNode::Segment { to: other, session: name, segment });
+        };
         let channel = Channel::Session(Arc::new(PeerSession::new(relay)));
         let (peer, lost) = self.add_remote(other, name, closed_connections, channel)?;
         if lost {
@@ -270,9 +280,10 @@ impl PeerConnections {
 
     /// The nodes have relayed a segment. If a cut has interrupted the handshake, only the other process has the session so far.
     pub(super) fn on_segment(&self, from: ProcessId, session: ConnectionId, segment: &[u8]) {
-        let peer = match is_opening(segment) {
-            true => self.session_with(from, session, &[]).ok(),
-            false => self.sessions.lock().find(from, session),
+        let peer = if is_opening(segment) {
+            self.session_with(from, session, &[]).ok()
+        } else {
+            self.sessions.lock().find(from, session)
         };
         match peer {
             Some(peer) => peer.on_relayed(segment),
@@ -282,7 +293,9 @@ impl PeerConnections {
     }
 
     fn report_loss(&self, process: ProcessId, reason: &str) {
-        self.port.upgrade().inspect(|port| port.on_connection_lost(process, reason));
+        if let Some(port) = self.port.upgrade() {
+            port.on_connection_lost(process, reason);
+        }
     }
 
     /// The other process has closed these connections.
@@ -301,6 +314,22 @@ fn purpose(to: ProcessId, name: ConnectionId, closed_connections: &[ConnectionId
         call: name.number,
         closed_connections: closed_connections.iter().map(parts).collect(),
     }
+}
+
+/// The reverse of [`purpose`], at the process `me`: the name of the connection, and those that its caller has closed.
+fn connections_in(purpose: Purpose, me: ProcessId) -> Result<(ConnectionId, Vec<ConnectionId>), Refusal> {
+    let Purpose::Process { from: (node, worker), to, call, closed_connections } = purpose else {
+        return Err(Refusal::OtherProcess);
+    };
+    if to != (me.node, me.worker) {
+        return Err(Refusal::OtherProcess);
+    }
+    let name = ConnectionId { caller: ProcessId { node, worker }, number: call };
+    let closed_connections = closed_connections
+        .into_iter()
+        .map(|(node, worker, number)| ConnectionId { caller: ProcessId { node, worker }, number })
+        .collect();
+    Ok((name, closed_connections))
 }
 
 fn use_socket(peer: &Arc<PeerConnection>, stream: Stream) {
@@ -344,20 +373,18 @@ async fn greet(
     let me = peers.link.me();
     let judged = match received {
         FirstMessage::Foreign | FirstMessage::Encrypted => return Ok(None),
-        FirstMessage::TlsFailed(error) => return caller.linger().await.and(Err(error)),
+        FirstMessage::TlsFailed(error) => {
+            caller.linger().await?;
+            return Err(error);
+        }
         FirstMessage::Refuse(refusal) => Err(refusal),
-        FirstMessage::Hello(hello) => membership.admit(&hello).and_then(|()| match hello.purpose {
-            Purpose::Process { from: (node, worker), to, call, closed_connections } if to == (me.node, me.worker) => {
-                let from = ProcessId { node, worker };
-                let named = |(node, worker, number)| ConnectionId { caller: ProcessId { node, worker }, number };
-                let closed_connections: Vec<ConnectionId> = closed_connections.into_iter().map(named).collect();
-                Ok((from, ConnectionId { caller: from, number: call }, closed_connections))
-            }
-            _ => Err(Refusal::OtherProcess),
-        }),
+        FirstMessage::Hello(hello) => membership.admit(&hello).and_then(|()| connections_in(hello.purpose, me)),
     };
-    let place = places.try_acquire_owned().map_err(|_| Refusal::Full { max: CALLERS_MAX });
-    let ((from, name, closed_connections), place) = match judged.and_then(|from| Ok((from, place?))) {
+    let admitted = judged.and_then(|(name, closed_connections)| {
+        let place = places.try_acquire_owned().map_err(|_| Refusal::Full { max: CALLERS_MAX })?;
+        Ok((name, closed_connections, place))
+    });
+    let (name, closed_connections, place) = match admitted {
         Ok(admitted) => admitted,
         Err(refusal) => {
             let _ = caller.refuse(refusal.clone()).await;
@@ -366,6 +393,7 @@ async fn greet(
     };
     caller.stream.take_place(place);
     let stream = caller.accept(Vec::new()).await?;
-    use_socket(&peers.session_with(from, name, &closed_connections)?, stream);
+    let peer = peers.session_with(name.caller, name, &closed_connections)?;
+    use_socket(&peer, stream);
     Ok(None)
 }

@@ -103,11 +103,11 @@ impl TaskEncoder for PeerEncoder<'_> {
 impl PeerEncoder<'_> {
     /// Fails for an object or an actor of another cluster, to which this process is connected, too.
     fn check_cluster(&self, cluster: Option<u128>) -> Result<(), TaskError> {
-        let message = "it belongs to a runtime of another cluster; pass a value instead, or use `Runtime::enter`";
-        match cluster.is_none_or(|cluster| cluster == self.values.link.hello.cluster) {
-            true => Ok(()),
-            false => Err(TaskErrorKind::codec("a reference or a handle", message.to_owned())),
+        if cluster.is_none_or(|cluster| cluster == self.values.link.hello.cluster) {
+            return Ok(());
         }
+        let message = "it belongs to a runtime of another cluster; pass a value instead, or use `Runtime::enter`";
+        Err(TaskErrorKind::codec("a reference or a handle", message.to_owned()))
     }
 
     fn remote(&self, remote: &RemoteObject, locator: impl FnOnce() -> Locator) -> Result<WireValue, TaskError> {
@@ -126,7 +126,8 @@ impl PeerEncoder<'_> {
                 actors.push((wires.len() as u32, actor.wire().clone()));
                 wires.push(self.actor(actor));
             } else {
-                wires.push(self.reference(inner)?);
+                let wire = self.reference(inner)?;
+                wires.push(wire);
             }
         }
         Ok((wires, actors))
@@ -134,21 +135,18 @@ impl PeerEncoder<'_> {
 
     fn reference(&self, inner: &AnyRef) -> Result<WireRef, TaskError> {
         let any: &(dyn Any + Send + Sync) = &**inner;
-        let object = match (any.downcast_ref::<OwnedRef>(), any.downcast_ref::<BorrowedRef>()) {
-            (Some(shared), _) => shared.object.clone(),
-            (_, Some(borrowed)) => return self.send(borrowed),
-            _ => return Err(cannot_leave(any)),
-        };
-        Ok(match object.borrowed() {
-            Some(borrowed) => self.send(&borrowed)?,
-            None => {
-                let fingerprint =
-                    if self.has_fingerprints { fingerprints::of_object(&object) } else { Fingerprint::default() };
-                let wire = self.values.references.send_owned(object, self.to);
-                self.sent.borrow_mut().push(wire.id);
-                WireRef { fingerprint, ..wire }
-            }
-        })
+        if let Some(borrowed) = any.downcast_ref::<BorrowedRef>() {
+            return self.send(borrowed);
+        }
+        let Some(owned) = any.downcast_ref::<OwnedRef>() else { return Err(cannot_leave(any)) };
+        let object = owned.object.clone();
+        if let Some(borrowed) = object.borrowed() {
+            return self.send(&borrowed);
+        }
+        let fingerprint = if self.has_fingerprints { fingerprints::of_object(&object) } else { Fingerprint::default() };
+        let wire = self.values.references.send_owned(object, self.to);
+        self.sent.borrow_mut().push(wire.id);
+        Ok(WireRef { fingerprint, ..wire })
     }
 
     /// A handle to a remote actor, or to one that this process owns.
@@ -194,7 +192,12 @@ impl Values {
         make: impl FnOnce(&PeerEncoder<'_>) -> Result<T, TaskError>,
     ) -> Result<T, TaskError> {
         let exporter = PeerEncoder { values: self, to, sent: RefCell::default(), has_fingerprints };
-        make(&exporter).inspect_err(|_| self.not_gone_out(to, &exporter.sent.take()))
+        let made = make(&exporter);
+        if made.is_err() {
+            let sent = exporter.sent.take();
+            self.not_gone_out(to, &sent);
+        }
+        made
     }
 
     /// Encodes the value of an object for a reader.
@@ -210,8 +213,8 @@ impl Values {
 
     /// Releases everything that was registered for these values, which were encoded for a process and not sent.
     pub(super) fn take_back(&self, to: ProcessId, values: &[&WireValue]) {
-        let refs = values.iter().flat_map(|value| &value.refs);
-        self.not_gone_out(to, &refs.map(|wire| wire.id).collect::<Vec<ObjectId>>());
+        let objects: Vec<ObjectId> = values.iter().flat_map(|value| &value.refs).map(|wire| wire.id).collect();
+        self.not_gone_out(to, &objects);
         let passed = values.iter().filter_map(|value| value.remote.as_deref()).filter(|locator| locator.given);
         for locator in passed {
             self.objects.take_back(locator);
@@ -248,7 +251,8 @@ impl Values {
             let buffers = std::mem::take(&mut value.buffers);
             // The message contains the references.
             let encoded = Encoded { meta: meta.into(), buffers, refs: Vec::new() };
-            moved.push((value, self.objects.put(&engine, id(place), encoded)?));
+            let stored = self.objects.put(&engine, id(place), encoded)?;
+            moved.push((value, stored));
         }
         // The objects are passed on only after all are stored, so that an error above drops those that were already moved.
         let mut kept = Vec::new();
@@ -280,32 +284,46 @@ impl Values {
     #[must_use]
     pub fn import(&self, from: ProcessId, value: WireValue) -> WireForm {
         let WireValue { meta, buffers, refs, actors, remote } = value;
-        let mut actors = actors.into_iter().peekable();
-        let receive = |(at, wire): (usize, WireRef)| -> AnyRef {
-            match actors.next_if(|(index, _)| *index as usize == at).zip(self.port.upgrade()) {
-                Some(((_, actor), port)) => port.receive_actor(from, (wire.id, wire.owner), actor),
-                None => self.receive(from, wire),
-            }
-        };
-        let refs: Arc<[AnyRef]> = match refs.is_empty() {
-            true => Arc::default(),
-            false => refs.into_iter().enumerate().map(receive).collect(),
-        };
+        let refs = self.receive_all(from, refs, actors);
         match remote {
             Some(locator) => WireForm::Remote(self.objects.arrived(*locator, refs, from)),
             None => WireForm::Inline(Parts { meta, buffers, refs }),
         }
     }
 
+    /// `actors` describes those of the references that are handles, by index.
+    fn receive_all(&self, from: ProcessId, refs: Vec<WireRef>, actors: Vec<(u32, WireActor)>) -> Arc<[AnyRef]> {
+        if refs.is_empty() {
+            return Arc::default();
+        }
+        let mut actors = actors.into_iter().peekable();
+        let received = refs.into_iter().enumerate().map(|(at, wire)| {
+            let handle = actors.next_if(|(index, _)| *index as usize == at);
+            if let Some((_, actor)) = handle
+                && let Some(port) = self.port.upgrade()
+            {
+                port.receive_actor(from, (wire.id, wire.owner), actor)
+            } else {
+                self.receive(from, wire)
+            }
+        });
+        received.collect()
+    }
+
     pub(super) fn receive(&self, from: ProcessId, wire: WireRef) -> AnyRef {
         let effects = self.references.on_receive(wire, from);
-        let home = (wire.owner == self.link.me()).then(|| self.references.object(wire.id)).flatten();
-        let received: AnyRef = match home.and_then(|object| Some((object.clone(), object.typed_ref()?))) {
-            // Before the effects are carried out, since they may unpin the object.
-            Some((object, typed)) => Arc::new(OwnedRef { object, typed }),
-            None => BorrowedRef::new(wire, self.port.clone()),
+        // The object is looked up before the effects are carried out, since they may unpin it.
+        let received: AnyRef = if wire.owner == self.link.me()
+            && let Some(object) = self.references.object(wire.id)
+            && let Some(typed) = object.clone().typed_ref()
+        {
+            Arc::new(OwnedRef { object, typed })
+        } else {
+            BorrowedRef::new(wire, self.port.clone())
         };
-        self.port.upgrade().inspect(|port| port.on_reference_received(from, wire));
+        if let Some(port) = self.port.upgrade() {
+            port.on_reference_received(from, wire);
+        }
         self.carry_out_refs(effects);
         received
     }
@@ -334,7 +352,11 @@ impl Values {
                     let _ = self.peers.send(owner, &WorkerToWorker::Borrow(object));
                 }
                 ReferenceEffect::Unpin(object) => self.references.unpin(object),
-                ReferenceEffect::Forget(object) => self.port.upgrade().map_or((), |port| port.on_forgotten(object)),
+                ReferenceEffect::Forget(object) => {
+                    if let Some(port) = self.port.upgrade() {
+                        port.on_forgotten(object);
+                    }
+                }
             }
         }
     }

@@ -14,8 +14,9 @@ use super::node_link::NodeLink;
 impl NodeLink {
     /// Requests the addresses of a shard from the node. It blocks.
     fn shard_addresses(&self, shard: usize) -> Vec<String> {
-        let replicas = self.status().ok().and_then(|status| status.gcs.shards.into_iter().nth(shard));
-        replicas.into_iter().flatten().map(|(address, _)| address).collect()
+        let Ok(status) = self.status() else { return Vec::new() };
+        let Some(replicas) = status.gcs.shards.into_iter().nth(shard) else { return Vec::new() };
+        replicas.into_iter().map(|(address, _)| address).collect()
     }
 
     /// What starts the links in an engine.
@@ -31,7 +32,8 @@ impl NodeLink {
                 let on_demand = Some(Arc::new(move || node.shard_addresses(shard)) as _);
                 let setup =
                     LinkSetup { shard, addresses, membership: membership.clone(), client, news: None, on_demand };
-                links.push(ShardLink::start_in_arbiter(arbiter, move |_| ShardLink::new(setup)).recipient());
+                let link = ShardLink::start_in_arbiter(arbiter, move |_| ShardLink::new(setup));
+                links.push(link.recipient());
             }
             links
         }))

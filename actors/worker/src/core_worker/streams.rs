@@ -47,13 +47,17 @@ impl SentStreams {
     }
 
     fn worker_of(&self, task: TaskId) -> Option<ProcessId> {
-        Some(self.0.lock().get(&task)?.worker)
+        self.0.lock().get(&task).map(|sent| sent.worker)
     }
 
     /// The task with the worker of its latest attempt, unless it has ended.
     pub(super) fn unfinished(&self, task: TaskId) -> Option<(ProcessId, Arc<dyn Task>)> {
         let sent = self.0.lock().get(&task).cloned()?;
-        Some((sent.worker, sent.task.upgrade().filter(|task| task.head().state() != TaskState::Done)?))
+        let task = sent.task.upgrade()?;
+        if task.head().state() == TaskState::Done {
+            return None;
+        }
+        Some((sent.worker, task))
     }
 }
 
@@ -74,14 +78,16 @@ impl TaskSubmitter {
 
     /// Runs a streaming function in this process if `error` shows that an argument or an item cannot travel. Returns whether it does.
     pub(super) fn runs_stream_here(&self, task: &Arc<dyn Task>, error: &TaskError) -> bool {
-        let Some(stream) = task.stream().filter(|_| matches!(error.kind(), TaskErrorKind::Codec { .. })) else {
+        let Some(stream) = task.stream() else { return false };
+        if !matches!(error.kind(), TaskErrorKind::Codec { .. }) {
             return false;
-        };
+        }
         stream.mark_local();
-        let Some(engine) = self.link.engine().filter(|_| !task.can_leave() && !task.head().is_cancelled()) else {
+        let Some(engine) = self.link.engine() else { return false };
+        if task.can_leave() || task.head().is_cancelled() {
             return false;
-        };
-        // It costs no retry.
+        }
+        // The attempt at the worker costs no retry.
         task.head().mark_suspect();
         engine.enqueue(task.clone(), None);
         true
@@ -97,7 +103,9 @@ impl TaskSubmitter {
     ) {
         let Ok(mut value) = outcome else { return };
         let sent = self.streams.unfinished(task).filter(|(latest, _)| *latest == worker);
-        if let (Some(locator), Some((_, sent))) = (&mut value.remote, &sent) {
+        if let Some(locator) = &mut value.remote
+            && let Some((_, sent)) = &sent
+        {
             locator.object.task = lineage::first_run_of(&**sent);
         }
         // Imported in any case, so that its references are released.

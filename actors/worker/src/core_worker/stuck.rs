@@ -24,7 +24,10 @@ const CALLS_MAX: usize = 65_536;
 impl ActorHost {
     /// Ends this worker if `verdict` gives a reason after the grace time.
     fn end_worker(self: &Arc<Self>, verdict: impl FnOnce(&Arc<Self>) -> Option<String> + Send + 'static) {
-        let Some(engine) = self.link.engine().filter(|_| !self.link.is_driver) else { return };
+        let Some(engine) = self.link.engine() else { return };
+        if self.link.is_driver {
+            return;
+        }
         let host = Arc::downgrade(self);
         engine.call_back_after(GRACE, "the end of stuck code", move |_| {
             let Some(host) = host.upgrade() else { return };
@@ -42,10 +45,12 @@ impl ActorHost {
         }
         let task = Arc::downgrade(task);
         self.end_worker(move |host| {
-            let task = task
-                .upgrade()
-                .filter(|task| matches!(task.head().state(), TaskState::Running | TaskState::Notified))?;
-            host.hosted.is_empty().then(|| format!("task `{}` did not end after a forced cancel", task.head().name()))
+            let task = task.upgrade()?;
+            let is_running = matches!(task.head().state(), TaskState::Running | TaskState::Notified);
+            if !is_running || !host.hosted.is_empty() {
+                return None;
+            }
+            Some(format!("task `{}` did not end after a forced cancel", task.head().name()))
         });
     }
 
@@ -57,8 +62,14 @@ impl ActorHost {
         }
         let actor = Arc::downgrade(actor);
         self.end_worker(move |host| {
-            let actor = actor.upgrade().filter(|actor| actor.is_taken_down() && host.hosted.has_only(actor.id()))?;
-            actor.running_calls().iter().find(|call| calls.contains(call))?;
+            let actor = actor.upgrade()?;
+            if !actor.is_taken_down() || !host.hosted.has_only(actor.id()) {
+                return None;
+            }
+            let is_stuck = actor.running_calls().iter().any(|call| calls.contains(call));
+            if !is_stuck {
+                return None;
+            }
             host.tell_actor_manager(actor.id(), |lease| ActorRequest::Stuck(actor.id(), lease));
             host.return_calls(actor.id());
             Some(format!("a call of {} did not end after a kill or restart", actor.label()))
@@ -77,8 +88,13 @@ impl ActorHost {
         }
         for (caller, mut calls) in by_caller {
             shutdown::sort_latest_first(&mut calls);
-            let unstarted: Vec<TaskId> =
-                calls.iter().filter(|call| call.head().end_unstarted()).map(|call| call.head().id).collect();
+            let mut unstarted: Vec<TaskId> = Vec::new();
+            for call in &calls {
+                let was_unstarted = call.head().end_unstarted();
+                if was_unstarted {
+                    unstarted.push(call.head().id);
+                }
+            }
             for calls in unstarted.chunks(CALLS_MAX) {
                 let _ = self.peers.send_soon(caller, &WorkerToWorker::NotStarted(actor, calls.to_vec()), true);
             }

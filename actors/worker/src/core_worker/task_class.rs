@@ -11,7 +11,11 @@ pub(super) fn class_of(options: Option<&TaskOptions>) -> ClassSpec {
     let strategy = options.strategy.clone();
     let mut labels = options.labels.clone();
     // Tasks with different time limits can share their workers.
-    RunSettings::change(&mut labels, |settings| settings.time_limit = settings.time_limit.and(Some(Duration::ZERO)));
+    RunSettings::change(&mut labels, |settings| {
+        if settings.time_limit.is_some() {
+            settings.time_limit = Some(Duration::ZERO);
+        }
+    });
     let retriable = options.max_retries.unwrap_or(MAX_RETRIES_DEFAULT) > 0;
     ClassSpec { demand: options.resources(), strategy, labels, near: None, retriable }
 }

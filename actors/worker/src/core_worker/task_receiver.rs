@@ -56,16 +56,22 @@ impl TaskReceiver {
     pub(super) fn on_started(&self, task: &Arc<dyn Task>, owner: ProcessId, to: ReplyTo) -> (ExecutionKey, bool) {
         let execution = Execution { id: task.head().id, to, owner, task: Arc::downgrade(task), needs_answer: true };
         let mut inbound = self.inbound.lock();
-        (inbound.insert(execution), inbound.len() == 1)
+        let key = inbound.insert(execution);
+        let is_only = inbound.len() == 1;
+        (key, is_only)
     }
 
     /// The results of a task are ready. Returns `None` if they are not sent. `now` is `None` for a call, and for a task that ran beside others.
     pub(super) fn on_done(&self, key: ExecutionKey, now: Option<Instant>) -> Option<Finished> {
         let mut inbound = self.inbound.lock();
-        if !inbound.remove(key) {
+        let needs_answer = inbound.remove(key);
+        if !needs_answer {
             return None;
         }
-        let before = now.and_then(|now| inbound.last_done.replace(now));
+        let mut before = None;
+        if let Some(now) = now {
+            before = inbound.last_done.replace(now);
+        }
         Some(Finished { is_last: inbound.is_empty(), before })
     }
 
@@ -76,7 +82,9 @@ impl TaskReceiver {
 
     /// An unanswered task.
     pub(super) fn task(&self, task: TaskId, to: ReplyTo) -> Option<Arc<dyn Task>> {
-        self.inbound.lock().of(task).find(|execution| execution.to == to)?.task.upgrade()
+        let mut inbound = self.inbound.lock();
+        let execution = inbound.of(task).find(|execution| execution.to == to)?;
+        execution.task.upgrade()
     }
 
     /// All unanswered executions of a task.
@@ -96,8 +104,8 @@ impl TaskReceiver {
 
     /// Takes the unanswered tasks of an owner. Their results are not sent.
     pub(super) fn take_tasks(&self, owner: ProcessId) -> Vec<Arc<dyn Task>> {
-        let is_its_task = |execution: &Execution| execution.owner == owner && matches!(execution.to, ReplyTo::Task(_));
-        self.take(is_its_task).into_iter().map(|(_, task)| task).collect()
+        let taken = self.take(|execution| execution.owner == owner && matches!(execution.to, ReplyTo::Task(_)));
+        taken.into_iter().map(|(_, task)| task).collect()
     }
 
     /// The unanswered streaming tasks and calls of an owner.
@@ -119,8 +127,14 @@ impl TaskReceiver {
     fn take(&self, is_taken: impl Fn(&Execution) -> bool) -> Vec<(ProcessId, Arc<dyn Task>)> {
         let mut found = Vec::new();
         self.inbound.lock().take_all(|execution| {
-            let task = is_taken(execution).then(|| execution.task.upgrade()).flatten();
-            task.map(|task| found.push((execution.owner, task))).is_some()
+            if is_taken(execution)
+                && let Some(task) = execution.task.upgrade()
+            {
+                found.push((execution.owner, task));
+                true
+            } else {
+                false
+            }
         });
         found
     }
@@ -178,7 +192,9 @@ impl TaskReceiver {
         let progress = engine.run_queue.progress();
         if all_wait(engine) && !self.inbound.lock().is_empty() {
             let mut detector = self.blocked_detector.lock();
-            detector.on_blocked_for_children(progress).as_ref().map(to_node);
+            if let Some(message) = detector.on_blocked_for_children(progress) {
+                to_node(&message);
+            }
         }
     }
 
@@ -199,7 +215,9 @@ impl TaskReceiver {
         let lacks_argument = busy && all_wait && self.oldest_state() == Some(TaskState::Waiting);
         let mut detector = self.blocked_detector.lock();
         let checked = detector.check(&Look { busy, progress, all_wait, at_await, lacks_argument, can_take_more });
-        checked.for_node.as_ref().map(to_node);
+        if let Some(message) = &checked.for_node {
+            to_node(message);
+        }
         checked
     }
 
@@ -213,9 +231,6 @@ impl TaskReceiver {
     /// The number of received tasks if all of them wait at an `await`. Zero if one does not, or if there are more than
     /// [`EXAMINED_MAX`], which only an actor can have.
     fn count_at_await(&self) -> u32 {
-        let waits = |task: &Option<Arc<dyn Task>>| {
-            task.as_ref().is_some_and(|task| task.head().state() == TaskState::Suspended)
-        };
         // Usually the first one shows that not all wait.
         if self.oldest_state() != Some(TaskState::Suspended) {
             return 0;
@@ -226,11 +241,13 @@ impl TaskReceiver {
         }
         let tasks: Vec<_> = inbound.unanswered().map(|execution| execution.task.upgrade()).collect();
         drop(inbound);
-        if tasks.iter().all(waits) {
-            u32::try_from(tasks.len()).unwrap_or(u32::MAX)
-        } else {
-            0
+        for task in &tasks {
+            let is_suspended = task.as_ref().is_some_and(|task| task.head().state() == TaskState::Suspended);
+            if !is_suspended {
+                return 0;
+            }
         }
+        u32::try_from(tasks.len()).unwrap_or(u32::MAX)
     }
 }
 

@@ -44,12 +44,16 @@ impl TaskRunner {
             id: task.head().id,
             task: Arc::downgrade(&task),
             is_additional: task.head().grant().is_some_and(|grant| grant.id == Grant::ELSEWHERE),
-            came: matches!(to, ReplyTo::Task(_)).then(Instant::now),
+            came: match to {
+                ReplyTo::Task(_) => Some(Instant::now()),
+                ReplyTo::Call(_) => None,
+            },
             left: AtomicUsize::new(objects.len()),
             objects,
         });
         for object in &completion.objects {
-            if object.register(Waiter::Dependent(completion.clone())).is_none() {
+            let is_ready = object.register(Waiter::Dependent(completion.clone())).is_none();
+            if is_ready {
                 completion.clone().dependency_ready();
             }
         }
@@ -64,9 +68,10 @@ impl Values {
             let _ = self.peers.send(from, &WorkerToWorker::Object { id: object, outcome: Err(lost.into()) });
             return;
         };
-        let telling = Arc::new(ObjectReply { values: self.clone(), to: from, object: pinned.clone() });
-        if pinned.register(Waiter::Dependent(telling.clone())).is_none() {
-            telling.dependency_ready();
+        let reply = Arc::new(ObjectReply { values: self.clone(), to: from, object: pinned.clone() });
+        let is_ready = pinned.register(Waiter::Dependent(reply.clone())).is_none();
+        if is_ready {
+            reply.dependency_ready();
         }
     }
 }
@@ -106,7 +111,8 @@ struct TaskReply {
 
 impl Dependent for TaskReply {
     fn dependency_ready(self: Arc<Self>) {
-        if self.left.fetch_sub(1, Ordering::AcqRel) != 1 {
+        let was_last = self.left.fetch_sub(1, Ordering::AcqRel) == 1;
+        if !was_last {
             return;
         }
         // This worker is about to exit, and the task may have failed for that reason. Its owner must see a lost worker instead.
@@ -119,16 +125,27 @@ impl Dependent for TaskReply {
         if let ReplyTo::Call(actor) = self.to {
             self.runner.hosted.on_results(actor, self.id);
         }
-        let ended_in_turn = times.filter(|_| !self.is_additional).map(|(_, now)| now);
+        let ended_in_turn = match times {
+            Some((_, now)) if !self.is_additional => Some(now),
+            _ => None,
+        };
         let Some(Finished { is_last, before }) = self.runner.receiver.on_done(self.key, ended_in_turn) else {
             // The owner has stolen the task back.
             return;
         };
-        if matches!(self.to, ReplyTo::Call(actor) if self.runner.hosted.is_abandoned(actor)) {
+        if let ReplyTo::Call(actor) = self.to
+            && self.runner.hosted.is_abandoned(actor)
+        {
             return;
         }
         // Other tasks of a lease run one after the other. So this one started when it arrived, or when the previous one ended.
-        let ran = times.map_or(Duration::ZERO, |(came, now)| now - before.map_or(came, |before| before.max(came)));
+        let ran = match times {
+            Some((came, now)) => {
+                let started = before.map_or(came, |before| before.max(came));
+                now - started
+            }
+            None => Duration::ZERO,
+        };
         let ran_us = u64::try_from(ran.as_micros()).unwrap_or(u64::MAX);
         let outcomes = self.outcomes();
         if let ReplyTo::Call(actor) = self.to {
@@ -145,7 +162,9 @@ impl Dependent for TaskReply {
             }
             return;
         }
-        if let Some(parent) = parent.filter(|_| outcomes.iter().all(|value| value.as_ref().is_ok_and(has_no_refs))) {
+        if let Some(parent) = parent
+            && outcomes.iter().all(is_value_without_refs)
+        {
             self.runner.children.on_unreturned(parent, self.owner);
             self.runner.submitter.wake();
         }
@@ -160,27 +179,32 @@ impl Dependent for TaskReply {
 impl TaskReply {
     /// The results in order, or one error for all of them.
     fn outcomes(&self) -> Vec<WireOutcome> {
-        let function = matches!(self.to, ReplyTo::Task(_)).then_some(self.id);
-        let encode = |object| self.runner.lineage.outcome(object, self.owner, function);
-        let mut outcomes: Vec<WireOutcome> = self.objects.iter().map(encode).collect();
-        if let Err(error) = self
-            .runner
-            .values
-            .make_fit(self.owner, &mut outcomes, value_of, |place| ObjectId::of_return(self.id, place))
-        {
-            self.runner.values.take_back(self.owner, &outcomes.iter().flatten().collect::<Vec<&WireValue>>());
+        let function = match self.to {
+            ReplyTo::Task(_) => Some(self.id),
+            ReplyTo::Call(_) => None,
+        };
+        let TaskRunner { lineage, values, .. } = &*self.runner;
+        let mut outcomes: Vec<WireOutcome> =
+            self.objects.iter().map(|object| lineage.outcome(object, self.owner, function)).collect();
+        let fitted = values.make_fit(self.owner, &mut outcomes, value_of, |place| ObjectId::of_return(self.id, place));
+        if let Err(error) = fitted {
+            let unsent: Vec<&WireValue> = outcomes.iter().flatten().collect();
+            values.take_back(self.owner, &unsent);
             return vec![Err(error)];
         }
         outcomes
     }
 }
 
-fn has_no_refs(value: &WireValue) -> bool {
-    value.refs.is_empty()
+fn is_value_without_refs(outcome: &WireOutcome) -> bool {
+    outcome.as_ref().is_ok_and(|value| value.refs.is_empty())
 }
 
 fn value_of(outcome: &mut WireOutcome) -> &mut [WireValue] {
-    outcome.as_mut().map_or(&mut [], std::slice::from_mut)
+    match outcome {
+        Ok(value) => std::slice::from_mut(value),
+        Err(_) => &mut [],
+    }
 }
 
 /// Waits for an object that another process has requested.
@@ -206,18 +230,20 @@ impl TaskRunner {
     pub(super) fn on_credit(self: &Arc<Self>, owner: ProcessId, task: TaskId, credit: StreamCredit) {
         for execution in self.receiver.executions(task) {
             let runner = Arc::downgrade(self);
-            let function = (execution.head().kind() == TaskKind::Function).then_some(task);
+            let function = if execution.head().kind() == TaskKind::Function { Some(task) } else { None };
             let send = move |index, item: Arc<dyn Object>, digest| {
                 let runner = runner.upgrade().ok_or_else(disconnected)?;
-                let outcome = Ok(runner.lineage.outcome(&item, owner, function)?);
-                let item = WorkerToWorker::Item { task, index, outcome, digest };
+                let value = runner.lineage.outcome(&item, owner, function)?;
+                let item = WorkerToWorker::Item { task, index, outcome: Ok(value), digest };
                 runner.peers.send_soon(owner, &item, true).map_err(|error| not_sent("a stream", error))
             };
             if let Some(stream) = execution.stream() {
                 stream.on_credit(credit, Arc::new(send));
             }
         }
-        if let Some(engine) = self.link.engine().filter(|_| credit.is_over) {
+        if credit.is_over
+            && let Some(engine) = self.link.engine()
+        {
             actinic_actors_engine::runtime::wait::interrupt(&engine, || [task]);
         }
     }

@@ -51,7 +51,8 @@ impl TaskRunner {
     /// Runs a task of another process.
     pub(super) fn run(self: &Arc<Self>, from: ProcessId, lease: LeaseId, mut run: RunTask) {
         let inputs = run.large_inputs();
-        let args = ReceivedArgs::of(&*self.values, from, std::mem::take(&mut run.args));
+        let wire_args = std::mem::take(&mut run.args);
+        let args = ReceivedArgs::of(&*self.values, from, wire_args);
         let Some(engine) = self.link.engine() else { return };
         let id = run.id;
         let function = run.function;
@@ -77,9 +78,8 @@ impl TaskRunner {
                 self.answer_when_done(from, ReplyTo::Task(lease), imported);
             }
             Err(error) => {
-                let _ = self
-                    .peers
-                    .send(from, &WorkerToWorker::Done { lease, task: id, ran_us: 0, outcomes: vec![Err(error)] });
+                let done = WorkerToWorker::Done { lease, task: id, ran_us: 0, outcomes: vec![Err(error)] };
+                let _ = self.peers.send(from, &done);
             }
         }
     }
@@ -91,7 +91,8 @@ impl TaskRunner {
             let Some(task) = self.receiver.task(*id, ReplyTo::Task(lease)) else { return false };
             // Large arguments may still be on their way to this node.
             task.head().mark_queued();
-            if task.head().is_inflight() || !task.head().claim() {
+            let is_claimed = !task.head().is_inflight() && task.head().claim();
+            if !is_claimed {
                 return false;
             }
             if task.head().is_inflight() {

@@ -14,33 +14,46 @@ use super::actor_client::ActorClient;
 
 impl ActorClient {
     pub fn withdraw_call(&self, call: &TaskHead, actor: ActorId) {
-        if let Some(actor) = self.find(actor).filter(|_| call.state() == TaskState::Running) {
+        if let Some(actor) = self.find(actor)
+            && call.state() == TaskState::Running
+        {
             actor.withdraw(&[call.id]);
         }
     }
 
     /// Whether the actor outlives the job of this process: it is detached, or has a name and belongs to another job. It blocks.
     pub(super) fn outlives_job(&self, id: ActorId) -> bool {
+        let Some(actor) = self.find(id) else { return false };
+        if actor.wire().detached {
+            return true;
+        }
+        if !actor.wire().is_named {
+            return false;
+        }
         let me = self.link.me();
-        let is_of_other_job =
-            |owner| owner != me && self.queries.known_to(owner).is_none_or(|known| !known.contains(&me));
-        self.find(id)
-            .is_some_and(|actor| actor.wire().detached || (actor.wire().is_named && is_of_other_job(actor.owner())))
+        let owner = actor.owner();
+        if owner == me {
+            return false;
+        }
+        let is_of_this_job = self.queries.known_to(owner).is_some_and(|known| known.contains(&me));
+        !is_of_this_job
     }
 
     pub(super) fn withdraw_calls(&self) {
         let Some(engine) = self.link.engine() else { return };
         let mut sent: SortedMap<ActorId, Vec<TaskId>> = SortedMap::new();
         for task in task_registry::snapshot(engine.tag) {
+            let TaskKind::Method(actor) = task.head().kind() else { continue };
             // A running task may wait for the result.
-            if let (TaskKind::Method(actor), TaskState::Running, false) =
-                (task.head().kind(), task.head().state(), task.is_awaited())
-            {
-                sent.entry(task.forwarded_to().unwrap_or(actor)).or_default().push(task.head().id);
+            if task.head().state() == TaskState::Running && !task.is_awaited() {
+                let receiver = task.forwarded_to().unwrap_or(actor);
+                sent.entry(receiver).or_default().push(task.head().id);
             }
         }
         for (actor, calls) in sent {
-            self.find(actor).inspect(|actor| actor.withdraw(&calls));
+            if let Some(actor) = self.find(actor) {
+                actor.withdraw(&calls);
+            }
         }
     }
 }

@@ -44,7 +44,7 @@ struct Inherited {
 pub(super) struct Inheritance(Mutex<SortedMap<ObjectId, Inherited>>);
 
 impl Inheritance {
-    /// Whether the object is inherited; with a `task`, from the result of that one.
+    /// Whether the object is inherited. If `task` is set, the result of that task must have brought it.
     pub(super) fn contains(&self, object: ObjectId, task: Option<TaskId>) -> bool {
         self.0.lock().get(&object).is_some_and(|entry| task.is_none() || entry.returned_by == task)
     }
@@ -59,10 +59,11 @@ impl Inheritance {
 
     /// Sets the value, unless the object has one. Drops the inherited call, which would keep its inputs alive.
     pub(super) fn set_value(&self, object: ObjectId, value: &Result<WireForm, TaskError>) {
-        let call = self.0.lock().get_mut(&object).and_then(|entry| {
-            entry.value.get_or_insert_with(|| value.clone());
-            entry.call.take()
-        });
+        let mut all = self.0.lock();
+        let Some(entry) = all.get_mut(&object) else { return };
+        entry.value.get_or_insert_with(|| value.clone());
+        let call = entry.call.take();
+        drop(all);
         drop(call);
     }
 
@@ -71,9 +72,11 @@ impl Inheritance {
         let mut all = self.0.lock();
         let entry = all.entry(object).or_default();
         entry.is_taken_over = true;
-        let former = (entry.value.replace(value), entry.call.take());
+        let former_value = entry.value.replace(value);
+        let former_call = entry.call.take();
         drop(all);
-        drop(former);
+        drop(former_value);
+        drop(former_call);
     }
 
     pub(super) fn is_taken_over(&self, object: ObjectId) -> bool {
@@ -91,7 +94,7 @@ impl Inheritance {
 
 /// The references within a received value to objects of other processes.
 pub(super) fn borrowed_in(value: &WireForm) -> Vec<WireRef> {
-    refs_of(&[value]).filter_map(|inner| Some(inner.downcast_ref::<BorrowedRef>()?.wire())).collect()
+    refs_of(&[value]).filter_map(|inner| inner.downcast_ref::<BorrowedRef>()).map(|borrowed| borrowed.wire()).collect()
 }
 
 impl Lineage {
@@ -104,26 +107,48 @@ impl Lineage {
         let mut bequests = Vec::new();
         while let Some(WireRef { id: object, owner, .. }) = reached.pop_front() {
             let own = self.values.references.object(object);
-            if owner == heir || !(own.is_some() || inheritance.contains(object, None)) || !objects.insert(object) {
+            if owner == heir {
+                continue;
+            }
+            let is_owned_or_inherited = own.is_some() || inheritance.contains(object, None);
+            if !is_owned_or_inherited {
+                continue;
+            }
+            let is_new = objects.insert(object);
+            if !is_new {
                 continue;
             }
             // The call first: a task that ends meanwhile has its value before it drops its arguments.
-            let call = match &own {
-                _ if tasks.contains(&object.task) => None,
-                Some(own) if own.is_ready() => None,
-                Some(own) => own.clone().producer().and_then(|task| InheritedCall::of(self, &*task)),
-                None => inheritance.call(object),
+            let call = if tasks.contains(&object.task) {
+                None
+            } else {
+                match &own {
+                    Some(own) if own.is_ready() => None,
+                    Some(own) => own.clone().producer().and_then(|task| InheritedCall::of(self, &*task)),
+                    None => inheritance.call(object),
+                }
             };
-            let value = own.map_or_else(|| inheritance.value(object), |own| own.encoded());
-            let value = value.map(|value| self.values.give(value?.latest(), heir));
-            let call = call.filter(|_| value.is_none()).and_then(|call| call.export(self, heir));
-            tasks.extend(call.is_some().then_some(object.task));
+            let value = match own {
+                Some(own) => own.encoded(),
+                None => inheritance.value(object),
+            };
+            let value = value.map(|outcome| {
+                let form = outcome?;
+                self.values.give(form.latest(), heir)
+            });
+            let call = match call {
+                Some(call) if value.is_none() => call.export(self, heir),
+                _ => None,
+            };
+            if call.is_some() {
+                tasks.insert(object.task);
+            }
             let bequest = Bequest { object, returned_by, value, call };
             reached.extend(bequest.values().flat_map(|value| &value.refs));
             bequests.push(bequest);
         }
         for bequest in bequests.into_iter().rev() {
-            // Without it, the object depends on its origin.
+            // If the bequest is not sent, the object depends on its origin.
             let _ = self.peers.send(heir, &WorkerToWorker::Bequest(Box::new(bequest)));
         }
     }
@@ -131,13 +156,18 @@ impl Lineage {
     pub(in crate::core_worker) fn on_bequest(self: &Arc<Self>, from: ProcessId, bequest: Bequest) {
         let Bequest { object, returned_by, value, call } = bequest;
         let inheritance = &self.inheritance;
-        let new = || Inherited { returned_by: Some(returned_by), ..Inherited::default() };
-        inheritance.0.lock().entry(object).or_insert_with(new).awaited_from = Some(from);
+        let mut all = inheritance.0.lock();
+        let entry =
+            all.entry(object).or_insert_with(|| Inherited { returned_by: Some(returned_by), ..Inherited::default() });
+        entry.awaited_from = Some(from);
+        drop(all);
         if let Some(value) = value {
-            inheritance.set_value(object, &value.map(|value| self.held(self.values.import(from, value))));
+            let value = value.map(|value| self.held(self.values.import(from, value)));
+            inheritance.set_value(object, &value);
         }
         if let Some(call) = call {
-            inheritance.set_call(object.task, &InheritedCall::import(self, from, call));
+            let call = InheritedCall::import(self, from, call);
+            inheritance.set_call(object.task, &call);
         }
     }
 
@@ -154,10 +184,15 @@ impl Lineage {
 
     /// Requests the value of an inherited object that was not ready.
     pub(in crate::core_worker) fn on_reference_received(&self, from: ProcessId, wire: WireRef) {
-        let is_due = |entry: &mut Inherited| {
-            entry.awaited_from.take_if(|sender| *sender == from).is_some() && entry.value.is_none()
-        };
-        if self.inheritance.0.lock().get_mut(&wire.id).is_some_and(is_due) {
+        let mut all = self.inheritance.0.lock();
+        let Some(entry) = all.get_mut(&wire.id) else { return };
+        if entry.awaited_from != Some(from) {
+            return;
+        }
+        entry.awaited_from = None;
+        let lacks_value = entry.value.is_none();
+        drop(all);
+        if lacks_value {
             let _ = self.peers.send(wire.owner, &WorkerToWorker::Fetch(wire.id));
         }
     }
@@ -174,14 +209,23 @@ impl Lineage {
     /// An owner has sent a value, which this process may inherit.
     pub(super) fn on_inherited_value(&self, owner: ProcessId, object: ObjectId, value: &Result<WireForm, TaskError>) {
         let inheritance = &self.inheritance;
-        let is_due = inheritance.0.lock().get(&object).is_some_and(|entry| entry.value.is_none());
-        if is_due && value.as_ref().err().and_then(loss_of_owner).is_none() {
-            let inner = value.iter().flat_map(borrowed_in).filter(|inner| inner.owner == owner);
-            for inner in inner {
-                self.request_inheritance(inner);
-            }
-            inheritance.set_value(object, &value.clone().map(|value| self.held(value)));
+        let lacks_value = inheritance.0.lock().get(&object).is_some_and(|entry| entry.value.is_none());
+        if !lacks_value {
+            return;
         }
+        match value {
+            Ok(value) => {
+                for inner in borrowed_in(value) {
+                    if inner.owner == owner {
+                        self.request_inheritance(inner);
+                    }
+                }
+            }
+            Err(error) if loss_of_owner(error).is_some() => return,
+            Err(_) => {}
+        }
+        let held = value.clone().map(|value| self.held(value));
+        inheritance.set_value(object, &held);
     }
 
     /// Inherits the objects that a received value reaches. Waits for the values of those that are ready.
@@ -193,16 +237,28 @@ impl Lineage {
                 self.request_inheritance(*wire);
             }
             let owners: SortedSet<ProcessId> = reached.iter().map(|wire| wire.owner).collect();
-            self.queries.query(&owners.into_iter().map(|owner| (owner, Query::Ready)).collect::<Vec<_>>());
-            let values = reached.iter().filter_map(|wire| self.inheritance.value(wire.id)?.ok());
-            reached = values.flat_map(|value| borrowed_in(&value)).filter(|wire| seen.insert(wire.id)).collect();
+            let queries: Vec<_> = owners.into_iter().map(|owner| (owner, Query::Ready)).collect();
+            self.queries.query(&queries);
+            let mut nested = Vec::new();
+            for wire in &reached {
+                let Some(Ok(value)) = self.inheritance.value(wire.id) else { continue };
+                for inner in borrowed_in(&value) {
+                    let is_new = seen.insert(inner.id);
+                    if is_new {
+                        nested.push(inner);
+                    }
+                }
+            }
+            reached = nested;
         }
     }
 
     /// The children of an ended task were cancelled.
     pub(in crate::core_worker) fn cancel_inherited_from(&self, task: TaskId) {
-        let call = |entry: &Inherited| entry.call.clone().filter(|_| entry.returned_by == Some(task));
-        let calls: Vec<_> = self.inheritance.0.lock().values().filter_map(call).collect();
+        let all = self.inheritance.0.lock();
+        let returned = all.values().filter(|entry| entry.returned_by == Some(task));
+        let calls: Vec<_> = returned.filter_map(|entry| entry.call.clone()).collect();
+        drop(all);
         for call in &calls {
             call.cancel();
         }
@@ -211,8 +267,9 @@ impl Lineage {
     /// This process has no reference to an object of another one any more.
     pub(in crate::core_worker) fn on_forgotten(self: &Arc<Self>, object: ObjectId) {
         let mut all = self.inheritance.0.lock();
-        let is_needed = |entry: &Inherited| entry.awaited_from.is_some() || self.values.references.has_entry(object);
-        if all.get(&object).is_some_and(is_needed) {
+        if let Some(entry) = all.get(&object)
+            && (entry.awaited_from.is_some() || self.values.references.has_entry(object))
+        {
             return;
         }
         let entry = all.remove(&object);
@@ -228,7 +285,10 @@ impl Lineage {
     pub(in crate::core_worker) fn forget_unreceived(self: &Arc<Self>, process: ProcessId) {
         let mut unreceived = Vec::new();
         for (object, entry) in self.inheritance.0.lock().iter_mut() {
-            unreceived.extend(entry.awaited_from.take_if(|sender| *sender == process).map(|_| *object));
+            if entry.awaited_from == Some(process) {
+                entry.awaited_from = None;
+                unreceived.push(*object);
+            }
         }
         for object in unreceived {
             self.on_forgotten(object);
@@ -244,11 +304,16 @@ impl Lineage {
         if self.link.is_gone() {
             // Checked after the insertion: `node_died` fails only the references that were inserted before it.
             self.values.references.on_value(wire.id, &Err(disconnected()));
-        } else if let Some(value) =
-            self.inherited_value(wire.id).filter(|value| is_taken_over || !matches!(value, Ok(WireForm::Remote(_))))
-        {
-            self.values.references.on_value(wire.id, &value);
-        } else if is_first && let Err(error) = self.peers.send(wire.owner, &WorkerToWorker::Fetch(wire.id)) {
+            return;
+        }
+        if let Some(value) = self.inherited_value(wire.id) {
+            let is_large = matches!(value, Ok(WireForm::Remote(_)));
+            if is_taken_over || !is_large {
+                self.values.references.on_value(wire.id, &value);
+                return;
+            }
+        }
+        if is_first && let Err(error) = self.peers.send(wire.owner, &WorkerToWorker::Fetch(wire.id)) {
             self.values.references.on_value(wire.id, &Err(serialize::not_sent("fetch", error)));
         }
     }
@@ -261,8 +326,12 @@ impl Lineage {
         to: ProcessId,
         function: Option<TaskId>,
     ) -> Result<WireValue, TaskError> {
-        let value = self.values.give(object.encoded().unwrap_or_else(|| Err(super::disconnected()))?, to)?;
-        if let Some(task) = function.filter(|_| value.refs.len() > value.actors.len()) {
+        let encoded = object.encoded().unwrap_or_else(|| Err(super::disconnected()))?;
+        let value = self.values.give(encoded, to)?;
+        let refers_to_objects = value.refs.len() > value.actors.len();
+        if let Some(task) = function
+            && refers_to_objects
+        {
             self.bequeath(to, task, &value);
         }
         Ok(value)

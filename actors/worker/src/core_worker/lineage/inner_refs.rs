@@ -34,10 +34,12 @@ enum WeakRef {
 impl WeakRef {
     fn of(reference: &AnyRef) -> Self {
         let any: &(dyn Any + Send + Sync) = &**reference;
-        match (any.downcast_ref::<OwnedRef>(), any.downcast_ref()) {
-            (Some(owned), _) => Self::Owned(Arc::downgrade(&owned.object)),
-            (_, Some(HandleRef(actor))) => Self::Handle(Arc::downgrade(actor)),
-            _ => Self::Other(Arc::downgrade(reference)),
+        if let Some(owned) = any.downcast_ref::<OwnedRef>() {
+            Self::Owned(Arc::downgrade(&owned.object))
+        } else if let Some(HandleRef(actor)) = any.downcast_ref() {
+            Self::Handle(Arc::downgrade(actor))
+        } else {
+            Self::Other(Arc::downgrade(reference))
         }
     }
 
@@ -49,7 +51,10 @@ impl WeakRef {
                 let typed = object.clone().typed_ref()?;
                 Some(Arc::new(OwnedRef { object, typed }))
             }
-            Self::Handle(actor) => Some(Arc::new(HandleRef(actor.upgrade()?))),
+            Self::Handle(actor) => {
+                let actor = actor.upgrade()?;
+                Some(Arc::new(HandleRef(actor)))
+            }
             Self::Other(reference) => reference.upgrade(),
         }
     }
@@ -59,6 +64,27 @@ pub(super) struct KeptObject {
     pub(super) object: Arc<dyn Object>,
     pub(super) size_bytes: u64,
     pub(super) is_large: bool,
+}
+
+impl KeptObject {
+    /// `None` if this process lacks the value, or if the value contains references.
+    fn of(object: &Arc<dyn Object>, inheritance: &Inheritance) -> Option<Self> {
+        let outcome = object.encoded().or_else(|| inheritance.value(object.id()))?;
+        let value = outcome.ok()?;
+        let contains_refs = refs_of(&[&value]).next().is_some();
+        if contains_refs {
+            return None;
+        }
+        let size_bytes = match &value {
+            WireForm::Inline(parts) => {
+                let buffer_bytes: u64 = parts.buffers.iter().map(|buffer| buffer.len() as u64).sum();
+                buffer_bytes + parts.meta.len() as u64
+            }
+            WireForm::Remote(remote) => remote.size_bytes(),
+        };
+        let is_large = matches!(value, WireForm::Remote(_));
+        Some(Self { object: object.clone(), size_bytes, is_large })
+    }
 }
 
 pub(super) struct InnerRef {
@@ -75,26 +101,18 @@ impl InnerRef {
 
     /// Keeps the object, if this process has its value. This can run user code.
     pub(super) fn keeping(reference: &AnyRef, inheritance: &Inheritance) -> Self {
-        let kept = reference.downcast_ref::<OwnedRef>().and_then(|OwnedRef { object, .. }| {
-            let value = object.encoded().or_else(|| inheritance.value(object.id()))?.ok()?;
-            let (size_bytes, is_large) = match &value {
-                _ if refs_of(&[&value]).next().is_some() => return None,
-                WireForm::Inline(parts) => {
-                    (parts.buffers.iter().chain([&parts.meta]).map(|part| part.len() as u64).sum(), false)
-                }
-                WireForm::Remote(remote) => (remote.size_bytes(), true),
-            };
-            Some(KeptObject { object: object.clone(), size_bytes, is_large })
-        });
+        let kept = reference.downcast_ref::<OwnedRef>().and_then(|owned| KeptObject::of(&owned.object, inheritance));
         Self { kept, ..Self::weak(reference) }
     }
 
     /// `None` if the object was freed, and is not among the recovered `inputs`.
     pub(super) fn upgrade(&self, inputs: &[(ObjectId, WireForm)]) -> Option<AnyRef> {
-        self.weak.upgrade().or_else(|| {
-            let (id, value) = inputs.iter().find(|(input, _)| Some(*input) == self.computed)?.clone();
-            Some(Arc::new(OwnedRef { object: Arc::new(Recovered { id, value }), typed: Arc::new(Untyped) }))
-        })
+        if let Some(reference) = self.weak.upgrade() {
+            return Some(reference);
+        }
+        let (id, value) = inputs.iter().find(|(input, _)| Some(*input) == self.computed)?;
+        let object = Arc::new(Recovered { id: *id, value: value.clone() });
+        Some(Arc::new(OwnedRef { object, typed: Arc::new(Untyped) }))
     }
 }
 

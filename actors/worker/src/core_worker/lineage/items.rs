@@ -38,17 +38,22 @@ impl LostItems {
     pub(super) fn of(lineage: &Arc<Lineage>, task: TaskId) -> Result<Self, &'static str> {
         // An open stream lends only its CPUs, and may wait for the very reader that needs the lost item. So a second run could wait for
         // ever for its other resources.
-        let options =
-            lineage.port.upgrade().and_then(|port| port.open_stream(task)).and_then(|open| open.head().options.clone());
-        if options.is_some_and(|options| options.resources().iter().any(|(name, _)| name != CPU)) {
+        let open_stream = lineage.port.upgrade().and_then(|port| port.open_stream(task));
+        let options = open_stream.and_then(|stream| stream.head().options.clone());
+        if let Some(options) = options
+            && options.resources().iter().any(|(name, _)| name != CPU)
+        {
             return Err(
                 "its stream holds the resources for another run; read the item again after the stream has ended",
             );
         }
         let mut missing = SortedSet::new();
         lineage.with_lineage(|state, finder, _| {
-            let items = state.results.keys().filter(|item| item.task == task);
-            missing.extend(items.filter(|item| finder.find(&state.results, **item).is_none()).map(|item| item.index));
+            for item in state.results.keys() {
+                if item.task == task && finder.find(&state.results, *item).is_none() {
+                    missing.insert(item.index);
+                }
+            }
         });
         if missing.is_empty() {
             return Err("it was freed");
@@ -66,12 +71,16 @@ impl LostItems {
     /// Returns all lost items if this is the last one.
     pub(super) fn on_item(&self, item: ObjectId, value: WireForm) -> Option<Vec<(ObjectId, WireForm)>> {
         let mut collection = self.0.lock();
-        collection.missing.take(&item.index)?;
+        let was_missing = collection.missing.remove(&item.index);
+        if !was_missing {
+            return None;
+        }
         collection.found.push((item, value));
-        collection.missing.is_empty().then(|| {
-            collection.send_credit();
-            std::mem::take(&mut collection.found)
-        })
+        if !collection.missing.is_empty() {
+            return None;
+        }
+        collection.send_credit();
+        Some(std::mem::take(&mut collection.found))
     }
 
     pub(super) fn is_complete(&self) -> bool {

@@ -12,6 +12,7 @@ use std::sync::{
 use actinic_actors_base::error::TaskError;
 use actinic_actors_engine::runtime::{task::Task, WireForm};
 use actinic_actors_wire::protocol::Locator;
+use actinic_gcs::ObjectId;
 use parking_lot::Mutex;
 
 use super::{Lineage, State};
@@ -35,7 +36,9 @@ impl Lineage {
             if let WireForm::Remote(remote) = form {
                 let locator = remote.locator();
                 let is_lost = locator.owner == self.link.me() && self.values.objects.is_lost(locator.stored);
-                lost.extend(is_lost.then(|| locator.clone()));
+                if is_lost {
+                    lost.push(locator.clone());
+                }
             }
         };
         task.each_dependency(&mut |object| {
@@ -51,17 +54,20 @@ impl Lineage {
 
     /// Recovers the lost arguments of a claimed task. Then the task is submitted again, or fails.
     pub(in crate::core_worker) fn submit_after_recovery(self: &Arc<Self>, task: Arc<dyn Task>, lost: &[Locator]) {
-        if task.recovered_inputs().iter().any(|(input, _)| lost.iter().any(|lost| lost.object == *input)) {
+        let has_lost_recovered_input = task.recovered_inputs().iter().any(|(input, _)| contains_object(lost, *input));
+        if has_lost_recovered_input {
             // Another run replaces this one. Until then, it keeps the inputs that still exist.
             if task.head().finish() {
                 self.with_lineage(|State { core, results, .. }, finder, effects| {
-                    core.on_inputs_lost(super::first_run_of(&*task), &|object| finder.find(results, object), effects);
+                    let first_run = super::first_run_of(&*task);
+                    core.on_inputs_lost(first_run, &|object| finder.find(results, object), effects);
                 });
             }
             return;
         }
         if !task.head().wait_again() {
-            return task.fail(task.head().cancelled_error());
+            task.fail(task.head().cancelled_error());
+            return;
         }
         let recovering = Arc::new(Recovering { task, missing: AtomicUsize::new(lost.len()), error: Mutex::new(None) });
         for locator in lost {
@@ -71,7 +77,8 @@ impl Lineage {
                 if let Err(error) = recovered {
                     recovering.error.lock().get_or_insert(error);
                 }
-                if recovering.missing.fetch_sub(1, Ordering::AcqRel) == 1 {
+                let was_last = recovering.missing.fetch_sub(1, Ordering::AcqRel) == 1;
+                if was_last {
                     lineage.run_user_code(move |lineage| lineage.on_arguments_recovered(&recovering));
                 }
             };
@@ -82,12 +89,27 @@ impl Lineage {
     fn on_arguments_recovered(&self, recovering: &Recovering) {
         let task = &recovering.task;
         let error = recovering.error.lock().take();
-        match (error, self.link.engine()) {
-            _ if !(task.head().mark_queued() && task.head().claim()) => {}
-            (Some(error), _) => task.fail(error),
-            (None, None) => task.fail(super::disconnected()),
-            (None, Some(engine)) if task.head().put_back() => engine.enqueue(task.clone(), None),
-            (None, Some(_)) => task.fail(task.head().cancelled_error()),
+        let engine = self.link.engine();
+        let is_claimed = task.head().mark_queued() && task.head().claim();
+        if !is_claimed {
+            return;
+        }
+        if let Some(error) = error {
+            task.fail(error);
+            return;
+        }
+        let Some(engine) = engine else {
+            task.fail(super::disconnected());
+            return;
+        };
+        if task.head().put_back() {
+            engine.enqueue(task.clone(), None);
+        } else {
+            task.fail(task.head().cancelled_error());
         }
     }
+}
+
+fn contains_object(locators: &[Locator], object: ObjectId) -> bool {
+    locators.iter().any(|locator| locator.object == object)
 }

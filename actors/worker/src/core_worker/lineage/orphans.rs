@@ -133,8 +133,9 @@ impl Orphans {
         let origin = Arc::new(Origin { source, name, depth, outline, rerun });
         let mut origins = self.origins.lock();
         for (position, inner) in refs_of(values).enumerate() {
-            let object = (**inner).downcast_ref::<BorrowedRef>().map(|inner| inner.wire().id);
-            if let Some(object) = object.filter(|object| new.0.contains(object)) {
+            let Some(borrowed) = (**inner).downcast_ref::<BorrowedRef>() else { continue };
+            let object = borrowed.wire().id;
+            if new.0.contains(&object) {
                 origins.entry(object).or_insert_with(|| RefOrigin { origin: origin.clone(), position });
             }
         }
@@ -143,9 +144,13 @@ impl Orphans {
     /// Enters the value of an object as the origin of new references.
     fn insert_nested(&self, object: ObjectId, value: &WireForm, new: &NewRefs) {
         let outer = self.origins.lock().get(&object).cloned();
-        if let Some(outer) = outer.filter(|outer| !new.0.is_empty() && outer.origin.depth < DEPTH_MAX) {
-            let place = (outer.origin.name, outer.origin.depth + 1);
-            self.insert(OriginSource::Object(outer), place, &[value], new);
+        if let Some(outer) = outer
+            && !new.0.is_empty()
+            && outer.origin.depth < DEPTH_MAX
+        {
+            let name = outer.origin.name;
+            let depth = outer.origin.depth + 1;
+            self.insert(OriginSource::Object(outer), (name, depth), &[value], new);
         }
     }
 
@@ -162,12 +167,18 @@ impl Orphans {
 impl Lineage {
     /// Call it before the values are imported. A task that only returns references of its arguments cannot recover them.
     pub(in crate::core_worker) fn new_refs(&self, outcomes: &[WireOutcome], task: Option<TaskId>) -> NewRefs {
-        let is_new =
-            |object: &ObjectId| !self.values.references.has_entry(*object) || self.inheritance.contains(*object, task);
         let mut new = NewRefs::default();
-        for value in outcomes.iter().flatten().filter(|value| value.refs.len() > value.actors.len()) {
-            let others = value.refs.iter().filter(|wire| wire.owner != self.link.me());
-            new.0.extend(others.map(|wire| wire.id).filter(is_new));
+        for value in outcomes.iter().flatten() {
+            let refers_to_objects = value.refs.len() > value.actors.len();
+            if !refers_to_objects {
+                continue;
+            }
+            for wire in value.refs.iter().filter(|wire| wire.owner != self.link.me()) {
+                let is_new = !self.values.references.has_entry(wire.id) || self.inheritance.contains(wire.id, task);
+                if is_new {
+                    new.0.insert(wire.id);
+                }
+            }
         }
         new
     }
@@ -184,7 +195,10 @@ impl Lineage {
         }
         let retries_max = head.options.as_ref().and_then(|options| options.max_retries).unwrap_or(MAX_RETRIES_DEFAULT);
         let values: Result<Vec<&WireForm>, _> = outcomes.iter().map(Result::as_ref).collect();
-        let (Ok(values), true) = (values, retries_max > 0) else { return false };
+        let Ok(values) = values else { return false };
+        if retries_max == 0 {
+            return false;
+        }
 
         self.state.lock().core.on_stored(head.id);
         let _counted = CountedResult { lineage: Arc::downgrade(self), object: ObjectId::of_return(head.id, 0) };
@@ -210,22 +224,29 @@ impl Lineage {
 
     /// The value of an inherited object, for a reader.
     pub(in crate::core_worker) fn inherited_value(&self, object: ObjectId) -> Option<Result<WireForm, TaskError>> {
-        Some(self.inheritance.value(object)?.inspect(|value| {
+        let outcome = self.inheritance.value(object)?;
+        if let Ok(value) = &outcome {
             let inner = borrowed_in(value).into_iter().map(|wire| wire.id);
             let new = NewRefs(inner.filter(|inner| self.inheritance.contains(*inner, None)).collect());
             self.orphans.insert_nested(object, value, &new);
-        }))
+        }
+        Some(outcome)
     }
 
     /// The task of an object of another owner was cancelled. The task that has returned its reference must not submit it again.
     pub fn cancel_origin(self: &Arc<Self>, object: ObjectId) {
-        self.inheritance.call(object).inspect(|call| call.cancel());
+        if let Some(call) = self.inheritance.call(object) {
+            call.cancel();
+        }
         let Some(first) = self.orphans.origins.lock().get(&object).cloned() else { return };
         let mut origin = &first.origin;
         loop {
             match &origin.source {
                 OriginSource::Object(outer) => origin = &outer.origin,
-                OriginSource::Task { task, .. } => return self.cancel_lineage(*task),
+                OriginSource::Task { task, .. } => {
+                    self.cancel_lineage(*task);
+                    return;
+                }
             }
         }
     }
@@ -234,8 +255,11 @@ impl Lineage {
     pub(in crate::core_worker) fn on_constructor_args(&self, owner: ProcessId, args: &[WireArg]) {
         let mut senders = self.orphans.senders.lock();
         for value in args.iter().flat_map(WireArg::values) {
-            for object in value.refs.iter().map(|wire| wire.id).chain(value.remote.iter().map(|large| large.object)) {
-                senders.insert(object, owner);
+            for wire in &value.refs {
+                senders.insert(wire.id, owner);
+            }
+            if let Some(large) = &value.remote {
+                senders.insert(large.object, owner);
             }
         }
     }
@@ -249,12 +273,15 @@ impl Lineage {
         then: OnFetched,
     ) {
         self.run_user_code(move |lineage| {
-            match lineage.inherited_value(object).map(|value| value.map(|value| value.latest())) {
-                Some(Ok(WireForm::Remote(lost))) if lineage.values.objects.is_lost(lost.locator().stored) => {
+            let Some(outcome) = lineage.inherited_value(object) else {
+                lineage.recover_from_lender(object, sender, loss, then);
+                return;
+            };
+            match outcome.map(|value| value.latest()) {
+                Ok(WireForm::Remote(lost)) if lineage.values.objects.is_lost(lost.locator().stored) => {
                     lineage.replace_inherited(object, lost, then);
                 }
-                Some(value) => then(value),
-                None => lineage.recover_from_lender(object, sender, loss, then),
+                latest => then(latest),
             }
         });
     }
@@ -278,7 +305,12 @@ impl Lineage {
 
     fn replace_inherited(self: &Arc<Self>, object: ObjectId, lost: Arc<RemoteObject>, then: OnFetched) {
         let loss = format!("it has ended, and the copy on node {} cannot be read", lost.locator().stored.node.short());
-        let then: OnFetched = Box::new(move |value| then(value.inspect(|value| lost.replace_once(value))));
+        let then: OnFetched = Box::new(move |outcome| {
+            if let Ok(value) = &outcome {
+                lost.replace_once(value);
+            }
+            then(outcome);
+        });
         if self.orphans.origins.lock().contains_key(&object) {
             self.recover_from_origin(object, &loss, disconnected(), then);
         } else {
@@ -294,11 +326,15 @@ impl Lineage {
         then: OnFetched,
     ) {
         self.run_user_code(move |lineage| {
-            let lender = lineage.values.references.lender_of(object).or(sender).filter(|lender| !lender.is_manager());
-            let lender = lender.or_else(|| lineage.orphans.senders.lock().get(&object).copied());
-            let Some(lender) = lender.filter(|lender| !lender.is_manager() && *lender != lineage.link.me()) else {
+            let mut lender = lineage.values.references.lender_of(object).or(sender);
+            if lender.is_none_or(|lender| lender.is_manager()) {
+                lender = lineage.orphans.senders.lock().get(&object).copied();
+            }
+            let other_process = lender.filter(|lender| !lender.is_manager() && *lender != lineage.link.me());
+            let Some(lender) = other_process else {
                 let error = owner_died(object, format!("{loss}; {NO_ORIGIN}"));
-                return lineage.recover_from_call(object, loss, error, then);
+                lineage.recover_from_call(object, loss, error, then);
+                return;
             };
             // The lender first: its task is a part of the task that this process would run again.
             let this = lineage.clone();
@@ -317,17 +353,19 @@ impl Lineage {
         let Some(call) = self.inheritance.call(object) else {
             // The call may have ended meanwhile. Without an origin, this can be the replacement of its value.
             let has_origin = self.orphans.origins.lock().contains_key(&object);
-            return match self.inherited_value(object) {
+            match self.inherited_value(object) {
                 Some(value) if has_origin || !matches!(value, Ok(WireForm::Remote(_))) => then(value),
                 _ => self.recover_from_origin(object, &loss, error, then),
-            };
+            }
+            return;
         };
         let lineage = self.clone();
         let ended = move |outcome: Result<WireForm, TaskError>| match outcome {
             // The cause may be an input or an actor that was lost, too.
             Err(error) if !error.is_cancelled() => {
                 let failure = error.clone();
-                lineage.recover_from_origin(object, &loss, error, Box::new(move |value| then(value.or(Err(failure)))));
+                let or_failure: OnFetched = Box::new(move |value| then(value.or(Err(failure))));
+                lineage.recover_from_origin(object, &loss, error, or_failure);
             }
             outcome => then(outcome),
         };
@@ -337,7 +375,10 @@ impl Lineage {
     /// `error` is the outcome if the object has no origin.
     fn recover_from_origin(self: &Arc<Self>, object: ObjectId, loss: &str, error: TaskError, then: OnFetched) {
         let origin = self.orphans.origins.lock().get(&object).cloned();
-        let Some(origin) = origin else { return then(Err(error)) };
+        let Some(origin) = origin else {
+            then(Err(error));
+            return;
+        };
         let failure = format!("{loss}; task `{}` cannot compute it again", origin.origin.name);
         self.with_replacement(origin, move |replacement| match replacement {
             Ok(new) if new.wire().id != object => new.fetch(then),
@@ -346,24 +387,31 @@ impl Lineage {
         });
     }
 
-    /// Passes the reference to `then` that replaces this one.
+    /// Finds the reference of the new run that replaces this one, and passes it to `then`.
     fn with_replacement(
         self: &Arc<Self>,
         RefOrigin { origin, position }: RefOrigin,
         then: impl FnOnce(Result<Arc<BorrowedRef>, String>) + Send + 'static,
     ) {
         let then: OnReplaced = Box::new(move |replacements| {
-            let missing = || NOT_DETERMINISTIC.to_owned();
-            then(replacements.and_then(|all| all.get(position).cloned().flatten().ok_or_else(missing)));
+            let replacement = replacements.and_then(|all| match all.get(position) {
+                Some(Some(replacement)) => Ok(replacement.clone()),
+                _ => Err(NOT_DETERMINISTIC.to_owned()),
+            });
+            then(replacement);
         });
         let mut rerun = origin.rerun.lock();
         match &mut *rerun {
             Rerun::Done(replacements) => {
                 let replacements = replacements.clone();
                 drop(rerun);
-                return then(replacements);
+                then(replacements);
+                return;
             }
-            Rerun::UnderWay(waiting) => return waiting.push(then),
+            Rerun::UnderWay(waiting) => {
+                waiting.push(then);
+                return;
+            }
             Rerun::NotNeeded => *rerun = Rerun::UnderWay(vec![then]),
         }
         drop(rerun);
@@ -376,8 +424,9 @@ impl Lineage {
         match &origin.source {
             OriginSource::Task { task, retries_max, .. } => self.rerun_task(*task, *retries_max, done),
             OriginSource::Object(outer) => self.with_replacement(outer.clone(), move |outer| match outer {
-                Ok(outer) => outer.fetch(Box::new(move |value| {
-                    done(value.map(|value| vec![value]).map_err(|error| error.to_string()));
+                Ok(outer) => outer.fetch(Box::new(move |outcome| match outcome {
+                    Ok(value) => done(Ok(vec![value])),
+                    Err(error) => done(Err(error.to_string())),
                 })),
                 Err(reason) => done(Err(reason)),
             }),
@@ -391,10 +440,13 @@ impl Lineage {
         let is_first = waiting.len() == 1;
         drop(requested);
         // Checked after the insertion: `fail_orphan_requests` fails only what was inserted before it.
-        if self.link.is_gone()
-            || (is_first && self.peers.send_soon(lender, &WorkerToWorker::FetchOrphan(object), true).is_err())
-        {
+        if self.link.is_gone() {
             self.orphan_answered(lender, object, &Err(disconnected()));
+        } else if is_first {
+            let is_sent = self.peers.send_soon(lender, &WorkerToWorker::FetchOrphan(object), true).is_ok();
+            if !is_sent {
+                self.orphan_answered(lender, object, &Err(disconnected()));
+            }
         }
     }
 
@@ -410,15 +462,18 @@ impl Lineage {
 
     /// A lender has answered.
     pub(in crate::core_worker) fn on_orphan(&self, from: ProcessId, object: ObjectId, outcome: WireOutcome) {
-        if let Some(replacement) = outcome.as_ref().ok().and_then(|value| value.remote.as_ref()) {
+        if let Ok(value) = &outcome
+            && let Some(replacement) = &value.remote
+        {
             self.orphans.senders.lock().insert(replacement.object, from);
         }
-        self.orphan_answered(from, object, &outcome.map(|value| self.values.import(from, value)));
+        let outcome = outcome.map(|value| self.values.import(from, value));
+        self.orphan_answered(from, object, &outcome);
     }
 
     fn orphan_answered(&self, lender: ProcessId, object: ObjectId, outcome: &Result<WireForm, TaskError>) {
         let waiting = self.orphans.requested.lock().remove(&(lender, object));
-        for then in waiting.into_iter().flatten() {
+        for then in waiting.unwrap_or_default() {
             then(outcome.clone());
         }
     }
@@ -447,13 +502,20 @@ impl Lineage {
 }
 
 impl Origin {
-    fn on_rerun(&self, values: Result<Vec<WireForm>, String>) {
-        let replacements: Replacements = values.map(|values| {
-            let values: Vec<&WireForm> = values.iter().collect();
-            let refs: Vec<_> = refs_of(&values).collect();
-            let replacement = |position: Option<usize>| refs[position?].clone().downcast::<BorrowedRef>().ok();
-            pair(&self.outline, &outline_of(&values)).into_iter().map(replacement).collect()
+    /// For each reference of this origin, the one that replaces it in the values of a new run.
+    fn replacements_in(&self, values: &[WireForm]) -> Arc<[Option<Arc<BorrowedRef>>]> {
+        let values: Vec<&WireForm> = values.iter().collect();
+        let refs: Vec<_> = refs_of(&values).collect();
+        let positions = pair(&self.outline, &outline_of(&values));
+        let replacements = positions.into_iter().map(|position| {
+            let position = position?;
+            refs[position].clone().downcast::<BorrowedRef>().ok()
         });
+        replacements.collect()
+    }
+
+    fn on_rerun(&self, values: Result<Vec<WireForm>, String>) {
+        let replacements: Replacements = values.map(|values| self.replacements_in(&values));
         let before = std::mem::replace(&mut *self.rerun.lock(), Rerun::Done(replacements.clone()));
         if let Rerun::UnderWay(waiting) = before {
             for then in waiting {

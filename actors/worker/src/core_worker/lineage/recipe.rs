@@ -57,7 +57,10 @@ impl Value {
     /// The size of the encoded value, if the recipe contains it.
     fn size_bytes(&self) -> u64 {
         match self {
-            Self::Small { meta, buffers, .. } => (meta.len() + buffers.iter().map(Bytes::len).sum::<usize>()) as u64,
+            Self::Small { meta, buffers, .. } => {
+                let buffer_bytes: usize = buffers.iter().map(Bytes::len).sum();
+                (meta.len() + buffer_bytes) as u64
+            }
             Self::Computed(_) | Self::Kept(_) | Self::Unkept(_) => 0,
         }
     }
@@ -101,6 +104,11 @@ impl TaskEncoder for RecipeEncoder<'_> {
     }
 }
 
+/// The id under which the value of an object is stored.
+fn stored_id(object: &dyn Object) -> ObjectId {
+    object.remote().map_or(object.id(), |remote| remote.locator().object)
+}
+
 impl Draft {
     /// Encodes a task that has ended or yielded an item.
     ///
@@ -116,11 +124,11 @@ impl Draft {
         let inner =
             |inner: &AnyRef| if is_call { InnerRef::weak(inner) } else { InnerRef::keeping(inner, inheritance) };
         let encoder = RecipeEncoder { inner: &inner, values: RefCell::default() };
-        let run = *task.export(&encoder).ok_or("its arguments are missing")?.map_err(|error| error.to_string())?;
+        let exported = task.export(&encoder).ok_or("its arguments are missing")?;
+        let run = *exported.map_err(|error| error.to_string())?;
         let mut dependencies = Vec::new();
         task.each_dependency(&mut |object| dependencies.push(object));
-        let stored_as = |object: &dyn Object| object.remote().map_or(object.id(), |remote| remote.locator().object);
-        let dependencies = dependencies.into_iter().map(|object| (stored_as(&*object), object)).collect();
+        let dependencies = dependencies.into_iter().map(|object| (stored_id(&*object), object)).collect();
         let values = encoder.values.take();
         let head = task.head();
         let name = head.function();
@@ -149,7 +157,8 @@ impl Draft {
             let object = remote.locator().object;
             if recipe.call.is_some() && !object.is_put() {
                 let unkept = Value::Unkept(Arc::downgrade(remote));
-                unused.push(std::mem::replace(value, unkept));
+                let former = std::mem::replace(value, unkept);
+                unused.push(former);
                 continue;
             }
             // An object of `put` is always kept: running its task again would not return it.
@@ -158,16 +167,16 @@ impl Draft {
                 continue;
             }
             inputs.insert(object);
-            unused.push(std::mem::replace(value, Value::Computed(object)));
+            let former = std::mem::replace(value, Value::Computed(object));
+            unused.push(former);
         }
         let mut others = Vec::new();
         for (stored_as, object) in dependencies {
             if kept.contains_key(&stored_as) || kept.contains_key(&object.id()) {
-                &mut recipe.kept
+                recipe.kept.push(object);
             } else {
-                &mut others
+                others.push(object);
             }
-            .push(object);
         }
         for inner in recipe.values.iter_mut().flat_map(Value::inner_refs) {
             let Some(found) = &inner.kept else { continue };
@@ -175,7 +184,9 @@ impl Draft {
             if found.is_large && !object.is_put() && is_computed(object) {
                 inputs.insert(object);
                 inner.computed = Some(object);
-                others.extend(inner.kept.take().map(|found| found.object));
+                if let Some(found) = inner.kept.take() {
+                    others.push(found.object);
+                }
             } else {
                 kept.insert(object, found.size_bytes);
             }
@@ -233,10 +244,13 @@ impl Recipe {
                 }
                 Value::Computed(object) => {
                     let input = inputs.iter().find(|(input, _)| input == object);
-                    input.ok_or_else(|| missing("an argument was not recovered"))?.1.clone()
+                    let (_, form) = input.ok_or_else(|| missing("an argument was not recovered"))?;
+                    form.clone()
                 }
                 Value::Unkept(object) => {
-                    object.upgrade().ok_or_else(|| missing("an argument was freed; keep a reference to it"))?.into()
+                    let object =
+                        object.upgrade().ok_or_else(|| missing("an argument was freed; keep a reference to it"))?;
+                    object.into()
                 }
                 Value::Kept(object) => WireForm::Remote(object.clone()),
             };

@@ -32,7 +32,10 @@ pub(super) struct Recomputation {
 
 /// The id of the task's first run, from which the ids of its results derive.
 pub(in crate::core_worker) fn first_run_of(task: &dyn Task) -> TaskId {
-    (task as &dyn Any).downcast_ref::<Recomputation>().map_or(task.head().id, |again| again.original)
+    match (task as &dyn Any).downcast_ref::<Recomputation>() {
+        Some(again) => again.original,
+        None => task.head().id,
+    }
 }
 
 impl Recomputation {
@@ -42,9 +45,16 @@ impl Recomputation {
         recipe: Arc<Recipe>,
         mut inputs: Vec<(ObjectId, WireForm)>,
     ) {
-        let items = match recipe.is_stream.then(|| LostItems::of(lineage, task)).transpose() {
-            Ok(items) => items,
-            Err(reason) => return lineage.on_recomputation_failed(task, reason),
+        let items = if recipe.is_stream {
+            match LostItems::of(lineage, task) {
+                Ok(items) => Some(items),
+                Err(reason) => {
+                    lineage.on_recomputation_failed(task, reason);
+                    return;
+                }
+            }
+        } else {
+            None
         };
         let first_attempt = recipe.next_attempt();
         // The first run of a stream may still continue.
@@ -69,29 +79,39 @@ impl Recomputation {
             task_registry::enter(engine.tag, again.head().live(), Arc::downgrade(&again));
         }
         if recipe.call.is_some() {
-            return lineage.on_worker_thread(move |lineage| {
+            lineage.on_worker_thread(move |lineage| {
                 if let Some(call) = &recipe.call {
                     call.submit(lineage, &again);
                 }
             });
+            return;
         }
         // It must not run in this process, which may be a driver.
         again.head().mark_suspect();
-        lineage.port.upgrade().inspect(|port| port.submit_again(again));
+        if let Some(port) = lineage.port.upgrade() {
+            port.submit_again(again);
+        }
     }
 
     /// Ends the task. Returns the lineage, unless the outcome is reported already.
     fn finish(&self) -> Option<Arc<Lineage>> {
-        let is_due = self.head.finish() && !self.items.as_ref().is_some_and(LostItems::is_complete);
-        self.lineage.upgrade().filter(|_| is_due)
+        let has_ended_now = self.head.finish();
+        if !has_ended_now || self.items.as_ref().is_some_and(LostItems::is_complete) {
+            return None;
+        }
+        self.lineage.upgrade()
     }
 
     /// The function has failed. Runs the user's `retry_exceptions`.
     fn on_exception(self: Arc<Self>, engine: &Arc<Engine>, error: TaskError) {
-        let is_retried =
-            || self.head.options.as_ref().is_some_and(|options| options.retries(self.head.retries(), Some(&error)));
-        if !panics::catch(is_retried).unwrap_or(false) {
-            return self.fail(error);
+        let is_retried = panics::catch(|| match &self.head.options {
+            Some(options) => options.retries(self.head.retries(), Some(&error)),
+            None => false,
+        })
+        .unwrap_or(false);
+        if !is_retried {
+            self.fail(error);
+            return;
         }
         self.head.mark_requeued();
         engine.enqueue(self, None);
@@ -111,7 +131,10 @@ impl Task for Recomputation {
     fn fail(&self, error: TaskError) {
         if let Some(lineage) = self.finish() {
             let refusal = self.recipe.call.as_ref().and_then(|call| call.refusal());
-            let reason = refusal.map_or_else(|| format!("its task could not run again: {error}"), str::to_owned);
+            let reason = match refusal {
+                Some(refusal) => refusal.to_owned(),
+                None => format!("its task could not run again: {error}"),
+            };
             lineage.on_recomputation_failed(self.original, &reason);
         }
     }
@@ -127,7 +150,11 @@ impl Task for Recomputation {
     }
 
     fn stream(&self) -> Option<&dyn RemoteStream> {
-        self.items.is_some().then_some(self)
+        if self.items.is_some() {
+            Some(self)
+        } else {
+            None
+        }
     }
 
     fn recovered_inputs(&self) -> &[(ObjectId, WireForm)] {
@@ -147,19 +174,25 @@ impl Task for Recomputation {
     }
 
     fn export(&self, encoder: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
-        let run = self.recipe.export(self.first_attempt.wrapping_add(self.head.attempts()), &self.inputs, encoder);
-        Some(run.map(|mut run| {
-            run.id = self.head.id;
-            if let (Some(call), Some(host)) = (&self.recipe.call, encoder.receiver()) {
-                call.on_send(self.lineage.upgrade().as_deref(), host, &mut run);
-            }
-            Box::new(run)
-        }))
+        let attempt = self.first_attempt.wrapping_add(self.head.attempts());
+        let mut run = match self.recipe.export(attempt, &self.inputs, encoder) {
+            Ok(run) => run,
+            Err(error) => return Some(Err(error)),
+        };
+        run.id = self.head.id;
+        if let Some(call) = &self.recipe.call
+            && let Some(host) = encoder.receiver()
+        {
+            call.on_send(self.lineage.upgrade().as_deref(), host, &mut run);
+        }
+        Some(Ok(Box::new(run)))
     }
 
     fn settle(self: Arc<Self>, engine: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
-        let id = |index: usize| ObjectId::of_return(self.head.id, index as u32);
-        let results = outcomes.into_iter().enumerate().map(|(index, outcome)| Ok((id(index), outcome?)));
+        let results = outcomes.into_iter().enumerate().map(|(index, outcome)| {
+            let value = outcome?;
+            Ok((ObjectId::of_return(self.head.id, index as u32), value))
+        });
         match results.collect::<Result<Vec<_>, TaskError>>() {
             Err(error) if error.is_exception() => {
                 engine.call_back("retry_exceptions", move |engine| self.on_exception(engine, error))
@@ -184,8 +217,10 @@ impl RemoteStream for Recomputation {
     }
 
     fn on_item(&self, index: u32, value: WireForm) {
-        let all = self.items.as_ref().and_then(|items| items.on_item(ObjectId::of_return(self.original, index), value));
-        if let (Some(all), Some(lineage)) = (all, self.lineage.upgrade()) {
+        let Some(items) = &self.items else { return };
+        let item = ObjectId::of_return(self.original, index);
+        let Some(all) = items.on_item(item, value) else { return };
+        if let Some(lineage) = self.lineage.upgrade() {
             lineage.on_recomputed(self, &all);
         }
     }

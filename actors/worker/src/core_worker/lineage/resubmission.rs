@@ -58,7 +58,8 @@ impl TaskEncoder for EdgeEncoder {
     fn dependency(&self, object: &Arc<dyn Object>) -> Option<Result<WireValue, TaskError>> {
         // It is only sent, so it needs no type.
         let reference: AnyRef = Arc::new(OwnedRef { object: object.clone(), typed: Arc::new(()) });
-        Some(self.value(Parts { meta: Bytes::new(), buffers: Vec::new(), refs: [reference].into() }.into()))
+        let edge = Parts { meta: Bytes::new(), buffers: Vec::new(), refs: [reference].into() };
+        Some(self.value(edge.into()))
     }
 }
 
@@ -72,9 +73,11 @@ impl InheritedCall {
             return None;
         }
         let encoder = EdgeEncoder::default();
-        let run = RunTask { name: Some(head.name().into()), ..*task.export(&encoder)?.ok()? };
-        let wire =
-            BequeathedCall { run, class, max_retries: head.options.as_ref().and_then(|options| options.max_retries) };
+        let exported = task.export(&encoder)?;
+        let mut run = *exported.ok()?;
+        run.name = Some(head.name().into());
+        let max_retries = head.options.as_ref().and_then(|options| options.max_retries);
+        let wire = BequeathedCall { run, class, max_retries };
         Some(Arc::new(Self { wire, values: encoder.0.take(), progress: Mutex::default() }))
     }
 
@@ -83,9 +86,9 @@ impl InheritedCall {
         if self.progress.lock().results.is_some() {
             return None;
         }
-        let run =
-            lineage.values.export_with(heir, true, |encoder| self.encode(self.values.iter().cloned().map(Ok), encoder));
-        Some(BequeathedCall { run: run.ok()?, ..self.wire.clone() })
+        let values = self.values.iter().cloned().map(Ok);
+        let run = lineage.values.export_with(heir, true, |encoder| self.encode(values, encoder)).ok()?;
+        Some(BequeathedCall { run, ..self.wire.clone() })
     }
 
     fn encode(
@@ -94,8 +97,10 @@ impl InheritedCall {
         encoder: &dyn TaskEncoder,
     ) -> Result<RunTask, TaskError> {
         let mut run = self.wire.run.clone();
-        for (place, value) in run.args.iter_mut().flat_map(WireArg::values_mut).zip(values) {
-            *place = encoder.value(value?)?;
+        let places = run.args.iter_mut().flat_map(WireArg::values_mut);
+        for (place, value) in places.zip(values) {
+            let value = value?;
+            *place = encoder.value(value)?;
         }
         Ok(run)
     }
@@ -126,22 +131,23 @@ impl InheritedCall {
         let task = self.wire.run.name.as_deref().unwrap_or_default().to_owned();
         self.end(&Err(TaskErrorKind::Cancelled { task }.into()));
         let running = self.progress.lock().task.as_ref().and_then(Weak::upgrade);
-        running.inspect(|task| _ = cancel::cancel(task));
+        if let Some(task) = running {
+            let _ = cancel::cancel(&task);
+        }
     }
 
-    /// The first end counts.
+    /// Answers the readers. If the call has ended before, they get the results of that first end.
     fn end(&self, results: &CallResults) {
         let mut progress = self.progress.lock();
         let results = progress.results.get_or_insert_with(|| results.clone()).clone();
         let readers = std::mem::take(&mut progress.readers);
         drop(progress);
         for (index, then) in readers {
-            then(
-                results
-                    .as_ref()
-                    .map_err(Clone::clone)
-                    .and_then(|all| all.get(index as usize).cloned().ok_or_else(disconnected)),
-            );
+            let result = match &results {
+                Ok(all) => all.get(index as usize).cloned().ok_or_else(disconnected),
+                Err(error) => Err(error.clone()),
+            };
+            then(result);
         }
     }
 }
@@ -156,14 +162,23 @@ struct BorrowedInput {
 /// The object for which a value stands, if it is a data edge.
 fn input_of(value: &WireForm) -> Option<Arc<dyn Object>> {
     let WireForm::Inline(Parts { meta, refs, .. }) = value else { return None };
-    match refs.first().filter(|_| meta.is_empty())?.clone().downcast::<BorrowedRef>() {
+    if !meta.is_empty() {
+        return None;
+    }
+    let reference = refs.first()?;
+    match reference.clone().downcast::<BorrowedRef>() {
         Ok(borrowed) => {
             let slot = Arc::new(ResultSlot::default());
             let filled = slot.clone();
-            borrowed.fetch(Box::new(move |value| _ = filled.fill(value.map(Stored::Live))));
+            borrowed.fetch(Box::new(move |value| {
+                let _ = filled.fill(value.map(Stored::Live));
+            }));
             Some(Arc::new(BorrowedInput { id: borrowed.wire().id, slot, _reference: borrowed }))
         }
-        Err(own) => Some(own.downcast_ref::<OwnedRef>()?.object.clone()),
+        Err(other) => {
+            let owned = other.downcast_ref::<OwnedRef>()?;
+            Some(owned.object.clone())
+        }
     }
 }
 
@@ -193,14 +208,17 @@ impl Object for BorrowedInput {
     }
 
     fn encoded(&self) -> Option<Result<WireForm, TaskError>> {
-        match self.slot.outcome()? {
+        let outcome = self.slot.outcome()?;
+        match outcome {
             Ok(Stored::Live(value)) => Some(Ok(value.clone())),
-            other => other.as_ref().err().cloned().map(Err),
+            Ok(_) => None,
+            Err(error) => Some(Err(error.clone())),
         }
     }
 
     fn remote(&self) -> Option<Arc<RemoteObject>> {
-        let WireForm::Remote(remote) = self.encoded()?.ok()? else { return None };
+        let outcome = self.encoded()?;
+        let Ok(WireForm::Remote(remote)) = outcome else { return None };
         Some(remote)
     }
 }
@@ -216,7 +234,10 @@ struct Resubmission {
 
 impl Resubmission {
     fn start(lineage: &Arc<Lineage>, call: Arc<InheritedCall>) {
-        let Some(engine) = lineage.link.engine() else { return call.end(&Err(disconnected())) };
+        let Some(engine) = lineage.link.engine() else {
+            call.end(&Err(disconnected()));
+            return;
+        };
         let BequeathedCall { run, class, max_retries } = call.wire.clone();
         let options = TaskOptions {
             demand: Some(class.demand),
@@ -232,7 +253,9 @@ impl Resubmission {
             TaskHead::new(run.id, run.parent, &"an inherited task", TaskKind::Function, edges, Some(Arc::new(options)));
         // As a suspect, it never runs in this process, which has no typed form of it.
         head.mark_suspect();
-        let _ = head.claim() && head.wait_again();
+        if head.claim() {
+            let _ = head.wait_again();
+        }
         let task: Arc<dyn Task> = Arc::new(Self { head, lineage: Arc::downgrade(lineage), call: call.clone(), inputs });
         // A shutdown fails the tasks in the registry.
         task_registry::enter(engine.tag, task.head().live(), Arc::downgrade(&task));
@@ -271,7 +294,11 @@ impl Task for Resubmission {
     }
 
     fn nudge(self: Arc<Self>) {
-        self.lineage.upgrade().and_then(|lineage| lineage.port.upgrade()).inspect(|port| port.cancel_again(&self.head));
+        if let Some(lineage) = self.lineage.upgrade()
+            && let Some(port) = lineage.port.upgrade()
+        {
+            port.cancel_again(&self.head);
+        }
     }
 
     fn is_urgent(&self) -> bool {
@@ -288,14 +315,21 @@ impl Task for Resubmission {
             None => Ok(value.clone()),
         });
         let run = self.call.encode(values, encoder);
-        Some(run.map(|run| Box::new(RunTask { attempt: run.attempt.wrapping_add(self.head.attempts()), ..run })))
+        Some(run.map(|mut run| {
+            run.attempt = run.attempt.wrapping_add(self.head.attempts());
+            Box::new(run)
+        }))
     }
 
     fn settle(self: Arc<Self>, _engine: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
         self.head.finish();
-        if let Some(lineage) = self.lineage.upgrade().filter(|_| !self.head.is_cancelled()) {
-            for (index, value) in (0..).zip(&outcomes).filter(|(_, value)| value.is_ok()) {
-                lineage.inheritance.set_value(ObjectId::of_return(self.head.id, index), value);
+        if let Some(lineage) = self.lineage.upgrade()
+            && !self.head.is_cancelled()
+        {
+            for (index, outcome) in (0..).zip(&outcomes) {
+                if outcome.is_ok() {
+                    lineage.inheritance.set_value(ObjectId::of_return(self.head.id, index), outcome);
+                }
             }
         }
         self.call.end(&outcomes.into_iter().collect());

@@ -15,7 +15,8 @@ pub fn inputs_of(task: &dyn Task) -> InputBytes {
     let mut on = Vec::new();
     task.each_dependency(&mut |object| {
         let Some(remote) = object.remote() else { return };
-        if seen.insert(remote.locator().stored) {
+        let is_new = seen.insert(remote.locator().stored);
+        if is_new {
             total = total.saturating_add(remote.size_bytes());
             on.extend(remote.places().into_iter().map(|node| (node, remote.size_bytes())));
         }

@@ -149,15 +149,7 @@ impl ObjectClient {
     ) -> Result<Arc<RemoteObject>, TaskError> {
         let bytes = Placement::room_bytes(&encoded);
         let GrantedReservation { stored, place } = self.reserve(engine, bytes as u64)?;
-        let in_segment = || {
-            let outside = || "the node has reserved memory outside of its segment".to_owned();
-            self.mapping(&place)?.write(place.offset as usize, bytes, &encoded).ok_or_else(outside)
-        };
-        let written = match &place.file {
-            Some(file) => write_to_file(file, &encoded).map_err(|error| sentence(&error)),
-            None => in_segment(),
-        };
-        let placement = match written {
+        let placement = match self.write(&place, bytes, &encoded) {
             Ok(placement) => placement,
             Err(message) => {
                 self.ask_soon(ObjectRequest::Abort(stored));
@@ -168,8 +160,8 @@ impl ObjectClient {
         self.directory.lock().on_owned(stored);
         let bytes = bytes as u64;
         let locator = Locator { stored, object, owner: self.me, bytes, placement, given: false };
-        let hash =
-            (object.is_put() && FingerprintHasher::is_needed(engine)).then(|| fingerprints::of_content(&encoded));
+        let needs_hash = object.is_put() && FingerprintHasher::is_needed(engine);
+        let hash = if needs_hash { Some(fingerprints::of_content(&encoded)) } else { None };
         let remote = RemoteObject::new(self.clone(), locator, encoded.refs.into(), None);
         if let Some(hash) = hash {
             remote.content_hash.get_or_init(|| hash);
@@ -190,12 +182,12 @@ impl ObjectClient {
             ticket
         };
         self.ask(ObjectRequest::Reserve { ticket, bytes });
-        let room = reserving.wait(Some(ANSWER_SOON));
-        let room = room.or_else(|| {
+        let mut room = reserving.wait(Some(ANSWER_SOON));
+        if room.is_none() {
             // A full store has room again when other processes release objects.
             poller::step_back();
-            blocking::blocked(engine, || reserving.wait(None))
-        });
+            room = blocking::blocked(engine, || reserving.wait(None));
+        }
         match room {
             Some(Ok(room)) => Ok(room),
             Some(Err(message)) => Err(TaskErrorKind::ObjectStore { message }.into()),
@@ -203,12 +195,22 @@ impl ObjectClient {
         }
     }
 
+    fn write(&self, place: &SegmentLocation, bytes: usize, encoded: &Encoded) -> Result<Placement, String> {
+        if let Some(file) = &place.file {
+            return write_to_file(file, encoded).map_err(|error| sentence(&error));
+        }
+        let mapping = self.mapping(place)?;
+        let placement = mapping.write(place.offset as usize, bytes, encoded);
+        placement.ok_or_else(|| "the node has reserved memory outside of its segment".to_owned())
+    }
+
     fn view(&self, place: &SegmentLocation, bytes: usize, pin: Pin) -> Result<Bytes, String> {
         if let Some(file) = &place.file {
             return view_file(file, bytes, pin).map_err(|error| sentence(&error));
         }
-        let outside = || "the node has pinned it outside of its segment".to_owned();
-        self.mapping(place)?.view(place.offset as usize, bytes, pin).ok_or_else(outside)
+        let mapping = self.mapping(place)?;
+        let view = mapping.view(place.offset as usize, bytes, pin);
+        view.ok_or_else(|| "the node has pinned it outside of its segment".to_owned())
     }
 
     fn mapping(&self, SegmentLocation { segment, mapping_lock, .. }: &SegmentLocation) -> Result<Arc<Mapping>, String> {
@@ -217,7 +219,9 @@ impl ObjectClient {
             Some(mapping_lock) => state.borrowed_mappings.get(mapping_lock),
             None => state.mapping.as_ref(),
         };
-        if let Some(mapping) = known.filter(|mapping| mapping.name() == segment) {
+        if let Some(mapping) = known
+            && mapping.name() == segment
+        {
             return Ok(mapping.clone());
         }
         if state.gone {
@@ -239,7 +243,9 @@ impl ObjectClient {
         })?;
         let mapping = Arc::new(mapping);
         match mapping_lock {
-            Some(mapping_lock) => drop(state.borrowed_mappings.insert(mapping_lock.clone(), mapping.clone())),
+            Some(mapping_lock) => {
+                state.borrowed_mappings.insert(mapping_lock.clone(), mapping.clone());
+            }
             None => state.mapping = Some(mapping.clone()),
         }
         Ok(mapping)
@@ -250,14 +256,16 @@ impl ObjectClient {
     /// Registers a received object. If it was passed to this process, this process holds it from now on.
     #[must_use]
     pub fn arrived(self: &Arc<Self>, mut locator: Locator, refs: Arc<[AnyRef]>, from: ProcessId) -> Arc<RemoteObject> {
-        let held = std::mem::replace(&mut locator.given, false) && locator.owner == self.me;
-        if held {
+        let is_held = locator.given && locator.owner == self.me;
+        locator.given = false;
+        if is_held {
             let node = locator.stored.node;
             let stored = locator.stored;
             self.directory.lock().on_owned(stored);
             self.ask(ObjectRequest::ForNode { node, frame: ObjectMessage::Claim { stored, by: self.me } });
         }
-        self.observed(RemoteObject::new(self.clone(), locator, refs, (!held).then_some(from)))
+        let sender = if is_held { None } else { Some(from) };
+        self.observed(RemoteObject::new(self.clone(), locator, refs, sender))
     }
 
     fn observed(&self, object: Arc<RemoteObject>) -> Arc<RemoteObject> {
@@ -313,8 +321,11 @@ impl ObjectClient {
     /// Announces the large arguments of a task to the node, before they are pinned. The task fails if they can never be in memory
     /// together. Else the node pins them when those of earlier tasks are complete, unless all of them fit.
     pub fn check_inputs(&self, task: &Arc<dyn Task>, inputs: &BTreeMap<StoredId, u64>) {
-        if inputs.len() < 2 || inputs.values().fold(0, |all: u64, bytes| all.saturating_add(*bytes)) < CHECKED_BYTES_MIN
-        {
+        if inputs.len() < 2 {
+            return;
+        }
+        let total_bytes = inputs.values().copied().fold(0, u64::saturating_add);
+        if total_bytes < CHECKED_BYTES_MIN {
             return;
         }
         let request = {
@@ -337,7 +348,8 @@ impl ObjectClient {
             let mut state = self.state.lock();
             if state.gone {
                 drop(state);
-                return (asked.then)(Err(unreadable()));
+                (asked.then)(Err(unreadable()));
+                return;
             }
             state.next += 1;
             let request = state.next;
@@ -372,10 +384,14 @@ impl ObjectClient {
                 let Some(asked) = self.state.lock().pinning.remove(&request) else { return };
                 let is_borrowed = place.as_ref().is_ok_and(|place| place.mapping_lock.is_some());
                 let has_lost_file = place.as_ref().is_err_and(|why| KnownCause::LostFile.is_in(why));
-                let pin = || Pin { client: self.clone(), stored: asked.stored };
-                let view = place.and_then(|place| self.view(&place, asked.bytes as usize, pin()));
-                if view.is_err() && (is_borrowed || has_lost_file) && asked.failures < PIN_AGAIN_MAX {
-                    return self.pin_again(asked);
+                let view = place.and_then(|place| {
+                    let pin = Pin { client: self.clone(), stored: asked.stored };
+                    self.view(&place, asked.bytes as usize, pin)
+                });
+                let may_have_other_copy = is_borrowed || has_lost_file;
+                if view.is_err() && may_have_other_copy && asked.failures < PIN_AGAIN_MAX {
+                    self.pin_again(asked);
+                    return;
                 }
                 let PinAsked { object, then, .. } = asked;
                 then(view.map_err(|why| {
@@ -385,7 +401,9 @@ impl ObjectClient {
             }
             ObjectUpdate::Checked { request, refused } => {
                 let task = self.state.lock().checking.remove(&request).and_then(|task| task.upgrade());
-                if let Some((task, message)) = task.zip(refused) {
+                if let Some(task) = task
+                    && let Some(message) = refused
+                {
                     task.fail(TaskErrorKind::ObjectStore { message }.into());
                 }
             }
@@ -396,8 +414,10 @@ impl ObjectClient {
             ObjectUpdate::Copied { stored, at } => self.directory.lock().on_copied(stored, at, &mut effects),
             ObjectUpdate::Dropped { stored, at } => {
                 self.directory.lock().on_dropped(stored, at, &mut effects);
-                if self.is_lost(stored) {
-                    self.port.upgrade().inspect(|port| port.on_copies_lost());
+                if self.is_lost(stored)
+                    && let Some(port) = self.port.upgrade()
+                {
+                    port.on_copies_lost();
                 }
             }
         }
@@ -415,18 +435,21 @@ impl ObjectClient {
     pub fn node_died(&self, node: NodeId) {
         let mut effects = Vec::new();
         self.directory.lock().on_node_died(node, &mut effects);
-        self.port.upgrade().inspect(|port| port.on_copies_lost());
+        if let Some(port) = self.port.upgrade() {
+            port.on_copies_lost();
+        }
         self.carry_out(effects);
     }
 
     /// The node of this process has ended, or the process leaves the cluster: all pending requests fail. Memory stays mapped
     /// while it is viewed or written.
     pub fn disconnected(&self) {
-        let (reserving, pinning, mapping) = {
-            let mut state = self.state.lock();
-            state.gone = true;
-            (std::mem::take(&mut state.reserving), std::mem::take(&mut state.pinning), state.mapping.take())
-        };
+        let mut state = self.state.lock();
+        state.gone = true;
+        let reserving = std::mem::take(&mut state.reserving);
+        let pinning = std::mem::take(&mut state.pinning);
+        let mapping = state.mapping.take();
+        drop(state);
         drop(mapping);
         self.unmap();
         for reserving in reserving.into_values() {
@@ -497,7 +520,7 @@ impl Drop for Pin {
 
 impl ObjectAccess for ObjectClient {
     fn cluster(&self) -> Option<u128> {
-        Some(self.port.upgrade()?.cluster_id())
+        self.port.upgrade().map(|port| port.cluster_id())
     }
 
     fn places(&self, stored: StoredId) -> Vec<NodeId> {

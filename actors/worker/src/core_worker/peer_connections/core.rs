@@ -87,9 +87,14 @@ impl<L: Clone> ProcessEndsCore<L> {
             }
         }
         let ending = self.ending.get_mut(&process)?;
-        let before = ending.open.len();
+        if ending.open.is_empty() {
+            return None;
+        }
         ending.open.retain(|connection| !is_it(connection));
-        (before > 0 && ending.open.is_empty()).then(|| std::mem::take(&mut ending.reason))
+        if !ending.open.is_empty() {
+            return None;
+        }
+        Some(std::mem::take(&mut ending.reason))
     }
 
     /// An actor, last at the process `host`, has a new status. Returns it, unless it must wait for the end of a process.
@@ -103,20 +108,20 @@ impl<L: Clone> ProcessEndsCore<L> {
         let Some(process) = earlier.or(host) else { return Some(status) };
         let Some(ending) = self.ending.get_mut(&process) else { return Some(status) };
         ending.statuses.push_back((actor, status));
-        self.held.entry(actor).or_insert((process, 0)).1 += 1;
+        let (_, count) = self.held.entry(actor).or_insert((process, 0));
+        *count += 1;
         None
     }
 
     /// Call this after the end of the process is handled, and again after each returned status is handled. Returns the next held status.
     pub(in crate::core_worker) fn next_status(&mut self, process: ProcessId) -> Option<(ActorId, ActorStatus)> {
         let ending = self.ending.get_mut(&process)?;
-        if std::mem::take(&mut ending.is_first_in_use)
-            && let Some((actor, _)) = ending.statuses.pop_front()
-        {
+        let is_first_handled = std::mem::take(&mut ending.is_first_in_use);
+        if is_first_handled && let Some((actor, _)) = ending.statuses.pop_front() {
             release(&mut self.held, actor);
         }
         if !ending.open.is_empty() {
-            // It has connected again, and has ended again.
+            // The process has connected again, and has ended again.
             return None;
         }
         let next = ending.statuses.front().cloned();
@@ -131,8 +136,9 @@ impl<L: Clone> ProcessEndsCore<L> {
 /// A status of the actor is handled.
 fn release(held: &mut SortedMap<ActorId, (ProcessId, usize)>, actor: ActorId) {
     let Entry::Occupied(mut entry) = held.entry(actor) else { return };
-    entry.get_mut().1 -= 1;
-    if entry.get().1 == 0 {
+    let (_, count) = entry.get_mut();
+    *count -= 1;
+    if *count == 0 {
         entry.remove();
     }
 }

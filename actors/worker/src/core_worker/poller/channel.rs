@@ -31,7 +31,11 @@ impl Channel {
 
     /// A session registers each of its sockets when it gets it.
     pub(super) fn register(&self, registry: &Registry, token: Token) -> io::Result<()> {
-        let (Self::Unix(socket) | Self::Ring(RingChannel { socket, .. })) = self else { return Ok(()) };
+        let socket = match self {
+            Self::Ring(ring) => &ring.socket,
+            Self::Unix(socket) => socket,
+            Self::Session(_) => return Ok(()),
+        };
         registry.register(&mut SourceFd(&socket.as_raw_fd()), token, Interest::READABLE)
     }
 
@@ -68,7 +72,9 @@ impl Channel {
     pub(super) fn shut(&self) {
         match self {
             // An error means that the socket is already closed.
-            Self::Unix(socket) | Self::Ring(RingChannel { socket, .. }) => drop(socket.shutdown(Shutdown::Both)),
+            Self::Unix(socket) | Self::Ring(RingChannel { socket, .. }) => {
+                let _ = socket.shutdown(Shutdown::Both);
+            }
             Self::Session(session) => session.shut(),
         }
     }

@@ -29,6 +29,16 @@ enum Handling {
     Waiting,
 }
 
+impl Handling {
+    /// The state that follows this one when the thread waits.
+    fn while_waiting(&self) -> Self {
+        match self {
+            Self::Nothing => Self::Nothing,
+            Self::Message(_) | Self::Waiting => Self::Waiting,
+        }
+    }
+}
+
 thread_local! {
     static HANDLING: RefCell<Handling> = const { RefCell::new(Handling::Nothing) };
 }
@@ -37,7 +47,8 @@ thread_local! {
 pub(in crate::core_worker) fn handle(source: Source, handler: impl FnOnce()) -> Option<Source> {
     let outer = HANDLING.replace(Handling::Message(source));
     handler();
-    match HANDLING.replace(outer) {
+    let after = HANDLING.replace(outer);
+    match after {
         Handling::Message(source) => Some(source),
         Handling::Nothing | Handling::Waiting => None,
     }
@@ -46,12 +57,9 @@ pub(in crate::core_worker) fn handle(source: Source, handler: impl FnOnce()) -> 
 /// This thread is about to wait. Returns whether it handles a message. Then it must not handle others meanwhile: their handlers could
 /// wait as well, one within the other, until the stack is full.
 pub(super) fn step_back() -> bool {
-    let wait = |before: &mut Handling| match before {
-        Handling::Nothing => Handling::Nothing,
-        Handling::Message(_) | Handling::Waiting => Handling::Waiting,
-    };
+    let before = HANDLING.try_with(|handling| handling.replace_with(|before| before.while_waiting()));
     // A thread that is ending handles none.
-    match HANDLING.try_with(|handling| handling.replace_with(wait)) {
+    match before {
         Ok(Handling::Message(Source::Connection(reading))) => reading.pass_on(),
         Ok(Handling::Message(Source::Nodes(handler, from))) => handler.pass_on(from),
         Ok(Handling::Waiting) => {}

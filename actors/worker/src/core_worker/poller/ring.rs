@@ -53,8 +53,8 @@ struct Header {
 /// Which of the two processes this is.
 #[derive(Clone, Copy)]
 pub(super) enum Side {
-    Caller = 0,
-    Acceptor = 1,
+    Caller,
+    Acceptor,
 }
 
 /// Creates the memory of two rings.
@@ -68,7 +68,8 @@ pub(super) fn create() -> io::Result<File> {
     if getrlimit(Resource::Fsize).current.is_some_and(|max| max < FILE_BYTES as u64) {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
-    let file = File::from(memfd_create("actinic-ring", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?);
+    let descriptor = memfd_create("actinic-ring", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
+    let file = File::from(descriptor);
     file.set_len(FILE_BYTES as u64)?;
     fcntl_add_seals(&file, SealFlags::SHRINK | SealFlags::GROW | SealFlags::SEAL)?;
     Ok(file)
@@ -81,13 +82,21 @@ pub(super) fn create() -> io::Result<File> {
 
 /// Maps the memory from [`create`]. Each side must do so once.
 pub(super) fn open(file: &File, side: Side) -> io::Result<(RingWriter, RingReader)> {
-    if file.metadata()?.len() != FILE_BYTES as u64 {
+    let metadata = file.metadata()?;
+    if metadata.len() != FILE_BYTES as u64 {
         return Err(damaged());
     }
-    let memory = Arc::new(MmapOptions::new().len(FILE_BYTES).map_raw(file)?);
-    let ring = |direction: usize| Ring { memory: memory.clone(), start: direction * DIRECTION_BYTES };
-    let writer = RingWriter { ring: ring(side as usize), written: 0, origin: 0, read: 0 };
-    Ok((writer, RingReader { ring: ring(1 - side as usize), read: 0, reported: 0 }))
+    let memory = MmapOptions::new().len(FILE_BYTES).map_raw(file)?;
+    let memory = Arc::new(memory);
+    let (outgoing_start, incoming_start) = match side {
+        Side::Caller => (0, DIRECTION_BYTES),
+        Side::Acceptor => (DIRECTION_BYTES, 0),
+    };
+    let outgoing = Ring { memory: memory.clone(), start: outgoing_start };
+    let incoming = Ring { memory, start: incoming_start };
+    let writer = RingWriter { ring: outgoing, written: 0, origin: 0, read: 0 };
+    let reader = RingReader { ring: incoming, read: 0, reported: 0 };
+    Ok((writer, reader))
 }
 
 fn damaged() -> io::Error {
@@ -96,8 +105,16 @@ fn damaged() -> io::Error {
 
 /// The number of unread bytes.
 fn filled(written: u64, read: u64) -> io::Result<usize> {
-    let filled = written.checked_sub(read).filter(|filled| *filled <= RING_BYTES as u64);
-    filled.map(|filled| filled as usize).ok_or_else(damaged)
+    match written.checked_sub(read) {
+        Some(filled) if filled <= RING_BYTES as u64 => Ok(filled as usize),
+        _ => Err(damaged()),
+    }
+}
+
+/// The number of free bytes.
+fn room_of(written: u64, read: u64) -> io::Result<usize> {
+    let filled = filled(written, read)?;
+    Ok(RING_BYTES - filled)
 }
 
 fn offset(count: u64, origin: u64) -> usize {
@@ -150,7 +167,8 @@ pub(super) struct RingWriter {
 impl RingWriter {
     /// Writes as many bytes as fit. If none does, the next read requests a wake-up.
     pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<Copied> {
-        let count = self.make_room(bytes.len())?.min(bytes.len());
+        let room = self.make_room(bytes.len())?;
+        let count = room.min(bytes.len());
         if count == 0 {
             return Ok(Copied::default());
         }
@@ -162,19 +180,24 @@ impl RingWriter {
         let Header { published, is_reader_awake: Line(is_awake), .. } = self.ring.header();
         published.0.written.store(self.written, Ordering::Release);
         fence(Ordering::SeqCst);
-        let must_wake = is_awake.load(Ordering::Relaxed) == 0 && is_awake.swap(1, Ordering::Relaxed) == 0;
+        let mut must_wake = false;
+        if is_awake.load(Ordering::Relaxed) == 0 {
+            let was_awake = is_awake.swap(1, Ordering::Relaxed) != 0;
+            must_wake = !was_awake;
+        }
         Ok(Copied { bytes: count, must_wake })
     }
 
     /// Returns the number of free bytes.
     fn make_room(&mut self, wanted: usize) -> io::Result<usize> {
-        let room = RING_BYTES - filled(self.written, self.read)?;
+        let room = room_of(self.written, self.read)?;
         if room >= wanted && offset(self.written, self.origin) < REWIND_BYTES {
             return Ok(room);
         }
         let header = self.ring.header();
         self.read = header.read.0.load(Ordering::Acquire);
-        if filled(self.written, self.read)? == RING_BYTES {
+        let room = room_of(self.written, self.read)?;
+        if room == 0 {
             header.is_writer_blocked.0.store(1, Ordering::Relaxed);
             fence(Ordering::SeqCst);
             self.read = header.read.0.load(Ordering::Acquire);
@@ -183,7 +206,7 @@ impl RingWriter {
             self.origin = self.written;
             header.published.0.origin.store(self.origin, Ordering::Relaxed);
         }
-        Ok(RING_BYTES - filled(self.written, self.read)?)
+        room_of(self.written, self.read)
     }
 }
 
@@ -198,7 +221,9 @@ impl RingReader {
     /// Reads as many bytes as there are and fit.
     pub(super) fn read(&mut self, bytes: &mut [u8]) -> io::Result<Copied> {
         let Header { published: Line(published), read, is_writer_blocked: Line(is_blocked), .. } = self.ring.header();
-        let count = filled(published.written.load(Ordering::Acquire), self.read)?.min(bytes.len());
+        let written = published.written.load(Ordering::Acquire);
+        let unread = filled(written, self.read)?;
+        let count = unread.min(bytes.len());
         if count == 0 {
             return Ok(Copied::default());
         }
@@ -209,14 +234,19 @@ impl RingReader {
         self.read += count as u64;
         read.0.store(self.read, Ordering::Release);
         fence(Ordering::SeqCst);
-        let must_wake = is_blocked.load(Ordering::Relaxed) != 0 && is_blocked.swap(0, Ordering::Relaxed) != 0;
+        let mut must_wake = false;
+        if is_blocked.load(Ordering::Relaxed) != 0 {
+            must_wake = is_blocked.swap(0, Ordering::Relaxed) != 0;
+        }
         Ok(Copied { bytes: count, must_wake })
     }
 
     /// Whether unread bytes have arrived since the last call.
     pub(super) fn has_new_bytes(&mut self) -> bool {
         let written = self.ring.header().published.0.written.load(Ordering::Relaxed);
-        std::mem::replace(&mut self.reported, written) != written && written != self.read
+        let has_grown = written != self.reported;
+        self.reported = written;
+        has_grown && written != self.read
     }
 
     /// Makes the next write request a wake-up. [`RingReader::has_new_bytes`] must follow.

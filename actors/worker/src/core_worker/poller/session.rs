@@ -38,7 +38,13 @@ struct DirectPath {
 
 impl DirectPath {
     fn send(&mut self, core: &mut SessionCore) -> io::Result<()> {
-        while !self.outgoing.is_empty() || core.next_segment(&mut self.outgoing) {
+        loop {
+            if self.outgoing.is_empty() {
+                let has_segment = core.next_segment(&mut self.outgoing);
+                if !has_segment {
+                    break;
+                }
+            }
             let written = self.socket.write(&self.outgoing)?;
             self.outgoing.advance(written);
         }
@@ -56,7 +62,10 @@ impl PeerSession {
 
     pub(super) fn read(&self, room: &mut [u8]) -> io::Result<usize> {
         let state = &mut *self.state.lock();
-        while state.core.unread().is_empty() && self.receive(state, room) {}
+        let mut may_have_more = true;
+        while may_have_more && state.core.unread().is_empty() {
+            may_have_more = self.receive(state, room);
+        }
         let count = state.core.unread().len().min(room.len());
         room[..count].copy_from_slice(&state.core.unread()[..count]);
         state.core.on_read(count);
@@ -113,7 +122,10 @@ impl PeerSession {
 
     pub(super) fn on_relayed(&self, segment: &[u8]) {
         let state = &mut *self.state.lock();
-        if !state.has_ended && state.core.on_received(&mut segment.into()).is_err() {
+        if state.has_ended {
+            return;
+        }
+        if state.core.on_received(&mut segment.into()).is_err() {
             self.end_after_reading(state);
         }
     }
@@ -121,12 +133,14 @@ impl PeerSession {
     /// `is_busy` tells whether a thread handles a message, and so does not read.
     pub(super) fn on_tick(&self, is_busy: bool) {
         let state = &mut *self.state.lock();
-        match state.direct.as_mut().map(|direct| std::mem::take(&mut direct.has_received)) {
-            None => state.core.on_relayed_tick(),
-            Some(has_received) => match state.core.on_tick(has_received || is_busy) {
+        if let Some(direct) = &mut state.direct {
+            let has_received = std::mem::take(&mut direct.has_received);
+            match state.core.on_tick(has_received || is_busy) {
                 PathHealth::Good => {}
                 PathHealth::Silent => self.change_path(state, None),
-            },
+            }
+        } else {
+            state.core.on_relayed_tick();
         }
         self.send(state);
     }
@@ -174,7 +188,9 @@ impl PeerSession {
     fn send(&self, state: &mut PeerSessionState) {
         match &mut state.direct {
             // A full socket reports when it has room. A broken one is read to its end first.
-            Some(direct) => drop(direct.send(&mut state.core)),
+            Some(direct) => {
+                let _ = direct.send(&mut state.core);
+            }
             None if state.has_ended => {}
             None => {
                 let mut segment = BytesMut::new();

@@ -40,7 +40,8 @@ impl TcpChannel {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 read => return read.map_err(plainly),
             }
-            if tls.read_tls(&mut self.socket)? == 0 {
+            let received = tls.read_tls(&mut self.socket)?;
+            if received == 0 {
                 return Ok(0);
             }
             let processed = tls.process_new_packets().map_err(|error| io::Error::new(ErrorKind::InvalidData, error));
@@ -64,7 +65,8 @@ impl TcpChannel {
 
     /// Writes what TLS has buffered.
     pub(in crate::core_worker) fn flush(&mut self) -> io::Result<()> {
-        self.tls.as_mut().map_or(Ok(()), |tls| write_out(tls, &mut self.socket))
+        let Some(tls) = &mut self.tls else { return Ok(()) };
+        write_out(tls, &mut self.socket)
     }
 }
 

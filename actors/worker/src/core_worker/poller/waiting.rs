@@ -44,13 +44,13 @@ pub(super) struct PollState {
 
 impl PollState {
     pub(super) fn new(poll: Poll) -> Self {
-        let several = std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() > 1);
+        let has_several_cpus = std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() > 1);
         Self {
             poll,
             events: Events::with_capacity(EVENTS),
             polled_at: Instant::now(),
             ticked_at: Instant::now(),
-            spin_policy: several.then(SpinPolicy::default),
+            spin_policy: if has_several_cpus { Some(SpinPolicy::default()) } else { None },
             is_processor_shared: false,
             last: Weak::new(),
             watched: Vec::new(),
@@ -68,7 +68,9 @@ impl PollState {
             return self.poll(timeout);
         }
         let began = Instant::now();
-        if began > self.polled_at + POLL_EVERY && !(self.watched.is_empty() && ready.is_empty()) {
+        let is_poll_overdue = began > self.polled_at + POLL_EVERY;
+        let has_busy_rings = !self.watched.is_empty() || !ready.is_empty();
+        if is_poll_overdue && has_busy_rings {
             self.poll(Duration::ZERO)?;
         }
         let spins = self.spin_policy.as_ref().map_or(Duration::ZERO, |policy| policy.polls().min(timeout));
@@ -78,7 +80,8 @@ impl PollState {
         }
         if self.is_idle(ready) {
             self.unwatch(ready);
-            self.poll(if ready.is_empty() { timeout } else { Duration::ZERO })?;
+            let timeout = if ready.is_empty() { timeout } else { Duration::ZERO };
+            self.poll(timeout)?;
             now = self.polled_at;
         }
         let came = !ready.is_empty() || self.events.iter().any(|event| event.token() != WAKER);
@@ -119,7 +122,14 @@ impl PollState {
         }
         // All sockets first, so that a busy one does not delay the others.
         self.poll(Duration::ZERO)?;
-        ready.extend(last.filter(|last| self.events.is_empty() && (0..READS).any(|_| last.look_for_bytes())));
+        if let Some(last) = last
+            && self.events.is_empty()
+        {
+            let has_bytes = (0..READS).any(|_| last.look_for_bytes());
+            if has_bytes {
+                ready.push(last);
+            }
+        }
         if !self.is_idle(ready) {
             return Ok(self.polled_at);
         }

@@ -49,7 +49,7 @@ impl ReferenceCounter {
         }
     }
 
-    /// The node is drained, and repeats that. Refused offers are due again.
+    /// The node is drained, which it reports repeatedly. Refused offers are due again.
     pub fn on_drained(&mut self) {
         self.offers.replies.retain(|_, is_accepted| *is_accepted);
     }
@@ -60,14 +60,22 @@ impl ReferenceCounter {
         let mut due = Vec::new();
         for (object, entry) in &self.entries {
             // An actor manager keeps references for an actor of this process.
-            for loan in entry.children.keys().filter(|child| !child.is_manager()).map(|child| (*object, *child)) {
+            for child in entry.children.keys().filter(|child| !child.is_manager()) {
+                let loan = (*object, *child);
                 let is_own = entry.owner == self.me;
-                if self.offers.replies.contains_key(&loan) || (is_own && !has_value(*object)) {
+                if self.offers.replies.contains_key(&loan) {
                     continue;
                 }
-                if !is_own && (entry.is_handle || entry.owner == driver) {
+                if is_own && !has_value(*object) {
+                    continue;
+                }
+                let needs_no_offer = !is_own && (entry.is_handle || entry.owner == driver);
+                if needs_no_offer {
                     self.offers.replies.insert(loan, true);
-                } else if self.offers.open.insert(loan) {
+                    continue;
+                }
+                let is_new = self.offers.open.insert(loan);
+                if is_new {
                     due.push(loan);
                 }
             }
@@ -78,10 +86,14 @@ impl ReferenceCounter {
     /// A child has replied with the number of its references, or with zero to refuse. Returns whether it was the last open offer.
     /// Then further ones may be due, for the references within the values.
     pub fn on_offer_answered(&mut self, loan: Loan, count: u32) -> bool {
-        if let Some(sent) = self.entries.get(&loan.0).and_then(|entry| entry.children.get(&loan.1)) {
+        let (object, child) = loan;
+        if let Some(entry) = self.entries.get(&object)
+            && let Some(sent) = entry.children.get(&child)
+        {
             self.offers.replies.insert(loan, *sent == count);
         }
-        self.offers.open.remove(&loan) && self.offers.open.is_empty()
+        let was_open = self.offers.open.remove(&loan);
+        was_open && self.offers.open.is_empty()
     }
 
     /// Offers to a process, or its replies, may be lost.
@@ -93,7 +105,9 @@ impl ReferenceCounter {
     #[must_use]
     pub fn on_offered(&mut self, object: ObjectId, from: ProcessId) -> Option<ProcessId> {
         let entry = self.entries.get_mut(&object)?;
-        entry.parent.filter(|(parent, _)| *parent == from)?;
+        if !entry.has_parent(from) {
+            return None;
+        }
         entry.local += 1;
         Some(entry.owner)
     }
@@ -102,7 +116,10 @@ impl ReferenceCounter {
     #[must_use]
     pub fn received_from(&self, object: ObjectId, from: ProcessId) -> u32 {
         let parent = self.entries.get(&object).and_then(|entry| entry.parent);
-        parent.filter(|(parent, _)| *parent == from).map_or(0, |(_, count)| count)
+        match parent {
+            Some((parent, count)) if parent == from => count,
+            _ => 0,
+        }
     }
 }
 

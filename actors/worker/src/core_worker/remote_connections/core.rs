@@ -98,21 +98,26 @@ impl<L> RemoteConnectionsCore<L> {
         let was_doubtful = self.doubtful.remove(&process).is_some();
         let is_news = was_doubtful || !gone.is_empty();
         let gone = self.give_up(process, gone);
-        is_news.then_some(gone)
+        if is_news {
+            Some(gone)
+        } else {
+            None
+        }
     }
 
     /// A connection has ended.
     pub fn on_ended(&mut self, now: Millis, process: ProcessId, is_it: impl Fn(&L) -> bool) -> ConnectionEnd<L> {
-        let is_there =
-            self.connections.get(&process).is_some_and(|connections| connections.iter().any(|(_, peer)| is_it(peer)));
-        if is_there {
+        let is_open = self.connections(process).any(is_it);
+        if is_open {
             let connections = self.connections.remove(&process).unwrap_or_default();
             self.doubtful.entry(process).or_insert(Millis(now.0 + GONE_MS_MAX));
             return ConnectionEnd::First(self.give_up(process, connections));
         }
-        match self.doubtful.contains_key(&process) || self.connections.contains_key(&process) {
-            true => ConnectionEnd::Known,
-            false => ConnectionEnd::NotOurs,
+        let is_known = self.doubtful.contains_key(&process) || self.connections.contains_key(&process);
+        if is_known {
+            ConnectionEnd::Known
+        } else {
+            ConnectionEnd::NotOurs
         }
     }
 

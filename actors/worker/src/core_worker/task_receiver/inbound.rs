@@ -54,7 +54,9 @@ impl InboundTasks {
     /// An execution has ended. Returns whether it needs an answer.
     pub(super) fn remove(&mut self, ExecutionKey(key): ExecutionKey) -> bool {
         let Execution { id, needs_answer, .. } = self.executions.remove(key);
-        self.unanswered -= usize::from(needs_answer);
+        if needs_answer {
+            self.unanswered -= 1;
+        }
         if let Some(keys) = self.by_id.get_mut(&id) {
             keys.retain(|other| *other != key);
             if keys.is_empty() {
@@ -62,7 +64,8 @@ impl InboundTasks {
             }
         }
         if self.executions.is_empty() && self.executions.capacity() > KEPT_PLACES_MAX {
-            (self.executions, self.by_id) = Default::default();
+            self.executions = Slab::new();
+            self.by_id = FxHashMap::default();
         }
         needs_answer
     }
@@ -102,10 +105,13 @@ impl InboundTasks {
 
     /// One execution of a task needs no answer any more.
     pub(super) fn take_one(&mut self, task: TaskId, to: ReplyTo) {
-        let is_it = |execution: &Execution| execution.to == to && execution.needs_answer;
-        if let Some(key) = self.keys_of(task).into_iter().find(|key| is_it(&self.executions[*key])) {
-            self.executions[key].needs_answer = false;
-            self.unanswered -= 1;
+        for key in self.keys_of(task) {
+            let execution = &mut self.executions[key];
+            if execution.to == to && execution.needs_answer {
+                execution.needs_answer = false;
+                self.unanswered -= 1;
+                return;
+            }
         }
     }
 

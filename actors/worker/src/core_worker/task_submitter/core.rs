@@ -264,7 +264,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let mut new = Class::new(spec.clone());
         self.index.next += 1;
         self.index.by_spec.insert(spec.clone(), class);
-        self.index.by_group.extend(spec.strategy.group().map(|group| (group, class)));
+        if let Some(group) = spec.strategy.group() {
+            self.index.by_group.insert((group, class));
+        }
         new.over = self.refusal_of(&spec.strategy);
         self.classes.insert(class, new);
         class
@@ -272,28 +274,32 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     /// A task can be sent. Call [`TaskSubmitterCore::settle`] after a batch.
     pub fn on_submit(&mut self, class: ClassId, task: T, effects: &mut Vec<TaskSubmitterEffect<T>>) {
-        let Some(of) = self.classes.get_mut(&class) else { return };
-        if let Some(why) = of.over {
-            return effects.push(TaskSubmitterEffect::Infeasible(task, why.to_owned()));
+        let Some(state) = self.classes.get_mut(&class) else { return };
+        if let Some(why) = state.over {
+            effects.push(TaskSubmitterEffect::Infeasible(task, why.to_owned()));
+            return;
         }
         self.submitted += 1;
-        let key = of.pace.enter(task.function());
-        let inputs = Some(task.inputs()).filter(|inputs| !inputs.is_empty()).map(Box::new);
+        let key = state.pace.enter(task.function());
+        let inputs = task.inputs();
+        let inputs = if inputs.is_empty() { None } else { Some(Box::new(inputs)) };
         if let Some(inputs) = &inputs {
-            of.inputs.add(inputs);
+            state.inputs.add(inputs);
         }
-        if let Some(spread) = of.spread.as_mut().filter(|_| of.queue.is_empty()) {
+        if let Some(spread) = &mut state.spread
+            && state.queue.is_empty()
+        {
             spread.begin();
         }
         let number = self.submitted;
         let runs_alone = task.runs_alone();
         if task.is_urgent() {
             // The earlier urgent tasks may wait for this one, each in a worker of its own.
-            of.queue.push_front(Entry { number: NOT_URGENT - 1 - number, key, runs_alone, inputs, task });
+            state.queue.push_front(Entry { number: NOT_URGENT - 1 - number, key, runs_alone, inputs, task });
         } else {
-            of.queue.push_back(Entry { number: number | NOT_URGENT, key, runs_alone, inputs, task });
+            state.queue.push_back(Entry { number: number | NOT_URGENT, key, runs_alone, inputs, task });
         }
-        of.touch(class, &mut self.touched);
+        state.touch(class, &mut self.touched);
         self.queued += 1;
         self.pump(class, effects);
     }
@@ -307,21 +313,26 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         worker: ProcessId,
         effects: &mut Vec<TaskSubmitterEffect<T>>,
     ) {
-        let Some(of) = self.classes.get_mut(&class) else { return self.refuse(class, lease, effects) };
-        // A repeated message.
+        let Some(state) = self.classes.get_mut(&class) else {
+            self.refuse(class, lease, effects);
+            return;
+        };
+        // The lease is held already if the message is a repeated one.
         let Some(slot) = self.held.insert(now, class, lease, worker) else { return };
         // The node has an outdated demand: messages from several threads can overtake each other.
-        let is_unexpected = of.notified == 0;
-        of.leases += 1;
-        of.pace.overlap = Overlap::default();
-        of.unschedulable = None;
-        of.remote += u32::from(self.home.is_some_and(|home| lease.node != home));
-        of.touch(class, &mut self.touched);
-        if let Some(spread) = &mut of.spread {
+        let is_unexpected = state.notified == 0;
+        state.leases += 1;
+        state.pace.overlap = Overlap::default();
+        state.unschedulable = None;
+        if self.home.is_some_and(|home| lease.node != home) {
+            state.remote += 1;
+        }
+        state.touch(class, &mut self.touched);
+        if let Some(spread) = &mut state.spread {
             spread.on_granted(lease.node);
         }
         if let Some(held) = self.held.at(slot) {
-            of.rank(slot, held);
+            state.rank(slot, held);
         }
         self.linger(slot);
         self.fed(class);
@@ -342,26 +353,32 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// Removes cancelled tasks from the queues, once that is worth a pass over all classes.
     fn discard_cancelled(&mut self, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let Cancels { count: cancelled, passed_at, searched_at: searched } = &mut self.cancels;
-        if self.queued == 0 || (*cancelled - *passed_at) * CLASSES_PER_CANCEL < self.classes.len().min(self.queued) {
+        if self.queued == 0 {
+            return;
+        }
+        let visits_earned = (*cancelled - *passed_at) * CLASSES_PER_CANCEL;
+        let visits_needed = self.classes.len().min(self.queued);
+        if visits_earned < visits_needed {
             return;
         }
         *passed_at = *cancelled;
-        for (id, of) in self.classes.iter_mut().filter(|(_, of)| !of.queue.is_empty()) {
+        for (id, state) in self.classes.iter_mut().filter(|(_, state)| !state.queue.is_empty()) {
             let searched = searched.entry(*id).or_insert(0);
             // A queue is searched once the cancels reach half its length. So the cost of a cancel is constant on average.
-            if 2 * (*cancelled - *searched) < of.queue.len() {
+            let cancels_since_search = *cancelled - *searched;
+            if 2 * cancels_since_search < state.queue.len() {
                 continue;
             }
             *searched = *cancelled;
-            let (over, kept) = std::mem::take(&mut of.queue).into_iter().partition(|entry| entry.task.is_over());
-            of.queue = kept;
-            let over: VecDeque<Entry<T>> = over;
+            let entries = std::mem::take(&mut state.queue);
+            let (over, kept): (VecDeque<_>, VecDeque<_>) = entries.into_iter().partition(|entry| entry.task.is_over());
+            state.queue = kept;
             if !over.is_empty() {
-                of.touch(*id, &mut self.touched);
+                state.touch(*id, &mut self.touched);
             }
             self.queued -= over.len();
             for entry in &over {
-                of.leave(entry);
+                state.leave(entry);
             }
             effects.extend(over.into_iter().map(|entry| TaskSubmitterEffect::Discard(entry.task)));
         }
@@ -373,12 +390,13 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let Some(held) = self.held.at(slot) else { return };
         held.recalled = true;
         if held.is_empty() {
-            return self.give_up(slot, effects);
+            self.give_up(slot, effects);
+            return;
         }
         steal::ask(held, effects);
-        if let Some(of) = self.classes.get_mut(&held.class) {
-            of.shared.remove(slot);
-            of.rank(slot, held);
+        if let Some(state) = self.classes.get_mut(&held.class) {
+            state.shared.remove(slot);
+            state.rank(slot, held);
         }
     }
 
@@ -429,10 +447,10 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             None => {
                 // Usually the oldest task.
                 let at = held.under_way.iter().position(|under_way| under_way.entry.task.id() == task)?;
-                let done = held.remove(at)?.entry;
-                let moved_at = (!held.under_way.is_empty()).then_some(now);
+                let done = held.remove(at)?;
+                let moved_at = if held.under_way.is_empty() { None } else { Some(now) };
                 held.stall = StallState { moved_at, ..StallState::default() };
-                done
+                done.entry
             }
         };
         self.under_way -= 1;
@@ -442,15 +460,18 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         if empty {
             held.idle_since = now;
         }
-        if let Some(of) = self.classes.get_mut(&class) {
-            of.rank(slot, held);
-            of.shared.update(slot, held);
-            must_return |= held.has_lent && of.queue.front().is_none_or(|next| next.key != done.key);
-            match ran_us {
-                Some(ran_us) => of.end(&done, ran_us),
-                None => of.leave(&done),
+        if let Some(state) = self.classes.get_mut(&class) {
+            state.rank(slot, held);
+            state.shared.update(slot, held);
+            if held.has_lent {
+                let is_same_function_next = state.queue.front().is_some_and(|next| next.key == done.key);
+                must_return |= !is_same_function_next;
             }
-            of.touch(class, &mut self.touched);
+            match ran_us {
+                Some(ran_us) => state.end(&done, ran_us),
+                None => state.leave(&done),
+            }
+            state.touch(class, &mut self.touched);
         }
         if empty {
             self.on_empty(slot, must_return, effects);
@@ -467,9 +488,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         for slot in lost {
             let Some(held) = self.held.at(slot) else { continue };
             held.recalled = true;
-            if let Some(of) = self.classes.get_mut(&held.class) {
-                of.shared.remove(slot);
-                of.rank(slot, held);
+            if let Some(state) = self.classes.get_mut(&held.class) {
+                state.shared.remove(slot);
+                state.rank(slot, held);
             }
         }
     }
@@ -485,33 +506,36 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             entries.extend(held.under_way.into_iter().map(|sent| sent.entry));
             entries.order_by_key(|entry| entry.number);
             self.under_way -= entries.len();
-            if let Some(of) = self.classes.get_mut(&held.class) {
+            if let Some(state) = self.classes.get_mut(&held.class) {
                 for entry in &entries {
-                    of.leave(entry);
+                    state.leave(entry);
                 }
             }
             let was_alone = entries.len() == 1;
-            let lost = |entry: Entry<T>| TaskSubmitterEffect::Lost { task: entry.task, worker: process, was_alone };
-            effects.extend(entries.into_iter().map(lost));
+            effects.extend(entries.into_iter().map(|entry| TaskSubmitterEffect::Lost {
+                task: entry.task,
+                worker: process,
+                was_alone,
+            }));
         }
     }
 
     /// No node can serve the class at present.
     pub fn on_unschedulable(&mut self, class: ClassId, reason: String) {
-        if let Some(of) = self.classes.get_mut(&class) {
-            of.unschedulable = Some(reason);
+        if let Some(state) = self.classes.get_mut(&class) {
+            state.unschedulable = Some(reason);
         }
     }
 
     /// No node can ever serve the class: its queued tasks fail.
     pub fn on_infeasible(&mut self, class: ClassId, reason: &str, effects: &mut Vec<TaskSubmitterEffect<T>>) {
-        let Some(of) = self.classes.get_mut(&class) else { return };
-        let entries = std::mem::take(&mut of.queue);
+        let Some(state) = self.classes.get_mut(&class) else { return };
+        let entries = std::mem::take(&mut state.queue);
         self.queued -= entries.len();
         for entry in &entries {
-            of.leave(entry);
+            state.leave(entry);
         }
-        of.touch(class, &mut self.touched);
+        state.touch(class, &mut self.touched);
         // The notice may come from a global scheduler. The own node must learn that the leases are no longer wanted. It answers a
         // demand of an infeasible class with another notice, so an unchanged demand is not sent again.
         self.notify_if_less(class, effects);
@@ -554,43 +578,50 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     /// Sends tasks while there is room.
     fn pump(&mut self, class: ClassId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
-        let Some(of) = self.classes.get_mut(&class) else { return };
-        of.shared.delays_first = false;
-        while let Some(first) = of.queue.front() {
-            let share_us = of.pace.share_us(first.key);
+        let Some(state) = self.classes.get_mut(&class) else { return };
+        state.shared.delays_first = false;
+        while let Some(first) = state.queue.front() {
+            let share_us = state.pace.share_us(first.key);
             let runs_alone = first.runs_alone;
-            let Some(slot) = of.first() else {
-                of.pace.overlap.on_full(of.pace.open(), of.pace.mean_us());
-                if of.spread.as_ref().is_some_and(SpreadNodes::holds_back) {
+            let Some(slot) = state.first() else {
+                state.pace.overlap.on_full(state.pace.open(), state.pace.mean_us());
+                if state.spread.as_ref().is_some_and(SpreadNodes::holds_back) {
                     self.held_back.insert(class);
                 }
-                return self.send_additional(class, effects);
+                self.send_additional(class, effects);
+                return;
             };
             let Some(held) = self.held.at(slot) else { return };
-            if !held.has_room(share_us) || (runs_alone && !held.is_empty()) {
-                of.pace.overlap.on_full(of.pace.open(), of.pace.mean_us());
-                of.shared.delays_first = held.under_way.is_empty();
-                let Some(spread) = &mut of.spread else { return self.send_additional(class, effects) };
+            let fits = held.has_room(share_us) && (!runs_alone || held.is_empty());
+            if !fits {
+                state.pace.overlap.on_full(state.pace.open(), state.pace.mean_us());
+                state.shared.delays_first = held.under_way.is_empty();
+                let Some(spread) = &mut state.spread else {
+                    self.send_additional(class, effects);
+                    return;
+                };
                 spread.set_busy(held.lease.node);
                 continue;
             }
-            let Some(entry) = of.queue.pop_front() else { return };
+            let Some(entry) = state.queue.pop_front() else { return };
             self.queued -= 1;
             if !entry.task.claim() {
-                of.leave(&entry);
+                state.leave(&entry);
                 effects.push(TaskSubmitterEffect::Discard(entry.task));
                 continue;
             }
             let at_once = held.under_way.is_empty();
-            let is_brief = of.pace.open().saturating_mul(share_us) <= SPREAD_US * u64::from(of.leases);
-            if is_brief || of.queue.is_empty() {
-                of.pace.overlap.mean_us = of.pace.mean_us().unwrap_or(0);
-                of.pace.overlap.on_sent(share_us, !at_once, of.pace.open(), of.leases);
+            let open_us = state.pace.open().saturating_mul(share_us);
+            let is_brief = open_us <= SPREAD_US * u64::from(state.leases);
+            if is_brief || state.queue.is_empty() {
+                state.pace.overlap.mean_us = state.pace.mean_us().unwrap_or(0);
+                state.pace.overlap.on_sent(share_us, !at_once, state.pace.open(), state.leases);
             }
             if at_once {
                 held.stall.moved_at = None;
                 held.stall.requests = 0;
-                if !std::mem::replace(&mut held.is_fresh, true) {
+                if !held.is_fresh {
+                    held.is_fresh = true;
                     self.fresh.push((slot, held.granted));
                 }
             }
@@ -600,9 +631,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             held.load_us += share_us;
             held.under_way.push_back(SentTask { entry, share_us });
             self.under_way += 1;
-            of.rank(slot, held);
-            of.shared.update(slot, held);
-            if let Some(spread) = &mut of.spread {
+            state.rank(slot, held);
+            state.shared.update(slot, held);
+            if let Some(spread) = &mut state.spread {
                 spread.on_sent(lease.node);
             }
             effects.push(TaskSubmitterEffect::Send { lease, worker, task, at_once, is_additional: false });
@@ -611,16 +642,18 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     /// A lease has become empty.
     fn on_empty(&mut self, slot: Slot, must_return: bool, effects: &mut Vec<TaskSubmitterEffect<T>>) {
-        match must_return {
-            true => self.give_up(slot, effects),
-            false => self.linger(slot),
+        if must_return {
+            self.give_up(slot, effects);
+        } else {
+            self.linger(slot);
         }
     }
 
     /// Sets the timer for the return of an empty lease.
     fn linger(&mut self, slot: Slot) {
         let Some(held) = self.held.at(slot) else { return };
-        if !std::mem::replace(&mut held.is_lingering, true) {
+        if !held.is_lingering {
+            held.is_lingering = true;
             self.alarms.set(Millis(held.idle_since.0 + LINGER_MS), (Timer::Idle, slot, held.granted));
         }
     }
@@ -628,29 +661,35 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     fn look_whether_idle(&mut self, now: Millis, slot: Slot, granted: u64, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let Some(held) = self.held.at(slot).filter(|held| held.granted == granted) else { return };
         held.is_lingering = false;
-        if self.classes.get(&held.class).is_some_and(|of| !of.queue.is_empty()) {
+        if self.classes.get(&held.class).is_some_and(|state| !state.queue.is_empty()) {
             // Tasks are kept back for other nodes, and this lease may have to run them in the end.
             held.idle_since = now;
         }
-        match held.is_empty() {
-            true if now.0 >= held.idle_since.0 + LINGER_MS => self.give_back(slot, effects),
-            true => self.linger(slot),
-            false => {}
+        if !held.is_empty() {
+            return;
+        }
+        let has_lingered = now.0 >= held.idle_since.0 + LINGER_MS;
+        if has_lingered {
+            self.give_back(slot, effects);
+        } else {
+            self.linger(slot);
         }
     }
 
     /// Removes a lease; `is_idle` if it is returned for lack of tasks.
     fn remove(&mut self, slot: Slot, is_idle: bool) -> Option<HeldLease<T>> {
         let held = self.held.remove(slot)?;
-        if let Some(of) = self.classes.get_mut(&held.class) {
-            of.remove(slot, held.lease.node, is_idle);
-            of.leases -= 1;
-            of.pace.overlap = Overlap::default();
-            of.remote -= u32::from(self.home.is_some_and(|home| held.lease.node != home));
-            if let Some(key) = &held.counted {
-                of.pace.unstall(*key);
+        if let Some(state) = self.classes.get_mut(&held.class) {
+            state.remove(slot, held.lease.node, is_idle);
+            state.leases -= 1;
+            state.pace.overlap = Overlap::default();
+            if self.home.is_some_and(|home| held.lease.node != home) {
+                state.remote -= 1;
             }
-            of.touch(held.class, &mut self.touched);
+            if let Some(key) = &held.counted {
+                state.pace.unstall(*key);
+            }
+            state.touch(held.class, &mut self.touched);
         }
         Some(held)
     }

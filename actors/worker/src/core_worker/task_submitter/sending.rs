@@ -57,7 +57,8 @@ impl TaskSubmitter {
     /// Sends a task with all its arguments to a leased worker, or queues it until there is one.
     pub fn submit(self: &Arc<Self>, task: Arc<dyn Task>) {
         if self.link.is_gone() {
-            return task.fail(disconnected());
+            task.fail(disconnected());
+            return;
         }
         self.carry_out(self.on_submit(task));
     }
@@ -82,10 +83,13 @@ impl TaskSubmitter {
         while !effects.is_empty() {
             // Sending a task runs user code, which may wait. The node must not wait for it.
             effects.order_by_key(|effect| {
-                !matches!(effect, TaskSubmitterEffect::Demand(_) | TaskSubmitterEffect::Return(_))
+                let is_for_node = matches!(effect, TaskSubmitterEffect::Demand(_) | TaskSubmitterEffect::Return(_));
+                // `false` is sorted first.
+                !is_for_node
             });
             for effect in std::mem::take(&mut effects) {
-                effects.extend(self.carry_out_one(effect, reason));
+                let following = self.carry_out_one(effect, reason);
+                effects.extend(following);
             }
         }
     }
@@ -98,27 +102,33 @@ impl TaskSubmitter {
                 self.on_returned(lease);
                 self.link.send(&WorkerToNode::Return(lease, LeaseEnd::Idle));
             }
-            TaskSubmitterEffect::Send { lease, worker, task, at_once, is_additional } => {
-                return self.send((lease, worker), &task.0, at_once, is_additional);
+            TaskSubmitterEffect::Send { lease, worker, task: SubmittedTask(task), at_once, is_additional } => {
+                return self.send((lease, worker), &task, at_once, is_additional);
             }
-            TaskSubmitterEffect::Infeasible(task, reason) => {
-                let head = task.0.head();
-                let demand = head.options.as_ref().map_or("1 CPU".to_owned(), |o| o.resources().to_string());
+            TaskSubmitterEffect::Infeasible(SubmittedTask(task), reason) => {
+                let head = task.head();
+                let demand = match &head.options {
+                    Some(options) => options.resources().to_string(),
+                    None => "1 CPU".to_owned(),
+                };
                 let task_name = head.name().to_owned();
-                task.0.fail(if head.attempts() > 0 || head.is_suspect() {
+                let error = if head.attempts() > 0 || head.is_suspect() {
                     // It may have run in part, so it is not safe to retry.
                     let reason = format!("the task cannot run again: {reason}");
-                    TaskErrorKind::WorkerLost { task: task_name, node: String::new(), reason }.into()
+                    TaskErrorKind::WorkerLost { task: task_name, node: String::new(), reason }
                 } else {
-                    TaskErrorKind::Infeasible { task: task_name, demand, reason }.into()
-                });
+                    TaskErrorKind::Infeasible { task: task_name, demand, reason }
+                };
+                task.fail(error.into());
             }
-            TaskSubmitterEffect::Lost { task, worker, was_alone } => self.lost(&task.0, worker, was_alone, reason),
+            TaskSubmitterEffect::Lost { task: SubmittedTask(task), worker, was_alone } => {
+                self.lost(&task, worker, was_alone, reason)
+            }
             TaskSubmitterEffect::StealTasks { lease, worker, tasks } => {
                 // If the request cannot be sent, the worker runs the tasks, or its loss is reported.
                 let _ = self.peers.send_soon(worker, &WorkerToWorker::StealTasks { lease, tasks }, true);
             }
-            TaskSubmitterEffect::Cancelled(task) => task.0.fail(task.0.head().cancelled_error()),
+            TaskSubmitterEffect::Cancelled(SubmittedTask(task)) => task.fail(task.head().cancelled_error()),
             TaskSubmitterEffect::Discard(task) => drop(task),
         }
         Effects::new()
@@ -143,21 +153,25 @@ impl TaskSubmitter {
             }
             return effects;
         }
-        if let Some(options) = task.head().options.as_ref().filter(|options| !options.labels.is_empty()) {
+        if let Some(options) = &task.head().options
+            && !options.labels.is_empty()
+        {
             self.carry_out(self.on_call(lease, options));
-            self.link.engine().inspect(|engine| cancel::limit_time(engine, task));
+            if let Some(engine) = self.link.engine() {
+                cancel::limit_time(&engine, task);
+            }
         }
         let exported = self.export_task(worker, task);
-        let refused = match exported {
+        let sent = match exported {
             Ok(mut run) => {
                 run.gpus = self.gpus_of(lease);
                 run.is_additional = is_additional;
                 let sent = self.peers.send_soon(worker, &WorkerToWorker::Run(lease, run), at_once);
-                sent.err().map(|error| serialize::not_sent(task.head().name(), error))
+                sent.map_err(|error| serialize::not_sent(task.head().name(), error))
             }
-            Err(error) => Some(error),
+            Err(error) => Err(error),
         };
-        let Some(error) = refused else {
+        let Err(error) = sent else {
             self.connect_stream(&**task);
             self.repeat_cancel(worker, task.head());
             return Effects::new();
@@ -210,18 +224,23 @@ impl TaskSubmitter {
     pub(in crate::core_worker) fn lost(&self, task: &Arc<dyn Task>, worker: ProcessId, was_alone: bool, reason: &str) {
         let head = task.head();
         let retries = head.options.as_ref().and_then(|options| options.max_retries).unwrap_or(MAX_RETRIES_DEFAULT);
-        let next = match retries > 0 && actinic_actors_base::error::KnownCause::PlannedEnd.is_in(reason) {
-            true => AfterLoss::RunElsewhere,
-            false => after_loss(was_alone, head.is_suspect(), head.retries(), retries),
+        let next = if retries > 0 && actinic_actors_base::error::KnownCause::PlannedEnd.is_in(reason) {
+            AfterLoss::RunElsewhere
+        } else {
+            after_loss(was_alone, head.is_suspect(), head.retries(), retries)
         };
-        match (next, self.link.engine()) {
-            _ if head.is_cancelled() => task.fail(head.cancelled_error()),
-            (AfterLoss::RunAlone | AfterLoss::RunElsewhere | AfterLoss::RunAgain, Some(node)) => {
+        let engine = self.link.engine();
+        if head.is_cancelled() {
+            task.fail(head.cancelled_error());
+            return;
+        }
+        match engine {
+            Some(engine) if next != AfterLoss::Fail => {
                 actinic_actors_base::log!(info, task = head.name(), %worker, reason, "the task's worker was lost; the task runs again");
                 let name = head.name().to_owned();
                 let reason = reason.to_owned();
                 let error = TaskErrorKind::WorkerLost { task: name, node: worker.to_string(), reason }.into();
-                node.observer.on_end_elsewhere(head, Ending::Retried(&error));
+                engine.observer.on_end_elsewhere(head, Ending::Retried(&error));
                 match next {
                     AfterLoss::RunAlone => head.mark_suspect(),
                     AfterLoss::RunElsewhere => head.mark_evicted(),
@@ -229,7 +248,7 @@ impl TaskSubmitter {
                 }
                 // If only the connection was lost, a later cancel must reach this attempt.
                 self.children.remember_worker(head.id, worker);
-                node.enqueue(task.clone(), None);
+                engine.enqueue(task.clone(), None);
             }
             _ => {
                 let name = head.name().to_owned();
@@ -273,11 +292,12 @@ impl TaskSubmitter {
         outcomes: Vec<WireOutcome>,
     ) {
         let (ended, effects) = self.on_done(lease, task, ran_us);
-        if let Some((task, reason)) =
-            ended.as_ref().and_then(|task| Some((task, reported_loss(task.head(), &outcomes)?)))
+        if let Some(task) = &ended
+            && let Some(reason) = reported_loss(task.head(), &outcomes)
         {
             self.lost(task, from, true, reason);
-            return self.carry_out(effects);
+            self.carry_out(effects);
+            return;
         }
         let mut results = TaskResults { ran_us, from, task: ended, outcomes };
         if !effects.is_empty() {
@@ -295,25 +315,27 @@ impl TaskSubmitter {
         let TaskResults { ran_us, from, task, outcomes } = results;
         let new_refs = self.lineage.new_refs(&outcomes, task.as_ref().map(|task| task.head().id));
         // The references in a result are imported even if the task is no longer awaited, so that they are released.
-        let outcomes: Vec<_> =
-            outcomes.into_iter().map(|outcome| outcome.map(|value| self.values.import(from, value))).collect();
-        if let (Some(task), Some(engine)) = (task, self.link.engine()) {
-            if matches!(&outcomes[..], [Err(error)] if self.runs_stream_here(&task, error)) {
-                return;
+        let import = |outcome: WireOutcome| outcome.map(|value| self.values.import(from, value));
+        let imported: Vec<_> = outcomes.into_iter().map(import).collect();
+        let Some(task) = task else { return };
+        let Some(engine) = self.link.engine() else { return };
+        if let [Err(error)] = &imported[..]
+            && self.runs_stream_here(&task, error)
+        {
+            return;
+        }
+        for outcome in &imported {
+            if let Ok(WireForm::Remote(object)) = outcome {
+                engine.observer.on_object_made(object.locator().object, task.head().name().to_owned());
             }
-            for outcome in &outcomes {
-                if let Ok(WireForm::Remote(object)) = outcome {
-                    engine.observer.on_object_made(object.locator().object, task.head().name().to_owned());
-                }
-            }
-            let entered = self.lineage.enter_lineage(&*task, &outcomes, &new_refs).then(|| task.clone());
-            if let Some(task) = &entered {
-                self.lineage.anchor_inputs(&**task, ran_us);
-            }
-            task.settle(&engine, outcomes);
-            if let Some(task) = entered {
-                self.on_worker_thread(move |submitter| submitter.lineage.encode_recipe(&task, from));
-            }
+        }
+        let needs_recipe = self.lineage.enter_lineage(&*task, &imported, &new_refs);
+        if needs_recipe {
+            self.lineage.anchor_inputs(&*task, ran_us);
+            task.clone().settle(&engine, imported);
+            self.on_worker_thread(move |submitter| submitter.lineage.encode_recipe(&task, from));
+        } else {
+            task.settle(&engine, imported);
         }
     }
 
@@ -327,8 +349,10 @@ impl TaskSubmitter {
 
     /// A worker cannot read an object. Takes back its tasks with lost arguments, which were sent before the loss was known.
     pub(in crate::core_worker) fn steal_tasks_with_lost_arguments(&self, worker: ProcessId) {
-        let has_lost = |(_, task): &(LeaseId, Arc<dyn Task>)| !self.lineage.lost_arguments(&**task).is_empty();
-        for (lease, task) in self.tasks_at(worker).into_iter().filter(has_lost) {
+        for (lease, task) in self.tasks_at(worker) {
+            if self.lineage.lost_arguments(&*task).is_empty() {
+                continue;
+            }
             // If the request cannot be sent, the loss of the worker is reported.
             let _ = self.peers.send(worker, &WorkerToWorker::StealTasks { lease, tasks: vec![task.head().id] });
         }
@@ -337,7 +361,8 @@ impl TaskSubmitter {
 
 /// The reason with which a task has called [`lose_worker`](actinic_actors_base::panics::lose_worker).
 fn reported_loss<'a>(head: &TaskHead, outcomes: &'a [WireOutcome]) -> Option<&'a str> {
-    match outcomes.first()?.as_ref().err()?.kind() {
+    let Some(Err(error)) = outcomes.first() else { return None };
+    match error.kind() {
         TaskErrorKind::WorkerLost { task, reason, .. } if task == head.name() => Some(reason),
         _ => None,
     }

@@ -77,6 +77,14 @@ impl Object {
         self.pullers.get(place).copied().unwrap_or(0)
     }
 
+    fn served(&self, place: &NodeId) -> usize {
+        self.served.get(place).copied().unwrap_or(0)
+    }
+
+    fn is_fetched_by_any(&self, nodes: &[NodeId]) -> bool {
+        nodes.iter().any(|node| self.fetching.contains_key(node))
+    }
+
     /// The copies that can serve another fetch.
     fn free(&self) -> impl Iterator<Item = &NodeId> {
         self.places.iter().filter(|place| self.pullers(place) < PULLERS_MAX)
@@ -126,7 +134,8 @@ impl DirectoryCore {
     ) {
         let Some(object) = self.objects.get_mut(&stored) else {
             let from = Err("its owner has freed it".to_owned());
-            return effects.push(DirectoryEffect::Source { stored, to, from });
+            effects.push(DirectoryEffect::Source { stored, to, from });
+            return;
         };
         object.end_fetch(to);
         if let Some(failed) = failed {
@@ -143,7 +152,8 @@ impl DirectoryCore {
     pub fn on_copied(&mut self, stored: StoredId, at: NodeId, effects: &mut Vec<DirectoryEffect>) {
         let Some(object) = self.objects.get_mut(&stored) else {
             // The object was freed during the transfer.
-            return effects.push(DirectoryEffect::Free { stored, at });
+            effects.push(DirectoryEffect::Free { stored, at });
+            return;
         };
         // The node may have asked again meanwhile.
         leave(object, at);
@@ -207,9 +217,8 @@ impl DirectoryCore {
                 let pullers = object.fetching.values().filter(|from| *from == place).count();
                 assert_eq!(pullers, object.pullers(place), "the fetches of a source are counted");
                 assert!(pullers <= PULLERS_MAX, "no source serves more than PULLERS_MAX fetches");
-                let for_another =
-                    |waiting: &Waiting| waiting.near.iter().any(|node| object.fetching.contains_key(node));
-                let may_wait = pullers == PULLERS_MAX || object.waiting.iter().all(for_another);
+                let may_wait = pullers == PULLERS_MAX
+                    || object.waiting.iter().all(|waiting| object.is_fetched_by_any(&waiting.near));
                 assert!(may_wait, "no node waits while a source is free");
             }
             assert!(!object.places.is_empty() || object.waiting.is_empty(), "no node waits for a lost object");
@@ -238,18 +247,17 @@ fn pump(stored: StoredId, object: &mut Object, effects: &mut Vec<DirectoryEffect
             effects.push(DirectoryEffect::Source { stored, to, from });
             return false;
         }
-        let bad = object.failed.get(&to);
-        let has_failed = |place: &NodeId| bad.is_some_and(|failed| failed.contains(place));
+        let failed_sources = object.failed.get(&to);
+        let has_failed = |place: &NodeId| failed_sources.is_some_and(|failed| failed.contains(place));
         if let Some(beside) = near.iter().find(|node| object.places.contains(node) && !has_failed(node)) {
             effects.push(DirectoryEffect::Source { stored, to, from: Ok(*beside) });
             return false;
         }
-        if !has_free || near.iter().any(|node| object.fetching.contains_key(node)) {
+        if !has_free || object.is_fetched_by_any(near) {
             return true;
         }
         let free = object.free().filter(|place| **place != to);
-        let served = |place: &NodeId| object.served.get(place).copied().unwrap_or(0);
-        let best = free.min_by_key(|place| (has_failed(place), object.pullers(place), served(place))).copied();
+        let best = free.min_by_key(|place| (has_failed(place), object.pullers(place), object.served(place))).copied();
         let Some(best) = best else { return true };
         object.begin_fetch(to, best);
         has_free = object.free().next().is_some();

@@ -19,8 +19,8 @@ pub(super) const STALLED_MS: u64 = 100;
 #[derive(Default)]
 struct SimilarClasses {
     admitted: SortedSet<ClassId>,
-    /// Admitted classes that no longer count. The node serves them first, so that is progress, too. Otherwise a slow node would get
-    /// more demands than it serves, and become slower still.
+    /// Admitted classes that no longer count. The node serves them first, and that is progress, too. If it were not, a slow node would
+    /// get more demands than it serves, and become slower still.
     stalled: Vec<ClassId>,
     waiting: VecDeque<ClassId>,
     /// When a class was last admitted or served.
@@ -58,12 +58,16 @@ impl Admission {
     pub(super) fn on_time(&mut self, now: Millis, is_unmet: impl Fn(ClassId) -> bool) -> Vec<ClassId> {
         let mut next = Vec::new();
         self.similar.retain(|_, SimilarClasses { admitted, stalled, waiting, moved_at }| {
-            if now >= moved_at.get_or_insert(now).after(STALLED_MS) {
-                let unmet = stalled.len();
+            let still_since = *moved_at.get_or_insert(now);
+            if now >= still_since.after(STALLED_MS) {
+                let stalled_before = stalled.len();
                 stalled.retain(|class| is_unmet(*class));
-                match stalled.len() < unmet {
-                    true => *moved_at = Some(now),
-                    false => stalled.extend(std::mem::take(admitted).into_iter().filter(|class| is_unmet(*class))),
+                let is_any_served = stalled.len() < stalled_before;
+                if is_any_served {
+                    *moved_at = Some(now);
+                } else {
+                    let formerly_admitted = std::mem::take(admitted);
+                    stalled.extend(formerly_admitted.into_iter().filter(|class| is_unmet(*class)));
                 }
             }
             admitted.retain(|class| is_unmet(*class));

@@ -44,7 +44,7 @@ pub(super) struct Class<T> {
 
 impl<T> Class<T> {
     pub(super) fn new(spec: ClassSpec) -> Self {
-        let spread = (spec.strategy == SchedulingStrategy::Spread).then(SpreadNodes::default);
+        let spread = if spec.strategy == SchedulingStrategy::Spread { Some(SpreadNodes::default()) } else { None };
         Self {
             spec,
             queue: VecDeque::new(),
@@ -84,7 +84,8 @@ impl<T> Class<T> {
 
     /// Marks the class as changed.
     pub(super) fn touch(&mut self, id: ClassId, touched: &mut Vec<ClassId>) {
-        if !std::mem::replace(&mut self.is_touched, true) {
+        if !self.is_touched {
+            self.is_touched = true;
             touched.push(id);
         }
     }
@@ -109,13 +110,16 @@ impl<T> Class<T> {
 
     /// Whether it has tasks that wait and no lease, or none on this node if it is to be spread.
     pub(super) fn lacks_lease(&self, node: NodeId) -> bool {
-        let has_lease = self.spread.as_ref().map_or(self.leases > 0, |spread| spread.has_lease(node));
+        let has_lease = match &self.spread {
+            Some(spread) => spread.has_lease(node),
+            None => self.leases > 0,
+        };
         !has_lease && !self.queue.is_empty()
     }
 
     /// Updates the position of a changed lease in the heap.
     pub(super) fn rank(&mut self, slot: Slot, held: &mut HeldLease<T>) {
-        let rank = held.is_usable().then(|| held.rank());
+        let rank = if held.is_usable() { Some(held.rank()) } else { None };
         if let Some(spread) = &mut self.spread {
             spread.on_rank(held.lease.node, slot, self.ready.rank(slot), rank);
         }
@@ -123,16 +127,16 @@ impl<T> Class<T> {
             Some(rank) => self.ready.set(slot, rank),
             None => self.ready.remove(slot),
         }
-        let first = || held.under_way.front().map(|sent| sent.entry.key);
-        let counts = if held.stall.stalled { first() } else { None };
-        if counts != held.counted {
+        let stalled_function =
+            if held.stall.stalled { held.under_way.front().map(|sent| sent.entry.key) } else { None };
+        if stalled_function != held.counted {
             if let Some(key) = &held.counted {
                 self.pace.unstall(*key);
             }
-            if let Some(key) = &counts {
+            if let Some(key) = &stalled_function {
                 self.pace.stall(*key);
             }
-            held.counted = counts;
+            held.counted = stalled_function;
         }
     }
 }

@@ -38,12 +38,22 @@ impl SentDemands {
         // The first class is that of ordinary tasks.
         id == ClassId(0) || class.notified > 0 || class.leases > 0 || self.admission.admits(id, &class.spec)
     }
+
+    /// Sends a new demand of a class.
+    fn send<T>(&mut self, id: ClassId, class: &mut Class<T>, want: u32, effects: &mut Vec<TaskSubmitterEffect<T>>) {
+        self.revision += 1;
+        let demand = notify(id, class, want, self.revision);
+        effects.push(TaskSubmitterEffect::Demand(Box::new(demand)));
+    }
 }
 
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// Lets further classes send their demand.
     pub(super) fn admit(&mut self, now: Millis) {
-        let is_unmet = |id| self.classes.get(&id).is_some_and(|class| class.leases == 0 && !class.queue.is_empty());
+        let is_unmet = |id| {
+            let Some(class) = self.classes.get(&id) else { return false };
+            class.leases == 0 && !class.queue.is_empty()
+        };
         for id in self.sent.admission.on_time(now, is_unmet) {
             if let Some(class) = self.classes.get_mut(&id) {
                 class.touch(id, &mut self.touched);
@@ -59,9 +69,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             let Some(class) = self.classes.get_mut(&id) else { continue };
             class.is_touched = false;
             let want = wanted(class);
-            if (want, class.remote) != (class.notified, class.notified_elsewhere) && self.sent.admits(id, class) {
-                self.sent.revision += 1;
-                effects.push(TaskSubmitterEffect::Demand(Box::new(notify(id, class, want, self.sent.revision))));
+            let has_changed = want != class.notified || class.remote != class.notified_elsewhere;
+            if has_changed && self.sent.admits(id, class) {
+                self.sent.send(id, class, want, effects);
             }
             if class.further_leases() > 0 {
                 self.growing.insert(id);
@@ -75,17 +85,20 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     /// Removes a class without tasks, leases and demand. The first class always stays.
     fn remove_if_unused(&mut self, id: ClassId) {
-        let is_unused = |class: &Class<T>| class.queue.is_empty() && class.leases == 0 && class.notified == 0;
-        if id != ClassId(0)
-            && self.classes.get(&id).is_some_and(is_unused)
-            && let Some(removed) = self.classes.remove(&id)
-        {
-            self.index.by_spec.remove(&removed.spec);
-            if let Some(group) = removed.spec.strategy.group() {
-                self.index.by_group.remove(&(group, id));
-            }
-            self.cancels.searched_at.remove(&id);
+        if id == ClassId(0) {
+            return;
         }
+        let Some(class) = self.classes.get(&id) else { return };
+        let is_unused = class.queue.is_empty() && class.leases == 0 && class.notified == 0;
+        if !is_unused {
+            return;
+        }
+        let Some(removed) = self.classes.remove(&id) else { return };
+        self.index.by_spec.remove(&removed.spec);
+        if let Some(group) = removed.spec.strategy.group() {
+            self.index.by_group.remove(&(group, id));
+        }
+        self.cancels.searched_at.remove(&id);
     }
 
     /// The node has granted a lease for a class that was removed since: it has an outdated demand.
@@ -103,8 +116,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let Some(class) = self.classes.get_mut(&id) else { return };
         let want = wanted(class);
         if want < class.notified {
-            self.sent.revision += 1;
-            effects.push(TaskSubmitterEffect::Demand(Box::new(notify(id, class, want, self.sent.revision))));
+            self.sent.send(id, class, want, effects);
         }
     }
 
@@ -112,8 +124,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     pub(super) fn notify_now(&mut self, id: ClassId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let Some(class) = self.classes.get_mut(&id) else { return };
         let want = wanted(class);
-        self.sent.revision += 1;
-        effects.push(TaskSubmitterEffect::Demand(Box::new(notify(id, class, want, self.sent.revision))));
+        self.sent.send(id, class, want, effects);
     }
 
     /// Sends the demands of all classes without a lease again. A node ignores those that exceed its limit for one process.
@@ -122,22 +133,26 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             return;
         }
         self.sent.repeat_at = Millis(now.0 + REPEAT_MS);
-        let is_unmet = |class: &Class<T>| class.leases == 0 && class.notified > 0 && !class.queue.is_empty();
-        let unmet = self.classes.iter().filter(|(_, class)| is_unmet(class)).map(|(id, _)| *id);
-        for class in unmet.collect::<Vec<ClassId>>() {
+        let unmet: Vec<ClassId> = self
+            .classes
+            .iter()
+            .filter(|(_, class)| class.leases == 0 && class.notified > 0 && !class.queue.is_empty())
+            .map(|(id, _)| *id)
+            .collect();
+        for class in unmet {
             self.notify_now(class, effects);
         }
     }
 
     /// Sends the demand of a class at once if the node has none. Returns whether it did.
     pub fn settle_new(&mut self, id: ClassId, effects: &mut Vec<TaskSubmitterEffect<T>>) -> bool {
-        let is_new = |class: &&mut Class<T>| class.notified == 0 && !class.queue.is_empty();
-        let Some(class) = self.classes.get_mut(&id).filter(is_new).filter(|class| self.sent.admits(id, class)) else {
+        let Some(class) = self.classes.get_mut(&id) else { return false };
+        let is_new = class.notified == 0 && !class.queue.is_empty();
+        if !is_new || !self.sent.admits(id, class) {
             return false;
-        };
+        }
         let want = wanted(class);
-        self.sent.revision += 1;
-        effects.push(TaskSubmitterEffect::Demand(Box::new(notify(id, class, want, self.sent.revision))));
+        self.sent.send(id, class, want, effects);
         true
     }
 }
@@ -154,12 +169,14 @@ fn notify<T>(id: ClassId, class: &mut Class<T>, want: u32, revision: u64) -> Dem
 
 /// Limit of the workers for short tasks. With less than a CPU each they share processors, so the owner requests only those that it can keep busy.
 fn short_workers_max<T>(class: &Class<T>) -> u64 {
-    match &class.spec.demand {
-        demand if demand.is_empty() => UNCOUNTED_WORKERS_MAX,
-        demand if demand.of(CPU) < Quantity::ONE => {
-            UNCOUNTED_WORKERS_MAX.max(class.pace.mean_us().unwrap_or(0) / SEND_US)
-        }
-        _ => u64::MAX,
+    let demand = &class.spec.demand;
+    if demand.is_empty() {
+        UNCOUNTED_WORKERS_MAX
+    } else if demand.of(CPU) < Quantity::ONE {
+        let kept_busy = class.pace.mean_us().unwrap_or(0) / SEND_US;
+        UNCOUNTED_WORKERS_MAX.max(kept_busy)
+    } else {
+        u64::MAX
     }
 }
 
@@ -167,7 +184,8 @@ fn short_workers_max<T>(class: &Class<T>) -> u64 {
 fn wanted<T>(class: &Class<T>) -> u32 {
     let kept_busy = class.pace.overlap.mean_us / ROUND_TRIP_US;
     let for_pipelines = class.pace.overlap.workers(class.leases).min(kept_busy).min(short_workers_max(class));
-    wanted_for_queue(class).max(for_pipelines.min(u64::from(WANT_MAX)) as u32)
+    let for_pipelines = for_pipelines.min(u64::from(WANT_MAX)) as u32;
+    wanted_for_queue(class).max(for_pipelines)
 }
 
 /// The leases held, and enough to finish all tasks in time.
@@ -180,9 +198,12 @@ fn wanted_for_queue<T>(class: &Class<T>) -> u32 {
     // A stalled lease cannot serve other tasks, whatever its task was expected to take.
     let stalled = class.pace.stalled_short();
     // A worker that waits for a processor has stalled, too. So it counts for the limit, or each replacement would stall further ones.
-    let needed = class.pace.workers(short_workers_max(class).saturating_sub(stalled).max(1)) + stalled;
-    let needed = needed.max(u64::from(class.leases) + u64::from(class.shared.delays_first));
-    let needed = needed.clamp(1, class.pace.open().max(1));
-    let spread = class.spread.as_ref().map_or(0, |spread| spread.wanted(class.leases, class.queue.len()));
-    u64::from(class.leases).max(needed).max(spread).min(u64::from(WANT_MAX)) as u32
+    let unstalled_max = short_workers_max(class).saturating_sub(stalled).max(1);
+    let for_duration = class.pace.workers(unstalled_max) + stalled;
+    let held = u64::from(class.leases);
+    let for_first_task = if class.shared.delays_first { held + 1 } else { held };
+    let needed = for_duration.max(for_first_task).clamp(1, class.pace.open().max(1));
+    let for_spread = class.spread.as_ref().map_or(0, |spread| spread.wanted(class.leases, class.queue.len()));
+    let wanted = held.max(needed).max(for_spread);
+    wanted.min(u64::from(WANT_MAX)) as u32
 }

@@ -116,7 +116,7 @@ impl DurationEstimator {
             Some((name, key)) if name == function => key,
             _ => self.key_of(function),
         };
-        self.last = (key != OTHERS).then_some((function, key));
+        self.last = if key == OTHERS { None } else { Some((function, key)) };
         self.change(key, |function| function.open += 1);
         key
     }
@@ -169,7 +169,11 @@ impl DurationEstimator {
     /// A task has ended after `ran_us` microseconds.
     pub fn end(&mut self, key: FunctionKey, ran_us: u64) {
         self.change(key, |function| {
-            function.took_us = Some(function.took_us.map_or(ran_us, |before| (before * 7 + ran_us) / 8));
+            let average_us = match function.took_us {
+                Some(before) => (before * 7 + ran_us) / 8,
+                None => ran_us,
+            };
+            function.took_us = Some(average_us);
             function.open = function.open.saturating_sub(1);
         });
         self.note_idle(key);
@@ -177,7 +181,8 @@ impl DurationEstimator {
 
     fn note_idle(&mut self, key: FunctionKey) {
         let function = &mut self.functions[usize::from(key.0)];
-        if function.open == 0 && key != OTHERS && !std::mem::replace(&mut function.was_idle, true) {
+        if function.open == 0 && key != OTHERS && !function.was_idle {
+            function.was_idle = true;
             self.idle.push_back(key);
         }
     }
@@ -222,7 +227,8 @@ impl DurationEstimator {
     #[must_use]
     pub fn mean_us(&self) -> Option<u64> {
         let Sums { known, known_us, .. } = self.sums;
-        (known > 0).then(|| u64::try_from(known_us / u128::from(known)).unwrap_or(u64::MAX))
+        let mean_us = known_us.checked_div(u128::from(known))?;
+        Some(u64::try_from(mean_us).unwrap_or(u64::MAX))
     }
 
     /// Checks the sums against `open` unfinished tasks and `stalled` leases with short ones.

@@ -13,7 +13,10 @@ pub(super) type RemovedGroups = Recent<PlacementGroupId, (), 1_024>;
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// Why no task with this strategy can run.
     pub(super) fn refusal_of(&self, strategy: &SchedulingStrategy) -> Option<&'static str> {
-        strategy.group().filter(|group| self.removed_groups.contains(group)).map(|_| GROUP_REMOVED)
+        match strategy.group() {
+            Some(group) if self.removed_groups.contains(&group) => Some(GROUP_REMOVED),
+            _ => None,
+        }
     }
 
     /// This process has removed a group: queued tasks fail, and leases are returned once they are empty. Call
@@ -27,9 +30,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 class.over = Some(GROUP_REMOVED);
             }
         }
-        let of_group = |class: &ClassId| classes.contains(class);
         let leases: Vec<LeaseId> =
-            self.held.iter().filter(|(_, held)| of_group(&held.class)).map(|(_, held)| held.lease).collect();
+            self.held.iter().filter(|(_, held)| classes.contains(&held.class)).map(|(_, held)| held.lease).collect();
         for class in &classes {
             self.on_infeasible(*class, GROUP_REMOVED, effects);
         }

@@ -29,14 +29,14 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         if former == HelpedTask::Unfinished || !self.has_queued_of(class) {
             return None;
         }
-        let of = self.classes.get_mut(&class)?;
-        if of.queue.back().is_some_and(|newest| newest.runs_alone) {
+        let state = self.classes.get_mut(&class)?;
+        if state.queue.back().is_some_and(|newest| newest.runs_alone) {
             return None;
         }
-        of.touch(class, &mut self.touched);
-        while let Some(entry) = of.queue.pop_back() {
+        state.touch(class, &mut self.touched);
+        while let Some(entry) = state.queue.pop_back() {
             self.queued -= 1;
-            of.leave(&entry);
+            state.leave(&entry);
             if entry.task.claim() {
                 return Some(entry.task);
             }
@@ -48,6 +48,6 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// Whether a task of the class is queued.
     #[must_use]
     pub fn has_queued_of(&self, class: ClassId) -> bool {
-        self.queued > 0 && self.classes.get(&class).is_some_and(|of| !of.queue.is_empty())
+        self.queued > 0 && self.classes.get(&class).is_some_and(|state| !state.queue.is_empty())
     }
 }

@@ -70,7 +70,8 @@ impl<T> HeldLease<T> {
     }
 
     pub(super) fn remove(&mut self, at: usize) -> Option<SentTask<T>> {
-        let sent = if at == 0 { self.under_way.pop_front() } else { self.under_way.remove(at) }?;
+        let removed = if at == 0 { self.under_way.pop_front() } else { self.under_way.remove(at) };
+        let sent = removed?;
         self.load_us = self.load_us.saturating_sub(sent.share_us);
         Some(sent)
     }
@@ -125,17 +126,21 @@ impl<T> Leases<T> {
         }
         self.granted += 1;
         let held = HeldLease::new(now, class, lease, worker, self.granted);
-        let slot = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(None);
-            Slot((self.slots.len() - 1) as u32)
-        });
+        let slot = match self.free.pop() {
+            Some(slot) => slot,
+            None => {
+                self.slots.push(None);
+                Slot((self.slots.len() - 1) as u32)
+            }
+        };
         self.slots[slot.0 as usize] = Some(held);
         self.by_id.insert(lease, slot);
         Some(slot)
     }
 
     pub(super) fn remove(&mut self, slot: Slot) -> Option<HeldLease<T>> {
-        let held = self.slots.get_mut(slot.0 as usize)?.take()?;
+        let place = self.slots.get_mut(slot.0 as usize)?;
+        let held = place.take()?;
         self.free.push(slot);
         self.by_id.remove(&held.lease);
         Some(held)
@@ -151,7 +156,10 @@ impl<T> Leases<T> {
 
     /// All leases, in the order of their slots.
     pub(super) fn iter(&self) -> impl Iterator<Item = (Slot, &HeldLease<T>)> {
-        self.slots.iter().enumerate().filter_map(|(at, held)| Some((Slot(at as u32), held.as_ref()?)))
+        self.slots.iter().enumerate().filter_map(|(at, place)| {
+            let held = place.as_ref()?;
+            Some((Slot(at as u32), held))
+        })
     }
 
     pub(super) fn len(&self) -> usize {

@@ -16,11 +16,14 @@ pub enum AfterLoss {
 /// of earlier retries.
 #[must_use]
 pub fn after_loss(was_alone: bool, is_suspect: bool, retries: u32, max_retries: u32) -> AfterLoss {
-    match max_retries {
-        0 => AfterLoss::Fail,
+    if max_retries == 0 {
+        AfterLoss::Fail
+    } else if !was_alone && !is_suspect {
         // Another task may have ended the worker.
-        _ if !was_alone && !is_suspect => AfterLoss::RunAlone,
-        _ if retries < max_retries => AfterLoss::RunAgain,
-        _ => AfterLoss::Fail,
+        AfterLoss::RunAlone
+    } else if retries < max_retries {
+        AfterLoss::RunAgain
+    } else {
+        AfterLoss::Fail
     }
 }

@@ -53,9 +53,10 @@ impl Overlap {
     /// The leases that would be used. Zero if there is no evidence yet.
     pub(super) fn workers(&self, leases: u32) -> u64 {
         let leases = u64::from(leases);
-        match self.behind_us >= SPREAD_US * leases {
-            true => self.width.min(2 * leases),
-            false => 0,
+        if self.behind_us >= SPREAD_US * leases {
+            self.width.min(2 * leases)
+        } else {
+            0
         }
     }
 }

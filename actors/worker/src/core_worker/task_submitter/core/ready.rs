@@ -42,13 +42,14 @@ impl Ready {
                 self.heap.len() - 1
             }
         };
-        self.heap[at].0 = rank;
+        self.heap[at] = (rank, slot);
         self.settle(at);
     }
 
     /// Removes a lease.
     pub(super) fn remove(&mut self, slot: Slot) {
-        let Some(at) = self.places.get_mut(slot.0 as usize).and_then(Option::take) else { return };
+        let Some(place) = self.places.get_mut(slot.0 as usize) else { return };
+        let Some(at) = place.take() else { return };
         self.heap.swap_remove(at as usize);
         if (at as usize) < self.heap.len() {
             self.settle(at as usize);
@@ -62,38 +63,46 @@ impl Ready {
     }
 
     fn rise(&mut self, mut at: usize) -> usize {
-        let moved = self.heap[at];
+        let (rank, slot) = self.heap[at];
         while at > 0 {
             let above = (at - 1) / 2;
-            if self.heap[above].0 <= moved.0 {
+            if self.rank_at(above) <= rank {
                 break;
             }
             self.put(at, self.heap[above]);
             at = above;
         }
-        self.put(at, moved);
+        self.put(at, (rank, slot));
         at
     }
 
     fn sink(&mut self, mut at: usize) {
-        let moved = self.heap[at];
+        let (rank, slot) = self.heap[at];
         loop {
             let left = 2 * at + 1;
-            let Some(first) = self.heap.get(left) else { break };
-            let second = self.heap.get(left + 1).filter(|second| second.0 < first.0);
-            let (below, least) = second.map_or((left, *first), |second| (left + 1, *second));
-            if moved.0 <= least.0 {
+            let right = left + 1;
+            if left >= self.heap.len() {
                 break;
             }
-            self.put(at, least);
+            let is_right_less = right < self.heap.len() && self.rank_at(right) < self.rank_at(left);
+            let below = if is_right_less { right } else { left };
+            if rank <= self.rank_at(below) {
+                break;
+            }
+            self.put(at, self.heap[below]);
             at = below;
         }
-        self.put(at, moved);
+        self.put(at, (rank, slot));
     }
 
-    fn put(&mut self, at: usize, entry: (Rank, Slot)) {
-        self.heap[at] = entry;
-        self.places[entry.1 .0 as usize] = Some(at as u32);
+    fn put(&mut self, at: usize, (rank, slot): (Rank, Slot)) {
+        self.heap[at] = (rank, slot);
+        self.places[slot.0 as usize] = Some(at as u32);
+    }
+
+    fn rank_at(&self, at: usize) -> Rank {
+        let (rank, _) = self.heap[at];
+        rank
     }
 
     pub(super) fn len(&self) -> usize {
@@ -102,15 +111,15 @@ impl Ready {
 
     /// The recorded load of a lease.
     pub(super) fn rank(&self, slot: Slot) -> Option<Rank> {
-        let at = (*self.places.get(slot.0 as usize)?)?;
-        Some(self.heap[at as usize].0)
+        let place = self.places.get(slot.0 as usize)?;
+        place.map(|at| self.rank_at(at as usize))
     }
 
     /// Checks the invariants.
     pub(super) fn sanity_check(&self) {
         for (at, (rank, slot)) in self.heap.iter().enumerate() {
             assert_eq!(self.places[slot.0 as usize], Some(at as u32), "the recorded position of a lease is right");
-            assert!(at == 0 || self.heap[(at - 1) / 2].0 <= *rank, "the least loaded comes first");
+            assert!(at == 0 || self.rank_at((at - 1) / 2) <= *rank, "the least loaded comes first");
         }
         assert_eq!(self.places.iter().flatten().count(), self.heap.len(), "only leases in the heap have a position");
     }

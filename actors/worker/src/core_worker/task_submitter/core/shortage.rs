@@ -10,10 +10,23 @@ use actinic_actors_base::sorted::OrderBy;
 use actinic_actors_wire::protocol::{ClassId, ClassSpec, LeaseId};
 use actinic_gcs::{NodeId, Quantity, ResourceSet};
 
-use super::{QueuedTask, Slot, TaskSubmitterCore, TaskSubmitterEffect};
+use super::{Class, QueuedTask, Slot, TaskSubmitterCore, TaskSubmitterEffect};
 
 /// Limit of the classes that are checked for each idle lease.
 const LOOKS_MAX: usize = 16;
+
+impl<T> Class<T> {
+    /// The resources that the node lacks for this class. `None` if the class has no shortage there.
+    fn lacking_on(&self, node: NodeId) -> Option<&ResourceSet> {
+        let (at, lacking) = self.short_of.as_ref()?;
+        let is_short = *at == node && !lacking.is_empty() && self.lacks_lease(node);
+        if is_short {
+            Some(lacking)
+        } else {
+            None
+        }
+    }
+}
 
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// A node lacks these resources for a class without leases.
@@ -24,10 +37,15 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         lacking: ResourceSet,
         effects: &mut Vec<TaskSubmitterEffect<T>>,
     ) {
-        let Some(of) = self.classes.get_mut(&class).filter(|of| of.lacks_lease(node)) else { return };
-        let before = of.short_of.replace((node, lacking)).map(|(before, _)| before);
-        if let Some(before) = before.filter(|before| *before != node) {
-            self.forget_shortage(class, before);
+        let Some(state) = self.classes.get_mut(&class) else { return };
+        if !state.lacks_lease(node) {
+            return;
+        }
+        let former = state.short_of.replace((node, lacking));
+        if let Some((former_node, _)) = former
+            && former_node != node
+        {
+            self.forget_shortage(class, former_node);
         }
         let short = self.short.entry(node).or_default();
         if !short.contains(&class) {
@@ -44,15 +62,15 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 self.give_up(slot, effects);
             }
         }
-        if self.classes.get(&class).is_some_and(|of| of.short_of.is_some()) {
+        if self.classes.get(&class).is_some_and(|state| state.short_of.is_some()) {
             self.stop_awaiting(class, node, effects);
         }
     }
 
     /// A class has received a lease, which ends its shortage.
     pub(super) fn fed(&mut self, class: ClassId) {
-        let was_short = self.classes.get_mut(&class).and_then(|of| of.short_of.take());
-        if let Some((node, _)) = was_short {
+        let Some(state) = self.classes.get_mut(&class) else { return };
+        if let Some((node, _)) = state.short_of.take() {
             self.forget_shortage(class, node);
         }
     }
@@ -75,38 +93,38 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     /// Whether to return an idle lease because of a shortage. If so, its resources are subtracted from what is missing.
     fn makes_way(&mut self, slot: Slot) -> bool {
-        let Some((node, own)) = self.held.at(slot).map(|held| (held.lease.node, held.class)) else { return false };
+        let Some(held) = self.held.at(slot) else { return false };
+        let node = held.lease.node;
+        let own = held.class;
         if !self.short.contains_key(&node) {
             return false;
         }
-        let Some(idle) = self.classes.get(&own).filter(|of| of.queue.is_empty()).map(|of| of.spec.clone()) else {
+        let Some(own_class) = self.classes.get(&own) else { return false };
+        if !own_class.queue.is_empty() {
             return false;
-        };
+        }
+        let idle = own_class.spec.clone();
         let Some(short) = self.short.get_mut(&node) else { return false };
         let classes = &self.classes;
         // Removes classes without a shortage.
-        let waits = |id: &ClassId| {
-            let of = classes.get(id).filter(|of| of.lacks_lease(node));
-            of.and_then(|of| of.short_of.as_ref()).is_some_and(|(at, lacking)| *at == node && !lacking.is_empty())
-        };
-        while short.front().is_some_and(|id| !waits(id)) {
+        while let Some(first) = short.front() {
+            let has_shortage = classes.get(first).is_some_and(|class| class.lacking_on(node).is_some());
+            if has_shortage {
+                break;
+            }
             short.pop_front();
         }
-        let helps = short.iter().take(LOOKS_MAX).find(|id| {
-            let of = classes.get(id).filter(|_| **id != own && waits(id));
-            let lacking = of.and_then(|of| Some((of, &of.short_of.as_ref()?.1)));
-            lacking.is_some_and(|(of, lacking)| {
-                takes_of(&idle, lacking) && idle.strategy.group() == of.spec.strategy.group()
-            })
+        let helped = short.iter().take(LOOKS_MAX).copied().find(|id| {
+            let Some(other) = classes.get(id) else { return false };
+            let Some(lacking) = other.lacking_on(node) else { return false };
+            *id != own && takes_of(&idle, lacking) && idle.strategy.group() == other.spec.strategy.group()
         });
-        let helps = helps.copied();
         if short.is_empty() {
             self.short.remove(&node);
         }
-        let Some(helped) = helps else { return false };
-        let Some((_, lacking)) = self.classes.get_mut(&helped).and_then(|of| of.short_of.as_mut()) else {
-            return false;
-        };
+        let Some(helped) = helped else { return false };
+        let Some(helped_class) = self.classes.get_mut(&helped) else { return false };
+        let Some((_, lacking)) = &mut helped_class.short_of else { return false };
         *lacking = less(lacking, &idle.demand);
         if lacking.is_empty() {
             self.fed(helped);
@@ -123,7 +141,8 @@ fn takes_of(idle: &ClassSpec, lacking: &ResourceSet) -> bool {
 fn less(lacking: &ResourceSet, given: &ResourceSet) -> ResourceSet {
     let mut left = ResourceSet::new();
     for (name, units) in lacking.iter() {
-        left.set(name, Quantity(units.0.saturating_sub(given.of(name).0)));
+        let Quantity(given_units) = given.of(name);
+        left.set(name, Quantity(units.0.saturating_sub(given_units)));
     }
     left
 }

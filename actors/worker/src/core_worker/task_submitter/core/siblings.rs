@@ -33,7 +33,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         }
     }
 
-    /// Those that could serve `class`, the longest idle first.
+    /// The idle leases of other classes that could serve `class`, the longest idle first.
     fn idle_leases_of_siblings(&self, id: ClassId, class: &Class<T>) -> Vec<Slot> {
         let has_all_leases = self.held.len() == class.leases as usize;
         if has_all_leases {

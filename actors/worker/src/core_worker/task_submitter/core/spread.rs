@@ -67,9 +67,11 @@ impl SpreadNodes {
     }
 
     pub(super) fn on_granted(&mut self, node: NodeId) {
-        let sent = if self.awaited.remove(&node) { self.awaited_sent } else { self.level };
+        let was_awaited = self.awaited.remove(&node);
+        let sent = if was_awaited { self.awaited_sent } else { self.level };
         self.full.remove(&node);
-        self.shares.entry(node).or_insert_with(|| NodeShare { sent, ..NodeShare::default() }).leases += 1;
+        let share = self.shares.entry(node).or_insert_with(|| NodeShare { sent, ..NodeShare::default() });
+        share.leases += 1;
         self.since = None;
     }
 
@@ -96,11 +98,14 @@ impl SpreadNodes {
         if let Some(rank) = before {
             share.usable.remove(&(rank, slot));
         }
-        share.usable.extend(after.map(|rank| (rank, slot)));
-        match share.usable.is_empty() {
-            true => self.order.remove(&(share.sent, node)),
-            false => self.order.insert((share.sent, node)),
-        };
+        if let Some(rank) = after {
+            share.usable.insert((rank, slot));
+        }
+        if share.usable.is_empty() {
+            self.order.remove(&(share.sent, node));
+        } else {
+            self.order.insert((share.sent, node));
+        }
     }
 
     /// The lease for the next task; none if it has to wait. `queued` tasks are queued.
@@ -116,8 +121,12 @@ impl SpreadNodes {
             }
             // Enough tasks have to remain for each awaited node to be sent as many.
             let owed = sent.saturating_sub(self.awaited_sent).saturating_mul(self.awaited.len() as u64);
-            self.holds_back = !self.is_known || (queued as u64).saturating_sub(1) < owed;
-            return share.usable.first().filter(|_| !self.holds_back).map(|(_, slot)| *slot);
+            let remaining = (queued as u64).saturating_sub(1);
+            self.holds_back = !self.is_known || remaining < owed;
+            if self.holds_back {
+                return None;
+            }
+            return share.usable.first().map(|(_, slot)| *slot);
         }
         None
     }
@@ -167,44 +176,47 @@ impl SpreadNodes {
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// These nodes have room for tasks of a class that is to be spread.
     pub fn on_spread_nodes(&mut self, class: ClassId, nodes: &[NodeId], effects: &mut Vec<TaskSubmitterEffect<T>>) {
-        let Some(of) = self.classes.get_mut(&class) else { return };
-        let Some(spread) = &mut of.spread else { return };
+        let Some(state) = self.classes.get_mut(&class) else { return };
+        let Some(spread) = &mut state.spread else { return };
         spread.set_nodes(nodes);
-        of.touch(class, &mut self.touched);
+        state.touch(class, &mut self.touched);
         self.pump(class, effects);
     }
 
     /// A node has no room for a class: its tasks do not wait for it.
     pub(super) fn stop_awaiting(&mut self, class: ClassId, node: NodeId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
-        let Some(of) = self.classes.get_mut(&class) else { return };
-        let Some(spread) = &mut of.spread else { return };
-        if !spread.awaited.remove(&node) {
+        let Some(state) = self.classes.get_mut(&class) else { return };
+        let Some(spread) = &mut state.spread else { return };
+        let was_awaited = spread.awaited.remove(&node);
+        if !was_awaited {
             return;
         }
         spread.full.insert(node);
-        of.touch(class, &mut self.touched);
+        state.touch(class, &mut self.touched);
         self.pump(class, effects);
     }
 
     /// Tasks that have waited for awaited nodes for [`SPREAD_WAIT_MS`] go to the others.
     pub(super) fn look_whether_held_back(&mut self, now: Millis, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         for class in self.held_back.iter().copied().collect::<Vec<ClassId>>() {
-            let Some(of) = self.classes.get_mut(&class) else {
+            let Some(state) = self.classes.get_mut(&class) else {
                 self.held_back.remove(&class);
                 continue;
             };
-            let is_waiting = !of.queue.is_empty();
-            let Some(spread) = &mut of.spread else { continue };
+            let is_waiting = !state.queue.is_empty();
+            let Some(spread) = &mut state.spread else { continue };
             if !is_waiting || !spread.holds_back {
                 // The next wait has its own limit.
                 spread.since = None;
                 self.held_back.remove(&class);
                 continue;
             }
-            if now.0 >= spread.since.get_or_insert(now).0 + SPREAD_WAIT_MS {
+            let since = *spread.since.get_or_insert(now);
+            if now.0 >= since.0 + SPREAD_WAIT_MS {
                 spread.is_known = true;
                 spread.since = None;
-                spread.full.extend(std::mem::take(&mut spread.awaited));
+                let awaited = std::mem::take(&mut spread.awaited);
+                spread.full.extend(awaited);
                 self.pump(class, effects);
             }
         }

@@ -10,30 +10,41 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// The worker that has the task.
     #[must_use]
     pub fn worker_of(&self, task: TaskId) -> Option<ProcessId> {
-        let has_it = |held: &HeldLease<T>| {
-            held.additional.tasks.contains_key(&task) || held.under_way.iter().any(|sent| sent.entry.task.id() == task)
-        };
-        self.held.iter().find(|(_, held)| has_it(held)).map(|(_, held)| held.worker)
+        for (_, held) in self.held.iter() {
+            let has_task = held.additional.tasks.contains_key(&task)
+                || held.under_way.iter().any(|sent| sent.entry.task.id() == task);
+            if has_task {
+                return Some(held.worker);
+            }
+        }
+        None
     }
 
     /// The tasks at a worker that can be stolen, with their leases.
     #[must_use]
     pub fn tasks_at(&self, worker: ProcessId) -> Vec<(LeaseId, T)> {
-        let leases = self.held.iter().map(|(_, held)| held).filter(|held| held.worker == worker);
-        leases.flat_map(|held| held.under_way.iter().map(|sent| (held.lease, sent.entry.task.clone()))).collect()
+        let mut tasks = Vec::new();
+        for (_, held) in self.held.iter().filter(|(_, held)| held.worker == worker) {
+            tasks.extend(held.under_way.iter().map(|sent| (held.lease, sent.entry.task.clone())));
+        }
+        tasks
     }
 
     /// Why a task of this class has not started.
     #[must_use]
     pub fn explain(&self, class: &ClassSpec) -> Option<String> {
-        let of = self.classes.get(self.index.by_spec.get(class)?)?;
-        let unschedulable = of.unschedulable.as_ref().map_or_else(String::new, |why| format!("; {why}"));
+        let id = self.index.by_spec.get(class)?;
+        let state = self.classes.get(id)?;
+        let unschedulable = match &state.unschedulable {
+            Some(why) => format!("; {why}"),
+            None => String::new(),
+        };
         Some(format!(
             "it waits for {}: {} tasks of its kind are queued here, {} workers are leased for them, {} are wanted{unschedulable}",
-            of.spec,
-            of.queue.len(),
-            of.leases,
-            of.notified
+            state.spec,
+            state.queue.len(),
+            state.leases,
+            state.notified
         ))
     }
 
@@ -87,9 +98,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             assert!(held.under_way.len() <= DEPTH_MAX, "the number of tasks in flight is limited");
             assert!(held.additional.tasks.len() <= ADDITIONAL_MAX, "the number of additional tasks is limited");
             assert_eq!(held.load_us, held.under_way.iter().map(|sent| sent.share_us).sum::<u64>());
-            let rank = held.is_usable().then(|| held.rank());
+            let rank = if held.is_usable() { Some(held.rank()) } else { None };
             assert_eq!(class.ready.rank(slot), rank, "the heap has the current load of each usable lease");
-            let counted = held.under_way.front().filter(|_| held.stall.stalled).map(|sent| sent.entry.key);
+            let counted = if held.stall.stalled { held.under_way.front().map(|sent| sent.entry.key) } else { None };
             assert_eq!(held.counted, counted, "a stalled lease is counted by its first task");
             assert!(held.is_lingering || !held.is_empty(), "an idle lease has a timer");
             assert!(held.is_watched || held.is_fresh || held.under_way.is_empty(), "a busy lease has a timer");
@@ -104,12 +115,11 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             }
             assert_eq!(class.ready.len(), of_class().filter(|held| held.is_usable()).count());
             assert_eq!(class.leases as usize, of_class().count(), "the leases of a class are counted");
-            let remote = |held: &&HeldLease<T>| self.home.is_some_and(|home| held.lease.node != home);
-            assert_eq!(
-                class.remote as usize,
-                of_class().filter(remote).count(),
-                "the leases on other nodes are counted"
-            );
+            let remote = match self.home {
+                Some(home) => of_class().filter(|held| held.lease.node != home).count(),
+                None => 0,
+            };
+            assert_eq!(class.remote as usize, remote, "the leases on other nodes are counted");
             assert_eq!(class.is_touched, self.touched.contains(id), "changed classes are listed");
             let numbers = class.queue.iter().map(|entry| entry.number);
             assert!(numbers.is_sorted(), "a queue is in the order of submission");

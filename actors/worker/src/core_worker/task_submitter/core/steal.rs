@@ -22,7 +22,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 continue;
             }
             let moved_at = *held.stall.moved_at.get_or_insert(now);
-            if !std::mem::replace(&mut held.is_watched, true) {
+            if !held.is_watched {
+                held.is_watched = true;
                 self.alarms.set(Millis(moved_at.0 + STALLED_MS), (Timer::Busy, slot, granted));
             }
         }
@@ -46,13 +47,14 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let mut next = moved_at.0 + STALLED_MS;
         if now.0 >= next {
             next = now.0 + STALLED_MS;
-            if now.0 >= moved_at.0 + (STALLED_MS << held.stall.requests.min(32)) {
+            let backoff_ms = STALLED_MS << held.stall.requests.min(32);
+            if now.0 >= moved_at.0 + backoff_ms {
                 ask(held, effects);
             }
             let was_stalled = std::mem::replace(&mut held.stall.stalled, true);
-            if let Some(of) = self.classes.get_mut(&held.class).filter(|_| !was_stalled) {
-                of.rank(slot, held);
-                of.touch(held.class, &mut self.touched);
+            if !was_stalled && let Some(state) = self.classes.get_mut(&held.class) {
+                state.rank(slot, held);
+                state.touch(held.class, &mut self.touched);
             }
         }
         self.alarms.set(Millis(next), (Timer::Busy, slot, granted));
@@ -68,20 +70,22 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     ) {
         let Some(slot) = self.held.slot_of(lease) else { return };
         let Some(held) = self.held.at(slot) else { return };
-        let Some(of) = self.classes.get_mut(&held.class) else { return };
+        let Some(state) = self.classes.get_mut(&held.class) else { return };
         for task in tasks {
             let at = held.under_way.iter().position(|sent| sent.entry.task.id() == *task);
-            // The worker of an expired lease also returns additional tasks.
-            let entry =
-                at.and_then(|at| held.remove(at)).map(|sent| sent.entry).or_else(|| held.additional.take_back(task));
+            let entry = match at {
+                Some(at) => held.remove(at).map(|sent| sent.entry),
+                // The worker of an expired lease also returns additional tasks.
+                None => held.additional.take_back(task),
+            };
             let Some(entry) = entry else { continue };
             self.under_way -= 1;
             if entry.task.put_back() {
-                let place = of.queue.partition_point(|queued| queued.number < entry.number);
-                of.queue.insert(place, entry);
+                let place = state.queue.partition_point(|queued| queued.number < entry.number);
+                state.queue.insert(place, entry);
                 self.queued += 1;
             } else {
-                of.leave(&entry);
+                state.leave(&entry);
                 effects.push(TaskSubmitterEffect::Cancelled(entry.task));
             }
         }
@@ -92,9 +96,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             held.idle_since = now;
             held.stall = StallState::default();
         }
-        of.shared.update(slot, held);
-        of.rank(slot, held);
-        of.touch(class, &mut self.touched);
+        state.shared.update(slot, held);
+        state.rank(slot, held);
+        state.touch(class, &mut self.touched);
         if empty {
             self.on_empty(slot, recalled, effects);
         }

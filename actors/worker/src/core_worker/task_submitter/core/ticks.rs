@@ -31,14 +31,19 @@ pub struct TickPace {
 impl TickPace {
     /// A tick of `core` has ended. Returns `None` if no further one is needed.
     pub fn on_tick<T: QueuedTask + Clone>(&mut self, core: &TaskSubmitterCore<T>) -> Option<Activity> {
-        let is_quiet = std::mem::replace(&mut self.queued, core.queued) == core.queued && !core.holds_any();
+        let is_quiet = self.queued == core.queued && !core.holds_any();
+        self.queued = core.queued;
         self.quiet_ticks = if is_quiet && core.has_queued() { self.quiet_ticks.saturating_add(1) } else { 0 };
-        match (core.has_queued(), core.has_under_way(), core.holds_any()) {
-            _ if self.quiet_ticks >= QUIET_TICKS_MIN => Some(Activity::AtRest),
-            (true, ..) => Some(Activity::Queueing),
-            (_, true, _) => Some(Activity::Working),
-            (.., true) => Some(Activity::Holding),
-            _ => None,
+        if self.quiet_ticks >= QUIET_TICKS_MIN {
+            Some(Activity::AtRest)
+        } else if core.has_queued() {
+            Some(Activity::Queueing)
+        } else if core.has_under_way() {
+            Some(Activity::Working)
+        } else if core.holds_any() {
+            Some(Activity::Holding)
+        } else {
+            None
         }
     }
 }

@@ -47,7 +47,8 @@ impl TimerWheel {
     /// Removes and returns all timers that have fired.
     pub(super) fn take(&mut self, now: Millis) -> Vec<TimerEntry> {
         let mut due = Vec::new();
-        for at in self.next..(now.0 + 1).min(self.next + BUCKETS) {
+        let end = (now.0 + 1).min(self.next + BUCKETS);
+        for at in self.next..end {
             due.append(&mut self.buckets[(at % BUCKETS) as usize]);
         }
         self.next = self.next.max(now.0 + 1);

@@ -39,7 +39,9 @@ impl<T> Default for AdditionalTasks<T> {
 impl<T> AdditionalTasks<T> {
     /// The worker has refused a task, and gets no further one.
     pub(super) fn take_back(&mut self, task: &TaskId) -> Option<Entry<T>> {
-        self.tasks.remove(task).inspect(|_| self.limit = 0)
+        let entry = self.tasks.remove(task)?;
+        self.limit = 0;
+        Some(entry)
     }
 }
 
@@ -73,16 +75,19 @@ impl<T: QueuedTask> Class<T> {
     fn worker_to_share(&self, now: Millis) -> Option<Slot> {
         let first = self.queue.front()?;
         let may_share = now < self.shared.until && first.task.is_async() && !first.runs_alone;
-        self.shared.with_room.first().copied().filter(|_| may_share)
+        if !may_share {
+            return None;
+        }
+        self.shared.with_room.first().copied()
     }
 }
 
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
-    /// The next lease of a class is granted on CPUs that other leases lend, so none is free; or it is not.
+    /// `are_lent` tells whether the next lease of a class is granted on CPUs that other leases lend. Then no CPU is free.
     pub fn on_cpus_lent(&mut self, now: Millis, class: ClassId, are_lent: bool) {
-        let Some(of) = self.classes.get_mut(&class) else { return };
-        let can_share = of.spread.is_none() && of.spec.demand.iter().all(|(name, _)| name == CPU);
-        of.shared.until = Millis(if are_lent && can_share { now.0 + SHARE_MS } else { 0 });
+        let Some(state) = self.classes.get_mut(&class) else { return };
+        let can_share = state.spread.is_none() && state.spec.demand.iter().all(|(name, _)| name == CPU);
+        state.shared.until = Millis(if are_lent && can_share { now.0 + SHARE_MS } else { 0 });
     }
 
     /// All tasks of a lease's worker wait, and there are `count` of them; or some continue, if `count` is zero.
@@ -95,13 +100,16 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     ) {
         let Some(slot) = self.held.slot_of(lease) else { return };
         let Some(held) = self.held.at(slot) else { return };
-        let Some(of) = self.classes.get_mut(&held.class) else { return };
-        held.additional.limit = match count {
-            _ if now >= of.shared.until => 0,
-            0 => held.additional.tasks.len(),
-            _ => (2 * count).saturating_sub(held.under_way.len()).min(ADDITIONAL_MAX),
+        let Some(state) = self.classes.get_mut(&held.class) else { return };
+        held.additional.limit = if now >= state.shared.until {
+            0
+        } else if count == 0 {
+            held.additional.tasks.len()
+        } else {
+            let in_flight_max = 2 * count;
+            in_flight_max.saturating_sub(held.under_way.len()).min(ADDITIONAL_MAX)
         };
-        of.shared.update(slot, held);
+        state.shared.update(slot, held);
         let class = held.class;
         self.pump(class, effects);
     }
@@ -109,14 +117,14 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// Sends the first queued tasks of a class as additional ones, as far as there is room.
     pub(super) fn send_additional(&mut self, class: ClassId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let now = self.alarms.now();
-        let Some(of) = self.classes.get_mut(&class) else { return };
-        while let Some(slot) = of.worker_to_share(now) {
+        let Some(state) = self.classes.get_mut(&class) else { return };
+        while let Some(slot) = state.worker_to_share(now) {
             let Some(held) = self.held.at(slot) else { return };
-            let Some(entry) = of.queue.pop_front() else { return };
-            of.touch(class, &mut self.touched);
+            let Some(entry) = state.queue.pop_front() else { return };
+            state.touch(class, &mut self.touched);
             self.queued -= 1;
             if !entry.task.claim() {
-                of.leave(&entry);
+                state.leave(&entry);
                 effects.push(TaskSubmitterEffect::Discard(entry.task));
                 continue;
             }
@@ -124,8 +132,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             let worker = held.worker;
             let task = entry.task.clone();
             held.additional.tasks.insert(task.id(), entry);
-            of.shared.update(slot, held);
-            of.rank(slot, held);
+            state.shared.update(slot, held);
+            state.rank(slot, held);
             self.under_way += 1;
             effects.push(TaskSubmitterEffect::Send { lease, worker, task, at_once: false, is_additional: true });
         }
