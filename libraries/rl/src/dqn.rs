@@ -6,7 +6,7 @@
 //!
 //! The buffer is not part of a checkpoint. After a resume, or a loss of the replay actor, it fills again.
 //!
-//! [`Collector`], [`ReplayBuffer`] and [`Learner`] have the arithmetic without any actor.
+//! [`Dqn`] is the whole algorithm. [`Collector`], [`ReplayBuffer`] and [`Learner`] are its parts without any actor, for a loop of your own.
 
 mod learner;
 mod replay;
@@ -25,7 +25,7 @@ use crate::{
     Algorithm, Iteration, Policy, Result,
 };
 
-/// The settings of DQN.
+/// The environment, sizes and rates of [`Dqn`]. Start from [`DqnSettings::for_env`], and change single fields.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DqnSettings {
     /// The name of the environment. Its actions must be discrete, and have no masks.
@@ -138,6 +138,23 @@ impl DqnCollector {
 /// Learns a policy for discrete actions by deep Q-learning. Pass it to [`Training::run`](crate::Training::run).
 ///
 /// Its collectors and its replay actor end when it is dropped. A lost one restarts.
+///
+/// # Examples
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_rl::{dqn::{Dqn, DqnSettings}, Training};
+///
+/// let _rt = Runtime::init()?;
+/// let settings = DqnSettings { hidden: vec![8], updates: 2, ..DqnSettings::for_env("CartPole-v1") };
+/// let mut dqn = Dqn::new(settings)?;
+///
+/// // A real training needs far more steps, and the default settings.
+/// let training = Training { steps_max: 512, episodes: 2, ..Training::until(475.0) };
+/// let outcome = training.run(&mut dqn, |point| println!("{point}"))?;
+/// assert_eq!(outcome.curve.points[0].steps, 512);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub struct Dqn {
     settings: DqnSettings,
     learner: Learner,

@@ -20,7 +20,7 @@ use crate::{
 /// The numbers in the table of noise, beyond the length of one perturbation.
 const NOISE_LEN: usize = 1 << 20;
 
-/// The settings of evolution strategies.
+/// The environment, sizes and rates of [`Es`]. Start from [`EsSettings::for_env`], and change single fields.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct EsSettings {
     /// The name of the environment.
@@ -157,7 +157,14 @@ fn add_scaled(sum: &mut [f32], factor: f32, values: &[f32]) {
     }
 }
 
-/// The rank of each value, from −0.5 to 0.5. Equal values get the mean of their ranks.
+/// Replaces each value by its rank, scaled to between −0.5 and 0.5. Equal values get the mean of their ranks.
+///
+/// # Examples
+///
+/// ```
+/// let ranks = actinic_rl::es::centered_ranks(&[1_000.0, 1.0, 2.0, 2.0]);
+/// assert_eq!(ranks, [0.375, -0.375, 0.0, 0.0]);
+/// ```
 #[must_use]
 pub fn centered_ranks(values: &[f32]) -> Vec<f32> {
     let mut sorted = values.to_vec();
@@ -184,6 +191,22 @@ pub struct EsState {
 /// Learns a policy by evolution strategies. Pass it to [`Training::run`](crate::Training::run).
 ///
 /// Its actors end when it is dropped. The work of a lost one runs again, with the same result.
+///
+/// # Examples
+///
+/// Each call of [`Algorithm::iterate`] is one generation:
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_rl::{es::{Es, EsSettings}, Algorithm};
+///
+/// let _rt = Runtime::init()?;
+/// let mut es = Es::new(EsSettings { actors: 2, pairs: 4, ..EsSettings::for_env("CartPole-v1") })?;
+///
+/// let generation = es.iterate()?;
+/// assert_eq!(generation.returns.len(), 2 * 4); // both signs of each perturbation
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub struct Es {
     settings: EsSettings,
     state: EsState,

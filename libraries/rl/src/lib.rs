@@ -1,5 +1,9 @@
 //! Reinforcement learning on Actinic: simulation and training in one program.
 //!
+//! An *environment* simulates a task, and rewards each action. An [`Algorithm`] plays it in many actors, and learns a [`Policy`]: a
+//! network that chooses an action for each observation. The sum of an episode's rewards is its *return*. Build with `--release`,
+//! since learning is slow without optimisation.
+//!
 //! | module | contents |
 //! |---|---|
 //! | [`env`](mod@env) | vectorised environments; Gymnasium's classic control problems; your own |
@@ -7,6 +11,10 @@
 //! | [`network`] | perceptrons, convolutions and your own networks for PPO |
 //! | [`Training`] | runs an algorithm: evaluation, progress, learning curves, checkpoints |
 //! | [`simulation`] | rollouts as tasks, in rounds or asynchronously (Table 4 of the Ray paper) |
+//!
+//! # Examples
+//!
+//! This program learns to balance a pole on a cart, and then uses the policy:
 //!
 //! ```
 //! use actinic::prelude::*;

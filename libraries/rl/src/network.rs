@@ -31,6 +31,61 @@ pub type Layout = Vec<(String, Vec<usize>)>;
 /// cut the slice by [`Self::layout`], and differentiate the sum of the outputs, each times its slope.
 ///
 /// `features` are scaled observations, `[batch, numbers of an observation]` in row-major order. A batch is not empty.
+///
+/// # Examples
+///
+/// A linear function, which PPO then uses by its name:
+///
+/// ```
+/// use actinic_rl::{
+///     network::{ArrayView2, Layout, Network, NetworkKind, NetworkRequest},
+///     ppo::{Learner, PpoOptions, PpoSettings},
+///     register_network, Failure, Rng,
+/// };
+///
+/// struct Linear {
+///     inputs: usize,
+///     outputs: usize,
+/// }
+///
+/// impl Network for Linear {
+///     fn create(request: &NetworkRequest) -> Result<Self, Failure> {
+///         Ok(Self { inputs: request.shape().iter().product(), outputs: request.outputs() })
+///     }
+///
+///     fn layout(&self) -> Layout {
+///         vec![("weight".to_owned(), vec![self.inputs, self.outputs])]
+///     }
+///
+///     fn initialize(&self, output_gain: f32, rng: &mut Rng) -> Vec<f32> {
+///         (0..self.inputs * self.outputs).map(|_| output_gain * (rng.f32() - 0.5)).collect()
+///     }
+///
+///     fn outputs(&self, parameters: &[f32], features: ArrayView2<'_, f32>) -> Result<Vec<f32>, Failure> {
+///         let weight = ArrayView2::from_shape((self.inputs, self.outputs), parameters)?;
+///         Ok(features.dot(&weight).into_iter().collect())
+///     }
+///
+///     fn gradient(
+///         &self,
+///         parameters: &[f32],
+///         features: ArrayView2<'_, f32>,
+///         loss: &mut dyn FnMut(&mut [f32]),
+///     ) -> Result<Vec<f32>, Failure> {
+///         let mut outputs = self.outputs(parameters, features)?;
+///         loss(&mut outputs);
+///         let slopes = ArrayView2::from_shape((features.nrows(), self.outputs), &outputs)?;
+///         Ok(features.t().dot(&slopes).into_iter().collect())
+///     }
+/// }
+///
+/// register_network!(NetworkKind::of::<Linear>("linear"));
+///
+/// let options = PpoOptions::default().network("linear");
+/// let learner = Learner::with_options(&PpoSettings::for_env("CartPole-v1"), &options)?;
+/// assert_eq!(learner.model().policy.parameters.len(), 4 * 2);
+/// # Ok::<(), actinic_rl::Error>(())
+/// ```
 pub trait Network: Send + Sync + 'static {
     /// Creates the network. This runs whenever a process receives a policy, so it should be fast.
     ///

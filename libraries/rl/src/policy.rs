@@ -18,7 +18,26 @@ use crate::{
 /// A feature from measured observations has at most this magnitude.
 const FEATURE_MAX: f32 = 10.0;
 
-/// A deterministic policy for one environment. A clone shares the parameters.
+/// A network that chooses an action for each observation of one environment.
+///
+/// A [`Training`](crate::Training) returns a learned one. It is deterministic, and acts without a runtime. A clone shares the parameters.
+///
+/// # Examples
+///
+/// ```
+/// use actinic_rl::{Policy, Rng};
+/// use actinic_train::nn::Activation;
+///
+/// let untrained = Policy::new("CartPole-v1", &[16], Activation::Tanh, &mut Rng::with_seed(1))?;
+/// assert_eq!(untrained.observation_width(), 4);
+///
+/// // Each step in which the pole stays up has the reward 1.
+/// let (mean_return, steps) = untrained.evaluate(4, 0)?;
+/// assert_eq!(mean_return, steps as f32 / 4.0);
+/// # Ok::<(), actinic_rl::Error>(())
+/// ```
+///
+/// # From outputs to actions
 ///
 /// For discrete actions, the largest output is chosen. For continuous ones, the outputs −1 and 1 are the bounds of the action. If a
 /// bound is infinite, the output is the action.
@@ -273,7 +292,23 @@ impl Policy {
         Ok(self.choose(outputs))
     }
 
-    /// The action for one observation. Bytes are numbers from 0 to 255.
+    /// Chooses the action for one observation.
+    ///
+    /// A discrete action is one number, the index of the choice. Pass an observation of bytes as numbers from 0 to 255.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use actinic_rl::{Policy, Rng};
+    /// # use actinic_train::nn::Activation;
+    /// let policy = Policy::new("Pendulum-v1", &[16], Activation::Tanh, &mut Rng::with_seed(1))?;
+    /// let action = policy.act_once(&[1.0, 0.0, 0.5])?;
+    /// let torque = action[0];
+    /// assert!((-2.0..=2.0).contains(&torque));
+    ///
+    /// assert!(policy.act_once(&[1.0]).is_err()); // an observation of Pendulum has three numbers
+    /// # Ok::<(), actinic_rl::Error>(())
+    /// ```
     ///
     /// # Errors
     /// If it has another length or a NaN, or the network fails.
@@ -281,7 +316,18 @@ impl Policy {
         self.act_on(observation, None)
     }
 
-    /// The best of the discrete actions that `mask` allows, for one observation.
+    /// Chooses the best of the discrete actions that `mask` allows, for one observation.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use actinic_rl::{Policy, Rng};
+    /// # use actinic_train::nn::Activation;
+    /// let policy = Policy::new("MountainCar-v0", &[16], Activation::Tanh, &mut Rng::with_seed(1))?;
+    /// let action = policy.act_masked(&[-0.5, 0.0], &[false, false, true])?;
+    /// assert_eq!(action, [2.0]);
+    /// # Ok::<(), actinic_rl::Error>(())
+    /// ```
     ///
     /// # Errors
     /// As [`Self::act_once`], and if the mask has another length or allows no action.

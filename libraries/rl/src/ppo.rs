@@ -4,7 +4,7 @@
 //! ones with the current model. So a slow or lost actor delays no update. A rollout carries the probabilities of its actions, so the
 //! clipped objective also covers one from an earlier model; [`PpoOptions::age_max`] bounds its age.
 //!
-//! [`Sampler`] and [`Learner`] have the arithmetic without any actor.
+//! [`Ppo`] is the whole algorithm. [`Sampler`] and [`Learner`] are its parts without any actor, for a loop of your own.
 //!
 //! # Metrics
 //!
@@ -36,6 +36,8 @@ pub use self::{
 use crate::{check_positive, env::with_instances, gather::Gather, Algorithm, Iteration, Metrics, Policy, Result};
 
 /// The environment, sizes and rates of PPO. [`PpoOptions`] has the schedules and the network.
+///
+/// Start from [`PpoSettings::for_env`] or [`PpoSettings::for_control`], and change single fields. [`Ppo`] has an example.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PpoSettings {
     /// The name of the environment.
@@ -145,6 +147,24 @@ impl PpoSimulator {
 /// Learns a policy by proximal policy optimisation. Pass it to [`Training::run`](crate::Training::run).
 ///
 /// Its simulation actors end when it is dropped. A lost one restarts, and its lost rollouts are skipped.
+///
+/// # Examples
+///
+/// You can also call [`Algorithm::iterate`] yourself. Each call is one update:
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_rl::{ppo::{Ppo, PpoSettings}, Algorithm};
+///
+/// let _rt = Runtime::init()?;
+/// let settings = PpoSettings { envs: 4, horizon: 8, rollouts: 2, epochs: 2, ..PpoSettings::for_env("CartPole-v1") };
+/// let mut ppo = Ppo::new(settings)?;
+///
+/// let iteration = ppo.iterate()?;
+/// assert_eq!(iteration.steps, 4 * 8 * 2);
+/// assert_eq!(ppo.metrics()["epochs"], 2.0);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub struct Ppo {
     settings: PpoSettings,
     options: PpoOptions,

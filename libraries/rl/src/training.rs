@@ -44,7 +44,58 @@ pub struct Iteration {
     pub returns: Vec<f32>,
 }
 
-/// A learning algorithm with its actors.
+/// A learning algorithm that [`Training::run`] can run, such as [`Ppo`](crate::ppo::Ppo).
+///
+/// # Examples
+///
+/// Implement it to get evaluations, curves and checkpoints for an algorithm of your own. This one tries random policies:
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_rl::{Algorithm, Iteration, Policy, Result, Rng, Training};
+/// use actinic_train::nn::Activation;
+///
+/// struct RandomSearch {
+///     best: Policy,
+///     rng: Rng,
+/// }
+///
+/// impl Algorithm for RandomSearch {
+///     const NAME: &'static str = "random search";
+///     type State = Policy;
+///
+///     fn iterate(&mut self) -> Result<Iteration> {
+///         let candidate = Policy::new("CartPole-v1", &[], Activation::Tanh, &mut self.rng)?;
+///         let seed = self.rng.u64(..);
+///         let (candidate_return, steps) = candidate.evaluate(2, seed)?;
+///         let (best_return, _) = self.best.evaluate(2, seed)?;
+///         if candidate_return > best_return {
+///             self.best = candidate;
+///         }
+///         Ok(Iteration { steps, returns: vec![candidate_return] })
+///     }
+///
+///     fn policy(&self) -> &Policy {
+///         &self.best
+///     }
+///
+///     fn save(&self) -> Policy {
+///         self.best.clone()
+///     }
+///
+///     fn restore(&mut self, state: Policy) {
+///         self.best = state;
+///     }
+/// }
+///
+/// let _rt = Runtime::init()?;
+/// let mut rng = Rng::with_seed(1);
+/// let best = Policy::new("CartPole-v1", &[], Activation::Tanh, &mut rng)?;
+/// let training = Training { evaluate_every: 500, episodes: 4, ..Training::until(50.0) };
+/// let outcome = training.run(&mut RandomSearch { best, rng }, |_| {})?;
+/// assert!(outcome.is_solved);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub trait Algorithm {
     /// Its name, for plots and checkpoints.
     const NAME: &'static str;
@@ -68,7 +119,7 @@ pub trait Algorithm {
     }
 }
 
-/// One evaluation.
+/// One point of a learning curve: the result of one evaluation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Point {
     /// The steps in environments so far, without those of evaluations.
@@ -87,7 +138,7 @@ impl fmt::Display for Point {
     }
 }
 
-/// A learning curve.
+/// A learning curve: how the policy's mean return has changed during a training.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Curve {
     /// The evaluations, in their order.
@@ -196,7 +247,39 @@ struct Record {
 
 /// Runs an [`Algorithm`] until its policy is good enough. The fields say when it evaluates, saves and ends.
 ///
-/// Create it with [`Training::until`], and call [`Training::run`]. The [crate's page](crate) has an example.
+/// Create it with [`Training::until`], change the fields that you need, and call [`Training::run`].
+///
+/// # Examples
+///
+/// A short training with a folder, and a second one that continues it:
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_rl::{ppo::{Ppo, PpoSettings}, Policy, Training};
+///
+/// let _rt = Runtime::init()?;
+/// let folder = tempfile::tempdir()?;
+/// let settings = PpoSettings { envs: 2, hidden: vec![8], epochs: 1, ..PpoSettings::for_env("CartPole-v1") };
+/// let mut training = Training::until(f32::INFINITY); // no policy reaches this target
+/// training.steps_max = 200;
+/// training.episodes = 2;
+/// training.folder = Some(folder.path().to_owned());
+///
+/// let mut ppo = Ppo::new(settings.clone())?;
+/// let first = training.run(&mut ppo, |point| println!("{point}"))?;
+/// assert!(!first.is_solved);
+///
+/// training.steps_max = 1_000;
+/// let mut ppo = Ppo::new(settings)?;
+/// let second = training.run(&mut ppo, |point| println!("{point}"))?;
+/// assert!(second.curve.points.starts_with(&first.curve.points));
+///
+/// let saved = Policy::load(folder.path().join("policy.safetensors"))?;
+/// assert_eq!(saved, second.policy);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// # Evaluations
 ///
 /// Evaluations take a fifth of all simulated steps. One actor plays them, in rounds of one episode in each of its four instances. An
 /// evaluation has as many rounds as fit its share, and at least one; after a longer one, the next one comes later. It goes on to all
@@ -243,7 +326,9 @@ impl Training {
         }
     }
 
-    /// Trains on the runtime of this thread. `progress` is called after each evaluation.
+    /// Trains until the policy reaches the target or the steps run out, and returns the best policy.
+    ///
+    /// It blocks, and uses the runtime of this thread. `progress` is called after each evaluation. [`Training`] has an example.
     ///
     /// # Errors
     /// If the algorithm fails or diverges, a file cannot be written, or the folder belongs to another training.

@@ -14,7 +14,23 @@ use serde::{Deserialize, Serialize};
 /// See `libraries/train/data/README.md`.
 const DIGITS_CSV_GZ: &[u8] = include_bytes!("../data/digits.csv.gz");
 
-/// Samples with their classes. In the object store, all workers of a machine read one copy.
+/// Samples with their classes, for training a classifier. In the object store, all workers of a machine read one copy.
+///
+/// # Examples
+///
+/// ```
+/// use actinic::Tensor;
+/// use actinic_train::Dataset;
+///
+/// let features = Tensor::from_vec([3, 2], vec![0.0, 0.1, 0.9, 1.0, 0.5, 0.5])?;
+/// let data = Dataset::new(features, vec![0, 1, 2])?;
+/// assert_eq!(data.classes(), 3);
+///
+/// let (train, test) = data.split(1);
+/// assert_eq!(train.labels(), [0, 1]);
+/// assert_eq!(test.labels(), [2]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Dataset {
     features: Tensor<f32>,

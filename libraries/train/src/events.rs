@@ -15,6 +15,10 @@ use std::{
 /// # let folder = tempfile::tempdir()?;
 /// let mut events = actinic_train::EventFile::create(folder.path())?;
 /// events.scalars(1, [("loss", 0.9), ("accuracy", 0.5)])?;
+/// events.scalars(2, [("loss", 0.4), ("accuracy", 0.8)])?;
+///
+/// let files = std::fs::read_dir(folder.path())?;
+/// assert_eq!(files.count(), 1);
 /// # Ok::<(), std::io::Error>(())
 /// ```
 #[derive(Debug)]

@@ -1,5 +1,8 @@
 //! Data-parallel training on Actinic.
 //!
+//! Several workers each have a copy of your model and a share of the data. They sum their gradients after each step, so all copies stay
+//! equal. If a worker or a node is lost, the training continues from its last checkpoint. Start with [`Trainer`].
+//!
 //! | item | purpose |
 //! |---|---|
 //! | [`Trainer`] | runs your [`TrainLoop`] on several workers, and continues after a lost node |
@@ -10,13 +13,19 @@
 //! | [`nn`] | a multi-layer perceptron and optimisers, on flat vectors of parameters |
 //! | [`sgd`] | a ready-made classifier, with a sharded parameter server or an allreduce (Figure 13 of the Ray paper) |
 //!
+//! # Examples
+//!
+//! Two workers train the ready-made classifier on handwritten digits:
+//!
 //! ```
 //! use actinic::prelude::*;
 //! use actinic_train::{sgd::{Sgd, Strategy}, Dataset};
 //!
 //! let rt = Runtime::init()?;
 //! let (train, test) = Dataset::digits().split(360);
-//! let trained = Sgd { strategy: Strategy::AllReduce, epochs: 20, ..Sgd::default() }.train(&rt.put(train)?)?;
+//! let train = rt.put(train)?;
+//! let sgd = Sgd { strategy: Strategy::AllReduce, epochs: 20, ..Sgd::default() };
+//! let trained = sgd.train(&train)?;
 //! assert!(trained.accuracy(&test) > 0.85);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

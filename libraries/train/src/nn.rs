@@ -44,7 +44,33 @@ fn tanh(x: f32) -> f32 {
     numerator / denominator
 }
 
-/// The shape of a multi-layer perceptron.
+/// A multi-layer perceptron. It has only the widths of the layers; the caller keeps the parameters.
+///
+/// # Examples
+///
+/// A network without hidden layers learns `y = 2x + 1`:
+///
+/// ```
+/// use actinic_train::nn::{Activation, Adam, Mlp};
+/// use ndarray::array;
+///
+/// let inputs = array![[0.0], [1.0], [2.0]];
+/// let targets = array![[1.0], [3.0], [5.0]];
+/// let network = Mlp::new(1, &[], 1, Activation::Tanh);
+/// let mut parameters = network.initialize(1.0, &mut fastrand::Rng::with_seed(1));
+/// let mut gradient = vec![0.0; parameters.len()];
+/// let mut optimizer = Adam::new(parameters.len());
+///
+/// for _ in 0..300 {
+///     let forward = network.forward(&parameters, inputs.view());
+///     let slopes = forward.output() - &targets; // the gradient of half the squared error
+///     network.backward(&parameters, inputs.view(), &forward, slopes, &mut gradient);
+///     optimizer.step(&mut parameters, &gradient, 0.1);
+/// }
+/// let weight = parameters[0];
+/// let bias = parameters[1];
+/// assert!((weight - 2.0).abs() < 0.01 && (bias - 1.0).abs() < 0.01);
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mlp {
     /// The widths of the input, the hidden layers and the output.
@@ -176,7 +202,7 @@ impl Mlp {
     }
 }
 
-/// The Adam optimiser (Kingma and Ba, 2015), with β₁ = 0.9 and β₂ = 0.999.
+/// The Adam optimiser (Kingma and Ba, 2015), with β₁ = 0.9 and β₂ = 0.999. [`Mlp`] has an example.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Adam {
     means: Vec<f32>,

@@ -60,8 +60,11 @@ use crate::{Checkpoint, Failure, TrainLoop, Worker};
 ///
 /// let source = "from actinic import worker\ndef train(factor): return worker.allreduce(factor * worker.rank)";
 /// let _rt = Runtime::init()?;
-/// let finished = Trainer::new(3).run(&PythonLoop::new(Python::source(source, "train").args((10,))))?;
-/// assert_eq!(finished.output.ok_or("the run was stopped")?.decode::<u32>()?, 30);
+/// let python = Python::source(source, "train").args((10,));
+/// let finished = Trainer::new(3).run(&PythonLoop::new(python))?;
+/// let output = finished.output.ok_or("the run was stopped")?;
+/// let sum: u32 = output.decode()?;
+/// assert_eq!(sum, 30);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug, Serialize, Deserialize)]

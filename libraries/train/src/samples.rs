@@ -44,7 +44,7 @@ impl Samples {
     }
 }
 
-/// Creates [`Samples`] from batches of any source.
+/// Creates [`Samples`] from batches of any source. [`Worker::epoch`](crate::Worker::epoch) has an example.
 #[derive(Debug)]
 pub struct SampleWriter {
     spool: SpoolHandle,

@@ -44,18 +44,26 @@ pub enum Strategy {
 /// Trains a ready-made classifier by data-parallel gradient descent. The fields are its settings.
 ///
 /// # Examples
-/// ```no_run
-/// use actinic::prelude::*;
-/// use actinic_train::{sgd::Sgd, Dataset, Failure};
 ///
-/// fn main() -> Result<(), Failure> {
-///     let rt = Runtime::init()?;
-///     let (train, test) = Dataset::digits().split(360); // or `Dataset::new`, `Dataset::mnist`
-///     let trained = Sgd::default().train(&rt.put(train)?)?;
-///     println!("accuracy: {:.2}", trained.accuracy(&test));
-///     trained.weights().save("digits.safetensors")?; // for `nn.Sequential(Linear, ReLU, Linear)`
-///     Ok(())
-/// }
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_train::{sgd::{Sgd, Strategy}, Dataset};
+///
+/// let rt = Runtime::init()?;
+/// // The class of a number is its sign. `Dataset::digits` and `Dataset::mnist` have real data.
+/// let numbers = Tensor::from_vec([4, 1], vec![-2.0, -1.0, 1.0, 2.0])?;
+/// let data = Dataset::new(numbers, vec![0, 0, 1, 1])?;
+/// let stored = rt.put(data.clone())?;
+///
+/// let strategy = Strategy::ParameterServer { shards: 2 };
+/// let sgd = Sgd { strategy, workers: 2, hidden: vec![8], batch: 2, epochs: 30, ..Sgd::default() };
+/// let trained = sgd.train(&stored)?;
+/// assert_eq!(trained.accuracy(&data), 1.0);
+///
+/// # let folder = tempfile::tempdir()?;
+/// # let path = folder.path().join("sign.safetensors");
+/// trained.weights().save(path)?; // for PyTorch's `nn.Sequential(Linear, ReLU, Linear)`
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Sgd {

@@ -299,6 +299,43 @@ impl Trainer {
 
     /// Writes the last checkpoint and TensorBoard's event files to this folder on the caller's machine. A new run resumes from it.
     /// A URL is refused.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use actinic::prelude::*;
+    /// use actinic_train::{Failure, TrainLoop, Trainer, Worker};
+    ///
+    /// /// Trains up to the epoch `last`, and returns the epochs that this run has trained.
+    /// #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    /// struct Epochs {
+    ///     last: u64,
+    /// }
+    ///
+    /// impl TrainLoop for Epochs {
+    ///     type Output = Vec<u64>;
+    ///
+    ///     fn run(&self, worker: &mut Worker) -> Result<Vec<u64>, Failure> {
+    ///         let done: u64 = worker.restore()?.unwrap_or(0);
+    ///         let mut trained = Vec::new();
+    ///         for epoch in done + 1..=self.last {
+    ///             trained.push(epoch);
+    ///             worker.save(epoch, &[], &epoch)?;
+    ///         }
+    ///         Ok(trained)
+    ///     }
+    /// }
+    /// actinic_train::register!(Epochs);
+    ///
+    /// let _rt = Runtime::init()?;
+    /// let folder = tempfile::tempdir()?;
+    /// let trainer = Trainer::new(2).folder(folder.path());
+    /// let first = trainer.run(&Epochs { last: 2 })?;
+    /// assert_eq!(first.output, Some(vec![1, 2]));
+    /// let second = trainer.run(&Epochs { last: 4 })?;
+    /// assert_eq!(second.output, Some(vec![3, 4]));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn folder(self, path: impl Into<PathBuf>) -> Self {
         Self { folder: Some(path.into()), ..self }
     }
@@ -324,6 +361,42 @@ impl Trainer {
 
     /// Runs the loop as [`Trainer::run`] does, and passes each report to `progress` while rank 0 waits. `Break` ends the workers and the
     /// run.
+    ///
+    /// # Examples
+    ///
+    /// Early stopping: the callback ends a loop that would otherwise go on.
+    ///
+    /// ```
+    /// use std::ops::ControlFlow;
+    ///
+    /// use actinic::prelude::*;
+    /// use actinic_train::{Failure, TrainLoop, Trainer, Worker};
+    ///
+    /// #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    /// struct FallingLoss;
+    ///
+    /// impl TrainLoop for FallingLoss {
+    ///     type Output = ();
+    ///
+    ///     fn run(&self, worker: &mut Worker) -> Result<(), Failure> {
+    ///         for epoch in 1..=1_000 {
+    ///             worker.report(epoch, &[("loss", 1.0 / epoch as f64)])?;
+    ///         }
+    ///         Ok(())
+    ///     }
+    /// }
+    /// actinic_train::register!(FallingLoss);
+    ///
+    /// let _rt = Runtime::init()?;
+    /// let mut last_epoch = 0;
+    /// let finished = Trainer::new(2).run_with(&FallingLoss, |report| {
+    ///     last_epoch = report.step;
+    ///     if report.metrics["loss"] < 0.3 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    /// })?;
+    /// assert_eq!(last_epoch, 4);
+    /// assert!(finished.output.is_none());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     ///
     /// # Errors
     /// [`TrainError`].

@@ -14,8 +14,8 @@ use crate::files;
 
 /// Named tensors of any element types, as in PyTorch's `state_dict`. It can be an argument, a result or a part of a checkpoint.
 ///
-/// A Python actor gets and gives it as `{"tensors": {name: array}}`. Python reads a saved file with `safetensors.torch.load_file`. Tensors of `f16` and `bf16` need the feature `half`. Those of other
-/// types, such as `bool`, are kept and saved, but cannot be read.
+/// A Python actor gets and gives it as `{"tensors": {name: array}}`. Python reads a saved file with `safetensors.torch.load_file`.
+/// Tensors of `f16` and `bf16` need the feature `half`. Those of other types, such as `bool`, are kept and saved, but cannot be read.
 ///
 /// ```
 /// use actinic::Tensor;
@@ -26,7 +26,10 @@ use crate::files;
 /// let mut weights = Weights::new();
 /// weights.insert("head.bias", &Tensor::from(vec![0.5_f32, -1.0]));
 /// weights.save(&path)?;
-/// assert_eq!(Weights::load(&path)?.get::<f32>("head.bias")?.as_slice(), [0.5, -1.0]);
+///
+/// let loaded = Weights::load(&path)?;
+/// let bias = loaded.get::<f32>("head.bias")?;
+/// assert_eq!(bias.as_slice(), [0.5, -1.0]);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -56,6 +56,21 @@ impl fmt::Display for Value {
 
 /// The hyperparameters of one trial, by name. A conditional one is missing unless its condition holds.
 ///
+/// # Examples
+///
+/// The search creates one for each trial. You can also build one, to test your objective:
+///
+/// ```
+/// use actinic_tune::Config;
+///
+/// let config = Config::default().with("rate", 0.01).with("layers", 2).with("optimizer", "adam").with("hidden", [64, 32]);
+/// assert_eq!(config.float("rate"), 0.01);
+/// assert_eq!(config.int("layers"), 2);
+/// assert_eq!(config.text("optimizer"), "adam");
+/// assert_eq!(config.list::<usize>("hidden"), [64, 32]);
+/// assert_eq!(config.to_json()["hidden"][1], 32);
+/// ```
+///
 /// # Panics
 /// The accessors panic if the name is missing or has another type. In a task or an actor, that fails the trial.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -1,8 +1,14 @@
 //! Hyperparameter search on Actinic, after Ray Tune (Liaw et al., 2018).
 //!
+//! A [`Tuner`] runs your training with many different settings in parallel, and finds the settings with the best score.
+//!
 //! A *trial* runs one configuration from a [`Space`]. A [`Search`] proposes the configurations. A trial takes one or more *steps*,
 //! each with a score, and a [`Scheduler`] may stop or change it between them. A [`Trainable`] turns trials into tasks or actors. These
 //! may start tasks and actors of their own. The [`Results`] have the scores of all trials, and the final state of the best one.
+//!
+//! # Examples
+//!
+//! This program searches for a learning rate and a number of layers. A formula stands for the training:
 //!
 //! ```
 //! use actinic::prelude::*;
@@ -148,7 +154,30 @@ impl Study {
 
 /// Searches a [`Space`] for the configuration with the best score.
 ///
-/// Create it with [`Tuner::minimize`] or [`Tuner::maximize`], and call [`Tuner::run`]. The [crate's page](crate) has an example.
+/// Create it with [`Tuner::minimize`] or [`Tuner::maximize`], and call [`Tuner::run`].
+///
+/// # Examples
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_tune::{function, Config, Search, Space, Tuner};
+///
+/// #[remote]
+/// fn area(config: Config) -> f64 {
+///     let width = config.float("width");
+///     width * (10.0 - width)
+/// }
+///
+/// let _rt = Runtime::init()?;
+/// let tuner = Tuner::maximize(Space::new().int("width", 1, 9)).search(Search::Grid).concurrency(4);
+/// let results = tuner.run(function(|config| area.remote(config)))?;
+/// assert_eq!(results.trials.len(), 9);
+///
+/// let best = results.best().ok_or("all trials have failed")?;
+/// assert_eq!(best.config.int("width"), 5);
+/// assert_eq!(best.score(), Some(25.0));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Tuner {
@@ -215,6 +244,30 @@ impl Tuner {
     /// scheduler has stopped can then win, too. [`Results::best_state`] is the state after that step.
     ///
     /// It does not suit [`Scheduler::Pbt`], which changes the configuration between the steps.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use actinic::prelude::*;
+    /// use actinic_tune::{reporting, Config, Reporter, Space, Tuner};
+    ///
+    /// #[remote]
+    /// fn overfit(_config: Config, mut reporter: Reporter) -> Result<(), TaskError> {
+    ///     reporter.report([("loss", 0.9)], b"first model".to_vec())?;
+    ///     reporter.report([("loss", 0.2)], b"second model".to_vec())?;
+    ///     reporter.report([("loss", 0.5)], b"third model".to_vec())
+    /// }
+    ///
+    /// let _rt = Runtime::init()?;
+    /// let tuner = Tuner::minimize(Space::new().uniform("rate", 0.0, 1.0)).trials(1).best_step();
+    /// let results = tuner.run(reporting("loss", |config, reporter| overfit.remote(config, reporter)))?;
+    ///
+    /// let best = results.best().ok_or("all trials have failed")?;
+    /// assert_eq!(results.counted_step(best), Some((2, 0.2)));
+    /// let model = results.best_state()?;
+    /// assert_eq!(&model[..], b"second model");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn best_step(mut self) -> Self {
         self.study.counts_best_step = true;
         self
@@ -226,6 +279,22 @@ impl Tuner {
     }
 
     /// Adds a configuration that is tried before the search proposes any, as one of the trials. The search chooses the values that it lacks.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// # use actinic_tune::{function, Config, Space, Tuner};
+    /// # #[remote]
+    /// # fn baseline_loss(config: Config) -> f64 { config.float("rate") }
+    /// # let _rt = Runtime::init()?;
+    /// let space = Space::new().log_uniform("rate", 1e-5, 0.1).int("layers", 1, 4);
+    /// let baseline = Config::default().with("rate", 0.001);
+    /// let tuner = Tuner::minimize(space).trials(5).try_first(baseline);
+    /// let results = tuner.run(function(|config| baseline_loss.remote(config)))?;
+    /// assert_eq!(results.trials[0].config.float("rate"), 0.001);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn try_first(mut self, config: Config) -> Self {
         self.study.first.push(config);
         self
@@ -286,6 +355,34 @@ impl Tuner {
     /// | `checkpoint-N.msgpack` | a trial that has not ended |
     ///
     /// Other ended trials keep no state. If an unfinished trial wins at the time limit, the state of the best ended one stays, too.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use actinic::prelude::*;
+    /// use actinic_tune::{function, Config, Space, Tuner};
+    ///
+    /// #[remote]
+    /// fn square(config: Config) -> f64 {
+    ///     config.float("x").powi(2)
+    /// }
+    ///
+    /// let _rt = Runtime::init()?;
+    /// let folder = tempfile::tempdir()?;
+    /// let tuner = Tuner::minimize(Space::new().uniform("x", -1.0, 1.0)).trials(3).folder(folder.path());
+    /// tuner.run(function(|config| square.remote(config)))?;
+    /// assert!(folder.path().join("results.csv").exists());
+    ///
+    /// // The second run starts only the trials that are missing.
+    /// let mut started = 0;
+    /// let results = tuner.trials(5).run(function(|config| {
+    ///     started += 1;
+    ///     square.remote(config)
+    /// }))?;
+    /// assert_eq!(started, 2);
+    /// assert_eq!(results.trials.len(), 5);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn folder(self, folder: impl Into<PathBuf>) -> Self {
         Self { folder: Some(folder.into()), ..self }
     }
@@ -303,7 +400,8 @@ impl Tuner {
     /// Runs the search on the runtime of this thread, and blocks until it has ended.
     ///
     /// # Errors
-    /// [`Error`].
+    /// If a setting is invalid, the folder cannot be used, or this thread has no runtime. A failed trial is no error: see
+    /// [`Status::Failed`].
     pub fn run(&self, trainable: impl Trainable) -> Result<Results> {
         run::run(self, trainable)
     }

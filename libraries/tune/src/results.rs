@@ -164,6 +164,35 @@ fn last_value(steps: &[Metrics], name: &str) -> Option<f64> {
 pub(crate) type FinalState = Result<Bytes, String>;
 
 /// All trials of a search. `Display` shows the best ones as a table, and the first failure.
+///
+/// # Examples
+///
+/// A failed trial does not end the search:
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_tune::{function, Config, Search, Space, Status, Tuner};
+///
+/// #[remote]
+/// fn seconds_per_epoch(config: Config) -> Result<f64, String> {
+///     let batch = config.float("batch");
+///     if batch > 100.0 {
+///         return Err("out of memory".to_owned());
+///     }
+///     Ok(640.0 / batch)
+/// }
+///
+/// let _rt = Runtime::init()?;
+/// let tuner = Tuner::minimize(Space::new().choice("batch", [16, 64, 256])).search(Search::Grid);
+/// let results = tuner.run(function(|config| seconds_per_epoch.remote(config)))?;
+/// println!("{results}");
+///
+/// let best = results.best().ok_or("all trials have failed")?;
+/// assert_eq!(best.config.int("batch"), 64);
+/// assert!(matches!(results.trials[2].status, Status::Failed(_)));
+/// assert!(results.csv().starts_with("trial,status,steps,score,batch,error\n0,finished,1,40,16,\n"));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct Results {
     study: Study,

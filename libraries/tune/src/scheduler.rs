@@ -13,7 +13,39 @@ use crate::{space::Dimension, Config, Error, Result, Space};
 /// The median rule needs this many other trials at a step.
 const MEDIAN_TRIALS_MIN: usize = 3;
 
-/// How trials are stopped or changed between their steps.
+/// How trials are stopped or changed between their steps. Pass it to [`Tuner::scheduler`](crate::Tuner::scheduler).
+///
+/// A scheduler needs trials with several steps: see [`reporting`](crate::reporting), [`stepwise`](crate::stepwise) and
+/// [`actors`](crate::actors).
+///
+/// # Examples
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_tune::{reporting, Config, Reporter, Scheduler, Search, Space, Status, Tuner};
+///
+/// #[remote]
+/// fn nine_epochs(config: Config, mut reporter: Reporter) -> Result<(), TaskError> {
+///     for epoch in 1..=9 {
+///         let loss = config.float("noise") / f64::from(epoch);
+///         reporter.report([("loss", loss)], Bytes::new())?;
+///     }
+///     Ok(())
+/// }
+///
+/// let _rt = Runtime::init()?;
+/// let tuner = Tuner::minimize(Space::new().choice("noise", [1.0, 2.0]))
+///     .search(Search::Grid)
+///     .scheduler(Scheduler::Asha { grace: 2, reduction: 3 })
+///     .concurrency(1);
+/// let results = tuner.run(reporting("loss", |config, reporter| nine_epochs.remote(config, reporter)))?;
+///
+/// assert_eq!(results.trials[0].status, Status::Finished);
+/// // The second trial is worse than the first, so it gets only its two steps of grace.
+/// assert_eq!(results.trials[1].status, Status::Stopped);
+/// assert_eq!(results.trials[1].scores, [2.0, 1.0]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scheduler {
     /// Each trial takes all steps.

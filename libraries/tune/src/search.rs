@@ -21,6 +21,9 @@ const PROPOSALS_MAX: usize = 16;
 const EXPLORED_SHARE: f64 = 0.5;
 
 /// How a search chooses the configuration of each trial. None is proposed twice while the space has untried ones.
+///
+/// Pass it to [`Tuner::search`](crate::Tuner::search). [`Tuner`](crate::Tuner) has an example with a grid, and the [crate's page](crate)
+/// one with TPE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Search {
     /// Each combination of values in turn; the first hyperparameter changes fastest. Further trials repeat the grid.

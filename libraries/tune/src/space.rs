@@ -43,6 +43,34 @@ impl Branch<'_> {
 }
 
 /// The hyperparameters of a search, with their ranges. All bounds are included.
+///
+/// [`Tuner::run`](crate::Tuner::run) checks the space, and returns an error for an empty range or a repeated name.
+///
+/// # Examples
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_tune::{function, Config, Space, Tuner};
+///
+/// #[remote]
+/// fn constant_loss(_config: Config) -> f64 {
+///     0.0
+/// }
+///
+/// let space = Space::new()
+///     .log_uniform("rate", 1e-5, 0.1)
+///     .uniform("dropout", 0.0, 0.5)
+///     .int("layers", 1, 4)
+///     .choice("optimizer", ["adam", "sgd"]);
+///
+/// let _rt = Runtime::init()?;
+/// let results = Tuner::minimize(space).trials(10).run(function(|config| constant_loss.remote(config)))?;
+/// for trial in &results.trials {
+///     assert!((1e-5..=0.1).contains(&trial.config.float("rate")));
+///     assert!(["adam", "sgd"].contains(&trial.config.text("optimizer")));
+/// }
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[must_use]
 pub struct Space(Vec<(String, Entry)>);
@@ -96,11 +124,19 @@ impl Space {
     /// of models that is good only after tuning.
     ///
     /// ```
-    /// # use actinic_tune::Space;
+    /// # use actinic::prelude::*;
+    /// # use actinic_tune::{function, Config, Search, Space, Tuner};
+    /// # #[remote]
+    /// # fn model_loss(_config: Config) -> f64 { 0.0 }
+    /// # let _rt = Runtime::init()?;
     /// let space = Space::new()
     ///     .choice("model", ["forest", "network"])
-    ///     .when("model", ["forest"], Space::new().int("trees", 10, 500))
-    ///     .when("model", ["network"], Space::new().log_uniform("rate", 1e-5, 0.1));
+    ///     .when("model", ["forest"], Space::new().choice("trees", [10, 100, 500]))
+    ///     .when("model", ["network"], Space::new().choice("rate", [0.001, 0.01]));
+    ///
+    /// let results = Tuner::minimize(space).search(Search::Grid).run(function(|config| model_loss.remote(config)))?;
+    /// assert_eq!(results.trials.len(), 3 + 2); // three forests and two networks
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn when(mut self, name: &str, values: impl IntoIterator<Item = impl Into<Value>>, space: Self) -> Self {
         let values = values.into_iter().map(Into::into).collect();

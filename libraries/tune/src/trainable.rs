@@ -53,6 +53,8 @@ pub trait Trainable {
 }
 
 /// Runs each trial as a task that returns its score: `function(|config| objective.remote(config))`.
+///
+/// [`Tuner`](crate::Tuner) has an example.
 pub fn function(submit: impl FnMut(Config) -> ObjectRef<f64>) -> impl Trainable {
     struct Function<F>(F);
 
@@ -96,7 +98,8 @@ pub fn function(submit: impl FnMut(Config) -> ObjectRef<f64>) -> impl Trainable 
 /// let tuner = Tuner::minimize(Space::new().log_uniform("rate", 1e-4, 0.4)).steps(27);
 /// let asha = tuner.scheduler(Scheduler::Asha { grace: 1, reduction: 3 });
 /// let results = asha.run(stepwise(|config, state| descend.remote(config, state)))?;
-/// assert!(results.best().and_then(|trial| trial.score()) < Some(1e-6));
+/// let best = results.best().ok_or("all trials have failed")?;
+/// assert!(best.score().is_some_and(|score| score < 1e-6));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub fn stepwise(submit: impl FnMut(Config, ObjectRef<Bytes>) -> (ObjectRef<f64>, ObjectRef<Bytes>)) -> impl Trainable {
@@ -125,10 +128,50 @@ pub fn stepwise(submit: impl FnMut(Config, ObjectRef<Bytes>) -> (ObjectRef<f64>,
     Stepwise(submit)
 }
 
-/// Runs each trial as an actor: `actors(|config, checkpoint| Model::remote(config, checkpoint), ModelHandle::step, ModelHandle::save)`.
+/// Runs each trial as an actor, which keeps its model in memory between the steps.
+///
+/// `create` gets the configuration and a checkpoint, which is empty for a new trial. `step` returns the score of one more step.
 ///
 /// The actor ends with its trial. `save` is called only for checkpoints, and for a trial that may be the best one. Give the actor no
 /// restarts: the search creates a lost one again, from its last checkpoint.
+///
+/// # Examples
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_tune::{actors, Config, Search, Space, Tuner};
+///
+/// /// Gradient descent on x², from x = 1.
+/// #[remote]
+/// struct Descent {
+///     rate: f64,
+///     x: f64,
+/// }
+///
+/// #[remote]
+/// impl Descent {
+///     fn new(config: Config, checkpoint: Bytes) -> Self {
+///         let x = checkpoint.first_chunk().map_or(1.0, |bytes| f64::from_le_bytes(*bytes));
+///         Self { rate: config.float("rate"), x }
+///     }
+///
+///     fn step(&mut self) -> f64 {
+///         self.x -= self.rate * 2.0 * self.x;
+///         self.x * self.x
+///     }
+///
+///     fn save(&self) -> Bytes {
+///         Bytes::copy_from_slice(&self.x.to_le_bytes())
+///     }
+/// }
+///
+/// let _rt = Runtime::init()?;
+/// let tuner = Tuner::minimize(Space::new().choice("rate", [0.01, 0.25])).search(Search::Grid).steps(3);
+/// let results = tuner.run(actors(Descent::remote, DescentHandle::step, DescentHandle::save))?;
+/// let state = results.best_state()?;
+/// assert_eq!(state[..], 0.125_f64.to_le_bytes()); // x is halved three times
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub fn actors<H>(
     create: impl FnMut(Config, Bytes) -> H,
     step: impl FnMut(&H) -> ObjectRef<f64>,

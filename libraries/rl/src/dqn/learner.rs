@@ -11,7 +11,29 @@ use crate::{env::ActionSpace, Error, Policy, Result};
 
 const EPSILON_MIN: f32 = 0.05;
 
-/// A Q-network with its target network and optimiser.
+/// Improves a Q-network from transitions. It also keeps the target network and the optimiser.
+///
+/// # Examples
+///
+/// One round of DQN, without actors:
+///
+/// ```
+/// use actinic_rl::dqn::{Collector, DqnSettings, Learner, ReplayBuffer};
+///
+/// let settings = DqnSettings { hidden: vec![8], ..DqnSettings::for_env("CartPole-v1") };
+/// let mut learner = Learner::new(&settings)?;
+/// let mut collector = Collector::new(&settings, 7)?;
+/// let mut buffer = ReplayBuffer::new(settings.capacity);
+///
+/// let (transitions, _returns) = collector.collect(learner.policy(), learner.epsilon(&settings));
+/// assert_eq!(transitions.len(), settings.envs * settings.horizon);
+/// buffer.add(&transitions);
+///
+/// let sample = buffer.sample(3 * settings.minibatch, 0);
+/// learner.update(&settings, &sample);
+/// assert_eq!(learner.updates(), 3);
+/// # Ok::<(), actinic_rl::Error>(())
+/// ```
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Learner {
     policy: Policy,

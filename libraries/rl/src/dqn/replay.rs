@@ -11,7 +11,7 @@ use crate::{
     Error, Policy, Result,
 };
 
-/// Steps in an environment.
+/// Recorded steps in an environment. Each has the state before, the action, the reward and the state after.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Transitions {
     /// The numbers in a row: the features before and after the step, the action, the reward, and 1 unless the state is terminal.
@@ -42,7 +42,7 @@ impl Transitions {
     }
 }
 
-/// The latest transitions of one environment.
+/// Keeps the latest transitions of one environment, and draws random samples of them. [`Learner`](super::Learner) has an example.
 #[derive(Clone, Debug)]
 pub struct ReplayBuffer {
     kept: Transitions,
@@ -83,7 +83,9 @@ impl ReplayBuffer {
     }
 }
 
-/// Instances of an environment that continue from one call to the next.
+/// Plays an environment with a policy, and records the steps as transitions. [`Learner`](super::Learner) has an example.
+///
+/// Its episodes continue from one call to the next.
 pub struct Collector {
     envs: Envs,
     horizon: usize,

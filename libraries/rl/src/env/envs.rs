@@ -8,7 +8,27 @@ use crate::{check_positive, Error, Failure, Result};
 /// How often an actor tries a piece of work in which an environment returns an error.
 const ATTEMPTS_MAX: usize = 3;
 
-/// Instances of an [`Env`](super::Env) or a [`BatchEnv`]. It checks the sizes of their results, and counts their episodes.
+/// Runs several instances of any environment, which it finds by its name.
+///
+/// The environment can be an [`Env`](super::Env) or a [`BatchEnv`]. `Envs` checks the sizes of its results, and counts its episodes.
+///
+/// # Examples
+///
+/// ```
+/// use actinic_rl::env::{Actions, Envs};
+///
+/// let mut envs = Envs::new("CartPole-v1", 2, 0)?;
+/// assert_eq!(envs.spaces().shape, [4]);
+/// assert_eq!(envs.spaces().actions, Actions::Discrete(2));
+///
+/// // Pushes both carts to the right, until a pole has fallen.
+/// while envs.episodes().is_empty() {
+///     let step = envs.step(&[1.0, 1.0])?;
+///     assert_eq!(step.rewards, [1.0, 1.0]);
+/// }
+/// assert!(envs.episodes()[0].steps < 20);
+/// # Ok::<(), actinic_rl::Error>(())
+/// ```
 pub struct Envs {
     name: String,
     spaces: Spaces,
@@ -57,7 +77,7 @@ fn create(name: &str, instances: usize) -> Result<(Box<dyn BatchEnv>, Spaces)> {
 }
 
 impl Spaces {
-    /// Those of the environment with this name. For a [`BatchEnv`], this creates an instance.
+    /// Returns the spaces of the environment with this name. For a [`BatchEnv`], this creates an instance.
     ///
     /// # Errors
     /// As [`Envs::new`].

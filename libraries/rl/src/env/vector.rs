@@ -22,6 +22,22 @@ pub struct Episode {
 /// An episode is *terminated* if it reaches a terminal state, and *truncated* if it reaches the time limit. Both can happen in one
 /// step. The instance is then reset in the same step, as with Gymnasium's `AutoresetMode.SAME_STEP`:
 /// [`observations`](Self::observations) shows the new episode, and [`final_observations`](Self::final_observations) the old one.
+///
+/// # Examples
+///
+/// ```
+/// use actinic_rl::env::VectorEnv;
+///
+/// let mut pendulums = VectorEnv::new("Pendulum-v1", 3, 0)?;
+/// assert_eq!(pendulums.observations().dim(), (3, 3));
+///
+/// for _ in 0..pendulums.spec().steps_max {
+///     pendulums.step(&[-2.0, 0.0, 2.0]);
+/// }
+/// assert_eq!(pendulums.truncated(), [true; 3]);
+/// assert_eq!(pendulums.episodes()[0].steps, 200);
+/// # Ok::<(), actinic_rl::Error>(())
+/// ```
 pub struct VectorEnv {
     spec: &'static EnvSpec,
     batch: Box<dyn Batch>,

@@ -54,6 +54,21 @@ impl Policy {
     /// Features are clipped to ±`feature_max`. The metadata `actinic_policy` has that and the rest as JSON. `examples/policy.py` in
     /// this crate acts with such a file, and needs only NumPy.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use actinic_rl::{Policy, Rng};
+    /// # use actinic_train::nn::Activation;
+    /// # let folder = tempfile::tempdir()?;
+    /// # let path = folder.path().join("policy.safetensors");
+    /// let policy = Policy::new("CartPole-v1", &[16], Activation::Tanh, &mut Rng::with_seed(1))?;
+    /// policy.save(&path)?;
+    ///
+    /// let loaded = Policy::load(&path)?;
+    /// assert_eq!(loaded, policy);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     /// [`Error::File`](crate::Error::File).
     pub fn save(&self, path: impl AsRef<Path>) -> Result<()> {

@@ -18,7 +18,24 @@ use crate::{
 /// A normalised reward has at most this magnitude.
 const REWARD_MAX: f32 = 10.0;
 
-/// A model with its optimisers.
+/// Improves a [`Model`] from rollouts. It is the learning half of PPO, and needs no runtime.
+///
+/// # Examples
+///
+/// ```
+/// use actinic_rl::ppo::{Learner, PpoSettings, Sampler};
+///
+/// let settings = PpoSettings { envs: 4, horizon: 8, epochs: 2, ..PpoSettings::for_env("CartPole-v1") };
+/// let mut learner = Learner::new(&settings)?;
+/// let mut sampler = Sampler::new(&settings, 7)?;
+/// let untrained = learner.model().policy.clone();
+///
+/// let rollout = sampler.sample(learner.model());
+/// let iteration = learner.update(&settings, &[rollout]);
+/// assert_eq!(iteration.steps, 4 * 8);
+/// assert_ne!(learner.model().policy.parameters, untrained.parameters);
+/// # Ok::<(), actinic_rl::Error>(())
+/// ```
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Learner {
     model: Model,

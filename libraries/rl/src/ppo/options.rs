@@ -5,6 +5,17 @@ use serde::{Deserialize, Serialize};
 use crate::{check_fractions, check_positive, Error, Result};
 
 /// A schedule: a factor that falls from 1 with the steps from which PPO has learned.
+///
+/// # Examples
+///
+/// ```
+/// use actinic_rl::ppo::Decay;
+///
+/// let decay = Decay::Linear { steps: 1_000, end: 0.5 };
+/// assert_eq!(decay.factor(0), 1.0);
+/// assert_eq!(decay.factor(500), 0.75);
+/// assert_eq!(decay.factor(9_000), 0.5);
+/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Decay {
@@ -53,9 +64,28 @@ impl Decay {
     }
 }
 
-/// The options of PPO beyond [`PpoSettings`](super::PpoSettings).
+/// The network, the normalisation and the schedules of PPO. Pass them to [`Ppo::with_options`](super::Ppo::with_options).
 ///
 /// The network and the normalisation belong to what a training has learned. A resumed one keeps its normalisation.
+///
+/// # Examples
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_rl::{ppo::{Decay, Ppo, PpoOptions, PpoSettings}, Algorithm};
+///
+/// let _rt = Runtime::init()?;
+/// let settings = PpoSettings { envs: 2, horizon: 16, learning_rate: 0.01, ..PpoSettings::for_env("CartPole-v1") };
+/// let options = PpoOptions::default()
+///     .network(r#"mlp{"hidden":[8],"activation":"Relu"}"#)
+///     .learning_rate_decay(Decay::Linear { steps: 128, end: 0.0 });
+/// let mut ppo = Ppo::with_options(settings, options)?;
+///
+/// ppo.iterate()?; // learns from 64 steps
+/// ppo.iterate()?;
+/// assert_eq!(ppo.metrics()["learning_rate"], 0.005);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[must_use]
 pub struct PpoOptions {

@@ -42,7 +42,9 @@ pub struct Rollout {
     pub(super) returns: Vec<f32>,
 }
 
-/// Instances of an environment that continue from one rollout to the next.
+/// Plays an environment with a [`Model`], and records the steps as rollouts. [`Learner`](super::Learner) has an example.
+///
+/// Its episodes continue from one rollout to the next.
 pub struct Sampler {
     horizon: usize,
     discount: f32,

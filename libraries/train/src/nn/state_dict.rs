@@ -8,8 +8,26 @@ use super::{Activation, Mlp};
 use crate::{Weights, WeightsError};
 
 impl Mlp {
-    /// The `state_dict` of `nn.Sequential(Linear, activation, Linear, ..)`: `0.weight` as `[outputs, inputs]`, `0.bias`, `2.weight`
-    /// and so on.
+    /// Converts parameters to the `state_dict` of PyTorch's `nn.Sequential(Linear, activation, Linear, ..)`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use actinic_train::nn::{Activation, Mlp};
+    ///
+    /// let network = Mlp::new(4, &[8], 2, Activation::Relu);
+    /// let parameters = network.initialize(1.0, &mut fastrand::Rng::with_seed(1));
+    ///
+    /// let weights = network.to_weights(&parameters);
+    /// let names: Vec<&str> = weights.names().collect();
+    /// assert_eq!(names, ["0.bias", "0.weight", "2.bias", "2.weight"]);
+    /// let first_layer = weights.get::<f32>("0.weight")?;
+    /// assert_eq!(first_layer.shape(), [8, 4]); // outputs, inputs
+    ///
+    /// let restored = Mlp::from_weights(&weights, Activation::Relu)?;
+    /// assert_eq!(restored, (network, parameters));
+    /// # Ok::<(), actinic_train::WeightsError>(())
+    /// ```
     ///
     /// # Panics
     /// If parameters are missing.

@@ -67,6 +67,49 @@ impl Worker {
     /// All ranks get the same number of steps, and together each row once. The rows of a step do not depend on the size of the group,
     /// so a new group can `skip` the steps before its checkpoint.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    ///
+    /// use actinic::prelude::*;
+    /// use actinic_train::{Failure, SampleWriter, Samples, TrainLoop, Trainer, Worker};
+    /// use arrow::array::{ArrayRef, Int32Array, RecordBatch};
+    ///
+    /// /// Returns the number of rows that all ranks together get in each step.
+    /// #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    /// struct CountRows {
+    ///     samples: Samples,
+    /// }
+    ///
+    /// impl TrainLoop for CountRows {
+    ///     type Output = Vec<f64>;
+    ///
+    ///     fn run(&self, worker: &mut Worker) -> Result<Vec<f64>, Failure> {
+    ///         let mut counts = Vec::new();
+    ///         for batch in worker.epoch(&self.samples, 40, 0) {
+    ///             let batch = batch?;
+    ///             let rows_of_all = worker.sum(batch.rows.num_rows() as f64)?;
+    ///             counts.push(rows_of_all);
+    ///         }
+    ///         Ok(counts)
+    ///     }
+    /// }
+    /// actinic_train::register!(CountRows);
+    ///
+    /// let _rt = Runtime::init()?;
+    /// // With `actinic-data`, `dataset.samples()` does this.
+    /// let ages: ArrayRef = Arc::new(Int32Array::from_iter_values(0..100));
+    /// let table = RecordBatch::try_from_iter([("age", ages)])?;
+    /// let mut writer = SampleWriter::new()?;
+    /// writer.push(table.into())?;
+    /// let samples = writer.finish().ok_or("there are no rows")?;
+    ///
+    /// let finished = Trainer::new(2).run(&CountRows { samples })?;
+    /// assert_eq!(finished.output, Some(vec![40.0, 40.0, 20.0]));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Panics
     /// If `batch` is zero.
     #[must_use]

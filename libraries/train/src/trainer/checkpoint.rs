@@ -20,6 +20,21 @@ const STEP_AT: usize = 5;
 const STATE_AT: usize = 13;
 
 /// The saved state of a training loop, from [`Worker::save`](super::Worker::save). Clones share its bytes.
+///
+/// # Examples
+///
+/// ```
+/// use actinic_train::Checkpoint;
+///
+/// let weights = vec![0.5_f32, -1.0];
+/// let bytes = Checkpoint::new(7, &weights)?.to_bytes();
+///
+/// let checkpoint = Checkpoint::from_bytes(bytes)?;
+/// assert_eq!(checkpoint.step(), 7);
+/// let restored: Vec<f32> = checkpoint.state()?;
+/// assert_eq!(restored, weights);
+/// # Ok::<(), actinic_train::TrainError>(())
+/// ```
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "Bytes", into = "Bytes")]
 pub struct Checkpoint(Bytes);

@@ -92,6 +92,32 @@ impl Worker {
     /// All ranks get the same number of steps. The samples of a step do not depend on the size of the group, so a new group can
     /// `skip` the steps before its checkpoint.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// use actinic::prelude::*;
+    /// use actinic_train::{Failure, TrainLoop, Trainer, Worker};
+    ///
+    /// /// Returns the number of samples that rank 0 gets in each step.
+    /// #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    /// struct BatchSizes;
+    ///
+    /// impl TrainLoop for BatchSizes {
+    ///     type Output = Vec<usize>;
+    ///
+    ///     fn run(&self, worker: &mut Worker) -> Result<Vec<usize>, Failure> {
+    ///         let batches = worker.batches(10, 4, 0);
+    ///         Ok(batches.map(|batch| batch.samples.len()).collect())
+    ///     }
+    /// }
+    /// actinic_train::register!(BatchSizes);
+    ///
+    /// let _rt = Runtime::init()?;
+    /// let finished = Trainer::new(2).run(&BatchSizes)?;
+    /// assert_eq!(finished.output, Some(vec![2, 2, 1])); // its half of steps with 4, 4 and 2 samples
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Panics
     /// If `batch` is zero.
     pub fn batches(
@@ -114,7 +140,33 @@ impl Worker {
         })
     }
 
-    /// Combines the tensors of all ranks element by element. The result has the same bits on all.
+    /// Combines the tensors of all ranks element by element, such as their gradients. The result has the same bits on all ranks.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use actinic::{collective::ReduceOp, prelude::*};
+    /// use actinic_train::{Failure, TrainLoop, Trainer, Worker};
+    ///
+    /// #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    /// struct SumGradients;
+    ///
+    /// impl TrainLoop for SumGradients {
+    ///     type Output = Vec<f32>;
+    ///
+    ///     fn run(&self, worker: &mut Worker) -> Result<Vec<f32>, Failure> {
+    ///         let mut gradient = Tensor::from(vec![1.0, 10.0 * worker.rank() as f32]);
+    ///         worker.allreduce(&mut gradient, ReduceOp::Sum)?;
+    ///         Ok(gradient.into_vec())
+    ///     }
+    /// }
+    /// actinic_train::register!(SumGradients);
+    ///
+    /// let _rt = Runtime::init()?;
+    /// let finished = Trainer::new(3).run(&SumGradients)?;
+    /// assert_eq!(finished.output, Some(vec![3.0, 30.0]));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     ///
     /// # Errors
     /// If the group is broken.
@@ -158,6 +210,8 @@ impl Worker {
 
     /// Returns the state of the checkpoint from which this group starts, on each rank. `None` if the training begins.
     ///
+    /// [`Trainer::folder`](crate::Trainer::folder) has an example.
+    ///
     /// # Errors
     /// If the state has another type.
     pub fn restore<T: DeserializeOwned>(&self) -> Result<Option<T>, TrainError> {
@@ -176,6 +230,8 @@ impl Worker {
     ///
     /// The state must have all that the loop needs to continue: the position, the model and the optimiser. Keep large arrays in [`Tensor`]s
     /// or [`Weights`](crate::Weights); each can have up to 4 GiB.
+    ///
+    /// [`Trainer::folder`](crate::Trainer::folder) has an example.
     ///
     /// # Errors
     /// As [`Worker::report`] and [`Checkpoint::new`].

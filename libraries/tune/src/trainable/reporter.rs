@@ -117,6 +117,35 @@ impl Reporter {
     /// A trial has such a state after a loss, a resume, or a round of population-based training. A loop that does not call this
     /// method repeats its steps, and the search ignores their reports.
     ///
+    /// # Examples
+    ///
+    /// Population-based training starts the loop again after each round, so the loop must continue from its state:
+    ///
+    /// ```
+    /// use actinic::prelude::*;
+    /// use actinic_tune::{reporting, Config, Reporter, Scheduler, Space, Status, Tuner};
+    ///
+    /// #[remote]
+    /// fn resumable(config: Config, mut reporter: Reporter) -> Result<(), TaskError> {
+    ///     let (done, state) = reporter.resume()?.unwrap_or_default();
+    ///     let mut x = state.first_chunk().map_or(1.0, |bytes| f64::from_le_bytes(*bytes));
+    ///     for _ in done..6 {
+    ///         x -= config.float("rate") * 2.0 * x;
+    ///         reporter.report([("loss", x * x)], x.to_le_bytes().to_vec())?;
+    ///     }
+    ///     Ok(())
+    /// }
+    ///
+    /// let _rt = Runtime::init()?;
+    /// let tuner = Tuner::minimize(Space::new().uniform("rate", 0.01, 0.4)).scheduler(Scheduler::Pbt { interval: 2 }).trials(4);
+    /// let results = tuner.run(reporting("loss", |config, reporter| resumable.remote(config, reporter)))?;
+    /// for trial in &results.trials {
+    ///     assert_eq!(trial.status, Status::Finished);
+    ///     assert_eq!(trial.scores.len(), 6);
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     /// If the trial has ended.
     pub fn resume(&mut self) -> Result<Option<(usize, Bytes)>, TaskError> {
@@ -195,7 +224,10 @@ impl Reporter {
     ///     let _rt = Runtime::builder().num_cpus(2).init()?;
     ///     let tuner = Tuner::minimize(Space::new().choice("rate", [0.01, 0.1, 0.5])).search(Search::Grid);
     ///     let results = tuner.run(reporting("slope", |config, reporter| trial.remote(config, reporter)))?;
-    ///     assert_eq!(Checkpoint::from_bytes(results.best_state()?)?.state::<(u64, f64)>()?, (10, 0.5));
+    ///     let bytes = results.best_state()?;
+    ///     let checkpoint = Checkpoint::from_bytes(bytes)?;
+    ///     let (epoch, mean): (u64, f64) = checkpoint.state()?;
+    ///     assert_eq!((epoch, mean), (10, 0.5));
     ///     Ok(())
     /// }
     /// ```
@@ -379,8 +411,10 @@ impl<F: FnMut(Config, Reporter) -> ObjectRef<()>> Trainable for Reporting<F> {
 /// let tuner = Tuner::minimize(Space::new().log_uniform("rate", 1e-4, 0.4));
 /// let asha = tuner.scheduler(Scheduler::Asha { grace: 1, reduction: 3 });
 /// let results = asha.run(reporting("loss", |config, reporter| descend.remote(config, reporter)))?;
-/// let x = results.metric(results.best().ok_or("all trials have failed")?, "x").ok_or("x is not finite")?;
-/// assert_eq!(results.best_state()?[..], x.to_le_bytes());
+/// let best = results.best().ok_or("all trials have failed")?;
+/// let x = results.metric(best, "x").ok_or("x is not finite")?;
+/// let state = results.best_state()?;
+/// assert_eq!(state[..], x.to_le_bytes());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub fn reporting<F: FnMut(Config, Reporter) -> ObjectRef<()>>(score: &str, submit: F) -> impl Trainable + use<F> {
