@@ -193,10 +193,12 @@ pub trait Storage: Send + Sync + 'static {
     /// # Errors
     /// As [`Storage::scan`].
     fn scan_many(&self, scans: &[Scan]) -> Result<Vec<Page>, StorageError> {
-        scans
-            .iter()
-            .map(|Scan { partition, keys, limit }| self.scan(*partition, &keys.start[..]..&keys.end[..], *limit))
-            .collect()
+        let mut pages = Vec::with_capacity(scans.len());
+        for Scan { partition, keys, limit } in scans {
+            let page = self.scan(*partition, keys.start.as_slice()..keys.end.as_slice(), *limit)?;
+            pages.push(page);
+        }
+        Ok(pages)
     }
 
     /// Creates or extends an SQL table. Returns `false` if the store has none.
@@ -314,16 +316,28 @@ pub(crate) const DEFAULT_FOLDER: &str = "actinic-data";
 
 impl StorageUrl {
     pub(crate) fn of_environment() -> Option<Self> {
-        let url = actinic_actors::environment::variable("ACTINIC_STORAGE")?.into_string().ok()?;
-        (!url.is_empty()).then_some(Self(url))
+        let value = actinic_actors::environment::variable("ACTINIC_STORAGE")?;
+        let url = value.into_string().ok()?;
+        if url.is_empty() {
+            None
+        } else {
+            Some(Self(url))
+        }
     }
 
     /// The URL of a runtime. A relative folder becomes absolute, since workers have other working directories.
     pub(crate) fn resolved(url: Option<Self>, is_on_cluster: bool) -> Self {
-        let default = || if is_on_cluster { "control-store".to_owned() } else { format!("folder:{DEFAULT_FOLDER}") };
-        let url = url.map_or_else(default, |url| url.0);
-        let folder = url.strip_prefix("folder:").and_then(|folder| std::path::absolute(folder).ok());
-        Self(folder.map_or(url, |folder| format!("folder:{}", folder.display())))
+        let url = match url {
+            Some(Self(url)) => url,
+            None if is_on_cluster => "control-store".to_owned(),
+            None => format!("folder:{DEFAULT_FOLDER}"),
+        };
+        if let Some(folder) = url.strip_prefix("folder:")
+            && let Ok(folder) = std::path::absolute(folder)
+        {
+            return Self(format!("folder:{}", folder.display()));
+        }
+        Self(url)
     }
 
     pub(crate) fn open(&self, engine: &Arc<Engine>, role: Role) -> Result<Box<dyn Storage>, StorageError> {
@@ -338,9 +352,13 @@ impl StorageUrl {
     ) -> Result<Box<dyn Storage>, StorageError> {
         let location = Location { url: &self.0, namespace, role };
         let scheme = self.0.split(':').next().unwrap_or_default();
-        if let Some(own) = inventory::iter::<RegisteredStorage>.into_iter().find(|own| own.0 == scheme) {
-            let opened = actinic_actors::panics::catch(|| (own.1)(location));
-            return opened.unwrap_or_else(|panic| Err(StorageError::new(self, panic.message)));
+        for RegisteredStorage(own_scheme, open) in inventory::iter::<RegisteredStorage> {
+            if *own_scheme == scheme {
+                return match actinic_actors::panics::catch(|| open(location)) {
+                    Ok(opened) => opened,
+                    Err(panic) => Err(StorageError::new(self, panic.message)),
+                };
+            }
         }
         #[allow(unused_variables)]
         let needs = |feature: &str| {
@@ -350,8 +368,11 @@ impl StorageUrl {
             ))
         };
         #[allow(unused_variables)]
-        let cluster = (engine.and_then(|engine| engine.config.cluster.as_ref()).map(|cluster| cluster.cluster_id()))
-            .or((role != Role::Embedded).then_some(REPLICAS));
+        let cluster = match engine.and_then(|engine| engine.config.cluster.as_ref()) {
+            Some(cluster) => Some(cluster.cluster_id()),
+            None if role == Role::Embedded => None,
+            None => Some(REPLICAS),
+        };
         match scheme {
             "control-store" => {
                 let engine =
@@ -359,11 +380,17 @@ impl StorageUrl {
                 Ok(Box::new(control_store::ControlStore::new(engine)))
             }
             #[cfg(feature = "sqlite")]
-            "folder" => Ok(Box::new(folder::Folder::open(location, cluster)?)),
+            "folder" => {
+                let store = folder::Folder::open(location, cluster)?;
+                Ok(Box::new(store))
+            }
             #[cfg(not(feature = "sqlite"))]
             "folder" => needs("sqlite"),
             #[cfg(feature = "postgres")]
-            "postgres" | "postgresql" => Ok(Box::new(postgres::Postgres::open(location, self.to_string(), cluster)?)),
+            "postgres" | "postgresql" => {
+                let store = postgres::Postgres::open(location, self.to_string(), cluster)?;
+                Ok(Box::new(store))
+            }
             #[cfg(not(feature = "postgres"))]
             "postgres" | "postgresql" => needs("postgres"),
             _ => Err(StorageError::new(self, "unknown scheme; use `folder:PATH`, `control-store` or `postgres://…`")),
@@ -382,11 +409,15 @@ impl fmt::Display for StorageUrl {
         match self.0.split_once("://") {
             // Without the user information and the query, which can both contain a password.
             Some((scheme, rest)) => {
-                let rest = rest.rsplit('@').next().unwrap_or_default();
-                write!(f, "{scheme}://{}", rest.split('?').next().unwrap_or_default())
+                let without_user = rest.rsplit('@').next().unwrap_or_default();
+                let without_query = without_user.split('?').next().unwrap_or_default();
+                write!(f, "{scheme}://{without_query}")
             }
             None if self.0.starts_with("folder:") => f.write_str(&self.0),
-            None => f.write_str(self.0.split([':', ' ', '=']).next().unwrap_or_default()),
+            None => {
+                let first_word = self.0.split([':', ' ', '=']).next().unwrap_or_default();
+                f.write_str(first_word)
+            }
         }
     }
 }
@@ -422,7 +453,8 @@ pub(crate) fn each_row<E: From<StorageError>>(
     keys: Range<Vec<u8>>,
     visit: impl FnMut(Row) -> Result<(), E>,
 ) -> Result<(), E> {
-    each_row_from(storage.scan(partition, &keys.start[..]..&keys.end[..], PAGE_LEN)?, storage, partition, keys, visit)
+    let first_page = storage.scan(partition, keys.start.as_slice()..keys.end.as_slice(), PAGE_LEN)?;
+    each_row_from(first_page, storage, partition, keys, visit)
 }
 
 /// As [`each_row`], after the first page was read.
@@ -434,10 +466,15 @@ pub(crate) fn each_row_from<E: From<StorageError>>(
     mut visit: impl FnMut(Row) -> Result<(), E>,
 ) -> Result<(), E> {
     loop {
-        let next = page.rows.last().filter(|_| page.has_more).map(|(key, _)| successor(key));
-        page.rows.into_iter().try_for_each(&mut visit)?;
+        let next = match page.rows.last() {
+            Some((last_key, _)) if page.has_more => Some(successor(last_key)),
+            _ => None,
+        };
+        for row in page.rows {
+            visit(row)?;
+        }
         let Some(next) = next else { return Ok(()) };
-        page = storage.scan(partition, &next[..]..&keys.end[..], PAGE_LEN)?;
+        page = storage.scan(partition, next.as_slice()..keys.end.as_slice(), PAGE_LEN)?;
     }
 }
 

@@ -60,7 +60,9 @@ impl TraceExport {
     /// A function that exports the spans so far.
     pub(crate) fn flusher(&self) -> impl Fn() + Send + Sync + 'static + use<> {
         let provider = self.0.clone();
-        move || _ = provider.force_flush()
+        move || {
+            let _ = provider.force_flush();
+        }
     }
 }
 
@@ -91,8 +93,14 @@ impl Drop for TraceExport {
 /// # Errors
 /// None at present.
 pub fn export_from_env() -> io::Result<Option<TraceExport>> {
-    let warn = |error: &io::Error| actinic_actors::report::warn_once(&format!("no spans are exported: {error}"));
-    let Ok(Some(exporter)) = exporter::from_env().inspect_err(warn) else { return Ok(None) };
+    let exporter = match exporter::from_env() {
+        Ok(Some(exporter)) => exporter,
+        Ok(None) => return Ok(None),
+        Err(error) => {
+            actinic_actors::report::warn_once(&format!("no spans are exported: {error}"));
+            return Ok(None);
+        }
+    };
     let provider = SdkTracerProvider::builder().with_batch_exporter(exporter).build();
     global::set_tracer_provider(provider.clone());
     IS_EXPORTING.store(true, Ordering::Relaxed);
@@ -103,7 +111,10 @@ pub fn export_from_env() -> io::Result<Option<TraceExport>> {
 pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
     let names =
         std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).filter(|name| name.starts_with("OTEL_"));
-    names.filter_map(|name| Some((name.clone(), variable(&name)?.into_string().ok()?)))
+    names.filter_map(|name| {
+        let value = variable(&name)?.into_string().ok()?;
+        Some((name, value))
+    })
 }
 
 /// Whether this thread still has its context. `opentelemetry` panics without it, and the destructor of a thread-local value may
@@ -118,10 +129,18 @@ pub(crate) fn has_context() -> bool {
 /// The span of this thread, if there is one.
 #[inline]
 pub(crate) fn current() -> Option<Box<TraceContext>> {
-    has_context().then_some(())?;
+    if !has_context() {
+        return None;
+    }
     Context::map_current(|context| {
-        let span = context.has_active_span().then(|| context.span())?;
-        let span = Some(span.span_context()).filter(|span| span.is_valid())?;
+        if !context.has_active_span() {
+            return None;
+        }
+        let active = context.span();
+        let span = active.span_context();
+        if !span.is_valid() {
+            return None;
+        }
         let trace = u128::from_be_bytes(span.trace_id().to_bytes());
         let id = u64::from_be_bytes(span.span_id().to_bytes());
         let mut current = TraceContext::from(TraceParent { trace, span: id, flags: span.trace_flags().to_u8() });
@@ -150,6 +169,14 @@ pub(crate) fn restored(trace: &TraceContext) -> Context {
 #[inline]
 pub(crate) fn within<R>(trace: Option<&TraceContext>, run: impl FnOnce() -> R) -> R {
     let differs = has_context() && (trace.is_some() || Context::map_current(Context::has_active_span));
-    let _attached = differs.then(|| trace.map_or_else(Context::new, restored).attach());
+    let _attached = if differs {
+        let context = match trace {
+            Some(trace) => restored(trace),
+            None => Context::new(),
+        };
+        Some(context.attach())
+    } else {
+        None
+    };
     run()
 }

@@ -234,13 +234,19 @@ impl<T: Data> Future for JsonFuture<T> {
     #[inline]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         match self.get_mut() {
-            Self::Ready(value) => value.take().map_or(Poll::Pending, |value| Poll::Ready(Ok(Json(value)))),
-            Self::Waiting { value, is_late } => match (Pin::new(value).poll(cx), requests::expiry()) {
-                (Poll::Pending, Some(waited)) if !*is_late => {
-                    Poll::Ready(Err(TaskErrorKind::TimedOut { waited }.into()))
-                }
-                (polled, _) => polled.map(|value| Ok(Json(value?))),
+            Self::Ready(value) => match value.take() {
+                Some(value) => Poll::Ready(Ok(Json(value))),
+                None => Poll::Pending,
             },
+            Self::Waiting { value, is_late } => {
+                if let Poll::Ready(result) = Pin::new(value).poll(cx) {
+                    return Poll::Ready(result.map(Json).map_err(Error::from));
+                }
+                match requests::expiry() {
+                    Some(waited) if !*is_late => Poll::Ready(Err(TaskErrorKind::TimedOut { waited }.into())),
+                    _ => Poll::Pending,
+                }
+            }
         }
     }
 }
@@ -255,10 +261,12 @@ impl<T: Data> Future for JsonFuture<T> {
 /// # Errors
 /// If the runtime is not ready.
 pub async fn ready(rt: Runtime) -> Result<&'static str> {
-    match rt.is_draining() || rt.has_ended() || !EntitySystem::of(&rt.engine).is_storage_ready(&rt.engine).await {
-        true => Err(actinic_actors::runtime::services::refused_by_drain().into()),
-        false => Ok("ready\n"),
+    let is_running = !rt.is_draining() && !rt.has_ended();
+    let is_ready = is_running && EntitySystem::of(&rt.engine).is_storage_ready(&rt.engine).await;
+    if !is_ready {
+        return Err(actinic_actors::runtime::services::refused_by_drain().into());
     }
+    Ok("ready\n")
 }
 
 /// A future that completes at `SIGTERM` or `SIGINT`, as the argument `stop` of [`serve`].
@@ -267,14 +275,20 @@ pub async fn ready(rt: Runtime) -> Result<&'static str> {
 /// before `Runtime::init`: a signal during a slow start then leads to a drain, too.
 pub fn termination() -> impl Future<Output = ()> {
     use tokio::signal::unix::{signal, SignalKind};
-    let listen = || signal(SignalKind::terminate()).ok().zip(signal(SignalKind::interrupt()).ok());
-    let early = tokio::runtime::Handle::try_current().ok().and_then(|_| listen());
+    let listen = || match (signal(SignalKind::terminate()), signal(SignalKind::interrupt())) {
+        (Ok(terminate), Ok(interrupt)) => Some((terminate, interrupt)),
+        _ => None,
+    };
+    let is_in_runtime = tokio::runtime::Handle::try_current().is_ok();
+    let early = if is_in_runtime { listen() } else { None };
     async move {
         match early.or_else(listen) {
             Some((mut terminate, mut interrupt)) => {
                 future::select(pin!(terminate.recv()), pin!(interrupt.recv())).await;
             }
-            None => _ = tokio::signal::ctrl_c().await,
+            None => {
+                let _ = tokio::signal::ctrl_c().await;
+            }
         }
     }
 }
@@ -321,11 +335,12 @@ pub async fn serve(
         let began = Instant::now();
         let is_drained = rt.drain_async(timeout).await;
         drop(handle.stop(is_drained));
-        (Ok(is_drained), timeout.saturating_sub(began.elapsed()).max(CLOSE_MIN))
+        let time_to_close = timeout.saturating_sub(began.elapsed()).max(CLOSE_MIN);
+        (Ok(is_drained), time_to_close)
     };
     match future::select(server, pin!(drain)).await {
         Either::Left((ended, _)) => ended.map(|()| false),
-        Either::Right(((drained, left), server)) => match tokio::time::timeout(left, server).await {
+        Either::Right(((drained, time_to_close), server)) => match tokio::time::timeout(time_to_close, server).await {
             Ok(ended) => ended.and(drained),
             Err(_) => drained.map(|_| false),
         },
@@ -335,6 +350,7 @@ pub async fn serve(
 /// Completes when the runtime has lost its node. It never connects again.
 async fn node_lost(rt: &Runtime) -> std::io::Error {
     let Some(core) = CoreWorker::of(&rt.engine) else { return future::pending().await };
-    let message = format!("the node of this service has ended ({}); start both again", core.link.node_lost().await);
+    let reason = core.link.node_lost().await;
+    let message = format!("the node of this service has ended ({reason}); start both again");
     std::io::Error::new(std::io::ErrorKind::NotConnected, message)
 }

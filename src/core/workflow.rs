@@ -259,17 +259,30 @@ impl<I: Data, T: Data> Run<I, T> {
     ///
     /// It has no effect if a run with this id exists, also one that has ended. So a client can repeat it. Another input then gives a warning.
     pub fn start(&self, input: I) -> ObjectRef<()> {
-        Definition::named(&self.key.0)
-            .and_then(|_| stored(&input))
-            .map_or_else(fail_message, |input| self.entity.tell().start(input))
+        let (workflow, _) = &self.key;
+        if let Err(error) = Definition::named(workflow) {
+            return fail_message(error);
+        }
+        match stored(&input) {
+            Ok(input) => self.entity.tell().start(input),
+            Err(error) => fail_message(error),
+        }
     }
 
     /// Sends a value to [`Steps::signal`]. It is kept until the run waits for it. If the run ends first or has ended, a warning names it.
     pub fn signal<S: Data>(&self, name: &str, value: S) -> ObjectRef<()> {
-        // A repetition may have other bytes, as by a time or a `HashMap`.
-        let key = self.signal_key.map(|key| CallKey::new(hash(&[&key.to_be_bytes(), name.as_bytes()]), Some(0)));
-        let entity = key.map_or_else(|| self.entity.clone(), |key| with_key(&self.entity, HandleKey::Call(key)));
-        stored(&value).map_or_else(fail_message, |value| entity.tell().signal(name, value))
+        let entity = match self.signal_key {
+            Some(signal_key) => {
+                let key = hash(&[&signal_key.to_be_bytes(), name.as_bytes()]);
+                // A repetition may have other bytes, as by a time or a `HashMap`.
+                with_key(&self.entity, HandleKey::Call(CallKey::new(key, Some(0))))
+            }
+            None => self.entity.clone(),
+        };
+        match stored(&value) {
+            Ok(value) => entity.tell().signal(name, value),
+            Err(error) => fail_message(error),
+        }
     }
 
     /// Stops the run in order. Its running attempts finish, and its children are cancelled. Its waits, retries and later steps return a
@@ -307,10 +320,14 @@ impl<I: Data, T: Data> Run<I, T> {
     /// # Errors
     /// If the entity of the run is not available, or its result does not fit `T`.
     pub async fn status(&self) -> Result<Status<T>, TaskError> {
-        Ok(match self.entity.status().await? {
+        let status = self.entity.status().await?;
+        Ok(match status {
             Status::NotStarted => Status::NotStarted,
             Status::Running { step, error } => Status::Running { step, error },
-            Status::Done(value) => Status::Done(from_stored(&value)?),
+            Status::Done(encoded) => {
+                let value = from_stored(&encoded)?;
+                Status::Done(value)
+            }
             Status::Failed(error) => Status::Failed(error),
             Status::Queued => Status::Queued,
             Status::Cancelled => Status::Cancelled,
@@ -326,12 +343,13 @@ impl<I: Data, T: Data> Run<I, T> {
     /// `Failed` with the text of the function's error, or if the run is deleted meanwhile. `Cancelled` after a cancel. Also those of [`Run::status`].
     pub async fn result(&self) -> Result<T, TaskError> {
         let engine = context::with_thread(|thread| thread.engine().clone())?;
-        let mut pause = POLL.0;
+        let (workflow, id) = &self.key;
+        let (mut pause, pause_max) = POLL;
         let failed = |message| {
-            TaskErrorKind::Failed { task: self.key.0.clone(), node: engine.name.clone(), message, causes: Vec::new() }
+            TaskErrorKind::Failed { task: workflow.clone(), node: engine.name.clone(), message, causes: Vec::new() }
                 .into()
         };
-        let cancelled = || TaskError::of_cancelled_run(&self.key.0);
+        let cancelled = || TaskError::of_cancelled_run(workflow);
         let scope = Scope::current();
         if let Some(Scope { pass, attempt, .. }) = &scope {
             if attempt.is_none() {
@@ -347,26 +365,30 @@ impl<I: Data, T: Data> Run<I, T> {
         let mut has_started = false;
         let mut waited = Duration::ZERO;
         loop {
-            match self.status().await? {
+            let status = self.status().await?;
+            match status {
                 Status::Done(value) => return Ok(value),
-                Status::Failed(message) if self.entity.has_opaque_error().await.unwrap_or(false) => {
-                    return Err(TaskError::opaque(&self.key.0, &engine.name, message));
+                Status::Failed(message) => {
+                    let is_opaque = self.entity.has_opaque_error().await.unwrap_or(false);
+                    if is_opaque {
+                        return Err(TaskError::opaque(workflow, &engine.name, message));
+                    }
+                    return Err(failed(message));
                 }
-                Status::Failed(message) => return Err(failed(message)),
                 Status::Cancelled => return Err(cancelled()),
                 Status::NotStarted if has_started => return Err(failed(DELETED.to_owned())),
                 Status::NotStarted if is_started_by_caller => return Err(failed(OWN_START.to_owned())),
-                Status::NotStarted if waited >= START_WAIT => report::warn_once_for(&self.key.0, || {
-                    format!("`result` waits for the run {} of `{}`, which has not been started", self.key.1, self.key.0)
+                Status::NotStarted if waited >= START_WAIT => report::warn_once_for(workflow, || {
+                    format!("`result` waits for the run {id} of `{workflow}`, which has not been started")
                 }),
                 Status::NotStarted => waited += pause,
                 Status::Queued | Status::Running { .. } => has_started = true,
             }
-            // A kept `Reply` would keep a drain from ending.
-            let _ =
-                actinic_actors::runtime::own_tasks::spawn(&engine.io, async move { tokio::time::sleep(pause).await })
-                    .await;
-            pause = (pause * 3 / 2).min(POLL.1);
+            // It polls, since a kept `Reply` would keep a drain from ending.
+            let timer =
+                actinic_actors::runtime::own_tasks::spawn(&engine.io, async move { tokio::time::sleep(pause).await });
+            let _ = timer.await;
+            pause = (pause * 3 / 2).min(pause_max);
         }
     }
 }

@@ -26,7 +26,8 @@ impl State {
         let tasks = self.with_id(id, few().sort("-attempt"))?;
         let mut lines: Vec<String> = tasks.rows.iter().map(about_task).collect();
         let mut needs_resources = false;
-        for actor in self.with_id::<ActorRow>(id, few())?.rows {
+        let actors = self.with_id::<ActorRow>(id, few())?;
+        for actor in actors.rows {
             let ActorRow { id, class, state, waiting, running, restarts, .. } = &actor;
             let detail = match &actor.detail {
                 Some(detail) => detail.clone(),
@@ -34,25 +35,34 @@ impl State {
             };
             lines.push(format!("actor {:.8} (`{class}`) is {state}: {detail}", id.to_string()));
             let busy = few().filter(format!("actor={id}")).filter("state=waiting|running");
-            lines.extend(self.list::<TaskRow>(&busy)?.rows.iter().map(about_task));
-            needs_resources |= matches!(state, ActorState::PendingCreation | ActorState::Restarting);
+            let calls = self.list::<TaskRow>(&busy)?;
+            lines.extend(calls.rows.iter().map(about_task));
+            if matches!(state, ActorState::PendingCreation | ActorState::Restarting) {
+                needs_resources = true;
+            }
         }
-        for entity in self.list::<EntityRow>(&few().filter(format!("actor={id}")))?.rows {
+        let entities = self.list::<EntityRow>(&few().filter(format!("actor={id}")))?;
+        for entity in entities.rows {
             let EntityRow { class, key, actor, worker, waiting, running, .. } = &entity;
             lines.push(format!("entity {class}({key}) is in process {worker}: {running} calls run, {waiting} wait"));
             let busy = few().filter(format!("actor={actor}")).filter("state=waiting|running");
-            lines.extend(self.list::<TaskRow>(&busy)?.rows.iter().map(about_task));
+            let calls = self.list::<TaskRow>(&busy)?;
+            lines.extend(calls.rows.iter().map(about_task));
         }
-        for group in self.with_id::<PlacementGroupRow>(id, few())?.rows {
+        let groups = self.with_id::<PlacementGroupRow>(id, few())?;
+        for group in groups.rows {
             let placed = group.nodes.iter().flatten().count();
             let all = group.bundles.len();
             let id = group.id.to_string();
             let state = &group.state;
             lines.push(format!("placement group {id:.8} is {state}: {placed} of {all} bundles have a node"));
-            needs_resources |= placed < all && state != "REMOVED";
+            if placed < all && state != "REMOVED" {
+                needs_resources = true;
+            }
         }
         if needs_resources {
-            for node in self.list::<NodeRow>(&few().filter("state!=dead"))?.rows {
+            let nodes = self.list::<NodeRow>(&few().filter("state!=dead"))?;
+            for node in nodes.rows {
                 let detail = node.detail.map(|detail| format!("; waiting there: {detail}")).unwrap_or_default();
                 lines.push(format!("node {} has free: {}{detail}", node.id.short(), node.free));
             }

@@ -78,27 +78,31 @@ impl StateSnapshot {
     pub(crate) fn machines(&self) -> Vec<MachineRow> {
         let mut values = SortedMap::new();
         for (series, sample) in &self.metrics {
-            if let (Some(name), Some(node)) = (series.name.strip_prefix("actinic_machine_"), series.labels.get("node"))
+            if let Some(name) = series.name.strip_prefix("actinic_machine_")
+                && let Some(node) = series.labels.get("node")
             {
                 values.insert((node.as_str(), name), sample.value);
             }
         }
-        let answered = self.nodes.iter().filter(|node| self.usage.iter().any(|usage| usage.node == node.id));
-        let rows = answered.map(|node| {
-            let short = node.id.short();
-            let of = |name, factor: f64| values.get(&(short.as_str(), name)).map(|value| (value * factor) as u64);
-            MachineRow {
+        let mut rows = Vec::new();
+        for node in self.nodes.iter().filter(|node| self.has_answered(node)) {
+            let short_id = node.id.short();
+            let scaled = |name, factor: f64| {
+                let value = values.get(&(short_id.as_str(), name))?;
+                Some((value * factor) as u64)
+            };
+            rows.push(MachineRow {
                 node: node.id.to_string(),
                 hostname: node.hostname.clone(),
-                millicpus: of("cpus", 1e3),
-                millicpus_used: of("cpus_used", 1e3),
-                memory_bytes: of("memory_bytes", 1.0),
-                memory_used_bytes: of("memory_used_bytes", 1.0),
-                disk_bytes: of("disk_bytes", 1.0),
-                disk_used_bytes: of("disk_used_bytes", 1.0),
-            }
-        });
-        rows.collect()
+                millicpus: scaled("cpus", 1e3),
+                millicpus_used: scaled("cpus_used", 1e3),
+                memory_bytes: scaled("memory_bytes", 1.0),
+                memory_used_bytes: scaled("memory_used_bytes", 1.0),
+                disk_bytes: scaled("disk_bytes", 1.0),
+                disk_used_bytes: scaled("disk_used_bytes", 1.0),
+            });
+        }
+        rows
     }
 }
 
@@ -118,7 +122,8 @@ impl State {
     pub(super) fn machines(&self, query: &StateQuery) -> Result<RowPage<MachineRow>> {
         let mut all = self.measured(&Want::Usage)?;
         // A load needs two readings.
-        if all.machines().iter().any(|row| row.millicpus.is_some() && row.millicpus_used.is_none()) {
+        let lacks_load = all.machines().iter().any(|row| row.millicpus.is_some() && row.millicpus_used.is_none());
+        if lacks_load {
             super::blocking(|| std::thread::sleep(machine::LOAD_TIME_MIN));
             all = self.measured(&Want::Usage)?;
         }
@@ -129,7 +134,8 @@ impl State {
     pub(super) fn metrics(&self, query: &StateQuery) -> Result<RowPage<MetricRow>> {
         let all = self.snapshot_of(&Want::Usage, query.at_us())?;
         let own = all.metrics.into_iter().filter(|(series, _)| !series.name.starts_with("actinic_"));
-        let page = RowPage::select(query, &own.map(metric_row).collect::<Vec<_>>())?;
+        let rows: Vec<_> = own.map(metric_row).collect();
+        let page = RowPage::select(query, &rows)?;
         Ok(RowPage { warnings: all.warnings, ..page })
     }
 }

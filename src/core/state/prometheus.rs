@@ -28,7 +28,7 @@ impl Exposition {
             let count = all.nodes.iter().filter(|node| node.state == state).count();
             self.add("nodes", "Nodes by state.", &[("state", state)], count as f64);
         }
-        for node in all.nodes.iter().filter(|node| all.usage.iter().any(|usage| usage.node == node.id)) {
+        for node in all.nodes.iter().filter(|node| all.has_answered(node)) {
             let id = node.id.short();
             for (resource, total) in node.resources.iter() {
                 let labels = [("node", id.as_str()), ("resource", resource)];
@@ -65,16 +65,18 @@ impl Exposition {
         for replica in &all.shards {
             let shard = replica.shard.to_string();
             for role in ["LEADER", "FOLLOWER", "LEARNER", "LOST"] {
-                let is = f64::from(replica.role == role);
+                let has_role = replica.role == role;
                 self.add(
                     "gcs_replicas",
                     "Replicas of the control store by role.",
                     &[("shard", &shard), ("role", role)],
-                    is,
+                    f64::from(has_role),
                 );
             }
             let labels = [("shard", shard.as_str()), ("address", &replica.address)];
-            if let (Some(term), Some(lag)) = (replica.term, replica.lag) {
+            if let Some(term) = replica.term
+                && let Some(lag) = replica.lag
+            {
                 self.add("gcs_term", "The Raft term of a replica.", &labels, term as f64);
                 self.add("gcs_lag_entries", "Committed entries that a replica has not applied.", &labels, lag as f64);
             }
@@ -103,14 +105,15 @@ impl Exposition {
             }
         }
         for actor in &all.actors {
-            let class = [("class", actor.class.as_str())];
-            self.add("actors", "Actors by state.", &[class[0], ("state", &actor.state.to_string())], 1.0);
+            let class = ("class", actor.class.as_str());
+            self.add("actors", "Actors by state.", &[class, ("state", &actor.state.to_string())], 1.0);
             if actor.state != ActorState::Dead {
-                self.add("actor_restarts", "Restarts of living actors.", &class, actor.restarts.into());
-                self.add("actor_mailbox_calls", "Calls that wait in mailboxes.", &class, actor.waiting as f64);
-                let fullest = self.add("actor_mailbox_fill_ratio", "The fullest mailbox, from 0 to 1.", &class, 0.0);
-                *fullest =
-                    fullest.max(actor.waiting as f64 / f64::from(actor.max_pending_calls.unwrap_or(u32::MAX).max(1)));
+                self.add("actor_restarts", "Restarts of living actors.", &[class], actor.restarts.into());
+                self.add("actor_mailbox_calls", "Calls that wait in mailboxes.", &[class], actor.waiting as f64);
+                let capacity = actor.max_pending_calls.unwrap_or(u32::MAX).max(1);
+                let fill_ratio = actor.waiting as f64 / f64::from(capacity);
+                let fullest = self.add("actor_mailbox_fill_ratio", "The fullest mailbox, from 0 to 1.", &[class], 0.0);
+                *fullest = fullest.max(fill_ratio);
             }
         }
     }
@@ -123,22 +126,20 @@ impl Exposition {
             .filter(|(_, sample)| sample.of == MetricType::Histogram)
             .map(|(series, _)| &*series.name)
             .collect();
-        let is_taken = |name: &str| {
-            ["_sum", "_count", "_bucket"]
-                .iter()
-                .any(|end| name.strip_suffix(end).is_some_and(|base| histograms.contains(base)))
-        };
-        for (series, sample) in self.0.iter().filter(|(series, _)| !series.name.is_empty() && !is_taken(&series.name)) {
-            let (of, metric) = metric_of(series, sample);
+        for (series, sample) in &self.0 {
+            if series.name.is_empty() || is_taken_by_histogram(&series.name, &histograms) {
+                continue;
+            }
+            let (metric_type, metric) = metric_of(series, sample);
             let family = families.entry(&series.name).or_insert_with(|| {
                 let mut family = proto::MetricFamily::default();
                 family.set_name(series.name.clone());
                 family.set_help(sample.help.clone());
-                family.set_field_type(of);
+                family.set_field_type(metric_type);
                 family
             });
             // Processes can give the same name to metrics of different types.
-            if family.get_field_type() == of {
+            if family.get_field_type() == metric_type {
                 family.mut_metric().push(metric);
             }
         }
@@ -147,9 +148,17 @@ impl Exposition {
     }
 }
 
+/// Whether the encoder gives this name to the sum, the count or the buckets of one of the `histograms`.
+fn is_taken_by_histogram(name: &str, histograms: &SortedSet<&str>) -> bool {
+    let mut bases = ["_sum", "_count", "_bucket"].iter().filter_map(|suffix| name.strip_suffix(suffix));
+    bases.any(|base| histograms.contains(base))
+}
+
 /// A gauge of the runtime that ends in `_since_ms` is a time, or zero. It appears as the seconds since then.
 fn as_age((mut series, mut sample): (Series, Sample)) -> (Series, Sample) {
-    if let Some(name) = series.name.strip_suffix("_since_ms").filter(|name| name.starts_with("actinic_")) {
+    if let Some(name) = series.name.strip_suffix("_since_ms")
+        && name.starts_with("actinic_")
+    {
         let age_ms = if sample.value > 0.0 { (now_us() / 1_000) as f64 - sample.value } else { 0.0 };
         series.name = format!("{name}_seconds");
         sample.value = age_ms.max(0.0) / 1e3;
@@ -203,7 +212,8 @@ impl State {
     /// If no node answers.
     pub fn prometheus(&self) -> Result<String> {
         let mut all = self.measured(&Want::Actors)?;
-        let mut exposition = Exposition(std::mem::take(&mut all.metrics).into_iter().map(as_age).collect());
+        let metrics = std::mem::take(&mut all.metrics);
+        let mut exposition = Exposition(metrics.into_iter().map(as_age).collect());
         exposition.add_nodes(&all);
         exposition.add_work(&all);
         if let Some(submissions) = self.submissions_beside(&all) {

@@ -45,7 +45,9 @@ pub struct Credentials {
 impl Credentials {
     /// The cluster's join token.
     pub fn token(self, token: impl Into<String>) -> Self {
-        Self { token: Some(token.into()).filter(|token| !token.is_empty()), ..self }
+        let token: String = token.into();
+        let token = if token.is_empty() { None } else { Some(token) };
+        Self { token, ..self }
     }
 
     /// Certificates, for a cluster with a PKI of its own.
@@ -97,7 +99,7 @@ impl Nodes {
         matches!(self, Self::Remote(_)) || !self.on_this_machine().is_empty()
     }
 
-    /// The preferred one is first.
+    /// The nodes of the cluster on this machine, the preferred one first.
     fn on_this_machine(&self) -> Vec<Found> {
         let Self::Local { cluster, preferred, .. } = self else { return Vec::new() };
         let preferred = preferred.lock().clone();
@@ -109,7 +111,8 @@ impl Nodes {
 
     pub(super) fn report(&self, state: &State, want: &Want) -> Result<Report> {
         let Self::Local { preferred, .. } = self else {
-            return match state.request(&ToolRequest::State(want.encode()), None)? {
+            let reply = state.request(&ToolRequest::State(want.encode()), None)?;
+            return match reply {
                 ToolReply::State(report) => Ok(Report::decode(&report)),
                 _ => Err(unexpected()),
             };
@@ -142,7 +145,8 @@ impl State {
     /// # Errors
     /// [`StateError::Connect`].
     pub fn connect(address: &str) -> Result<Self> {
-        Ok(Self::of_node(&node_of(address)?))
+        let node = node_of(address)?;
+        Ok(Self::of_node(&node))
     }
 
     /// The cluster of a node of this machine.
@@ -203,34 +207,48 @@ impl State {
     pub(super) fn request(&self, request: &ToolRequest, mut upload: Option<WriteUpload<'_>>) -> Result<ToolReply> {
         self.check_is_cluster()?;
         let mut failure = None;
+        // Returns `None` if the next node is to be tried.
         let mut attempt = |name: &str, connection: io::Result<ToolConnection>| {
-            let unreachable = |error| StateError::Unreachable(format!("{name}: {}", sentence(&error)));
-            let reply = match (connection, upload.take()) {
-                (Ok(connection), Some(upload)) => {
-                    let failed = |error| StateError::Unreachable(sentence(&error));
-                    return Some(connection.exchange(request, Some(upload)).map_err(failed));
+            let reply = match connection {
+                Ok(connection) if upload.is_some() => {
+                    let reply = connection.exchange(request, upload.take());
+                    return Some(reply.map_err(|error| StateError::Unreachable(sentence(&error))));
                 }
-                (connection, unused) => {
-                    upload = unused;
-                    connection.and_then(|connection| connection.exchange(request, None))
-                }
+                Ok(connection) => connection.exchange(request, None),
+                Err(error) => Err(error),
             };
-            let keep = |error: io::Error| match error.kind() {
-                io::ErrorKind::PermissionDenied => failure = Some(StateError::Refused(sentence(&error))),
-                _ => _ = failure.get_or_insert(unreachable(error)),
+            let error = match reply {
+                Ok(reply) => return Some(Ok(reply)),
+                Err(error) => error,
             };
-            reply.map_err(keep).ok().map(Ok)
+            if error.kind() == io::ErrorKind::PermissionDenied {
+                failure = Some(StateError::Refused(sentence(&error)));
+            } else if failure.is_none() {
+                failure = Some(StateError::Unreachable(format!("{name}: {}", sentence(&error))));
+            }
+            None
         };
-        let reply = blocking(|| match &self.0 {
-            StateSource::Cluster(Nodes::Remote(nodes)) => nodes.addresses().iter().find_map(|address| {
-                attempt(address, nodes.connect(address, request)).inspect(|_| nodes.prefer(address))
-            }),
-            _ => self
-                .local_nodes()
-                .iter()
-                .find_map(|node| attempt(&node.card.address, ToolConnection::local(node, request))),
+        let outcome = blocking(|| {
+            if let StateSource::Cluster(Nodes::Remote(nodes)) = &self.0 {
+                for address in &nodes.addresses() {
+                    if let Some(outcome) = attempt(address, nodes.connect(address, request)) {
+                        nodes.prefer(address);
+                        return Some(outcome);
+                    }
+                }
+            } else {
+                for node in &self.local_nodes() {
+                    if let Some(outcome) = attempt(&node.card.address, ToolConnection::local(node, request)) {
+                        return Some(outcome);
+                    }
+                }
+            }
+            None
         });
-        match reply.unwrap_or_else(|| Err(failure.unwrap_or_else(|| StateError::Ended(self.to_string()))))? {
+        let Some(outcome) = outcome else {
+            return Err(failure.unwrap_or_else(|| StateError::Ended(self.to_string())));
+        };
+        match outcome? {
             ToolReply::Refused(why) => Err(StateError::Refused(why)),
             reply => Ok(reply),
         }

@@ -66,14 +66,13 @@ impl StateSnapshot {
         let ended: SortedSet<_> =
             report.gcs.jobs.iter().filter(|job| job.state != JobState::Running).map(|job| job.spec.id).collect();
         // The row of a job changes before those of its actors.
-        for actor in report
-            .gcs
-            .actors
-            .iter_mut()
-            .filter(|actor| job_of(actor.spec.lifetime).is_some_and(|job| ended.contains(&job)))
-        {
-            actor.state = ActorState::Dead;
-            actor.death.get_or_insert(ActorDeath::JobFinished);
+        for actor in &mut report.gcs.actors {
+            if let Some(job) = job_of(actor.spec.lifetime)
+                && ended.contains(&job)
+            {
+                actor.state = ActorState::Dead;
+                actor.death.get_or_insert(ActorDeath::JobFinished);
+            }
         }
         let mut functions = SortedMap::new();
         for row in &report.functions {
@@ -89,18 +88,16 @@ impl StateSnapshot {
         }
         let usage: SortedMap<_, _> = report.actors.iter().map(|usage| (usage.actor, usage)).collect();
         let mut supervised: SortedMap<_, _> = std::mem::take(&mut report.supervised).into_iter().collect();
-        let actor = |info: &ActorInfo| {
-            actor_row(info, usage.get(&info.spec.id).copied(), supervised.remove(&info.spec.id).unwrap_or_default())
-        };
+        let mut actors = Vec::with_capacity(report.gcs.actors.len());
+        for info in &report.gcs.actors {
+            let supervisors = supervised.remove(&info.spec.id).unwrap_or_default();
+            actors.push(actor_row(info, usage.get(&info.spec.id).copied(), supervisors));
+        }
+        let now_us = if is_history { None } else { Some(at_us) };
         let mut snapshot = Self {
             nodes: report.gcs.nodes.iter().map(|info| node_row(info, &report, is_history)).collect(),
-            jobs: report
-                .gcs
-                .jobs
-                .iter()
-                .map(|info| job_row(info, of_jobs.get(&info.spec.id), (!is_history).then_some(at_us)))
-                .collect(),
-            actors: report.gcs.actors.iter().map(actor).collect(),
+            jobs: report.gcs.jobs.iter().map(|info| job_row(info, of_jobs.get(&info.spec.id), now_us)).collect(),
+            actors,
             functions,
             placement_groups: report.gcs.groups.iter().map(group_row).collect(),
             shards: shard_rows(&report),
@@ -113,6 +110,11 @@ impl StateSnapshot {
         };
         snapshot.events.order_by_key(|event| std::cmp::Reverse(event.occurred_at_us));
         snapshot
+    }
+
+    /// Whether the node has reported its usage.
+    pub(super) fn has_answered(&self, node: &NodeRow) -> bool {
+        self.usage.iter().any(|usage| usage.node == node.id)
     }
 
     /// The counts of the tasks of all functions and jobs.
@@ -129,24 +131,31 @@ impl StateSnapshot {
     /// a leader.
     #[must_use]
     pub fn faults(&self) -> Vec<String> {
-        let silent = self.nodes.iter().filter(|node| node.state == "UNRESPONSIVE");
-        let silent = silent.map(|node| format!("node {} is not connected", node.id.short()));
+        let mut faults = self.warnings.clone();
+        for node in self.nodes.iter().filter(|node| node.state == "UNRESPONSIVE") {
+            faults.push(format!("node {} is not connected", node.id.short()));
+        }
         let lost: SortedSet<_> = self.shards.iter().filter(|row| row.role == "LOST").map(|row| &row.address).collect();
-        let lost = lost.into_iter().map(|address| format!("the replica of the control store at {address} is lost"));
-        let mut faults: Vec<String> = self.warnings.iter().cloned().chain(silent).chain(lost).collect();
-        let has_replica = |node: &&NodeRow| self.shards.iter().any(|replica| replica.node == Some(node.id));
-        let drained = self.nodes.iter().filter(|node| node.state == "DRAINING").filter(has_replica);
-        faults.extend(
-            drained.map(|node| {
-                format!("node {} has a replica of the control store, and is being drained", node.id.short())
-            }),
-        );
-        let shards = self.shards.iter().map(|replica| replica.shard + 1).max().unwrap_or(0);
-        let has_leader = |shard: &u64| self.shards.iter().any(|row| row.shard == *shard && row.role == "LEADER");
-        faults.extend((0..shards).filter(|shard| !has_leader(shard)).map(|shard| match shards {
-            1 => "the control store has no leader".to_owned(),
-            _ => format!("shard {shard} of the control store has no leader"),
-        }));
+        for address in lost {
+            faults.push(format!("the replica of the control store at {address} is lost"));
+        }
+        for node in self.nodes.iter().filter(|node| node.state == "DRAINING") {
+            let has_replica = self.shards.iter().any(|replica| replica.node == Some(node.id));
+            if has_replica {
+                faults
+                    .push(format!("node {} has a replica of the control store, and is being drained", node.id.short()));
+            }
+        }
+        let shard_count = self.shards.iter().map(|replica| replica.shard + 1).max().unwrap_or(0);
+        for shard in 0..shard_count {
+            let has_leader = self.shards.iter().any(|row| row.shard == shard && row.role == "LEADER");
+            if !has_leader {
+                faults.push(match shard_count {
+                    1 => "the control store has no leader".to_owned(),
+                    _ => format!("shard {shard} of the control store has no leader"),
+                });
+            }
+        }
         faults
     }
 }
@@ -155,14 +164,19 @@ impl State {
     /// All submissions. `None` if they cannot be read. If `all` has already waited for the control store in vain, this does not.
     pub(crate) fn submissions_beside(&self, all: &StateSnapshot) -> Option<Vec<SubmissionRow>> {
         let is_down = all.warnings.iter().any(|warning| KnownCause::SilentControlStore.is_in(warning));
-        (!is_down).then(|| self.list(&StateQuery::new().limit(LIMIT_MAX)).ok()).flatten().map(|page| page.rows)
+        if is_down {
+            return None;
+        }
+        let page = self.list(&StateQuery::new().limit(LIMIT_MAX)).ok()?;
+        Some(page.rows)
     }
 
     /// The dead nodes that have not left in order.
     #[doc(hidden)]
     pub fn lost_nodes(&self) -> super::Result<Vec<NodeRow>> {
         let has_not_left = format!("detail!={}", death_of_node(NodeDeath::Left));
-        Ok(self.list(&StateQuery::new().filter("state=dead").filter(has_not_left).limit(LIMIT_MAX))?.rows)
+        let page = self.list(&StateQuery::new().filter("state=dead").filter(has_not_left).limit(LIMIT_MAX))?;
+        Ok(page.rows)
     }
 }
 
@@ -178,12 +192,16 @@ fn node_row(info: &NodeInfo, report: &Report, is_history: bool) -> NodeRow {
     let spec = &info.spec;
     let usage = report.nodes.iter().find(|usage| usage.node == spec.id);
     let waiting = usage.map(|usage| usage.waiting.join("; ")).filter(|text| !text.is_empty());
-    let (state, detail) = match (info.state, usage) {
-        (NodeState::Dead { cause, .. }, _) => ("DEAD", Some(death_of_node(cause).to_owned())),
-        (_, Some(usage)) if usage.is_draining => ("DRAINING", waiting),
-        (_, None) => (if is_history { "UNKNOWN" } else { "UNRESPONSIVE" }, None),
-        _ => ("ALIVE", waiting),
+    let (state, detail) = match info.state {
+        NodeState::Dead { cause, .. } => ("DEAD", Some(death_of_node(cause).to_owned())),
+        _ => match usage {
+            Some(usage) if usage.is_draining => ("DRAINING", waiting),
+            Some(_) => ("ALIVE", waiting),
+            None if is_history => ("UNKNOWN", None),
+            None => ("UNRESPONSIVE", None),
+        },
     };
+    let workers = report.workers.iter().filter(|worker| worker.node == spec.id && worker.role == "WORKER");
     NodeRow {
         id: spec.id,
         state: state.to_owned(),
@@ -193,8 +211,7 @@ fn node_row(info: &NodeInfo, report: &Report, is_history: bool) -> NodeRow {
         resources: spec.resources.clone(),
         free: usage.map(|usage| usage.free.clone()).unwrap_or_default(),
         labels: spec.labels.clone(),
-        workers: report.workers.iter().filter(|worker| worker.node == spec.id && worker.role == "WORKER").count()
-            as u64,
+        workers: workers.count() as u64,
         store_bytes: usage.map_or(spec.object_store_bytes, |usage| usage.store.capacity_bytes),
         store_used_bytes: usage.map_or(0, |usage| usage.store.used_bytes),
         spilled_bytes: usage.map_or(0, |usage| usage.store.spilled_bytes),
@@ -217,8 +234,12 @@ fn job_row(info: &JobInfo, tasks: Option<&FunctionRow>, now_us: Option<u64>) -> 
     let spec = &info.spec;
     let started_at_us = micros(info.started_at);
     let (state, until) = match &info.state {
-        JobState::Running => now_us.map_or(("UNKNOWN", 0), |now| ("RUNNING", now)),
-        JobState::Finished { at, outcome } => (state_of_job(outcome).0, micros(*at)),
+        JobState::Running if let Some(now_us) = now_us => ("RUNNING", now_us),
+        JobState::Running => ("UNKNOWN", 0),
+        JobState::Finished { at, outcome } => {
+            let (state, _) = state_of_job(outcome);
+            (state, micros(*at))
+        }
     };
     let count = |of: fn(&FunctionRow) -> u64| tasks.map_or(0, of);
     JobRow {
@@ -253,9 +274,19 @@ fn death_of_actor(death: &ActorDeath) -> (String, bool) {
 fn actor_row(info: &ActorInfo, usage: Option<&ActorUsage>, supervisors: Vec<String>) -> ActorRow {
     let spec = &info.spec;
     let location = info.location.map(|at| ProcessId { node: at.node, worker: at.worker });
-    let worker = usage.map(|usage| usage.worker).or(location).filter(|_| info.state != ActorState::Dead);
+    let worker = match usage {
+        _ if info.state == ActorState::Dead => None,
+        Some(usage) => Some(usage.worker),
+        None => location,
+    };
     let is_ready = info.state == ActorState::DependenciesUnready && usage.is_some_and(|usage| usage.has_arguments);
-    let death = info.death.as_ref().map(|death| death_of_actor(death).0);
+    let detail = match &info.death {
+        Some(death) => {
+            let (cause, _) = death_of_actor(death);
+            Some(cause)
+        }
+        None => usage.and_then(|usage| usage.constructor_failure.clone()),
+    };
     ActorRow {
         id: spec.id,
         class: spec.class_name.to_string(),
@@ -271,7 +302,7 @@ fn actor_row(info: &ActorInfo, usage: Option<&ActorUsage>, supervisors: Vec<Stri
         supervisors,
         resources: spec.resources.clone(),
         since_at_us: micros(info.since),
-        detail: death.or_else(|| usage?.constructor_failure.clone()),
+        detail,
     }
 }
 
@@ -292,35 +323,65 @@ fn group_row(info: &PlacementGroupInfo) -> PlacementGroupRow {
 fn shard_rows(report: &Report) -> Vec<ShardRow> {
     let mut rows = report.shards.clone();
     for row in &mut rows {
-        let committed =
-            report.shards.iter().filter(|other| other.shard == row.shard).filter_map(|other| other.committed);
-        row.lag = committed.max().zip(row.applied).map(|(committed, applied)| committed.saturating_sub(applied));
+        let replicas = report.shards.iter().filter(|other| other.shard == row.shard);
+        let committed = replicas.filter_map(|replica| replica.committed).max();
+        row.lag = match (committed, row.applied) {
+            (Some(committed), Some(applied)) => Some(committed.saturating_sub(applied)),
+            _ => None,
+        };
     }
     for (shard, voters) in (0..).zip(&report.gcs.replicas.shards) {
         // A replica that answers and is not healthy has only the row of a lost one.
         let is_unhealthy = |address: &String| voters.contains(&(address.clone(), false));
         rows.retain(|row| row.shard != shard || row.role == "LEARNER" || !is_unhealthy(&row.address));
-        let is_lost = |address: &String| !report.shards.iter().any(|row| row.shard == shard && row.address == *address);
-        let has_failed =
-            |node: &&NodeInfo| matches!(node.state, NodeState::Dead { cause, .. } if cause != NodeDeath::Left);
+        let is_silent =
+            |address: &String| !report.shards.iter().any(|row| row.shard == shard && row.address == *address);
+        // The successor of a lost voter can have a replica at the same address.
+        for (address, is_healthy) in voters {
+            if !is_healthy || is_silent(address) {
+                rows.push(lost_replica_row(shard, address));
+            }
+        }
         let nodes = &report.gcs.nodes;
         let wanted = report.gcs.replicas.wanted as usize;
         // A voter in a folder stays listed until it is replaced.
-        let had_all = !nodes.iter().any(|node| node.spec.labels.contains_key(actinic_actors::gcs::FOLDER_LABEL))
-            && nodes.iter().filter(|node| node.is_alive() || has_failed(node)).count() >= wanted;
-        let removed = nodes.iter().filter(has_failed).map(|node| &node.spec.address);
-        let removed = removed.filter(|address| had_all && voters.iter().all(|(voter, _)| voter != *address));
-        let unreplaced = removed.take(wanted.saturating_sub(voters.len()));
-        // The successor of a lost voter can have a replica at the same address.
-        let lost = voters.iter().filter(|(address, lives)| !lives || is_lost(address)).map(|(address, _)| address);
-        for address in lost.chain(unreplaced.filter(|address| is_lost(address))) {
-            let (node, term, committed, applied, lag, log_bytes) = Default::default();
-            let address = address.clone();
-            let role = "LOST".to_owned();
-            rows.push(ShardRow { shard, node, address, role, term, committed, applied, lag, log_bytes });
+        let uses_folders = nodes.iter().any(|node| node.spec.labels.contains_key(actinic_actors::gcs::FOLDER_LABEL));
+        if uses_folders {
+            continue;
+        }
+        let had_enough_nodes = nodes.iter().filter(|node| node.is_alive() || has_failed(node)).count() >= wanted;
+        if !had_enough_nodes {
+            continue;
+        }
+        let is_voter = |address: &String| voters.iter().any(|(voter, _)| voter == address);
+        let failed = nodes.iter().filter(|node| has_failed(node)).map(|node| &node.spec.address);
+        let removed = failed.filter(|address| !is_voter(address));
+        let vacancies = wanted.saturating_sub(voters.len());
+        for address in removed.take(vacancies) {
+            if is_silent(address) {
+                rows.push(lost_replica_row(shard, address));
+            }
         }
     }
     rows
+}
+
+fn has_failed(node: &NodeInfo) -> bool {
+    matches!(node.state, NodeState::Dead { cause, .. } if cause != NodeDeath::Left)
+}
+
+fn lost_replica_row(shard: u64, address: &str) -> ShardRow {
+    ShardRow {
+        shard,
+        node: None,
+        address: address.to_owned(),
+        role: "LOST".to_owned(),
+        term: None,
+        committed: None,
+        applied: None,
+        lag: None,
+        log_bytes: None,
+    }
 }
 
 /// The events that nodes have recorded. Each replica records an election, of which the earliest record stays.
@@ -329,7 +390,11 @@ fn recorded_events(report: &Report) -> Vec<EventRow> {
     let mut elections = SortedSet::new();
     events.order_by_key(|event| event.occurred_at_us);
     events.retain(|event| {
-        event.label != "LEADER_ELECTED" || elections.insert((event.subject.clone(), event.message.clone()))
+        if event.label != "LEADER_ELECTED" {
+            return true;
+        }
+        let election = (event.subject.clone(), event.message.clone());
+        elections.insert(election)
     });
     let mut restarts = events.iter_mut().filter(|event| event.label == "ACTOR_RESTARTED").peekable();
     if restarts.peek().is_some() {
@@ -337,7 +402,8 @@ fn recorded_events(report: &Report) -> Vec<EventRow> {
         let classes: SortedMap<_, _> =
             restarted.map(|actor| (actor.spec.id.to_string(), &*actor.spec.class_name)).collect();
         for event in restarts {
-            event.message = format!("{}: {}", classes.get(&event.subject).unwrap_or(&"an actor"), event.message);
+            let class = classes.get(&event.subject).unwrap_or(&"an actor");
+            event.message = format!("{class}: {}", event.message);
         }
     }
     events
@@ -346,9 +412,12 @@ fn recorded_events(report: &Report) -> Vec<EventRow> {
 /// Events about nodes, jobs and actors follow from their rows, so the control store needs no further write for them.
 fn events_of(report: &Report) -> Vec<EventRow> {
     let mut events = recorded_events(report);
-    let restarts = report.events.iter().filter(|event| event.label == "ACTOR_RESTARTED");
-    let restarts: SortedSet<_> =
-        restarts.filter_map(|event| Some((event.subject.as_str(), event.message.split_once(':')?.0))).collect();
+    let mut restarts = SortedSet::new();
+    for event in report.events.iter().filter(|event| event.label == "ACTOR_RESTARTED") {
+        if let Some((restart, _)) = event.message.split_once(':') {
+            restarts.insert((event.subject.as_str(), restart));
+        }
+    }
     let mut add = |at: Millis, severity: &str, label: &str, subject: String, message: String| {
         events.push(EventRow {
             occurred_at_us: micros(at),
@@ -381,7 +450,8 @@ fn events_of(report: &Report) -> Vec<EventRow> {
                 JobOutcome::Failed { .. } => "ERROR",
                 _ => "WARNING",
             };
-            let mut message = format!("job {job} {}", state_of_job(outcome).1);
+            let (_, ending) = state_of_job(outcome);
+            let mut message = format!("job {job} {ending}");
             if let JobOutcome::Failed { message: why } = outcome {
                 message = format!("{message}: {why:.200}");
             }
@@ -390,23 +460,21 @@ fn events_of(report: &Report) -> Vec<EventRow> {
     }
     for ActorInfo { spec, incarnation, death, since, .. } in &report.gcs.actors {
         let class = &spec.class_name;
-        match death.as_ref().map(death_of_actor) {
-            Some((why, true)) => {
-                add(*since, "ERROR", "ACTOR_DIED", spec.id.to_string(), format!("{class} is dead: {why}"))
-            }
-            Some((why, false)) if *incarnation > 0 || *death == Some(ActorDeath::Killed) => {
+        if let Some(death) = death {
+            let (why, is_failure) = death_of_actor(death);
+            if is_failure {
+                add(*since, "ERROR", "ACTOR_DIED", spec.id.to_string(), format!("{class} is dead: {why}"));
+            } else if *incarnation > 0 || *death == ActorDeath::Killed {
                 let message = format!("{class} is dead after {incarnation} restarts: {why}");
                 add(*since, "INFO", "ACTOR_DIED", spec.id.to_string(), message);
             }
+        } else if *incarnation > 0 {
             // An embedded runtime records no restarts, and the records of a lost node are gone.
-            None if *incarnation > 0 => {
-                let subject = spec.id.to_string();
-                let restart = format!("restart number {incarnation}");
-                if !restarts.contains(&(subject.as_str(), restart.as_str())) {
-                    add(*since, "WARNING", "ACTOR_RESTARTED", subject, format!("{class}: {restart}"));
-                }
+            let subject = spec.id.to_string();
+            let restart = format!("restart number {incarnation}");
+            if !restarts.contains(&(subject.as_str(), restart.as_str())) {
+                add(*since, "WARNING", "ACTOR_RESTARTED", subject, format!("{class}: {restart}"));
             }
-            _ => {}
         }
     }
     events

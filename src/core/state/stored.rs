@@ -67,17 +67,15 @@ rows! {
     }
 }
 
-fn message_row(
-    StoredMessage { id, class, key, key_text, call, failures, is_set_aside, error }: StoredMessage,
-) -> MessageRow {
-    let state = if is_set_aside { "SET_ASIDE" } else { "WAITING" }.to_owned();
+fn message_row(message: StoredMessage) -> MessageRow {
+    let StoredMessage { id, class, key, key_text, call, failures, is_set_aside, error } = message;
+    let state = String::from(if is_set_aside { "SET_ASIDE" } else { "WAITING" });
     let key = key_text.unwrap_or_else(|| unquoted(key));
     MessageRow { id, state, class, key, method: call.map(|call| call.method), failures, error }
 }
 
-fn reminder_row(
-    StoredReminder { class, key, key_text, name, due_ms, period_ms, call, .. }: StoredReminder,
-) -> ReminderRow {
+fn reminder_row(reminder: StoredReminder) -> ReminderRow {
+    let StoredReminder { class, key, key_text, name, due_ms, period_ms, call, .. } = reminder;
     ReminderRow {
         class,
         key: key_text.unwrap_or_else(|| unquoted(key)),
@@ -88,8 +86,10 @@ fn reminder_row(
     }
 }
 
-fn run_row(StoredRun { workflow, id, status, step, error, started_ms, steps, .. }: StoredRun) -> RunRow {
-    let steps = steps[steps.len().saturating_sub(100)..].iter().map(|step| json!(step)).collect();
+fn run_row(run: StoredRun) -> RunRow {
+    let StoredRun { workflow, id, status, step, error, started_ms, steps, .. } = run;
+    let last_steps = &steps[steps.len().saturating_sub(100)..];
+    let steps = last_steps.iter().map(|step| json!(step)).collect();
     RunRow {
         workflow,
         key: id,
@@ -124,19 +124,29 @@ impl State {
         };
         let mut selection = Selection::new(query)?;
         let kind = R::KIND;
-        let warning = match engine.filter(|engine| !engine.is_down()) {
-            Some(engine) => super::blocking(|| {
-                let Some(store) = Store::if_used(&engine)? else { return Ok(None) };
+        let mut warnings = Vec::new();
+        if let Some(engine) = engine.filter(|engine| !engine.is_down()) {
+            let has_more = super::blocking(|| -> crate::Result<bool> {
+                let Some(store) = Store::if_used(&engine)? else { return Ok(false) };
                 let mut rows = rows(&store);
-                rows.by_ref().take(READ_MAX).try_for_each(|row| row.map(|row| selection.offer(&row)))?;
-                let cut = || format!("only {READ_MAX} of the {kind} were read; `actinic store {kind}` lists all");
-                Ok(rows.next().map(|_| cut()))
-            })
-            .unwrap_or_else(|error: crate::Error| Some(error.to_string())),
-            None => Some(format!(
+                for row in rows.by_ref().take(READ_MAX) {
+                    let row = row?;
+                    selection.offer(&row);
+                }
+                Ok(rows.next().is_some())
+            });
+            match has_more {
+                Ok(true) => {
+                    warnings.push(format!("only {READ_MAX} of the {kind} were read; `actinic store {kind}` lists all"))
+                }
+                Ok(false) => {}
+                Err(error) => warnings.push(error.to_string()),
+            }
+        } else {
+            warnings.push(format!(
                 "only a runtime of the service reads its {kind}; use its dashboard, or `actinic store {kind}`"
-            )),
-        };
-        Ok(RowPage { warnings: Vec::from_iter(warning), ..selection.finish() })
+            ));
+        }
+        Ok(RowPage { warnings, ..selection.finish() })
     }
 }

@@ -44,12 +44,19 @@ rows! {
 
 impl SubmissionRow {
     fn new(record: Submission, now_us: u64) -> Self {
-        let waits = match record.spec.labels.is_empty() {
-            true => "it waits for a node with a replica of the control store, its upload and a free place".to_owned(),
-            false => format!("it waits for a node with {}, its upload and a free place", record.spec.labels),
-        };
-        let waits = (record.state == SubmissionState::Queued).then_some(waits);
-        let details: Vec<String> = record.detail.into_iter().chain(waits).collect();
+        let mut details = Vec::new();
+        if let Some(detail) = record.detail {
+            details.push(detail);
+        }
+        if record.state == SubmissionState::Queued {
+            let waits = if record.spec.labels.is_empty() {
+                "it waits for a node with a replica of the control store, its upload and a free place".to_owned()
+            } else {
+                format!("it waits for a node with {}, its upload and a free place", record.spec.labels)
+            };
+            details.push(waits);
+        }
+        let until_us = record.ended_at_us.unwrap_or(now_us);
         Self {
             id: format!("s{}", record.id),
             state: format!("{:?}", record.state).to_uppercase(),
@@ -61,8 +68,8 @@ impl SubmissionRow {
             command: record.spec.command,
             submitted_at_us: record.spec.submitted_at_us,
             started_at_us: record.started_at_us,
-            duration_us: record.started_at_us.map(|start| record.ended_at_us.unwrap_or(now_us).saturating_sub(start)),
-            detail: (!details.is_empty()).then(|| details.join("; ")),
+            duration_us: record.started_at_us.map(|start| until_us.saturating_sub(start)),
+            detail: if details.is_empty() { None } else { Some(details.join("; ")) },
         }
     }
 

@@ -28,22 +28,26 @@ impl State {
         let mut processes = SortedMap::new();
         let mut events: Vec<String> = Vec::new();
         for task in tasks.iter().rev() {
-            let count = processes.len();
-            let (pid, rows) = processes.entry(task.worker).or_insert_with(|| (count + 1, SortedSet::new()));
+            let next_pid = processes.len() + 1;
+            let (pid, rows) = processes.entry(task.worker).or_insert_with(|| (next_pid, SortedSet::new()));
             let start = task.started_at_us.unwrap_or(0);
             let duration = task.duration_us.unwrap_or(0);
-            let free = rows.first().copied().filter(|(from, _)| *from <= start).and_then(|first| rows.take(&first));
-            let tid = free.map_or(rows.len() + 1, |(_, row)| row);
+            let tid = match rows.first().copied() {
+                Some((free_from, row)) if free_from <= start => {
+                    rows.remove(&(free_from, row));
+                    row
+                }
+                _ => rows.len() + 1,
+            };
             rows.insert((start + duration, tid));
             let args: Value = task.to_json();
             let event = json!({ "ph": "X", "name": task.name, "cat": task.kind, "pid": pid, "tid": tid, "ts": start, "dur": duration, "args": args });
             events.push(event.to_string());
         }
         for (process, (pid, _)) in processes {
-            events.push(
-                json!({ "ph": "M", "name": "process_name", "pid": pid, "args": { "name": process.to_string() } })
-                    .to_string(),
-            );
+            let event =
+                json!({ "ph": "M", "name": "process_name", "pid": pid, "args": { "name": process.to_string() } });
+            events.push(event.to_string());
         }
         Ok(format!("{{\"otherData\":{{\"dropped\":{dropped}}},\"traceEvents\":[\n{}\n]}}\n", events.join(",\n")))
     }

@@ -33,7 +33,18 @@ fn failed(error: impl std::fmt::Display) -> StorageError {
 }
 
 fn epoch_bytes(epoch: u64) -> Option<Bytes> {
-    (epoch > 0).then(|| Bytes::copy_from_slice(&epoch.to_be_bytes()))
+    if epoch == 0 {
+        return None;
+    }
+    Some(Bytes::copy_from_slice(&epoch.to_be_bytes()))
+}
+
+/// The epoch in the reply to a scan of [`EPOCH`], or zero if the partition was never claimed.
+fn epoch_of(reply: Reply) -> Result<u64, StorageError> {
+    let Reply::Rows(page) = reply else { return Err(failed(format!("unexpected reply {reply:?}"))) };
+    let Some((_, value)) = page.items.first() else { return Ok(0) };
+    let bytes = value[..].try_into().map_err(failed)?;
+    Ok(u64::from_be_bytes(bytes))
 }
 
 fn page_of(reply: Reply, limit: usize) -> Result<Page, StorageError> {
@@ -60,6 +71,7 @@ impl ControlStore {
         let engine = self.engine.upgrade().ok_or_else(|| failed(GcsError::Closed))?;
         let pending: Vec<_> = requests.map(|request| engine.gcs.submit(request)).collect();
         let replies: Vec<_> = pending.into_iter().map(|pending| pending.wait().map_err(failed)).collect();
+        // A failure is returned only after all replies have arrived.
         replies.into_iter().collect()
     }
 
@@ -72,14 +84,19 @@ impl ControlStore {
     fn epochs(&self, partitions: &[u16]) -> Result<Vec<u64>, StorageError> {
         let end = successor(EPOCH);
         let replies = self.ask(partitions.iter().map(|partition| self.scan_request(*partition, EPOCH..&end)))?;
-        let epoch = |reply| match reply {
-            Reply::Rows(page) => match page.items.first() {
-                Some((_, value)) => value[..].try_into().map(u64::from_be_bytes).map_err(failed),
-                None => Ok(0),
-            },
-            other => Err(failed(format!("unexpected reply {other:?}"))),
+        replies.into_iter().map(epoch_of).collect()
+    }
+
+    fn write_request(&self, batch: &Batch) -> Request {
+        let bytes = Bytes::copy_from_slice;
+        let write = KeyValueWrite::Batch {
+            namespace: self.namespace(batch.partition),
+            guard: Bytes::from_static(EPOCH),
+            expected: epoch_bytes(batch.epoch),
+            deletes: batch.deletes.iter().map(|keys| (bytes(&keys.start), bytes(&keys.end))).collect(),
+            puts: batch.puts.iter().map(|(key, value)| (bytes(key), bytes(value))).collect(),
         };
-        replies.into_iter().map(epoch).collect()
+        Request::Write(write.into())
     }
 }
 
@@ -87,12 +104,13 @@ impl Storage for ControlStore {
     fn claim(&self, partitions: &[u16]) -> Result<Vec<u64>, StorageError> {
         for _ in 0..CLAIMS_MAX {
             let epochs = self.epochs(partitions)?;
-            let claim = |(partition, epoch): (&u16, &u64)| {
+            let mut claims = Vec::with_capacity(partitions.len());
+            for (&partition, &epoch) in partitions.iter().zip(&epochs) {
                 let puts = vec![(EPOCH.to_vec(), (epoch + 1).to_be_bytes().to_vec())];
-                Batch { partition: *partition, epoch: *epoch, deletes: Vec::new(), puts }
-            };
-            let claims: Vec<Batch> = partitions.iter().zip(&epochs).map(claim).collect();
-            if self.commit(&claims)?.into_iter().all(|is_claimed| is_claimed) {
+                claims.push(Batch { partition, epoch, deletes: Vec::new(), puts });
+            }
+            let claimed = self.commit(&claims)?;
+            if claimed.into_iter().all(|is_claimed| is_claimed) {
                 return Ok(epochs.into_iter().map(|epoch| epoch + 1).collect());
             }
         }
@@ -100,31 +118,24 @@ impl Storage for ControlStore {
     }
 
     fn commit(&self, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
-        let bytes = |bytes: &Vec<u8>| Bytes::copy_from_slice(bytes);
-        let write = |batch: &Batch| {
-            let write = KeyValueWrite::Batch {
-                namespace: self.namespace(batch.partition),
-                guard: Bytes::from_static(EPOCH),
-                expected: epoch_bytes(batch.epoch),
-                deletes: batch.deletes.iter().map(|keys| (bytes(&keys.start), bytes(&keys.end))).collect(),
-                puts: batch.puts.iter().map(|(key, value)| (bytes(key), bytes(value))).collect(),
-            };
-            Request::Write(write.into())
-        };
-        Ok(self.ask(batches.iter().map(write))?.into_iter().map(|reply| reply == Reply::Stored(true)).collect())
+        let replies = self.ask(batches.iter().map(|batch| self.write_request(batch)))?;
+        Ok(replies.into_iter().map(|reply| reply == Reply::Stored(true)).collect())
     }
 
     fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError> {
         let scan = Scan { partition, keys: keys.start.to_vec()..keys.end.to_vec(), limit };
-        self.scan_many(&[scan])?.pop().ok_or_else(|| failed("a scan has no reply"))
+        let mut pages = self.scan_many(&[scan])?;
+        pages.pop().ok_or_else(|| failed("a scan has no reply"))
     }
 
     fn scan_many(&self, scans: &[Scan]) -> Result<Vec<Page>, StorageError> {
         let mut pages = Vec::with_capacity(scans.len());
         for scans in scans.chunks(SCANS_AT_ONCE) {
             let requests = scans.iter().map(|scan| self.scan_request(scan.partition, &scan.keys.start..&scan.keys.end));
-            for (scan, reply) in scans.iter().zip(self.ask(requests)?) {
-                pages.push(page_of(reply, scan.limit)?);
+            let replies = self.ask(requests)?;
+            for (scan, reply) in scans.iter().zip(replies) {
+                let page = page_of(reply, scan.limit)?;
+                pages.push(page);
             }
         }
         Ok(pages)

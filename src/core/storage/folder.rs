@@ -68,11 +68,16 @@ fn failed(database: &Path, error: impl std::fmt::Display) -> StorageError {
 
 /// The namespace as part of a file name.
 fn file_name(namespace: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
-    namespace
-        .bytes()
-        .map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02x}") })
-        .collect()
+    let mut name = String::new();
+    for byte in namespace.bytes() {
+        let is_plain = byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
+        if is_plain {
+            name.push(char::from(byte));
+        } else {
+            name += &format!("%{byte:02x}");
+        }
+    }
+    name
 }
 
 /// Creates the folder for this user alone, and refuses one in which another user can place files.
@@ -85,7 +90,9 @@ fn create_folder(folder: &Path) -> std::io::Result<()> {
     {
         use std::os::unix::fs::MetadataExt;
         let found = fs::metadata(folder)?;
-        if found.mode() & 0o002 != 0 || ![0, rustix::process::geteuid().as_raw()].contains(&found.uid()) {
+        let is_world_writable = found.mode() & 0o002 != 0;
+        let trusted_owners = [0, rustix::process::geteuid().as_raw()];
+        if is_world_writable || !trusted_owners.contains(&found.uid()) {
             return Err(std::io::Error::other(
                 "other users can write to the folder; use one of your own, with mode 700",
             ));
@@ -124,15 +131,21 @@ fn share(lock: &FileLock, database: &Path, cluster: u128) -> Result<(), TryLockE
     let found = fs::read_to_string(&path).map_err(TryLockError::Error)?;
     if found != own {
         // The processes of earlier releases write no id.
-        lock.try_lock().or_else(|error| if found.is_empty() { Ok(()) } else { Err(error) })?;
-        user.set_len(0).and_then(|()| user.write_all(own.as_bytes())).map_err(TryLockError::Error)?;
+        if let Err(error) = lock.try_lock()
+            && !found.is_empty()
+        {
+            return Err(error);
+        }
+        user.set_len(0).map_err(TryLockError::Error)?;
+        user.write_all(own.as_bytes()).map_err(TryLockError::Error)?;
     }
     lock.try_lock_shared()
 }
 
 /// Processes take turns, by the lock of the file `.cluster`. If two switch a database to WAL at once, SQLite fails one without a wait.
 fn create_tables(writer: &Connection, database: &Path) -> Result<(), Box<dyn std::error::Error>> {
-    let turn = FileLock::from(private_file(&database.with_extension("cluster"))?);
+    let file = private_file(&database.with_extension("cluster"))?;
+    let turn = FileLock::from(file);
     turn.lock()?;
     writer.execute_batch(&format!("{SCHEMA} PRAGMA user_version = {FORMAT};"))?;
     Ok(())
@@ -163,7 +176,8 @@ impl Folder {
         };
         // The workers of a cluster that has just ended may still have it.
         let patience = if location.role == Role::Driver { ENDING_MAX } else { Duration::ZERO };
-        wait_until(deadline_after(patience), || !matches!(try_lock(), Err(TryLockError::WouldBlock)));
+        let is_settled = || !matches!(try_lock(), Err(TryLockError::WouldBlock));
+        wait_until(deadline_after(patience), is_settled);
         match try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
@@ -179,7 +193,9 @@ impl Folder {
         let checkpoints =
             Checkpoints::for_version(rusqlite::version_number(), &database).map_err(|error| failed(&error))?;
         checkpoints.configure(&writer).map_err(|error| failed(&error))?;
-        match writer.pragma_query_value(None, "user_version", |row| row.get(0)).map_err(|error| failed(&error))? {
+        let format =
+            writer.pragma_query_value(None, "user_version", |row| row.get(0)).map_err(|error| failed(&error))?;
+        match format {
             0 => create_tables(&writer, &database).map_err(|error| failed(&error))?,
             FORMAT => {}
             other => {
@@ -220,9 +236,13 @@ impl Folder {
                 database.prepare_cached("DELETE FROM rows WHERE partition = ? AND key >= ? AND key < ?")?;
             let mut put = database
                 .prepare_cached("INSERT INTO rows VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET value = excluded.value")?;
-            let write = |batch: &Batch| {
-                if !check.exists(params![batch.partition, batch.epoch.cast_signed()])? {
-                    return Ok(false);
+            let mut written = Vec::with_capacity(batches.len());
+            let mut current = Vec::new();
+            for batch in batches {
+                let has_current_epoch = check.exists(params![batch.partition, batch.epoch.cast_signed()])?;
+                written.push(has_current_epoch);
+                if !has_current_epoch {
+                    continue;
                 }
                 for keys in &batch.deletes {
                     delete.execute(params![batch.partition, keys.start, keys.end])?;
@@ -230,17 +250,14 @@ impl Folder {
                 for (key, value) in batch.puts.iter().filter(|put| !tables::is_change(put)) {
                     put.execute(params![batch.partition, key, value])?;
                 }
-                Ok(true)
-            };
-            let written: Vec<bool> = batches.iter().map(write).collect::<rusqlite::Result<_>>()?;
-            let current: Vec<_> =
-                batches.iter().zip(&written).filter_map(|(batch, is_written)| is_written.then_some(batch)).collect();
+                current.push(batch);
+            }
             for (table, action, rows) in self.tables.changes(&current) {
                 let statement = table.statement(Dialect::Sqlite, action, "json_each(?2) WHERE true");
                 has_changed_tables = true;
-                if let Err(error) =
-                    database.prepare_cached(&statement).and_then(|mut cached| cached.execute([&self.namespace, &rows]))
-                {
+                let changed =
+                    database.prepare_cached(&statement).and_then(|mut cached| cached.execute([&self.namespace, &rows]));
+                if let Err(error) = changed {
                     // A dropped table or column is no fault of a row.
                     has_changed_tables = database.prepare(&statement).is_ok();
                     return Err(error);
@@ -249,11 +266,43 @@ impl Folder {
             Ok(written)
         });
         match written {
+            Ok(written) => Ok(Ok(written)),
             Err(error) if has_changed_tables && is_of_row(&error) => {
                 Ok(Err(Refusal { cause: RefusalCause::Row, message: error.to_string() }))
             }
-            written => written.map(Ok),
+            Err(error) => Err(error),
         }
+    }
+
+    fn read_page(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> rusqlite::Result<Page> {
+        let mut place = match self.readers.iter().find_map(Mutex::try_lock) {
+            Some(idle) => idle,
+            None => self.readers[usize::from(partition) % READERS_MAX].lock(),
+        };
+        let reader = match place.take() {
+            Some(reader) => reader,
+            None => connect(&self.database)?,
+        };
+        let mut page = Page::default();
+        let mut bytes = 0;
+        {
+            let mut select = reader.prepare_cached(
+                "SELECT key, value FROM rows WHERE partition = ? AND key >= ? AND key < ? ORDER BY key",
+            )?;
+            let mut rows = select.query(params![partition, keys.start, keys.end])?;
+            while let Some(row) = rows.next()? {
+                page.has_more = page.rows.len() >= limit || bytes > PAGE_BYTES_MAX;
+                if page.has_more {
+                    break;
+                }
+                let key: Vec<u8> = row.get(0)?;
+                let value: Vec<u8> = row.get(1)?;
+                bytes += value.len();
+                page.rows.push((key, value));
+            }
+        }
+        *place = Some(reader);
+        Ok(page)
     }
 }
 
@@ -285,7 +334,8 @@ impl Storage for Folder {
     }
 
     fn commit(&self, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
-        self.commit_with_tables(batches)?.map_err(|refusal| failed(&self.database, refusal.message))
+        let outcome = self.commit_with_tables(batches)?;
+        outcome.map_err(|refusal| failed(&self.database, refusal.message))
     }
 
     fn commit_with_tables(&self, batches: &[Batch]) -> Result<Result<Vec<bool>, Refusal>, StorageError> {
@@ -300,9 +350,12 @@ impl Storage for Folder {
         let prepared = self.write(|database| {
             let mut columns = database
                 .prepare(r#"SELECT name, type, NOT "notnull" AND dflt_value IS NULL FROM pragma_table_info(?)"#)?;
-            let existing: Vec<_> = columns.query_map([table.name], |row| row.try_into())?.collect::<Result<_, _>>()?;
+            let rows = columns.query_map([table.name], |row| row.try_into())?;
+            let existing: Vec<_> = rows.collect::<Result<_, _>>()?;
             let definition = table.definition(Dialect::Sqlite, &existing);
-            if let Some(sql) = definition.as_ref().ok().filter(|sql| !sql.is_empty()) {
+            if let Ok(sql) = &definition
+                && !sql.is_empty()
+            {
                 database.execute_batch(sql)?;
                 database.execute(
                     "DELETE FROM rows WHERE partition IN (SELECT id FROM partitions) AND key = ?",
@@ -311,39 +364,14 @@ impl Storage for Folder {
             }
             Ok(definition.map(|_| existing))
         });
-        let existing =
-            prepared.unwrap_or_else(|error| Err(error.to_string())).map_err(|error| failed(&self.database, error))?;
+        let prepared = prepared.map_err(|error| failed(&self.database, error))?;
+        let existing = prepared.map_err(|mismatch| failed(&self.database, mismatch))?;
         self.tables.add(table, existing);
         Ok(true)
     }
 
     fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError> {
-        let read = || {
-            let idle = self.readers.iter().find_map(Mutex::try_lock);
-            let mut place = idle.unwrap_or_else(|| self.readers[usize::from(partition) % READERS_MAX].lock());
-            let reader = place.take().map_or_else(|| connect(&self.database), Ok)?;
-            let mut page = Page::default();
-            let mut bytes = 0;
-            {
-                let mut select = reader.prepare_cached(
-                    "SELECT key, value FROM rows WHERE partition = ? AND key >= ? AND key < ? ORDER BY key",
-                )?;
-                let mut rows = select.query(params![partition, keys.start, keys.end])?;
-                while let Some(row) = rows.next()? {
-                    page.has_more = page.rows.len() >= limit || bytes > PAGE_BYTES_MAX;
-                    if page.has_more {
-                        break;
-                    }
-                    let key: Vec<u8> = row.get(0)?;
-                    let value: Vec<u8> = row.get(1)?;
-                    bytes += value.len();
-                    page.rows.push((key, value));
-                }
-            }
-            *place = Some(reader);
-            Ok(page)
-        };
-        read().map_err(|error: rusqlite::Error| failed(&self.database, error))
+        self.read_page(partition, keys, limit).map_err(|error| failed(&self.database, error))
     }
 }
 

@@ -66,9 +66,8 @@ impl Postgres {
     /// `name` is the URL without secrets. The processes of one `cluster` share the namespace.
     pub(super) fn open(location: Location<'_>, name: String, cluster: Option<u128>) -> Result<Self, StorageError> {
         let executor = Executor::start(name)?;
-        let database = Settings::parse(location.url, &settings::variable)
-            .and_then(|settings| Database::new(settings, location.namespace));
-        let database = database.map_err(|error| executor.error(&error))?;
+        let settings = Settings::parse(location.url, &settings::variable).map_err(|error| executor.error(&error))?;
+        let database = Database::new(settings, location.namespace).map_err(|error| executor.error(&error))?;
         let store = Self {
             lease: Arc::new(Lease::new(database.clone(), cluster)),
             scans: Scans::new(database.clone()),
@@ -97,7 +96,8 @@ impl Drop for Postgres {
 async fn require_tables(database: Database, role: Role) -> Result<(), Failure> {
     let client = database.connection().await?;
     // A user without the right to create tables can use existing ones.
-    if client.query_typed("SELECT 1 WHERE to_regclass('actinic_rows') IS NOT NULL", &[]).await?.is_empty() {
+    let found = client.query_typed("SELECT 1 WHERE to_regclass('actinic_rows') IS NOT NULL", &[]).await?;
+    if found.is_empty() {
         if role == Role::Reader {
             return Err("no service has used this database; check its URL".into());
         }
@@ -112,11 +112,15 @@ async fn claim(lease: Arc<Lease>, partitions: Vec<u16>) -> Result<Vec<u64>, Fail
     let used = lease.latest_epochs(&partitions);
     let ids: Vec<i32> = partitions.iter().copied().map(i32::from).collect();
     loop {
-        if let Some(epochs) = turn.write(CLAIM, &[(&ids, Type::INT4_ARRAY), (&used, Type::INT8_ARRAY)], None).await? {
+        let claimed = turn.write(CLAIM, &[(&ids, Type::INT4_ARRAY), (&used, Type::INT8_ARRAY)], None).await?;
+        if let Some(epochs) = claimed {
             lease.on_claimed(&epochs);
             return Ok(partitions.iter().map(|partition| epochs.get(partition).copied().unwrap_or_default()).collect());
         }
-        turn.take().await?.then_some(()).ok_or(super::IN_USE)?;
+        let has_lease = turn.take().await?;
+        if !has_lease {
+            return Err(super::IN_USE.into());
+        }
     }
 }
 
@@ -144,23 +148,28 @@ impl Storage for Postgres {
     }
 
     fn commit(&self, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
-        self.commit_with_tables(batches)?.map_err(|refusal| self.executor.error(&refusal.message.into()))
+        let outcome = self.commit_with_tables(batches)?;
+        outcome.map_err(|refusal| self.executor.error(&refusal.message.into()))
     }
 
     fn commit_with_tables(&self, batches: &[Batch]) -> Result<Result<Vec<bool>, Refusal>, StorageError> {
         let bytes: usize = batches.iter().flat_map(|batch| &batch.puts).map(|(_, value)| value.len()).sum();
-        let limit = TIMEOUT + Duration::from_secs(bytes as u64 >> 20);
+        let mebibytes = bytes as u64 >> 20;
+        let limit = TIMEOUT + Duration::from_secs(mebibytes);
         let rows = self.tables.changes(&Vec::from_iter(batches));
-        let lock_timeout = (!rows.is_empty()).then(|| self.lock_patience.timeout());
+        let lock_timeout = if rows.is_empty() { None } else { Some(self.lock_patience.timeout()) };
         let request = commit::commit(self.lease.clone(), commit::Writes::of(batches), rows, lock_timeout);
-        Ok(self.executor.run(limit, request)?.inspect_err(|refusal| self.lock_patience.on_refusal(refusal)))
+        let outcome = self.executor.run(limit, request)?;
+        if let Err(refusal) = &outcome {
+            self.lock_patience.on_refusal(refusal);
+        }
+        Ok(outcome)
     }
 
     fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError> {
-        Ok(self
-            .scan_many(&[Scan { partition, keys: keys.start.to_vec()..keys.end.to_vec(), limit }])?
-            .pop()
-            .unwrap_or_default())
+        let scan = Scan { partition, keys: keys.start.to_vec()..keys.end.to_vec(), limit };
+        let mut pages = self.scan_many(&[scan])?;
+        Ok(pages.pop().unwrap_or_default())
     }
 
     fn scan_many(&self, scans: &[Scan]) -> Result<Vec<Page>, StorageError> {
@@ -168,7 +177,8 @@ impl Storage for Postgres {
     }
 
     fn prepare_table(&self, table: &TableShape) -> Result<bool, StorageError> {
-        self.tables.add(table, columns::prepare(&self.executor, &self.database, table)?);
+        let existing = columns::prepare(&self.executor, &self.database, table)?;
+        self.tables.add(table, existing);
         Ok(true)
     }
 
@@ -178,6 +188,9 @@ impl Storage for Postgres {
 
     fn revocation(&self, partition: u16, epoch: u64) -> Option<StorageError> {
         const REASON: &str = "it was replaced by an older copy, or another runtime has taken the namespace";
-        self.lease.is_revoked(partition, epoch).then(|| self.executor.error(&REASON.into()))
+        if !self.lease.is_revoked(partition, epoch) {
+            return None;
+        }
+        Some(self.executor.error(&REASON.into()))
     }
 }

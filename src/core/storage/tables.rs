@@ -85,7 +85,9 @@ pub(super) fn is_change((key, _): &Row) -> bool {
 /// The table and the key of the row, if this is the change of a table.
 pub(crate) fn row_of(change: &Change) -> Option<(&str, &str)> {
     let Change::Put(key, _) = change else { return None };
-    std::str::from_utf8(key.strip_prefix(&[CHANGE])?).ok()?.split_once('\0')
+    let table_and_key = key.strip_prefix(&[CHANGE])?;
+    let table_and_key = std::str::from_utf8(table_and_key).ok()?;
+    table_and_key.split_once('\0')
 }
 
 impl SqlType {
@@ -115,17 +117,18 @@ impl SqlType {
 impl TableShape {
     pub(crate) fn change(&self, action: RowAction, claim: u64, key: &str, cells: Vec<Value>) -> Change {
         let row: Value = [claim.into(), key.into()].into_iter().chain(cells).collect();
-        Change::Put(
-            [&[CHANGE], self.name.as_bytes(), &[0], key.as_bytes()].concat(),
-            [&[action as u8], row.to_string().as_bytes()].concat(),
-        )
+        let put_key = [&[CHANGE], self.name.as_bytes(), &[0], key.as_bytes()].concat();
+        let put_value = [&[action as u8], row.to_string().as_bytes()].concat();
+        Change::Put(put_key, put_value)
     }
 
     /// The statements that give this shape to a table with the `existing` names and types. Empty if it has the shape.
     pub(super) fn definition(&self, dialect: Dialect, existing: &[StoredColumn]) -> Result<String, String> {
         let table = self.name;
-        let type_of =
-            |column: &str| existing.iter().find(|(name, ..)| name == column).map(|(_, of, _)| of.to_lowercase());
+        let type_of = |column: &str| {
+            let (_, stored_type, _) = existing.iter().find(|(name, ..)| name == column)?;
+            Some(stored_type.to_lowercase())
+        };
         let mut sql = String::new();
         if existing.is_empty() {
             sql += &format!(
@@ -135,7 +138,8 @@ impl TableShape {
             return Err(format!("its table `{table}` belongs to another program; give `Table::new` another name"));
         }
         let guard = if dialect == Dialect::Postgres { "IF NOT EXISTS" } else { "" };
-        for (column, of) in self.columns.iter().map(|(column, of)| (column, of.name(dialect))) {
+        for (column, sql_type) in &self.columns {
+            let of = sql_type.name(dialect);
             match type_of(column) {
                 None => sql += &format!(r#"ALTER TABLE "{table}" ADD COLUMN {guard} "{column}" {of};"#),
                 Some(stored) if stored == of => {}
@@ -155,19 +159,28 @@ impl TableShape {
         let namespace = if dialect == Dialect::Sqlite { "?1" } else { "$1" };
         let claim = SqlType::Integer.read(dialect, 0);
         let delete = format!(r#"DELETE FROM "{table}" WHERE namespace = {namespace}"#);
-        let each = |text: &dyn Fn(usize, &str, SqlType) -> String| {
-            columns.iter().zip(2..).map(|((name, of), at)| text(at, name, *of)).collect::<String>()
-        };
-        let others = others.iter().filter(|_| action == RowAction::Fill).map(|name| name.replace('"', "\"\""));
-        let emptied = others.fold(String::new(), |sql, name| format!(r#"{sql}, "{name}" = NULL"#));
         match action {
-            RowAction::Put | RowAction::Fill => format!(
-                r#"INSERT INTO "{table}" (namespace, key, {CLAIM}{}) SELECT {namespace}, value->>1, {claim}{} FROM {rows}
-                ON CONFLICT (key, namespace) DO UPDATE SET {CLAIM} = excluded.{CLAIM}{}{emptied}"#,
-                each(&|_, name, _| format!(r#", "{name}""#)),
-                each(&|at, _, of| format!(", {}", of.read(dialect, at))),
-                each(&|_, name, _| format!(r#", "{name}" = excluded."{name}""#)),
-            ),
+            RowAction::Put | RowAction::Fill => {
+                let mut names = String::new();
+                let mut cells = String::new();
+                let mut updates = String::new();
+                // The claim and the key precede the cells.
+                for ((name, sql_type), at) in columns.iter().zip(2..) {
+                    names += &format!(r#", "{name}""#);
+                    cells += &format!(", {}", sql_type.read(dialect, at));
+                    updates += &format!(r#", "{name}" = excluded."{name}""#);
+                }
+                if action == RowAction::Fill {
+                    for name in others {
+                        let escaped = name.replace('"', "\"\"");
+                        updates += &format!(r#", "{escaped}" = NULL"#);
+                    }
+                }
+                format!(
+                    r#"INSERT INTO "{table}" (namespace, key, {CLAIM}{names}) SELECT {namespace}, value->>1, {claim}{cells} FROM {rows}
+                ON CONFLICT (key, namespace) DO UPDATE SET {CLAIM} = excluded.{CLAIM}{updates}"#
+                )
+            }
             RowAction::Delete => format!("{delete} AND key IN (SELECT value->>1 FROM {rows})"),
             RowAction::Rename => format!(
                 r#"UPDATE "{table}" SET key = renamed.actinic_to
@@ -207,7 +220,9 @@ impl Tables {
                     .filter_map(|(_, value)| value.strip_prefix(&[action as u8]))
                     .map(String::from_utf8_lossy)
                     .collect();
-                changes.extend((!rows.is_empty()).then(|| (table.clone(), action, format!("[{}]", rows.join(",")))));
+                if !rows.is_empty() {
+                    changes.push((table.clone(), action, format!("[{}]", rows.join(","))));
+                }
             }
         }
         changes

@@ -34,7 +34,11 @@ impl<T> Streaming<T> {
             if let Ok(delivered) = tokio::time::timeout(SEARCH_EVERY, &mut delivery).await {
                 return Ok(delivered);
             }
-            if actor.awaits_all_calls() && std::mem::replace(&mut self.inner.lock().extra, EXTRA_ITEMS_MAX) > 0 {
+            if !actor.awaits_all_calls() {
+                continue;
+            }
+            let earlier_extra = std::mem::replace(&mut self.inner.lock().extra, EXTRA_ITEMS_MAX);
+            if earlier_extra > 0 {
                 let what = format!("the unread items of a stream that blocks other calls of {}", actor.label());
                 return Err(TaskErrorKind::LimitExceeded { what, limit: EXTRA_ITEMS_MAX as usize }.into());
             }
@@ -84,12 +88,18 @@ impl<T: Send + 'static> StreamSource<T> {
         let yielded = Arc::new(Mutex::new(None));
         let mut method = method(Yielder(yielded.clone())).boxed();
         let mut steps = stream::poll_fn(move |cx| match method.poll_unpin(cx) {
-            Poll::Ready(end) => Poll::Ready(end.err().map(Err)),
-            Poll::Pending => yielded.lock().take().map_or(Poll::Pending, |step| Poll::Ready(Some(Ok(step)))),
+            Poll::Ready(Ok(())) => Poll::Ready(None),
+            Poll::Ready(Err(error)) => Poll::Ready(Some(Err(error))),
+            Poll::Pending => match yielded.lock().take() {
+                Some(step) => Poll::Ready(Some(Ok(step))),
+                None => Poll::Pending,
+            },
         })
         .fuse();
         Box::pin(async move {
-            steps.next().await.transpose()?;
+            if let Some(Err(error)) = steps.next().await {
+                return Err(error);
+            }
             let items = stream::poll_fn(move |cx| match std::task::ready!(steps.poll_next_unpin(cx)) {
                 Some(Ok(Yielded::Item(item))) => Poll::Ready(Some(item)),
                 _ => Poll::Ready(None),

@@ -55,10 +55,16 @@ impl<T> Inner<T> {
     pub(super) fn due_credit(&mut self) -> DueCredit {
         let delivered = self.delivered;
         let is_over = self.is_over();
-        let Some(end) = self.consumer_end.as_mut().filter(|_| !self.closed) else { return DueCredit(None) };
-        let limit = delivered.saturating_sub(self.items.len() as u32).saturating_add(end.room);
-        let more = limit.saturating_sub(end.limit);
-        if !is_over && (more == 0 || (delivered < end.limit && more < end.room / 2)) {
+        if self.closed {
+            return DueCredit(None);
+        }
+        let Some(end) = &mut self.consumer_end else { return DueCredit(None) };
+        let consumed = delivered.saturating_sub(self.items.len() as u32);
+        let limit = consumed.saturating_add(end.room);
+        let freed = limit.saturating_sub(end.limit);
+        let task_may_wait = delivered >= end.limit;
+        let is_worth_sending = freed > 0 && (task_may_wait || freed >= end.room / 2);
+        if !is_over && !is_worth_sending {
             return DueCredit(None);
         }
         end.limit = limit;
@@ -84,16 +90,21 @@ impl<T: Data> Streaming<T> {
     pub(super) async fn send(&self, item: ObjectRef<T>, digest: Option<u64>) -> Result<(), TaskError> {
         let turn = poll_fn(|_| {
             let inner = &mut *self.inner.lock();
-            let Some(end) = inner.producer_end.as_ref().filter(|_| !inner.is_over()) else { return Poll::Ready(None) };
+            let Some(end) = &inner.producer_end else { return Poll::Ready(None) };
+            if inner.is_over() {
+                return Poll::Ready(None);
+            }
             inner.is_paused = inner.delivered >= end.limit.saturating_add(inner.extra);
             if inner.is_paused {
                 return Poll::Pending;
             }
+            let index = inner.delivered;
             inner.delivered += 1;
             inner.digest = digest;
-            Poll::Ready(end.send.clone().map(|send| (send, inner.delivered - 1)))
+            Poll::Ready(end.send.clone().map(|send| (send, index)))
         });
-        turn.await.map_or(Ok(()), |(send, index)| send(index, item.as_object(), digest))
+        let Some((send, index)) = turn.await else { return Ok(()) };
+        send(index, item.as_object(), digest)
     }
 
     /// In a worker, reports the end of the task to its owner.
@@ -108,9 +119,13 @@ impl<T: Data> Streaming<T> {
     /// Fails unless all items have arrived. A repeated call can get a saved answer without them.
     pub(super) fn check_count(&self, results: &[WireForm]) -> Result<(), TaskError> {
         let delivered = self.inner.lock().delivered;
-        if matches!(results, [WireForm::Inline(count)] if decode::<u32>(count)? == delivered)
-            || self.inner.lock().is_over()
-        {
+        if let [WireForm::Inline(count)] = results {
+            let count = decode::<u32>(count)?;
+            if count == delivered {
+                return Ok(());
+            }
+        }
+        if self.inner.lock().is_over() {
             return Ok(());
         }
         let reason = format!("the items after the first {delivered} were lost with it");
@@ -123,7 +138,8 @@ impl<T: Data> RemoteStream for Streaming<T> {
         let mut inner = self.inner.lock();
         let room = u32::try_from(self.room).unwrap_or(u32::MAX);
         let delivered = inner.delivered;
-        let limit = delivered.saturating_sub(inner.items.len() as u32).saturating_add(room);
+        let consumed = delivered.saturating_sub(inner.items.len() as u32);
+        let limit = consumed.saturating_add(room);
         inner.consumer_end = Some(ConsumerEnd { send: send.clone(), room, limit });
         // Under the lock, since the first credit says where this attempt continues.
         send(StreamCredit { delivered, limit, is_over: inner.is_over(), digest: inner.digest });
@@ -134,8 +150,12 @@ impl<T: Data> RemoteStream for Streaming<T> {
     }
 
     fn is_local(&self) -> bool {
+        if self.inner.lock().is_local {
+            return true;
+        }
         // Where the type shows a `Local` or a `LocalOnce`, no attempt at a worker is needed to find it.
-        self.inner.lock().is_local || type_name::<T>().contains(type_name::<Local<()>>().trim_end_matches("<()>"))
+        let local_name = type_name::<Local<()>>().trim_end_matches("<()>");
+        type_name::<T>().contains(local_name)
     }
 
     fn on_item(&self, index: u32, value: WireForm) {
@@ -143,10 +163,12 @@ impl<T: Data> RemoteStream for Streaming<T> {
     }
 
     fn on_item_with_digest(&self, index: u32, value: WireForm, digest: Option<u64>) {
-        let item = ObjectRef::of(ObjectCell::filled(ObjectId::of_return(self.producer, index), Ok(came(value))));
+        let id = ObjectId::of_return(self.producer, index);
+        let item = ObjectRef::of(ObjectCell::filled(id, Ok(came(value))));
         let mut inner = self.inner.lock();
         if inner.is_over() || index != inner.delivered {
-            return drop(inner);
+            drop(inner);
+            return;
         }
         inner.items.push_back(item);
         inner.delivered += 1;
@@ -163,7 +185,8 @@ impl<T: Data> RemoteStream for Streaming<T> {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
         let Some(end) = &mut inner.producer_end else { return };
-        if end.send.replace(send).is_none() {
+        let is_first_credit = end.send.replace(send).is_none();
+        if is_first_credit {
             inner.delivered = credit.delivered;
             inner.digest = credit.digest;
         }

@@ -35,7 +35,9 @@ impl Repeated {
 
     /// Whether the next item must be skipped. Fails if a repeatable stream has yielded other items before.
     pub(super) fn skips<T: Data>(&mut self, engine: &Engine, item: &T) -> Result<bool, TaskError> {
-        self.digest = self.digest.map(|digest| digest_after(digest, item)).transpose()?;
+        if let Some(digest) = &mut self.digest {
+            *digest = digest_after(*digest, item)?;
+        }
         if self.seen == self.delivered {
             return Ok(false);
         }

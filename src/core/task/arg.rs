@@ -79,7 +79,8 @@ impl<T: Data> Gather<Vec<T>> for Vec<ObjectRef<T>> {
 
     fn portable(&self) -> Result<Option<Vec<WireForm>>, TaskError> {
         let all = self.iter().map(ObjectRef::encoded).collect::<Result<Vec<_>, _>>()?;
-        Ok(all.iter().any(|value| matches!(value, WireForm::Remote(_))).then_some(all))
+        let has_remote = all.iter().any(|value| matches!(value, WireForm::Remote(_)));
+        Ok(if has_remote { Some(all) } else { None })
     }
 }
 
@@ -110,19 +111,19 @@ impl Gathered {
     }
 
     fn parts(&self) -> Result<Vec<Parts>, TaskError> {
-        let each = |element: &Element| match element {
+        let parts_of = |element: &Element| match element {
             Element::Here(parts) => Ok(parts.clone()),
             Element::Away(cell) => crate::object_ref::parts_here(cell.slot()),
         };
-        self.0.iter().map(each).collect()
+        self.0.iter().map(parts_of).collect()
     }
 
     fn wire_forms(&self) -> Result<Vec<WireForm>, TaskError> {
-        let each = |element: &Element| match element {
+        let wire_form_of = |element: &Element| match element {
             Element::Here(parts) => Ok(parts.clone().into()),
             Element::Away(cell) => cell.encoded().unwrap_or_else(|| Err(missing())),
         };
-        self.0.iter().map(each).collect()
+        self.0.iter().map(wire_form_of).collect()
     }
 }
 
@@ -132,7 +133,8 @@ impl<T: Data> Gather<T> for Gathered {
     }
 
     fn gather(&self) -> Result<T, TaskError> {
-        codec::decode_all(&self.parts()?).map_err(|error| codec_error::<T>(&error))
+        let parts = self.parts()?;
+        codec::decode_all(&parts).map_err(|error| codec_error::<T>(&error))
     }
 
     fn portable(&self) -> Result<Option<Vec<WireForm>>, TaskError> {
@@ -158,8 +160,10 @@ impl<T: Data> Arg<T> {
     fn read(self) -> Result<T, TaskError> {
         match self {
             Self::Value(value) => Ok(value),
-            Self::Received(encoded) => panics::catch(|| decode(&encoded.into()))
-                .unwrap_or_else(|panic| Err(TaskErrorKind::codec(std::any::type_name::<T>(), panic.message))),
+            Self::Received(encoded) => match panics::catch(|| decode(&encoded.into())) {
+                Ok(decoded) => decoded,
+                Err(panic) => Err(TaskErrorKind::codec(std::any::type_name::<T>(), panic.message)),
+            },
             Self::Ref(object) => object.get(),
             Self::Gather(objects) => objects.gather(),
         }
@@ -233,42 +237,61 @@ impl<T: Data> AnyArg for Arg<T> {
             Self::Value(value) => encode(value),
             Self::Received(encoded) => Ok(encoded.clone().into()),
             Self::Ref(object) => return object.encoded(),
-            Self::Gather(objects) => encode(&objects.gather()?),
+            Self::Gather(objects) => {
+                let values = objects.gather()?;
+                encode(&values)
+            }
         };
         parts.map(WireForm::Inline)
     }
 }
 
+fn export_arg(arg: &dyn AnyArg, exporter: &dyn TaskEncoder) -> Result<WireArg, TaskError> {
+    let mut edges = Vec::new();
+    arg.each(&mut |object| {
+        if let Some(edge) = exporter.dependency(&object) {
+            edges.push(edge);
+        }
+    });
+    if !edges.is_empty() {
+        if arg.is_gather() {
+            let values = edges.into_iter().collect::<Result<_, _>>()?;
+            return Ok(WireArg::Gather(values));
+        }
+        return edges.remove(0).map(WireArg::Value);
+    }
+    if let Some(elements) = arg.elements()? {
+        let values = elements.into_iter().map(|value| exporter.value(value)).collect::<Result<_, _>>()?;
+        return Ok(WireArg::Gather(values));
+    }
+    let value = arg.wire_form()?;
+    exporter.value(value).map(WireArg::Value)
+}
+
 fn export_all(args: &[&dyn AnyArg], exporter: &dyn TaskEncoder) -> Result<Vec<WireArg>, TaskError> {
     let mut all = Vec::with_capacity(args.len());
     for arg in args {
-        let mut edges = Vec::new();
-        arg.each(&mut |object| edges.extend(exporter.dependency(&object)));
-        all.push(match (edges.is_empty(), arg.is_gather()) {
-            (false, true) => WireArg::Gather(edges.into_iter().collect::<Result<_, _>>()?),
-            (false, false) => WireArg::Value(edges.remove(0)?),
-            (true, _) => match arg.elements()? {
-                Some(elements) => {
-                    WireArg::Gather(elements.into_iter().map(|value| exporter.value(value)).collect::<Result<_, _>>()?)
-                }
-                None => WireArg::Value(exporter.value(arg.wire_form()?)?),
-            },
-        });
+        let exported = export_arg(*arg, exporter)?;
+        all.push(exported);
     }
     Ok(all)
 }
 
 fn hash_all(args: &[&dyn AnyArg], hasher: &mut FingerprintHasher) -> Option<()> {
-    args.iter().try_for_each(|arg| {
+    for arg in args {
         let mut objects = Vec::new();
         arg.each(&mut |object| objects.push(object));
         if arg.is_gather() {
             objects.len().hash(hasher);
         } else if objects.is_empty() {
-            return hasher.add_value(&arg.wire_form().ok()?);
+            let value = arg.wire_form().ok()?;
+            hasher.add_value(&value)?;
         }
-        objects.iter().try_for_each(|object| hasher.add_object(object))
-    })
+        for object in &objects {
+            hasher.add_object(object)?;
+        }
+    }
+    Some(())
 }
 
 /// An argument for a parameter of type `T`.

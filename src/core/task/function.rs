@@ -144,19 +144,24 @@ pub(super) fn hosts_children(task: &TaskHead) -> bool {
 
 pub(super) fn surroundings(task: &TaskHead) -> Surroundings {
     let runs_once = task.options.as_ref().is_some_and(|options| options.max_retries == Some(0) && options.is_plain());
-    let cpus = task.options.as_ref().map(|options| options.whole_cpus()).filter(|cpus| *cpus > 1);
+    let whole_cpus = task.options.as_ref().map_or(1, |options| options.whole_cpus());
+    let cpus = if whole_cpus > 1 { Some(whole_cpus) } else { None };
     Surroundings { group: task.group(), runs_once, cpus }
 }
 
 /// The error of a task that can never run with these options.
 fn refusal(engine: &Engine, function: &str, options: &TaskOptions) -> Option<TaskError> {
     let name = options.name.as_deref().unwrap_or(function);
-    match (RunSettings::of(&options.labels).refusal(engine.config.cluster.is_some()), &engine.config.cluster) {
-        (Some(reason), _) => {
-            Some(TaskErrorKind::Infeasible { task: name.to_owned(), demand: "variables".to_owned(), reason }.into())
-        }
-        (None, None) => engine.scheduler.refusal(name, options),
-        (None, Some(_)) => invalid_demand(name, &options.resources()),
+    let is_on_cluster = engine.config.cluster.is_some();
+    if let Some(reason) = RunSettings::of(&options.labels).refusal(is_on_cluster) {
+        return Some(
+            TaskErrorKind::Infeasible { task: name.to_owned(), demand: "variables".to_owned(), reason }.into(),
+        );
+    }
+    if is_on_cluster {
+        invalid_demand(name, &options.resources())
+    } else {
+        engine.scheduler.refusal(name, options)
     }
 }
 
@@ -183,9 +188,11 @@ fn submit_as<A: ArgSet, O: Output>(
 }
 
 fn new_head(thread: &ThreadState, function: &'static FunctionEntry, mut options: Option<Arc<TaskOptions>>) -> TaskHead {
-    if let Some(own) =
-        group::of_child(options.as_ref().map_or(&SchedulingStrategy::Default, |options| &options.strategy))
-    {
+    let strategy = match &options {
+        Some(options) => &options.strategy,
+        None => &SchedulingStrategy::Default,
+    };
+    if let Some(own) = group::of_child(strategy) {
         let TaskOptions { strategy, labels, .. } = Arc::make_mut(options.get_or_insert_default());
         group::adopt(own, strategy, labels);
     }
@@ -204,30 +211,39 @@ fn prepare(cell: &dyn AnyCell, thread: &ThreadState, function: &FunctionEntry, h
     let head = cell.head();
     if is_hashed {
         let mut hasher = FingerprintHasher::default();
-        ((function.id)(), head.options.as_ref().and_then(|options| options.num_returns)).hash(&mut hasher);
+        let num_returns = head.options.as_ref().and_then(|options| options.num_returns);
+        ((function.id)(), num_returns).hash(&mut hasher);
         // If the encoding fails or panics, the task gets the error when it is sent.
-        if panics::catch(|| in_key_order(true, || cell.args().add_to(&mut hasher))) == Ok(Some(())) {
+        let added = panics::catch(|| in_key_order(true, || cell.args().add_to(&mut hasher)));
+        if let Ok(Some(())) = added {
             head.set_call_hash(hasher.into_hash().get());
         }
     }
-    group::enter(head, head.options.as_ref().and_then(|options| GroupContext::of(&options.strategy, &options.labels)));
+    let own_group = head.options.as_ref().and_then(|options| GroupContext::of(&options.strategy, &options.labels));
+    group::enter(head, own_group);
 }
 
 fn start(task: Arc<dyn Task>, thread: Rc<ThreadState>) {
     let head = task.head();
-    let options = head.options.as_deref().filter(|options| !options.is_plain());
-    match options.and_then(|options| refusal(thread.engine(), head.function(), options)) {
-        // A cancelled task must not leave others behind.
-        None if context::is_cancelled() => task.fail(head.cancelled_error()),
-        None => {
-            let child = (context::depth() > 0).then(|| task.clone());
-            thread.engine().submit(task, &thread);
-            // A cancellation may have listed the children just before this one was added.
-            if let Some(task) = child.filter(|_| context::is_cancelled()) {
-                cancel::cancel(&task);
-            }
-        }
-        Some(error) => task.fail(error),
+    if let Some(options) = head.options.as_deref()
+        && !options.is_plain()
+        && let Some(error) = refusal(thread.engine(), head.function(), options)
+    {
+        task.fail(error);
+        return;
+    }
+    // A cancelled task must not leave others behind.
+    if context::is_cancelled() {
+        task.fail(head.cancelled_error());
+        return;
+    }
+    let child = if context::depth() > 0 { Some(task.clone()) } else { None };
+    thread.engine().submit(task, &thread);
+    // A cancellation may have listed the children just before this one was added.
+    if let Some(child) = child
+        && context::is_cancelled()
+    {
+        cancel::cancel(&child);
     }
 }
 
@@ -235,7 +251,9 @@ fn start(task: Arc<dyn Task>, thread: Rc<ThreadState>) {
 #[must_use]
 pub fn function_id<F: Function>() -> FunctionId {
     fn id(name: &str, place: &str, signature: &str, splits: bool) -> FunctionId {
-        FunctionId(FunctionId::of(&format!("{name} at {place}"), signature).0 ^ u128::from(splits))
+        let FunctionId(hash) = FunctionId::of(&format!("{name} at {place}"), signature);
+        // The variant that splits its vector differs in the lowest bit.
+        FunctionId(if splits { hash ^ 1 } else { hash })
     }
     id(F::NAME, F::PLACE, F::SIGNATURE, F::SPLITS)
 }
@@ -262,13 +280,15 @@ fn import_as(
     let name = run.name.take();
     let Surroundings { group, runs_once, cpus } = run.surroundings();
     actinic_actors::runtime::library::on_leased_task(cpus.unwrap_or(1));
-    let options = (run.num_returns != 1 || name.is_some() || runs_once).then(|| TaskOptions {
-        num_returns: Some(run.num_returns as usize),
-        name,
-        max_retries: runs_once.then_some(0),
-        ..TaskOptions::default()
-    });
-    let cell = (function.create)(imported_head(&run, &function.name, TaskKind::Function, options), function);
+    let needs_options = run.num_returns != 1 || name.is_some() || runs_once;
+    let options = if needs_options {
+        let max_retries = if runs_once { Some(0) } else { None };
+        Some(TaskOptions { num_returns: Some(run.num_returns as usize), name, max_retries, ..TaskOptions::default() })
+    } else {
+        None
+    };
+    let head = imported_head(&run, &function.name, TaskKind::Function, options);
+    let cell = (function.create)(head, function);
     cell.import(&run, args)?;
     group::enter(cell.head(), group);
     if !run.gpus.is_empty() {

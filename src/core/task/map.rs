@@ -82,11 +82,13 @@ struct Running {
 impl Running {
     fn new(function: &RegisteredFunction, mut options: TaskOptions) -> Self {
         options.name.get_or_insert_with(|| function.name.into());
-        let retries: [u32; 2] = chunking::retries(options.max_retries.unwrap_or(MAX_RETRIES_DEFAULT)).into();
+        let (of_several, of_retry) = chunking::retries(options.max_retries.unwrap_or(MAX_RETRIES_DEFAULT));
+        let with_retries = |retries| Arc::new(TaskOptions { max_retries: Some(retries), ..options.clone() });
+        let divided = [with_retries(of_several), with_retries(of_retry)];
         Self {
             function: (function.id)(),
             shared: None,
-            divided: retries.map(|retries| TaskOptions { max_retries: Some(retries), ..options.clone() }.into()),
+            divided,
             options: options.into(),
             chunks: Completions::new(),
             slots: None,
@@ -97,12 +99,17 @@ impl Running {
     }
 
     fn count_slots(&mut self) {
-        self.slots.take_if(|(_, found)| found.elapsed() > SLOTS_AGE_MAX);
-        let count = || {
-            let cpus = Runtime::current().map_or(1.0, |runtime| runtime.cluster_resources().of(CPU).units().max(1.0));
-            ((cpus / self.options.resources().of(CPU).units().max(CPUS_MIN)).ceil() as usize, Instant::now())
+        let is_fresh = self.slots.is_some_and(|(_, found)| found.elapsed() <= SLOTS_AGE_MAX);
+        if is_fresh {
+            return;
+        }
+        let cpus = match Runtime::current() {
+            Ok(runtime) => runtime.cluster_resources().of(CPU).units().max(1.0),
+            Err(_) => 1.0,
         };
-        self.slots.get_or_insert_with(count);
+        let cpus_per_task = self.options.resources().of(CPU).units().max(CPUS_MIN);
+        let slots = (cpus / cpus_per_task).ceil() as usize;
+        self.slots = Some((slots, Instant::now()));
     }
 
     fn ahead(&self, ended: usize) -> Ahead {
@@ -111,16 +118,28 @@ impl Running {
         Ahead { slots, running, ended, bytes: self.bytes + running * self.result_bytes, stalled: self.stalled }
     }
 
-    fn submit(&mut self, span: Span, inputs: Result<Packed, TaskError>, is_retry: bool) {
-        let options = match &self.divided {
-            [_, of_retry] if is_retry => of_retry,
-            [of_several, _] if span.kept.is_some() => of_several,
-            _ => &self.options,
+    fn start_chunk(&self, inputs: Packed, options: &Arc<TaskOptions>) -> ObjectRef<ChunkResult> {
+        let shared = match self.shared.clone().transpose() {
+            Ok(shared) => shared,
+            Err(error) => return ObjectRef::failed(error),
         };
-        let args = inputs.and_then(|inputs| {
-            Ok((Arg::Value(self.function), Arg::Value(self.shared.clone().transpose()?), Arg::Value(inputs)))
-        });
-        let task = args.map_or_else(ObjectRef::failed, |args| submit::<chunk::chunk>(args, Some(options.clone())));
+        let args = (Arg::Value(self.function), Arg::Value(shared), Arg::Value(inputs));
+        submit::<chunk::chunk>(args, Some(options.clone()))
+    }
+
+    fn submit(&mut self, span: Span, inputs: Result<Packed, TaskError>, is_retry: bool) {
+        let [of_several, of_retry] = &self.divided;
+        let options = if is_retry {
+            of_retry
+        } else if span.kept.is_some() {
+            of_several
+        } else {
+            &self.options
+        };
+        let task = match inputs {
+            Ok(inputs) => self.start_chunk(inputs, options),
+            Err(error) => ObjectRef::failed(error),
+        };
         self.bytes += span.bytes;
         self.chunks.push(task, span);
     }
@@ -128,12 +147,17 @@ impl Running {
     /// Waits for the end of a chunk. `None` if the map may be able to submit more first.
     fn wait(&mut self) -> Option<(ObjectRef<ChunkResult>, Span)> {
         let deadline = Instant::now() + SLOTS_AGE_MAX;
-        if !self.chunks.wait(Some(deadline)) {
-            self.stalled = if Instant::now() < deadline { self.stalled } else { self.chunks.len() };
+        let has_ended = self.chunks.wait(Some(deadline));
+        if !has_ended {
+            if Instant::now() >= deadline {
+                self.stalled = self.chunks.len();
+            }
             return None;
         }
         self.stalled = 0;
-        self.chunks.next().inspect(|(_, span)| self.bytes -= span.bytes)
+        let (ended, span) = self.chunks.next()?;
+        self.bytes -= span.bytes;
+        Some((ended, span))
     }
 
     /// Whether an option counts or limits single calls.
@@ -221,7 +245,7 @@ impl<I: Iterator, O> Map<I, O> {
             running: Running::new(function, options),
             chunk_len: 1,
             ended: BTreeMap::new(),
-            due: is_ordered.then_some(0),
+            due: if is_ordered { Some(0) } else { None },
             current: Vec::new().into_iter(),
         }
     }
@@ -250,7 +274,10 @@ impl<I: Iterator, O> Map<I, O> {
 
 /// The encoded size of values that an embedded runtime keeps as they are. It is measured only if a map is far ahead.
 fn measured<T: Data>(values: &T, ahead: Ahead) -> Option<usize> {
-    ahead.is_far().then(|| Packed::encoded(values).map_or(0, |encoded| encoded.encoded_bytes()))
+    if !ahead.is_far() {
+        return None;
+    }
+    Some(Packed::encoded(values).map_or(0, |encoded| encoded.encoded_bytes()))
 }
 
 impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
@@ -260,7 +287,8 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
 
     fn take_returned(&mut self) -> Option<(usize, Vec<I::Item>, bool)> {
         let (start, (mut rest, is_retry)) = self.returned.pop_first()?;
-        let inputs: Vec<_> = rest.drain(..if is_retry { 1 } else { self.chunk_len.min(rest.len()) }).collect();
+        let len = if is_retry { 1 } else { self.chunk_len.min(rest.len()) };
+        let inputs: Vec<_> = rest.drain(..len).collect();
         if !rest.is_empty() {
             self.returned.insert(start + inputs.len(), (rest, is_retry));
         }
@@ -272,8 +300,8 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         let deadline = coarse_time() + chunking::DURATION;
         let mut inputs = Vec::with_capacity(self.chunk_len);
         while inputs.len() < self.chunk_len {
-            let has_work = || !inputs.is_empty() || self.running.chunks.len() > 0;
-            if self.is_fed && has_work() && feed::is_empty(self.inputs.size_hint()) {
+            let has_work = !inputs.is_empty() || self.running.chunks.len() > 0;
+            if self.is_fed && has_work && feed::is_empty(self.inputs.size_hint()) {
                 break;
             }
             let Some(input) = self.inputs.next() else { break };
@@ -282,20 +310,31 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
                 break;
             }
         }
+        if inputs.is_empty() {
+            return None;
+        }
+        let start = self.read;
         self.read += inputs.len();
-        (!inputs.is_empty()).then(|| (self.read - inputs.len(), inputs, false))
+        Some((start, inputs, false))
     }
 
     fn submit(&mut self, start: usize, mut inputs: Vec<I::Item>, is_retry: bool) {
         let len = inputs.len();
         let (bytes, packed, kept) = match Packed::on_cluster(&inputs) {
-            Ok(Some(encoded)) => (encoded.encoded_bytes(), Ok(encoded), (len > 1).then(|| Packed::live(inputs))),
-            Ok(None) => (measured(&inputs, self.ahead()).unwrap_or(0), Ok(Packed::live(inputs)), None),
+            Ok(Some(encoded)) => {
+                let kept = if len > 1 { Some(Packed::live(inputs)) } else { None };
+                (encoded.encoded_bytes(), Ok(encoded), kept)
+            }
+            Ok(None) => {
+                let bytes = measured(&inputs, self.ahead()).unwrap_or(0);
+                (bytes, Ok(Packed::live(inputs)), None)
+            }
             // The halves isolate the inputs that cannot be encoded.
             Err(_) if len > 1 => {
                 let later = inputs.split_off(len / 2);
                 self.submit(start, inputs, is_retry);
-                return self.submit(start + len / 2, later, is_retry);
+                self.submit(start + len / 2, later, is_retry);
+                return;
             }
             Err(error) => (0, Err(error), None),
         };
@@ -306,7 +345,10 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         self.running.count_slots();
         let began = Instant::now();
         while self.ahead().may_submit() {
-            let next = self.take_returned().or_else(|| self.ahead().may_read().then(|| self.read_inputs())?);
+            let next = match self.take_returned() {
+                None if self.ahead().may_read() => self.read_inputs(),
+                returned => returned,
+            };
             let Some((start, inputs, is_retry)) = next else { return };
             self.submit(start, inputs, is_retry);
             if self.running.chunks.has_next() && began.elapsed() > chunking::DURATION {
@@ -327,9 +369,13 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         let sent_bytes = values.encoded_bytes();
         let values = values.unpack::<Vec<O>>()?;
         let errors = errors.unpack::<Errors>()?;
-        let known = if sent_bytes > 0 { Some(sent_bytes) } else { measured(&values, self.ahead()) };
-        self.running.result_bytes = known.unwrap_or(self.running.result_bytes);
-        let bytes = if sent_bytes > 0 { (span.bytes + sent_bytes).saturating_sub(rest.encoded_bytes()) } else { 0 };
+        let mut transferred_bytes = 0;
+        if sent_bytes > 0 {
+            self.running.result_bytes = sent_bytes;
+            transferred_bytes = (span.bytes + sent_bytes).saturating_sub(rest.encoded_bytes());
+        } else if let Some(measured_bytes) = measured(&values, self.ahead()) {
+            self.running.result_bytes = measured_bytes;
+        }
         let mut values = values.into_iter().map(Ok);
         let mut results = Vec::with_capacity(values.len());
         for (at, error) in errors {
@@ -338,10 +384,11 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         }
         results.extend(values);
         if results.len() < span.len {
-            self.returned.insert(span.start + results.len(), (rest.unpack::<Vec<I::Item>>()?.into(), false));
+            let unbegun = rest.unpack::<Vec<I::Item>>()?;
+            self.returned.insert(span.start + results.len(), (unbegun.into(), false));
         }
         if !self.running.needs_single_inputs() {
-            self.chunk_len = chunking::next_len(results.len(), setup, took, bytes);
+            self.chunk_len = chunking::next_len(results.len(), setup, took, transferred_bytes);
         }
         Ok((results, self.running.result_bytes))
     }
@@ -349,15 +396,20 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
     /// Any input of a chunk may have caused its failure, so each runs again alone.
     fn on_failed(&mut self, span: Span, error: TaskError) {
         let is_final = error.is_cancelled() || matches!(error.kind(), TaskErrorKind::NoRuntime { .. });
-        match span.kept.filter(|_| !is_final).map(Packed::unpack::<Vec<I::Item>>) {
-            Some(Ok(inputs)) => drop(self.returned.insert(span.start, (inputs.into(), true))),
-            _ => drop(self.ended.insert(span.start, (vec![Err(error); span.len], 0))),
+        if let Some(kept) = span.kept
+            && !is_final
+            && let Ok(inputs) = kept.unpack::<Vec<I::Item>>()
+        {
+            self.returned.insert(span.start, (inputs.into(), true));
+        } else {
+            self.ended.insert(span.start, (vec![Err(error); span.len], 0));
         }
     }
 
     fn next_chunk(&mut self) -> Option<Vec<Result<O, TaskError>>> {
         loop {
-            if let Some(first) = self.ended.first_entry().filter(|first| self.due.is_none_or(|due| due == *first.key()))
+            if let Some(first) = self.ended.first_entry()
+                && self.due.is_none_or(|due| due == *first.key())
             {
                 let (results, bytes) = first.remove();
                 self.due = self.due.map(|due| due + results.len());

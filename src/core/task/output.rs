@@ -168,7 +168,7 @@ impl<O: Output> AnyStream for O {
 
 /// The error of the current task for a failure that the runtime has found.
 pub(crate) fn failed_here(engine: &Engine, message: String) -> TaskError {
-    let task = context::current_task().map_or_else(String::new, |task| task.head().name().to_owned());
+    let task = context::current_task().map(|task| task.head().name().to_owned()).unwrap_or_default();
     TaskErrorKind::Failed { task, node: engine.name.clone(), message, causes: Vec::new() }.into()
 }
 
@@ -201,7 +201,8 @@ impl<T: Data> Output for Single<T> {
     }
 
     fn encode(value: &T) -> Result<Vec<Opaque>, TaskError> {
-        Ok(vec![Opaque::of(value)?])
+        let encoded = Opaque::of(value)?;
+        Ok(vec![encoded])
     }
 
     fn fill_encoded(&self, parts: Vec<WireForm>) -> Result<(), TaskError> {
@@ -314,10 +315,9 @@ impl<T: Data> Output for Many<T> {
 
     fn new(task: TaskId, options: Option<&TaskOptions>) -> Self {
         let count = options.and_then(|options| options.num_returns).unwrap_or(1);
-        Self {
-            objects: (0..count).map(|at| ObjectCell::pending(ObjectId::of_return(task, at as u32))).collect(),
-            end: (count == 0).then(|| ObjectCell::pending(ObjectId::of_return(task, 0))),
-        }
+        let objects = (0..count).map(|at| ObjectCell::pending(ObjectId::of_return(task, at as u32))).collect();
+        let end = if count == 0 { Some(ObjectCell::pending(ObjectId::of_return(task, 0))) } else { None };
+        Self { objects, end }
     }
 
     fn fill(&self, engine: &Arc<Engine>, _task: TaskId, value: Vec<T>) -> Result<(), TaskError> {
@@ -325,9 +325,9 @@ impl<T: Data> Output for Many<T> {
             let message = format!("num_returns is {} and the task gave {} values", self.objects.len(), value.len());
             return Err(failed_here(engine, message));
         }
-        let sealed: Result<Vec<_>, _> =
-            self.objects.iter().zip(value).map(|(cell, value)| seal(engine, cell.id(), value)).collect();
-        for (cell, stored) in self.objects.iter().zip(sealed?) {
+        let sealed = self.objects.iter().zip(value).map(|(cell, value)| seal(engine, cell.id(), value));
+        let sealed = sealed.collect::<Result<Vec<_>, _>>()?;
+        for (cell, stored) in self.objects.iter().zip(sealed) {
             cell.fill(Ok(stored));
         }
         if let Some(end) = &self.end {
@@ -356,8 +356,11 @@ impl<T: Data> Output for Many<T> {
         TaskCell<K, P, Self>: Task,
     {
         let Self { objects, end } = &cell.out;
-        let end = end.iter().cloned().map(|end| end as Arc<dyn Object>);
-        objects.iter().cloned().map(|object| object as Arc<dyn Object>).chain(end).collect()
+        // A task with an `end` has no other results.
+        if let Some(end) = end {
+            return vec![end.clone()];
+        }
+        objects.iter().cloned().map(|object| object as Arc<dyn Object>).collect()
     }
 
     fn fail(&self, error: TaskError) {

@@ -85,7 +85,8 @@ impl<T> Reply<T> {
         T: Send + 'static,
     {
         let slot = SharedSlot(Arc::new(Mutex::new(Slot::Empty)));
-        (Self { slot: slot.clone(), erase: |value| Box::new(value), value: PhantomData }, Deferred(slot, PhantomData))
+        let reply = Self { slot: slot.clone(), erase: |value| Box::new(value), value: PhantomData };
+        (reply, Deferred(slot, PhantomData))
     }
 
     /// Answers with a value.
@@ -93,7 +94,8 @@ impl<T> Reply<T> {
     /// If the method of this call panics afterwards, the caller gets the panic. An answer that another thread sends
     /// after a kill arrives only in an embedded runtime.
     pub fn send(self, value: T) {
-        self.slot.give(Some(Ok((self.erase)(value))));
+        let value = (self.erase)(value);
+        self.slot.give(Some(Ok(value)));
     }
 
     /// Answers with an error, like a method that returns `Err`.
@@ -145,7 +147,8 @@ impl<T> Deferred<T> {
 impl Deferred<AnyValue> {
     /// Connects the reply to its call, after the method has returned.
     pub(crate) fn bind(self, call: Arc<dyn DeferredCall>) {
-        let mut slot = self.0 .0.lock();
+        let Self(SharedSlot(slot), _) = &self;
+        let mut slot = slot.lock();
         match std::mem::replace(&mut *slot, Slot::Used) {
             Slot::Early(given) => {
                 drop(slot);

@@ -29,7 +29,10 @@ struct SpanOutcome(Option<Context>);
 
 impl SpanOutcome {
     fn set<V>(mut self, given: Given<V>) -> Given<V> {
-        if let (Some(context), Err(error)) = (self.0.take(), &given) {
+        let context = self.0.take();
+        if let Some(context) = context
+            && let Err(error) = &given
+        {
             context.span().set_status(Status::error(error.to_string()));
         }
         given
@@ -57,11 +60,18 @@ pub(crate) fn around_body<V: 'static>(
 /// `None` if the context of this thread can stay.
 #[inline]
 fn context_of_body(head: &TaskHead, parent: Option<&TraceContext>) -> Option<Context> {
-    match parent {
-        _ if !has_context() => None,
-        Some(parent) => Some(context_of(head, parent)),
-        // A thread that waits inside a span can run a task that does not belong to it.
-        None => Context::map_current(Context::has_active_span).then(Context::new),
+    if !has_context() {
+        return None;
+    }
+    if let Some(parent) = parent {
+        return Some(context_of(head, parent));
+    }
+    // A thread that waits inside a span can run a task that does not belong to it.
+    let is_in_span = Context::map_current(Context::has_active_span);
+    if is_in_span {
+        Some(Context::new())
+    } else {
+        None
     }
 }
 
@@ -70,7 +80,10 @@ fn in_context<V: 'static>(context: Context, body: Box<dyn FnOnce() -> Body<V> + 
     let _attached = context.clone().attach();
     match body() {
         Body::Now(given) => Body::Now(outcome.set(given)),
-        Body::Later(future) => Body::Later(Box::pin(async move { outcome.set(future.await) }.with_context(context))),
+        Body::Later(future) => {
+            let observed = async move { outcome.set(future.await) };
+            Body::Later(Box::pin(observed.with_context(context)))
+        }
         deferred @ Body::Deferred(_) => {
             let _ = outcome.set(Ok(()));
             deferred
@@ -84,7 +97,9 @@ pub(crate) fn around_future<V: 'static>(
     parent: Option<&TraceContext>,
     future: BoxFuture<'static, Given<V>>,
 ) -> BoxFuture<'static, Given<V>> {
-    let Some(context) = parent.map(|parent| context_of(head, parent)) else { return future };
+    let Some(parent) = parent else { return future };
+    let context = context_of(head, parent);
     let outcome = SpanOutcome(Some(context.clone()));
-    Box::pin(async move { outcome.set(future.await) }.with_context(context))
+    let observed = async move { outcome.set(future.await) };
+    Box::pin(observed.with_context(context))
 }

@@ -127,7 +127,8 @@ impl<K, A: ArgSet, O: Output> Drop for TaskCell<K, A, O> {
         if user_code::is_node_reader() {
             let results = std::mem::replace(&mut self.out, O::new(self.head.id, None));
             let args = std::mem::replace(&mut self.args, ArgSlot::new(None));
-            user_code::drop_elsewhere(Box::new((args, self.head.options.take(), results)));
+            let options = self.head.options.take();
+            user_code::drop_elsewhere(Box::new((args, options, results)));
         } else if !self.args.is_empty() || self.head.options.is_some() {
             args::AnyArgs::clear(&self.args);
             panics::contain_drop(self.head.options.take());

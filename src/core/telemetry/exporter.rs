@@ -21,8 +21,8 @@ use ureq::{
 
 /// The exporter that the variables describe. `None` without an endpoint, or if the SDK or its traces are disabled.
 pub(super) fn from_env() -> io::Result<Option<SpanExporter>> {
-    let is = |name, expected| variable(name).is_some_and(|value| value.eq_ignore_ascii_case(expected));
-    if is("OTEL_SDK_DISABLED", "true") || is("OTEL_TRACES_EXPORTER", "none") {
+    let is_set_to = |name, expected| variable(name).is_some_and(|value| value.eq_ignore_ascii_case(expected));
+    if is_set_to("OTEL_SDK_DISABLED", "true") || is_set_to("OTEL_TRACES_EXPORTER", "none") {
         return Ok(None);
     }
     let Some(is_https) = setting("ENDPOINT", is_https)? else { return Ok(None) };
@@ -31,29 +31,36 @@ pub(super) fn from_env() -> io::Result<Option<SpanExporter>> {
         "http/protobuf" => Ok(Protocol::HttpBinary),
         _ => Err(format!("{name} is not supported; use http/protobuf or http/json, usually on port 4318")),
     });
-    // A deployment often sets this variable for all its programs.
-    let protocol =
-        protocol.inspect_err(|error| warn_once(&format!("{error}. Spans are sent as http/json"))).unwrap_or(None);
+    let protocol = match protocol {
+        Ok(protocol) => protocol.unwrap_or(Protocol::HttpJson),
+        // A deployment often sets this variable for all its programs.
+        Err(error) => {
+            warn_once(&format!("{error}. Spans are sent as http/json"));
+            Protocol::HttpJson
+        }
+    };
     setting("COMPRESSION", |name| match name.to_ascii_lowercase().as_str() {
         "gzip" | "none" => Ok(()),
         _ => Err(format!("{name} is not supported; use gzip or none")),
     })?;
     setting("HEADERS", check_headers)?;
-    let timeout = match setting("TIMEOUT", |ms| ms.parse::<u32>().map_err(|_| "use a number of milliseconds"))? {
+    let timeout_ms = setting("TIMEOUT", |ms| ms.parse::<u32>().map_err(|_| "use a number of milliseconds"))?;
+    let timeout = match timeout_ms {
         None => OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT,
         // Zero means no limit.
         Some(0) => Duration::from_millis(u32::MAX.into()),
         Some(ms) => Duration::from_millis(ms.into()),
     };
-    let tls = TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(actinic_actors::net::tls::provider().map_err(io::Error::other)?)
-        .root_certs(if is_https { roots()? } else { RootCerts::new_with_certs(&[]) });
+    let provider = actinic_actors::net::tls::provider().map_err(io::Error::other)?;
+    let roots = if is_https { roots()? } else { RootCerts::new_with_certs(&[]) };
+    let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider).root_certs(roots).build();
     // A redirect would take the credentials in the headers to another host.
     let config = Agent::config_builder().max_redirects(0).http_status_as_error(false).timeout_global(Some(timeout));
+    let agent = config.tls_config(tls).build().into();
     let exporter = SpanExporter::builder()
         .with_http()
-        .with_http_client(CollectorClient(config.tls_config(tls.build()).build().into()))
-        .with_protocol(protocol.unwrap_or(Protocol::HttpJson))
+        .with_http_client(CollectorClient(agent))
+        .with_protocol(protocol)
         .with_timeout(timeout);
     exporter.build().map(Some).map_err(io::Error::other)
 }
@@ -69,7 +76,8 @@ fn setting<T, E: Display>(suffix: &str, parse: impl FnOnce(&str) -> Result<T, E>
 }
 
 fn is_https(endpoint: &str) -> Result<bool, &'static str> {
-    match endpoint.parse::<Uri>().ok().as_ref().and_then(Uri::scheme_str) {
+    let uri = endpoint.parse::<Uri>().ok();
+    match uri.as_ref().and_then(Uri::scheme_str) {
         Some("https") => Ok(true),
         Some("http") => Ok(false),
         _ => Err("use a URL that begins with http:// or https://"),
@@ -78,10 +86,17 @@ fn is_https(endpoint: &str) -> Result<bool, &'static str> {
 
 /// The error omits the text, which can contain a credential.
 fn check_headers(headers: &str) -> Result<(), &'static str> {
-    let is_valid =
-        |(name, value): (&str, &str)| name.trim().parse::<HeaderName>().is_ok() && value.parse::<HeaderValue>().is_ok();
     let mut pairs = headers.split(',').map(str::trim).filter(|pair| !pair.is_empty());
-    pairs.all(|pair| pair.split_once('=').is_some_and(is_valid)).then_some(()).ok_or("use NAME=VALUE,NAME=VALUE")
+    if pairs.all(is_valid_header) {
+        Ok(())
+    } else {
+        Err("use NAME=VALUE,NAME=VALUE")
+    }
+}
+
+fn is_valid_header(pair: &str) -> bool {
+    let Some((name, value)) = pair.split_once('=') else { return false };
+    name.trim().parse::<HeaderName>().is_ok() && value.parse::<HeaderValue>().is_ok()
 }
 
 fn roots() -> io::Result<RootCerts> {
@@ -99,8 +114,10 @@ fn roots() -> io::Result<RootCerts> {
 
 fn read_roots(path: &str) -> Result<RootCerts, HttpError> {
     let mut roots = Vec::new();
-    for item in parse_pem(&fs::read(path)?) {
-        if let PemItem::Certificate(root) = item? {
+    let pem = fs::read(path)?;
+    for item in parse_pem(&pem) {
+        let item = item?;
+        if let PemItem::Certificate(root) = item {
             roots.push(root);
         }
     }

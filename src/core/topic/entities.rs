@@ -63,7 +63,8 @@ impl LiveTopic {
     #[local]
     fn tick(&mut self) -> u64 {
         let now_ms = (pace::instant() - self.began).as_millis() as u64;
-        for id in &self.core.expire(now_ms) {
+        let silent = self.core.expire(now_ms);
+        for id in &silent {
             self.waiting.remove(id);
         }
         now_ms
@@ -92,8 +93,13 @@ impl LiveTopic {
     fn poll(&mut self, id: u128, reply: Reply<Batch>) {
         let now_ms = self.tick();
         match self.core.read(id, now_ms) {
-            None => reply.send(Batch { first: self.core.subscribe(id, now_ms), messages: Vec::new(), is_reset: true }),
-            Some((_, messages)) if messages.is_empty() => drop(self.waiting.insert(id, reply)),
+            None => {
+                let first = self.core.subscribe(id, now_ms);
+                reply.send(Batch { first, messages: Vec::new(), is_reset: true });
+            }
+            Some((_, messages)) if messages.is_empty() => {
+                self.waiting.insert(id, reply);
+            }
             Some(batch) => reply.send(Batch::of(batch)),
         }
     }
@@ -102,7 +108,10 @@ impl LiveTopic {
         let now_ms = self.tick();
         let bytes = message.size_bytes();
         self.core.publish(Input::Live(message), bytes, capacity);
-        for (id, reply) in std::mem::take(&mut self.waiting).into_iter().filter(|(_, reply)| !reply.is_cancelled()) {
+        for (id, reply) in std::mem::take(&mut self.waiting) {
+            if reply.is_cancelled() {
+                continue;
+            }
             if let Some(batch) = self.core.read(id, now_ms) {
                 reply.send(Batch::of(batch));
             }
@@ -144,7 +153,8 @@ impl StoredTopic {
         if let Some(offset) = self.subscribers.get(&name) {
             return acked.max(*offset);
         }
-        *self.subscribers.entry(name).or_insert(self.first)
+        self.subscribers.insert(name, self.first);
+        self.first
     }
 
     fn unsubscribe(&mut self, name: String) {
@@ -164,15 +174,20 @@ impl StoredTopic {
             if waiting.len().is_power_of_two() {
                 waiting.retain(|(_, reply)| !reply.is_cancelled());
             }
-            return waiting.push((first, reply));
+            waiting.push((first, reply));
+            return;
         }
         if self.tail.contains(first) {
-            return reply.send(Batch::of(self.tail.read(first)));
+            reply.send(Batch::of(self.tail.read(first)));
+            return;
         }
         let Some((activation, _)) = Activation::current() else { return };
-        match activation.read_log(first, BATCH_MAX.0) {
-            Ok(rows) => reply
-                .send(Batch::of((first, rows.into_iter().map(|(_, message)| Input::Stored(message.into())).collect()))),
+        let (batch_len_max, _) = BATCH_MAX;
+        match activation.read_log(first, batch_len_max) {
+            Ok(rows) => {
+                let messages = rows.into_iter().map(|(_, message)| Input::Stored(message.into())).collect();
+                reply.send(Batch::of((first, messages)));
+            }
             Err(error) => reply.fail(error),
         }
     }
@@ -189,9 +204,10 @@ impl StoredTopic {
         let first = (self.end + 1).saturating_sub(capacity as u64).max(self.first);
         activation.with_effects(call, |effects| {
             effects.changes.push(Change::Put(activation.log_key(offset), message.to_vec()));
-            effects.changes.extend(
-                (first > self.first).then(|| Change::Delete(activation.log_key(self.first)..activation.log_key(first))),
-            );
+            if first > self.first {
+                let expired = activation.log_key(self.first)..activation.log_key(first);
+                effects.changes.push(Change::Delete(expired));
+            }
         });
         self.first = first;
         self.end = offset + 1;

@@ -23,7 +23,10 @@ pub enum Progress {
 impl Progress {
     fn bar(&self, len: Option<usize>) -> Option<ProgressBar> {
         let Self::Bar(title) = self else { return None };
-        let bar = len.map_or_else(ProgressBar::new_spinner, |len| ProgressBar::new(len as u64));
+        let bar = match len {
+            Some(len) => ProgressBar::new(len as u64),
+            None => ProgressBar::new_spinner(),
+        };
         let style = ProgressStyle::with_template("{msg} [{bar:32}] {pos}/{len} {per_sec} {eta}");
         if let Ok(style) = style {
             bar.set_style(style.progress_chars("=> "));
@@ -79,7 +82,8 @@ pub struct Mapped<I, R: Data, F> {
 
 impl<I: Iterator, R: Data, F: FnMut(I::Item) -> ObjectRef<R>> Mapped<I, R, F> {
     fn new(inputs: I, call: F, progress: &Progress, ordered: bool) -> Self {
-        let bar = progress.bar(inputs.size_hint().1);
+        let (_, len_max) = inputs.size_hint();
+        let bar = progress.bar(len_max);
         Self { inputs: inputs.fuse(), call, under_way: UnderWay::new(ordered), bar }
     }
 }

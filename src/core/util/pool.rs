@@ -66,7 +66,12 @@ impl<H: Handle> ActorPool<H> {
 
     /// Removes an idle actor from the pool.
     pub fn pop_idle(&mut self) -> Option<H> {
-        std::iter::from_fn(|| self.idle.pop_front()).find(|actor| !actor.raw().is_dead())
+        while let Some(actor) = self.idle.pop_front() {
+            if !actor.raw().is_dead() {
+                return Some(actor);
+            }
+        }
+        None
     }
 
     /// The number of idle actors. Actors that have died are not counted.
@@ -151,14 +156,19 @@ where
 {
     /// Waits until a call ends, or an actor gets its resources. Returns whether an actor did.
     fn wait_for_unplaced(&mut self) -> bool {
-        if self.unplaced.is_empty() || (self.under_way.len() == 0 && self.inputs.peek().is_none()) {
+        if self.unplaced.is_empty() {
+            return false;
+        }
+        let is_finished = self.under_way.len() == 0 && self.inputs.peek().is_none();
+        if is_finished {
             return false;
         }
         // One loan of the caller's CPU for the whole wait.
         crate::block_in_place(|| loop {
             if Instant::now() >= self.check_at {
                 let before = self.unplaced.len();
-                self.pool.idle.extend(self.unplaced.extract_if(.., |actor| !lacks_resources(actor)));
+                let placed = self.unplaced.extract_if(.., |actor| !lacks_resources(actor));
+                self.pool.idle.extend(placed);
                 self.check_at = Instant::now() + CHECK_EVERY;
                 if self.unplaced.len() < before {
                     return true;
@@ -178,7 +188,10 @@ where
                 self.unplaced.push(actor);
                 continue;
             }
-            let Some(input) = self.inputs.next() else { return self.pool.idle.push_front(actor) };
+            let Some(input) = self.inputs.next() else {
+                self.pool.idle.push_front(actor);
+                return;
+            };
             let result = (self.call)(&actor, input);
             self.under_way.push(result, (self.submitted, actor));
             self.submitted += 1;
@@ -209,10 +222,11 @@ where
                 // Either all inputs are processed, or no actor is left.
                 return self.inputs.next().map(|_| Err(no_actor()));
             };
-            if result.as_object().error().is_none() || !actor.raw().has_ended_by_failure() {
+            let has_lost_actor = result.as_object().error().is_some() && actor.raw().has_ended_by_failure();
+            if !has_lost_actor {
                 self.pool.idle.push_back(actor);
             }
-            // At once: the next input may be far away.
+            // The result is returned before the next input is read, which may take long.
             if !self.is_ordered || number == self.returned {
                 self.returned += 1;
                 return Some(result.get());
@@ -224,7 +238,8 @@ where
 
 /// Whether a call to the actor could wait for ever. A cancelled task does not wait for the resources.
 fn lacks_resources(actor: &impl Handle) -> bool {
-    (actor.raw().waits_for_resources() || actor.raw().is_restarting()) && !crate::is_interrupted()
+    let is_unplaced = actor.raw().waits_for_resources() || actor.raw().is_restarting();
+    is_unplaced && !crate::is_interrupted()
 }
 
 fn no_actor() -> TaskError {
@@ -235,6 +250,7 @@ fn no_actor() -> TaskError {
 
 impl<H, I: Iterator, R, F> Drop for Results<'_, H, I, R, F> {
     fn drop(&mut self) {
-        self.pool.idle.extend(self.under_way.drain().map(|(_, actor)| actor).chain(self.unplaced.drain(..)));
+        self.pool.idle.extend(self.under_way.drain().map(|(_, actor)| actor));
+        self.pool.idle.extend(self.unplaced.drain(..));
     }
 }

@@ -20,7 +20,8 @@ pub(crate) struct Presence<T: Data + Default = ()> {
 impl<T: Data + Default> Presence<T> {
     /// It has no object if this thread has no runtime.
     pub(crate) fn new() -> Self {
-        let cell = context::with_thread(|thread| context::next_put(thread.engine()).1).ok().map(ObjectCell::pending);
+        let put = context::with_thread(|thread| context::next_put(thread.engine()));
+        let cell = put.ok().map(|(_, id)| ObjectCell::pending(id));
         Self { cell, last_words: T::default() }
     }
 

@@ -46,20 +46,24 @@ struct ItemRef(AnyRef);
 
 impl Item {
     fn of<T: Data>(value: T) -> Result<Self, TaskError> {
-        let is_small = || matches!(codec::encode_if_larger(&value, INLINE_BYTES_MAX), Ok(Measured::Small(_)));
-        if is_on_cluster() && is_small() {
-            // A value with references is not encoded.
-            if let Ok(encoded) = codec::to_vec(&value) {
-                return Ok(Self::Value(encoded.into()));
-            }
+        if is_on_cluster()
+&& let Ok(Measured::Small(_)) = codec::encode_if_larger(&value, INLINE_BYTES_MAX)
+// A value with references is not encoded.
+&& let Ok(encoded) = codec::to_vec(&value)
+        {
+            return Ok(Self::Value(encoded.into()));
         }
-        Ok(Self::Object(ItemRef(actinic::put(value)?.to_any())))
+        let object = actinic::put(value)?;
+        Ok(Self::Object(ItemRef(object.to_any())))
     }
 
     /// The item in a form that outlives its producer.
     async fn taken_over(self) -> Self {
         let Self::Object(ItemRef(object)) = &self else { return self };
-        borrowed::take_over(object.clone()).await.map_or(self, |copy| Self::Object(ItemRef(copy)))
+        match borrowed::take_over(object.clone()).await {
+            Some(copy) => Self::Object(ItemRef(copy)),
+            None => self,
+        }
     }
 }
 
@@ -78,10 +82,10 @@ fn caller() -> Presence {
 
 impl Serialize for ItemRef {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let index = codec::encode_ref(self.0.clone());
-        index
-            .ok_or_else(|| serde::ser::Error::custom("an item of a queue can only be encoded as part of an object"))?
-            .serialize(serializer)
+        let Some(index) = codec::encode_ref(self.0.clone()) else {
+            return Err(serde::ser::Error::custom("an item of a queue can only be encoded as part of an object"));
+        };
+        index.serialize(serializer)
     }
 }
 
@@ -123,11 +127,15 @@ impl QueueState {
     fn settle(&mut self) {
         let Self { bound, items, waiting, .. } = self;
         loop {
-            if let Some(get) = waiting.gets.first_entry().filter(|_| !items.is_empty()) {
+            if let Some(get) = waiting.gets.first_entry()
+                && let Some(item) = items.pop_front()
+            {
                 let (ticket, wake) = get.remove_entry();
-                waiting.assigned.extend(items.pop_front().map(|item| (ticket, item)));
+                waiting.assigned.insert(ticket, item);
                 let _ = wake.send(());
-            } else if let Some(put) = waiting.puts.first_entry().filter(|_| items.len() < *bound) {
+            } else if items.len() < *bound
+                && let Some(put) = waiting.puts.first_entry()
+            {
                 let (item, wake) = put.remove();
                 items.push_back(item);
                 let _ = wake.send(());
@@ -155,16 +163,21 @@ struct Ticket<'a> {
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         let mut state = self.state.lock();
-        let withdrawn = (state.waiting.gets.remove(&self.number), state.waiting.puts.remove(&self.number));
-        if let Some(call) = self.put.filter(|_| withdrawn.1.is_none()) {
+        let withdrawn_get = state.waiting.gets.remove(&self.number);
+        let withdrawn_put = state.waiting.puts.remove(&self.number);
+        if let Some(call) = self.put
+            && withdrawn_put.is_none()
+        {
             state.unanswered.truncate(UNANSWERED_MAX - 1);
             state.unanswered.push_front(call);
         }
         if let Some(item) = state.waiting.assigned.remove(&self.number) {
             state.restore(item);
         }
-        // The drop of an item is user code.
-        drop((state, withdrawn));
+        // The drop of an item is user code, so the lock is released first.
+        drop(state);
+        drop(withdrawn_get);
+        drop(withdrawn_put);
     }
 }
 
@@ -183,7 +196,8 @@ impl Serialize for QueueActor {
 
 impl<'de> Deserialize<'de> for QueueActor {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self { state: Mutex::new(QueueState::deserialize(deserializer)?), arrivals: Default::default() })
+        let state = QueueState::deserialize(deserializer)?;
+        Ok(Self { state: Mutex::new(state), arrivals: Default::default() })
     }
 }
 
@@ -212,7 +226,9 @@ impl QueueActor {
     async fn put(&self, item: Item, timeout: Option<Duration>) -> bool {
         let turn = self.arrivals.lock().await;
         let item = item.taken_over().await;
-        let (mut ticket, woken) = self.enqueue(|waiting, number, wake| _ = waiting.puts.insert(number, (item, wake)));
+        let (mut ticket, woken) = self.enqueue(|waiting, number, wake| {
+            waiting.puts.insert(number, (item, wake));
+        });
         drop(turn);
         ticket.put = context::current_task().map(|call| call.head().id);
         wait_at_most(woken, timeout).await;
@@ -239,8 +255,16 @@ impl QueueActor {
 
     /// `caller` ends the wait when the process of the caller ends. Otherwise the next item would be lost.
     async fn get(&self, timeout: Option<Duration>, caller: Option<ObjectRef<()>>) -> Option<Item> {
-        let (ticket, woken) = self.enqueue(|waiting, number, wake| _ = waiting.gets.insert(number, wake));
-        let caller = caller.filter(|_| woken.is_empty());
+        let (ticket, woken) = self.enqueue(|waiting, number, wake| {
+            waiting.gets.insert(number, wake);
+        });
+        let must_wait = woken.is_empty();
+        let caller = if must_wait {
+            caller
+        } else {
+            drop(caller);
+            None
+        };
         let waited = pin!(wait_at_most(woken, timeout));
         match caller {
             None => waited.await,
@@ -268,8 +292,12 @@ impl QueueActor {
 
 async fn wait_at_most(woken: oneshot::Receiver<()>, timeout: Option<Duration>) {
     match timeout.and_then(blocking::deadline_after) {
-        None => _ = woken.await,
-        Some(at) => _ = tokio::time::timeout_at(at.into(), woken).await,
+        None => {
+            let _ = woken.await;
+        }
+        Some(at) => {
+            let _ = tokio::time::timeout_at(at.into(), woken).await;
+        }
     }
 }
 
@@ -279,14 +307,21 @@ fn wait_unless_cancelled<T: Data>(
     operation: impl FnOnce(Option<Duration>) -> ObjectRef<T>,
 ) -> Result<T, TaskError> {
     if context::is_cancelled() {
-        return answer_of(&operation(timeout.or(Some(Duration::ZERO))));
+        let call = operation(Some(timeout.unwrap_or(Duration::ZERO)));
+        return answer_of(&call);
     }
     let call = operation(timeout);
-    if crate::is_interrupted() || (call.get().is_err() && !call.has_come()) {
+    let is_interrupted = crate::is_interrupted() || is_wait_interrupted(&call);
+    if is_interrupted {
         Cancel::cancel(&call);
     }
     // It may have taken an item that must be restored.
     answer_of(&call)
+}
+
+/// Waits for a call. Returns whether the wait has failed before the call had a result.
+fn is_wait_interrupted<T: Data>(call: &ObjectRef<T>) -> bool {
+    call.get().is_err() && !call.has_come()
 }
 
 /// As [`ObjectRef::get`], but also an interrupted task waits until the call has ended.
@@ -391,23 +426,43 @@ impl<T: Data> Queue<T> {
     fn put_for(&self, item: T, timeout: Option<Duration>) -> Result<(), QueueError> {
         let item = self.actor.raw().in_its_runtime(|| Item::of(item))?;
         let mut call = None;
-        let put = |timeout| call.insert(self.actor.put(item.clone(), timeout)).clone();
-        let is_added = match wait_unless_cancelled(timeout, put) {
-            Err(error) if error.is_cancelled() => match call.and_then(|call| call.as_object().producer()) {
-                Some(call) if self.complete_put(call.head().id, &item)? => true,
-                _ => return Err(error.into()),
-            },
-            is_added => is_added?,
+        let answer = wait_unless_cancelled(timeout, |timeout| {
+            let put = self.actor.put(item.clone(), timeout);
+            call = Some(put.clone());
+            put
+        });
+        let is_added = match answer {
+            Ok(is_added) => is_added,
+            Err(error) if error.is_cancelled() => {
+                let task = call.and_then(|call| call.as_object().producer());
+                let Some(task) = task else { return Err(error.into()) };
+                let is_completed = self.complete_put(task.head().id, &item)?;
+                if !is_completed {
+                    return Err(error.into());
+                }
+                true
+            }
+            Err(error) => return Err(error.into()),
         };
         polling::on_attempt(is_added);
-        is_added.then_some(()).ok_or(QueueError::Full)
+        if is_added {
+            Ok(())
+        } else {
+            Err(QueueError::Full)
+        }
     }
 
     /// A further cancel of the caller can end this call, too, but only before it runs.
     fn complete_put(&self, cancelled: TaskId, item: &Item) -> Result<bool, TaskError> {
         let attempt = || answer_of(&self.actor.complete_put(cancelled, item.clone()));
-        let is_final = |answer: &Result<bool, TaskError>| !answer.as_ref().is_err_and(TaskError::is_cancelled);
-        (1..CANCELS_MAX).map(|_| attempt()).find(is_final).unwrap_or_else(attempt)
+        for _ in 1..CANCELS_MAX {
+            let answer = attempt();
+            let is_cancelled = answer.as_ref().is_err_and(TaskError::is_cancelled);
+            if !is_cancelled {
+                return answer;
+            }
+        }
+        attempt()
     }
 
     /// Removes the oldest item. Waits for one.
@@ -437,7 +492,10 @@ impl<T: Data> Queue<T> {
             return Err(call.head().cancelled_error().into());
         }
         match item {
-            Item::Object(object) => Ok(answer_of(&Self::object(object)?)?),
+            Item::Object(object) => {
+                let object = Self::object(object)?;
+                Ok(answer_of(&object)?)
+            }
             Item::Value(encoded) => Self::decode(&encoded),
         }
     }
@@ -455,8 +513,13 @@ impl<T: Data> Queue<T> {
         let call = self.actor.get(None, caller.object());
         let mut get = Operation { actor: &self.actor, call, has_ended: false, undo };
         let value = async {
-            match get.call.clone().await?.ok_or(QueueError::Empty)? {
-                Item::Object(object) => Ok(Self::object(object)?.await?),
+            let answer = get.call.clone().await?;
+            let item = answer.ok_or(QueueError::Empty)?;
+            match item {
+                Item::Object(object) => {
+                    let object = Self::object(object)?;
+                    Ok(object.await?)
+                }
                 Item::Value(encoded) => Self::decode(&encoded),
             }
         };
@@ -481,9 +544,11 @@ impl<T: Data> Queue<T> {
     }
 
     fn object(item: ItemRef) -> Result<ObjectRef<T>, TaskError> {
-        ObjectRef::<T>::from_any(item.0.clone())
-            .or_else(|why| borrowed::retyped(&item.0).ok_or(why))
-            .map_err(|why| TaskErrorKind::codec("a queue's item", why.to_owned()))
+        let why = match ObjectRef::<T>::from_any(item.0.clone()) {
+            Ok(object) => return Ok(object),
+            Err(why) => why,
+        };
+        borrowed::retyped(&item.0).ok_or_else(|| TaskErrorKind::codec("a queue's item", why.to_owned()))
     }
 
     fn decode(encoded: &[u8]) -> Result<T, QueueError> {
@@ -506,6 +571,7 @@ impl<T: Data> Queue<T> {
     /// # Errors
     /// If the actor of the queue has ended.
     pub fn is_empty(&self) -> Result<bool, QueueError> {
-        Ok(self.len()? == 0)
+        let len = self.len()?;
+        Ok(len == 0)
     }
 }

@@ -12,9 +12,10 @@ pub(super) enum UnderWay<R, W> {
 
 impl<R: Data, W> UnderWay<R, W> {
     pub(super) fn new(ordered: bool) -> Self {
-        match ordered {
-            true => Self::Ordered(VecDeque::new()),
-            false => Self::Unordered(Completions::new()),
+        if ordered {
+            Self::Ordered(VecDeque::new())
+        } else {
+            Self::Unordered(Completions::new())
         }
     }
 

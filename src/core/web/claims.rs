@@ -48,7 +48,9 @@ impl Claims {
     fn first_response(&self, response: Option<StoredResponse>, called: Vec<u64>) -> Option<StoredResponse> {
         if let Some((activation, call)) = Activation::current() {
             activation.with_effects(call, |effects| {
-                effects.id = effects.id.filter(|_| response.is_some());
+                if response.is_none() {
+                    effects.id = None;
+                }
                 effects.concerns = called;
             });
         }
@@ -57,7 +59,8 @@ impl Claims {
 }
 
 fn claims_of(key: u128) -> ClaimsHandle {
-    with_key(&Claims::of((key % ENTITIES) as u16), HandleKey::Call(CallKey::new(key, Some(0))))
+    let entity = Claims::of((key % ENTITIES) as u16);
+    with_key(&entity, HandleKey::Call(CallKey::new(key, Some(0))))
 }
 
 /// Stores `own` unless the key has a response, and returns the stored one.
@@ -83,8 +86,15 @@ fn content_of(body: &[u8], boundary: Option<&str>) -> u128 {
         json.sort_all_objects();
         return hash(&[json.to_string().as_bytes()]);
     }
-    let without = |boundary| hash(&[String::from_utf8_lossy(body).replace(boundary, "").as_bytes()]);
-    boundary.map_or_else(|| hash(&[body]), without)
+    let Some(boundary) = boundary else { return hash(&[body]) };
+    let without_boundary = String::from_utf8_lossy(body).replace(boundary, "");
+    hash(&[without_boundary.as_bytes()])
+}
+
+/// The boundary between the parts of a body, if it has parts.
+fn boundary_of(request: &HttpRequest) -> Option<String> {
+    let Ok(Some(mime)) = request.mime_type() else { return None };
+    mime.get_param("boundary").map(|boundary| boundary.to_string())
 }
 
 pub(super) enum Claimed {
@@ -97,37 +107,46 @@ pub(super) enum Claimed {
 pub(super) type Claim = LocalBoxFuture<'static, actix_web::Result<Claimed>>;
 
 fn check_content(first: u64, own: u64) -> Result<(), Error> {
+    if first == own {
+        return Ok(());
+    }
     let reused = "this idempotency key was used for a request with another body or query; send a new key";
-    (first == own).then_some(()).ok_or_else(|| TaskError::failed("a request", "", reused.into()).into())
+    Err(TaskError::failed("a request", "", reused.into()).into())
 }
 
 pub(super) fn claim(request: &HttpRequest, mut payload: Payload, key: u128, stores_response: bool) -> Claim {
     let query = request.query_string().to_owned();
-    let boundary = request.mime_type().ok().flatten().and_then(|mime| Some(mime.get_param("boundary")?.to_string()));
+    let boundary = boundary_of(request);
     Box::pin(async move {
         let mut body = Vec::new();
         while body.len() <= BODY_BYTES_MAX {
             let Some(chunk) = payload.next().await else { break };
-            body.extend_from_slice(&chunk?);
+            let chunk = chunk?;
+            body.extend_from_slice(&chunk);
         }
-        let content = content_of(&body[..body.len().min(BODY_BYTES_MAX)], boundary.as_deref());
+        let compared = &body[..body.len().min(BODY_BYTES_MAX)];
+        let content = content_of(compared, boundary.as_deref());
         let own = hash(&[query.as_bytes(), &content.to_be_bytes()]) as u64;
         let mut script = None;
         if stores_response {
             let visit = Visit { content: own, time_ms: crate::entity::now_ms(), seed: chance::bits() };
             let first = claims_of(key).first_visit(visit).await?;
             check_content(first.content, own)?;
-            if first != visit
-                && let Some(response) = first_response(key, None, Vec::new()).await?
-            {
-                return Ok(Claimed::Answered(response));
+            let is_repetition = first != visit;
+            if is_repetition {
+                let stored = first_response(key, None, Vec::new()).await?;
+                if let Some(response) = stored {
+                    return Ok(Claimed::Answered(response));
+                }
             }
             script = Some(Script::new(first.time_ms, Chance::Secret(first.seed)));
         } else {
-            check_content(claims_of(key).first(own).await?, own)?;
+            let first = claims_of(key).first(own).await?;
+            check_content(first, own)?;
         }
         let rest = if body.len() > BODY_BYTES_MAX { payload } else { Payload::None };
-        let read = stream::iter((!body.is_empty()).then(|| Ok(body.into())));
-        Ok(Claimed::Open(Payload::Stream { payload: Box::pin(read.chain(rest)) as _ }, script))
+        let read = if body.is_empty() { None } else { Some(Ok(body.into())) };
+        let whole = stream::iter(read).chain(rest);
+        Ok(Claimed::Open(Payload::Stream { payload: Box::pin(whole) as _ }, script))
     })
 }

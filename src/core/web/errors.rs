@@ -67,7 +67,11 @@ respond_as!(AskError, |error| &error.clone().into());
 respond_as!(TopicError, |error| &error.clone().into());
 
 pub(super) fn task_error(error: &actix_web::Error) -> Option<&TaskError> {
-    match error.as_error::<Error>().map(|error| &error.0).or(error.as_error()) {
+    let of_runtime = match error.as_error::<Error>() {
+        Some(Error(inner)) => Some(inner),
+        None => error.as_error::<crate::Error>(),
+    };
+    match of_runtime {
         Some(crate::Error::Task(error)) => Some(error),
         _ => error.as_error(),
     }
@@ -106,7 +110,8 @@ pub(super) fn task_error(error: &actix_web::Error) -> Option<&TaskError> {
 #[must_use]
 pub fn hide_opaque_errors<B: 'static>() -> ErrorHandlers<B> {
     ErrorHandlers::new().handler(StatusCode::UNPROCESSABLE_ENTITY, |answer: ServiceResponse<B>| {
-        let Some(error) = answer.response().error().and_then(task_error).filter(|error| error.is_opaque()) else {
+        let error = answer.response().error().and_then(task_error);
+        let Some(error) = error.filter(|error| error.is_opaque()) else {
             return Ok(ErrorHandlerResponse::Response(answer.map_into_left_body()));
         };
         log(error);

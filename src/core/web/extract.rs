@@ -195,7 +195,10 @@ impl<H: Clone + 'static> FromRequest for Actor<H> {
         fn missing(handle: &str) -> actix_web::Error {
             ErrorInternalServerError(format!("no {handle} was given to `app_data`"))
         }
-        future::ready(request.app_data::<H>().cloned().map(Self).ok_or_else(|| missing(std::any::type_name::<H>())))
+        future::ready(match request.app_data::<H>() {
+            Some(handle) => Ok(Self(handle.clone())),
+            None => Err(missing(std::any::type_name::<H>())),
+        })
     }
 }
 
@@ -204,14 +207,17 @@ impl<H: Handle<Actor: EntityClass<Handle = H>>> FromRequest for Of<H> {
     type Future = Ready<Result<Self, Self::Error>>;
 
     fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
-        let key =
-            futures::FutureExt::now_or_never(Path::<<H::Actor as EntityClass>::Key>::from_request(request, payload));
-        let key = key.unwrap_or_else(|| Err(ErrorInternalServerError("the path cannot be read")));
-        future::ready(key.and_then(|key| {
-            let handle = entity_of::<H::Actor>(Arg::Value(key.into_inner()));
-            handle.raw().place().map_err(|_| actix_web::error::ErrorNotFound("not found"))?;
-            Ok(Self(handle))
-        }))
+        let extraction = Path::<<H::Actor as EntityClass>::Key>::from_request(request, payload);
+        let key = match futures::FutureExt::now_or_never(extraction) {
+            Some(Ok(key)) => key.into_inner(),
+            Some(Err(error)) => return future::ready(Err(error)),
+            None => return future::ready(Err(ErrorInternalServerError("the path cannot be read"))),
+        };
+        let handle = entity_of::<H::Actor>(Arg::Value(key));
+        if handle.raw().place().is_err() {
+            return future::ready(Err(actix_web::error::ErrorNotFound("not found")));
+        }
+        future::ready(Ok(Self(handle)))
     }
 }
 
@@ -222,7 +228,8 @@ impl<H: Handle<Actor: EntityClass<Handle = H>>> FromRequest for Idempotent<H> {
     fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
         let entity = Of::<H>::from_request(request, payload).into_inner();
         future::ready(entity.and_then(|Of(entity)| {
-            match super::idempotency::keys(request, payload, None, super::idempotency::Mode::Extractor)? {
+            let keys = super::idempotency::keys(request, payload, None, super::idempotency::Mode::Extractor)?;
+            match keys {
                 None => Ok(Self(entity)),
                 Some(keys) => Ok(Self(crate::entity::with_key(&entity, HandleKey::Request(keys.of_entity)))),
             }
@@ -245,14 +252,17 @@ fn name_in(request: &HttpRequest) -> Cow<'_, str> {
         name: String,
     }
     let name = request.match_info().get("name").unwrap_or_default();
-    match name.bytes().any(|byte| byte == b'%') {
-        true => request.match_info().load().map(|Params { name }| name).unwrap_or_default().into(),
-        false => name.into(),
+    let is_encoded = name.bytes().any(|byte| byte == b'%');
+    if !is_encoded {
+        return name.into();
     }
+    let decoded = request.match_info().load().map(|Params { name }| name);
+    decoded.unwrap_or_default().into()
 }
 
 fn is_alive<H: Handle>(handle: &H) -> bool {
-    matches!(handle.raw().place(), Ok(Place::Here(cell)) if cell.is_in_service()) || !handle.raw().is_dead()
+    let is_in_service_here = matches!(handle.raw().place(), Ok(Place::Here(cell)) if cell.is_in_service());
+    is_in_service_here || !handle.raw().is_dead()
 }
 
 impl<H: Handle> FromRequest for Named<H> {
@@ -265,8 +275,15 @@ impl<H: Handle> FromRequest for Named<H> {
             Ok(engine) => (TypeId::of::<H>(), engine),
             Err(error) => return Either::Left(future::ready(Err(error.into()))),
         };
-        let kept = FOUND.try_with(|found| found.borrow().get(&class)?.get(&*name)?.downcast_ref::<H>().cloned());
-        if let Some(handle) = kept.ok().flatten().filter(is_alive) {
+        let kept = FOUND.try_with(|found| {
+            let found = found.borrow();
+            let of_class = found.get(&class)?;
+            let handle = of_class.get(&*name)?;
+            handle.downcast_ref::<H>().cloned()
+        });
+        if let Ok(Some(handle)) = kept
+            && is_alive(&handle)
+        {
             return Either::Left(future::ready(Ok(Self(handle))));
         }
         let name = name.into_owned();
@@ -280,7 +297,8 @@ impl<H: Handle> FromRequest for Named<H> {
                         let _entered = rt.enter();
                         rt.get_actor(&name)
                     });
-                    search.await.map_err(|error| crate::Error::Io(error.into()))??
+                    let found = search.await.map_err(|error| crate::Error::Io(error.into()))?;
+                    found?
                 }
             };
             let former = FOUND.with_borrow_mut(|found| {

@@ -61,7 +61,8 @@ fn is_final(response: &ServiceResponse, key: &RequestKey) -> bool {
     }
     let invites_repetition =
         response.headers().contains_key(header::RETRY_AFTER) || matches!(status.as_u16(), 401 | 403 | 408 | 429);
-    let is_from_runtime = response.response().error().and_then(task_error).is_some_and(|error| !error.is_exception());
+    let error = response.response().error().and_then(task_error);
+    let is_from_runtime = error.is_some_and(|error| !error.is_exception());
     let is_undecided = is_from_runtime && status.is_server_error();
     !invites_repetition && !is_undecided && !key.has_uncertain_call()
 }
@@ -80,11 +81,12 @@ fn fits(response: &ServiceResponse) -> bool {
 }
 
 fn opaque_text(response: &ServiceResponse) -> Option<String> {
-    let error = task_error(response.response().error()?).filter(|error| error.is_opaque())?;
+    let error = response.response().error().and_then(task_error)?;
+    if !error.is_opaque() || response.status() != StatusCode::UNPROCESSABLE_ENTITY {
+        return None;
+    }
     match error.origin().kind() {
-        TaskErrorKind::Failed { message, .. } if response.status() == StatusCode::UNPROCESSABLE_ENTITY => {
-            Some(message.clone())
-        }
+        TaskErrorKind::Failed { message, .. } => Some(message.clone()),
         _ => None,
     }
 }

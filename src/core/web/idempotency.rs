@@ -54,42 +54,51 @@ pub(super) fn keys(
     }
     let known = request.extensions().get::<Keys>().cloned();
     let keeps_reads = !request.method().is_safe();
-    let mut keys = match known {
+    let mut keys = if mode == Mode::FirstResponse && keeps_reads {
         // A claim compares the content before the handler runs.
-        _ if mode == Mode::FirstResponse && keeps_reads => {
-            let rules = KeyRules { names_arguments: true, ..KeyRules::default() };
-            Keys::new(Request::new(Arc::new(OnceLock::from(0)), true, rules), request, key.as_bytes())
-        }
-        Some(known) => known,
-        None => {
-            let content = content_hash(request, payload, user.is_none());
-            Keys::new(Request::new(content, keeps_reads, KeyRules::default()), request, key.as_bytes())
-        }
+        let content = Arc::new(OnceLock::from(0));
+        let rules = KeyRules { names_arguments: true, ..KeyRules::default() };
+        Keys::new(Request::new(content, true, rules), request, key.as_bytes())
+    } else if let Some(known) = known {
+        known
+    } else {
+        let content = content_hash(request, payload, user.is_none());
+        Keys::new(Request::new(content, keeps_reads, KeyRules::default()), request, key.as_bytes())
     };
     if let Some(user) = user {
         // No header contains a zero byte, so no key without a user equals this one.
-        keys = Keys::new(keys.shared, request, &[key.as_bytes(), &[0], user(request).as_bytes()].concat());
+        let key_with_user = [key.as_bytes(), &[0], user(request).as_bytes()].concat();
+        keys = Keys::new(keys.shared, request, &key_with_user);
     }
     request.extensions_mut().insert(keys.clone());
     Ok(Some(keys))
 }
 
-/// It is set at the end of the body, unless another extractor has taken that before.
+/// The hash of the request. It is set at the end of the body, unless another extractor has taken the body before.
 ///
 /// `has_credentials`: nothing else tells the users apart. Otherwise a renewed token must not count.
 fn content_hash(request: &HttpRequest, payload: &mut Payload, has_credentials: bool) -> Arc<OnceLock<u64>> {
-    let value = |name| request.headers().get(name).map_or(&[][..], |value| value.as_bytes());
-    let [method, path, query] = [request.method().as_str(), request.path(), request.query_string()].map(str::as_bytes);
-    let mut hasher = Xxh3::new();
+    let value = |name| request.headers().get(name).map(header::HeaderValue::as_bytes).unwrap_or_default();
     let credential = |name| if has_credentials { value(name) } else { &[] };
-    hasher.update(
-        &hash(&[method, path, query, credential(header::AUTHORIZATION), credential(header::COOKIE)]).to_be_bytes(),
-    );
+    let head = hash(&[
+        request.method().as_str().as_bytes(),
+        request.path().as_bytes(),
+        request.query_string().as_bytes(),
+        credential(header::AUTHORIZATION),
+        credential(header::COOKIE),
+    ]);
+    let mut hasher = Xxh3::new();
+    hasher.update(&head.to_be_bytes());
     let content = Arc::new(OnceLock::new());
     // From HTTP/2 on, a body needs no header.
     let is_unannounced =
         value(header::TRANSFER_ENCODING).is_empty() && request.version() <= actix_web::http::Version::HTTP_11;
-    if matches!((value(header::CONTENT_LENGTH), is_unannounced), (b"0", _) | (b"", true)) {
+    let has_no_body = match value(header::CONTENT_LENGTH) {
+        b"0" => true,
+        b"" => is_unannounced,
+        _ => false,
+    };
+    if has_no_body {
         content.get_or_init(|| hasher.digest());
     } else if !matches!(payload, Payload::None) {
         let mut body = payload.take();
@@ -97,12 +106,11 @@ fn content_hash(request: &HttpRequest, payload: &mut Payload, has_credentials: b
         let hashed = stream::poll_fn(move |cx| {
             let chunk = std::task::ready!(body.poll_next_unpin(cx));
             match &chunk {
-                Some(chunk) => {
-                    if let Ok(bytes) = chunk {
-                        hasher.update(bytes);
-                    }
+                Some(Ok(bytes)) => hasher.update(bytes),
+                Some(Err(_)) => {}
+                None => {
+                    let _ = content.set(hasher.digest());
                 }
-                None => _ = content.set(hasher.digest()),
             }
             chunk.into()
         });

@@ -62,8 +62,10 @@ impl Keyed {
         let key = keys?.map(|keys| keys.of_path.for_all_calls());
         let stores_response = mode == Mode::FirstResponse;
         let needs_claim = !request.method().is_safe() && (stores_response || class::has_durable());
-        let claim =
-            key.as_ref().filter(|_| needs_claim).map(|key| claim(request, payload.take(), key.key, stores_response));
+        let claim = match &key {
+            Some(key) if needs_claim => Some(claim(request, payload.take(), key.key, stores_response)),
+            _ => None,
+        };
         Ok(Box::new(Self { key, claim, ..Self::default() }))
     }
 
@@ -99,13 +101,17 @@ impl Keyed {
 
     /// Takes the response of the handler if that must be stored.
     pub(super) fn begin_storing(&mut self, response: ServiceResponse) -> Option<ServiceResponse> {
-        let Some(key) = self.key.clone().filter(|_| self.script.is_some()) else { return Some(response) };
+        if self.script.is_none() {
+            return Some(response);
+        }
+        let Some(key) = self.key.clone() else { return Some(response) };
         self.storing = Some(Box::pin(first_response::store(response, key)));
         None
     }
 
     /// `None` unless a response is being stored.
     pub(super) fn poll_storing(&mut self, cx: &mut Context<'_>) -> Option<Poll<ServiceResponse>> {
-        Some(self.storing.as_mut()?.poll_unpin(cx))
+        let storing = self.storing.as_mut()?;
+        Some(storing.poll_unpin(cx))
     }
 }

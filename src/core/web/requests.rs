@@ -224,7 +224,8 @@ where
         actix_web::rt::spawn(start_in_rounds());
         let open = Arc::new(AtomicUsize::new(0));
         Services::of(&self.engine).accepted.requests.lock().push(open.clone());
-        let latest_id = Cell::new(context::next_child(&self.engine).1);
+        let (_, first_id) = context::next_child(&self.engine);
+        let latest_id = Cell::new(first_id);
         let timers = RefCell::default();
         let thread = ServerThread { service, settings: self.clone(), latest_id, open, timers };
         future::ready(Ok(RequestsService(Rc::new(thread))))
@@ -267,13 +268,14 @@ struct ServerThread<S> {
 
 impl<S> ServerThread<S> {
     fn start_timer(&self, timeout: Duration) -> Pin<Box<Sleep>> {
-        let reused = || {
-            let deadline = Instant::now().checked_add(timeout)?;
-            let mut timer = self.timers.borrow_mut().pop()?;
-            timer.as_mut().reset(deadline);
-            Some(timer)
-        };
-        reused().unwrap_or_else(|| Box::pin(sleep(timeout)))
+        if let Some(deadline) = Instant::now().checked_add(timeout) {
+            let kept = self.timers.borrow_mut().pop();
+            if let Some(mut timer) = kept {
+                timer.as_mut().reset(deadline);
+                return timer;
+            }
+        }
+        Box::pin(sleep(timeout))
     }
 
     #[inline(never)]
@@ -311,13 +313,12 @@ impl<S> OpenRequest<S> {
                 Err(error) => return Poll::Ready(Some(HttpResponse::from_error(error))),
             }
         }
-        match self.keyed.as_mut().map(|keyed| keyed.poll_claim(request, cx)) {
-            None => Poll::Ready(None),
-            Some(Poll::Pending) => {
-                self.poll_timeout(requested, cx).map(|waited| Some(HttpResponse::from_error(timed_out(waited))))
-            }
-            Some(ready) => ready,
+        let Some(keyed) = &mut self.keyed else { return Poll::Ready(None) };
+        if let Poll::Ready(response) = keyed.poll_claim(request, cx) {
+            return Poll::Ready(response);
         }
+        let waited = ready!(self.poll_timeout(requested, cx));
+        Poll::Ready(Some(HttpResponse::from_error(timed_out(waited))))
     }
 
     /// Runs code of the handler.
@@ -335,7 +336,9 @@ impl<S> OpenRequest<S> {
         requested: Option<Duration>,
         cx: &mut Context<'_>,
     ) -> Option<Poll<actix_web::Result<ServiceResponse>>> {
-        Some(match self.keyed.as_mut()?.poll_storing(cx)? {
+        let keyed = self.keyed.as_mut()?;
+        let storing = keyed.poll_storing(cx)?;
+        Some(match storing {
             Poll::Ready(response) => Poll::Ready(Ok(response)),
             Poll::Pending => self.poll_timeout(requested, cx).map(|waited| Err(timed_out(waited))),
         })
@@ -344,17 +347,19 @@ impl<S> OpenRequest<S> {
     /// Returns the timeout once that has passed since the first call. `requested` is that of the client.
     #[inline(never)]
     fn poll_timeout(&mut self, requested: Option<Duration>, cx: &mut Context<'_>) -> Poll<Duration> {
-        let Some(waited) = self.thread.settings.timeout.into_iter().chain(requested).min() else {
-            return Poll::Pending;
-        };
-        self.timer.get_or_insert_with(|| self.thread.start_timer(waited)).as_mut().poll(cx).map(|()| waited)
+        let timeouts = [self.thread.settings.timeout, requested];
+        let Some(shortest) = timeouts.into_iter().flatten().min() else { return Poll::Pending };
+        let timer = self.timer.get_or_insert_with(|| self.thread.start_timer(shortest));
+        ready!(timer.as_mut().poll(cx));
+        Poll::Ready(shortest)
     }
 }
 
 impl<S> Drop for OpenRequest<S> {
     #[inline]
     fn drop(&mut self) {
-        self.thread.open.store(self.thread.open.load(Ordering::Relaxed) - 1, Ordering::Release);
+        let open = self.thread.open.load(Ordering::Relaxed);
+        self.thread.open.store(open - 1, Ordering::Release);
         if let Some(timer) = self.timer.take() {
             self.thread.keep_timer(timer);
         }
@@ -365,10 +370,18 @@ impl<S> Drop for OpenRequest<S> {
 fn requested_timeout(request: &ServiceRequest) -> Option<Duration> {
     #[cold]
     fn parse(request: &ServiceRequest) -> Option<Duration> {
-        Duration::try_from_secs_f64(request.headers().get(&TIMEOUT_HEADER)?.to_str().ok()?.parse().ok()?).ok()
+        let header = request.headers().get(&TIMEOUT_HEADER)?;
+        let text = header.to_str().ok()?;
+        let seconds = text.parse().ok()?;
+        Duration::try_from_secs_f64(seconds).ok()
     }
     // A request has few headers, so this is faster than the hash of the name.
-    request.headers().keys().any(|name| *name == TIMEOUT_HEADER).then(|| parse(request)).flatten()
+    let has_header = request.headers().keys().any(|name| *name == TIMEOUT_HEADER);
+    if has_header {
+        parse(request)
+    } else {
+        None
+    }
 }
 
 #[cold]
@@ -405,13 +418,17 @@ where
             #[cfg(feature = "opentelemetry")]
             span: None,
         });
-        thread.latest_id.set(TaskId(thread.latest_id.get().0.wrapping_add(ID_STEP)));
-        let caller = Callback::new(thread.latest_id.get());
+        let TaskId(previous_id) = thread.latest_id.get();
+        let id = TaskId(previous_id.wrapping_add(ID_STEP));
+        thread.latest_id.set(id);
+        let caller = Callback::new(id);
         let requested_timeout = requested_timeout(&request);
-        let admission = match Callback::is_entered(FRAME_NAME) {
-            true => Admission::Nested,
-            false if engine.actors.port.is_draining() || engine.is_down() => Admission::Refused,
-            false => Admission::Accepted,
+        let admission = if Callback::is_entered(FRAME_NAME) {
+            Admission::Nested
+        } else if engine.actors.port.is_draining() || engine.is_down() {
+            Admission::Refused
+        } else {
+            Admission::Accepted
         };
         RequestFuture { unstarted: Some(request), handler: None, open, admission, caller, requested_timeout }
     }
@@ -450,22 +467,31 @@ where
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
         let open = this.open.as_mut().expect("invariant: a future is not polled after its end");
-        let _frame = (*this.admission != Admission::Nested).then(|| this.caller.enter(FRAME_NAME));
+        let _frame = match *this.admission {
+            Admission::Nested => None,
+            Admission::Accepted | Admission::Refused => Some(this.caller.enter(FRAME_NAME)),
+        };
         #[cfg(feature = "opentelemetry")]
-        if let Some(request) = this.unstarted.as_ref().filter(|_| open.keyed.is_none()) {
+        if let Some(request) = this.unstarted.as_ref()
+            && open.keyed.is_none()
+        {
             open.span = ServerSpan::start(request);
         }
         #[cfg(feature = "opentelemetry")]
         let _in_span = open.span.as_ref().map(ServerSpan::enter);
-        let answered = match this.unstarted.as_mut().filter(|_| *this.admission != Admission::Refused) {
-            Some(request) => ready!(open.poll_key(request, *this.requested_timeout, cx)),
-            None => None,
+        let is_refused = *this.admission == Admission::Refused;
+        let answered = match this.unstarted.as_mut() {
+            Some(request) if !is_refused => ready!(open.poll_key(request, *this.requested_timeout, cx)),
+            _ => None,
         };
         if let Some(request) = this.unstarted.take() {
-            if *this.admission == Admission::Refused || answered.is_some() {
+            if is_refused || answered.is_some() {
                 let response = match answered {
                     // `into_response` would drop its error, which other middleware reads.
-                    Some(response) => ServiceResponse::new(request.into_parts().0, response),
+                    Some(response) => {
+                        let (request, _) = request.into_parts();
+                        ServiceResponse::new(request, response)
+                    }
                     None => refusal(request),
                 };
                 #[cfg(feature = "opentelemetry")]
@@ -476,7 +502,8 @@ where
                 return Poll::Ready(Ok(response));
             }
             let thread = open.thread.clone();
-            this.handler.set(Some(open.within_key(|| thread.service.call(request))));
+            let handler = open.within_key(|| thread.service.call(request));
+            this.handler.set(Some(handler));
         }
         let mut response = None;
         if let Some(mut handler) = this.handler.as_mut().as_pin_mut() {
@@ -489,23 +516,25 @@ where
             };
             // The server may keep this future while it sends the body.
             this.handler.set(None);
-            response = match (handled.map(ServiceResponse::map_into_boxed_body), &mut open.keyed) {
-                (Ok(handled), Some(keyed)) => keyed.begin_storing(handled).map(Ok),
-                (handled, _) => Some(handled),
+            response = match handled.map(ServiceResponse::map_into_boxed_body) {
+                Ok(handled) if let Some(keyed) = &mut open.keyed => keyed.begin_storing(handled).map(Ok),
+                handled => Some(handled),
             };
         }
         let response = match response {
             Some(response) => response,
             None => {
-                ready!(open.poll_storing(*this.requested_timeout, cx).expect("invariant: it has taken the response"))
+                let storing = open.poll_storing(*this.requested_timeout, cx);
+                ready!(storing.expect("invariant: it has taken the response"))
             }
         };
         #[cfg(feature = "opentelemetry")]
         if let Some(span) = &open.span {
-            span.set_status(match &response {
+            let status = match &response {
                 Ok(response) => response.status(),
                 Err(error) => error.as_response_error().status_code(),
-            });
+            };
+            span.set_status(status);
         }
         *this.open = None;
         Poll::Ready(response)

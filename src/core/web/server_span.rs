@@ -26,12 +26,15 @@ impl ServerSpan {
         if !is_traced || Context::map_current(Context::has_active_span) {
             return None;
         }
-        let header = |name: &str| {
+        let mut headers = HashMap::new();
+        for name in ["traceparent", "tracestate", "baggage"] {
             let lines = request.headers().get_all(name).filter_map(|line| line.to_str().ok());
-            let value = lines.flat_map(|line| line.split(',')).map(str::trim).collect::<Vec<_>>().join(",");
-            (1..=HEADER_BYTES_MAX).contains(&value.len()).then(|| (name.to_owned(), value))
-        };
-        let headers: HashMap<_, _> = ["traceparent", "tracestate", "baggage"].into_iter().filter_map(header).collect();
+            let items: Vec<_> = lines.flat_map(|line| line.split(',')).map(str::trim).collect();
+            let value = items.join(",");
+            if (1..=HEADER_BYTES_MAX).contains(&value.len()) {
+                headers.insert(name.to_owned(), value);
+            }
+        }
         let parent = TraceContextPropagator::new().extract(&headers);
         let parent = BaggagePropagator::new().extract_with_context(&parent, &headers);
         let mut name = request.method().to_string();
@@ -45,7 +48,8 @@ impl ServerSpan {
         }
         let tracer = global::tracer("actinic");
         let span = tracer.span_builder(name).with_kind(SpanKind::Server).with_attributes(attributes);
-        Some(Self(parent.with_span(span.start_with_context(&tracer, &parent))))
+        let span = span.start_with_context(&tracer, &parent);
+        Some(Self(parent.with_span(span)))
     }
 
     pub(super) fn enter(&self) -> ContextGuard {

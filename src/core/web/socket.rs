@@ -171,10 +171,12 @@ impl Socket {
         let (response, connection) = Connection::accept(request, payload, patience)?;
         let session = async move {
             let drain = is_closing.wait_for(|is_closing| *is_closing).map(drop);
-            on_close(connection.serve(on_open, texts, on_text, drain).await).await;
+            let why = connection.serve(on_open, texts, on_text, drain).await;
+            on_close(why).await;
             drop(work);
         };
-        let mut caller = Callback::new(context::next_child(&rt.engine).1);
+        let (_, caller_id) = context::next_child(&rt.engine);
+        let mut caller = Callback::new(caller_id);
         actix_web::rt::spawn(async move {
             let mut session = pin!(session);
             poll_fn(|cx| {
@@ -191,7 +193,10 @@ fn texts<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T, E>> 
     // The items need not be `'static`, so no adapter may have their type.
     let mut values = Box::pin(values);
     let texts = futures::stream::poll_fn(move |cx| {
-        values.poll_next_unpin(cx).map(|item| item.map(|item| text(item).unwrap_or_else(|error| error)))
+        let item = std::task::ready!(values.poll_next_unpin(cx));
+        let Some(item) = item else { return std::task::Poll::Ready(None) };
+        let value_or_error = text(item).unwrap_or_else(|error| error);
+        std::task::Poll::Ready(Some(value_or_error))
     });
     until_shutdown(texts).boxed_local()
 }

@@ -35,7 +35,9 @@ pub(super) fn until_shutdown<S: Stream>(values: S) -> impl Stream<Item = S::Item
     let has_ended = context::with_thread(|thread| Services::of(thread.engine()).has_ended.subscribe());
     let mut shutdown = Box::pin(async move {
         match has_ended {
-            Ok(mut has_ended) => drop(has_ended.wait_for(|has_ended| *has_ended).await),
+            Ok(mut has_ended) => {
+                let _ = has_ended.wait_for(|has_ended| *has_ended).await;
+            }
             Err(_) => std::future::pending().await,
         }
     });
@@ -48,8 +50,8 @@ pub(super) fn until_shutdown<S: Stream>(values: S) -> impl Stream<Item = S::Item
 
 /// The JSON text of a value, or else of its error.
 pub(super) fn text<T: Serialize>(item: Result<T, impl Into<Error>>) -> Result<String, String> {
-    let unencodable = |error: serde_json::Error| Error(crate::Error::Io(error.into())).body();
-    serde_json::to_string(&item.map_err(|error| error.into().body())?).map_err(unencodable)
+    let value = item.map_err(|error| error.into().body())?;
+    serde_json::to_string(&value).map_err(|error| Error(crate::Error::Io(error.into())).body())
 }
 
 /// Responds with a stream of values as server-sent events, each as JSON.
@@ -117,17 +119,35 @@ pub fn events<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T,
 /// # Errors
 /// If the topic cannot be reached.
 pub async fn topic_events<T: Data>(request: &HttpRequest, topic: &DurableTopic<T>) -> Result<HttpResponse, Error> {
-    let seen = request.headers().get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
+    let seen = last_event_id(request);
     let end = match topic.end().await.map_err(Error::from) {
-        Err(error) if matches!(error.status_code().as_u16(), 502..=504) => return reconnection(request).ok_or(error),
-        end => end?,
+        Ok(end) => end,
+        Err(error) => {
+            let is_temporary = matches!(error.status_code().as_u16(), 502..=504);
+            if is_temporary && let Some(response) = reconnection(request) {
+                return Ok(response);
+            }
+            return Err(error);
+        }
     };
-    let first = seen.unwrap_or(u64::MAX).min(end);
-    let messages = stream::unfold(topic.replay(first)?, |mut messages| async move {
+    let first = seen.unwrap_or(end).min(end);
+    let subscription = topic.replay(first)?;
+    let messages = stream::unfold(subscription, |mut messages| async move {
         let item = messages.next().await?;
-        Some(((Some(messages.offset()), item), messages))
+        let id = Some(messages.offset());
+        Some(((id, item), messages))
     });
     Ok(numbered_events(Some(first), messages))
+}
+
+fn last_event_id(request: &HttpRequest) -> Option<u64> {
+    let header = request.headers().get("last-event-id")?;
+    let text = header.to_str().ok()?;
+    text.parse().ok()
+}
+
+fn is_runtime_ending() -> bool {
+    Runtime::current().is_ok_and(|rt| rt.is_draining() || rt.has_ended())
 }
 
 fn id_line(id: Option<u64>) -> String {
@@ -145,22 +165,25 @@ fn numbered_events<T: Serialize, E: Into<Error>>(
         Ok(value) => format!("{}data: {}\n\n", id_line(id), value.replace(['\n', '\r'], " ")),
         Err(error) => format!("{}event: failure\ndata: {error}\n\n", id_line(id)),
     });
-    // A drain ends subscriptions, and their clients must connect again.
     // Without a space, clients that only collect the lines with `data: ` skip it.
-    let end = stream::iter(["event: end\ndata:{}\n\n".to_owned()])
-        .filter(|_| std::future::ready(!Runtime::current().is_ok_and(|rt| rt.is_draining() || rt.has_ended())));
-    // `None` marks the proper end.
-    let events = until_shutdown(events.chain(end).map(Some).chain(stream::iter([None])));
-    let events =
-        stream::unfold(Box::pin(events.chain(stream::iter([Some(CUT_OFF.to_owned())]))), |mut events| async move {
-            let event = match tokio::time::timeout(KEEP_ALIVE, events.next()).await {
-                Err(_) => ":\n\n".to_owned(),
-                Ok(event) => event??,
-            };
-            Some((Bytes::from(event), events))
-        });
+    let end = stream::iter(["event: end\ndata:{}\n\n".to_owned()]);
+    // A drain ends subscriptions, and their clients must connect again.
+    let end = end.filter(|_| std::future::ready(!is_runtime_ending()));
+    // `None` marks the proper end. A shutdown cuts the stream off before that mark.
+    let marked = events.chain(end).map(Some).chain(stream::iter([None]));
+    let cut_off = stream::iter([Some(CUT_OFF.to_owned())]);
+    let events = Box::pin(until_shutdown(marked).chain(cut_off));
+    let kept_alive = stream::unfold(events, |mut events| async move {
+        let event = match tokio::time::timeout(KEEP_ALIVE, events.next()).await {
+            Ok(Some(Some(event))) => event,
+            Ok(_end) => return None,
+            Err(_silence) => ":\n\n".to_owned(),
+        };
+        Some((Bytes::from(event), events))
+    });
     // The first comment tells the client that its subscription stands.
-    let body = stream::iter([Bytes::from(format!("{}:\n\n", id_line(first)))]).chain(events).map(Ok::<_, Infallible>);
+    let greeting = Bytes::from(format!("{}:\n\n", id_line(first)));
+    let body = stream::iter([greeting]).chain(kept_alive).map(Ok::<_, Infallible>);
     let mut response = HttpResponse::Ok();
     response.content_type("text/event-stream").insert_header((header::CACHE_CONTROL, "no-cache"));
     response.insert_header(header::ContentEncoding::Identity).streaming(body)
@@ -168,14 +191,14 @@ fn numbered_events<T: Serialize, E: Into<Error>>(
 
 /// For an `EventSource`: an empty stream, after which it connects again. After a status other than 200, it would give up for good.
 pub(super) fn reconnection(request: &HttpRequest) -> Option<HttpResponse> {
-    let is_event_source =
-        request.method() == Method::GET && request.headers().get(header::ACCEPT)? == "text/event-stream";
-    let mut response = is_event_source.then(HttpResponse::Ok)?;
-    Some(
-        response
-            .content_type("text/event-stream")
-            .insert_header((header::CACHE_CONTROL, "no-store"))
-            .force_close()
-            .body(":\n\n"),
-    )
+    if request.method() != Method::GET {
+        return None;
+    }
+    let accepted = request.headers().get(header::ACCEPT)?;
+    if accepted != "text/event-stream" {
+        return None;
+    }
+    let mut response = HttpResponse::Ok();
+    response.content_type("text/event-stream").insert_header((header::CACHE_CONTROL, "no-store"));
+    Some(response.force_close().body(":\n\n"))
 }

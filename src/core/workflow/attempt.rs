@@ -33,25 +33,27 @@ const TIME_LIMIT_DEFAULT: Duration = Duration::from_secs(60);
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
 pub(super) fn after(delay: Duration) -> u64 {
-    now_ms().saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX))
+    let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
+    now_ms().saturating_add(delay_ms)
 }
 
 pub(super) fn brief(mut error: String) -> String {
-    let end = (0..=ERROR_BYTES_MAX.min(error.len())).rfind(|at| error.is_char_boundary(*at));
-    error.truncate(end.unwrap_or(0));
+    error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
     error
 }
 
 /// Returns the size of the messages, unless they and a value of `value_bytes` exceed one write.
 pub(super) fn check_size(value_bytes: usize, effects: &Effects) -> Result<usize, String> {
-    let limit = Activation::current().map_or(usize::MAX, |(activation, _)| activation.write_bytes_max() / 16 * 15);
-    match effects.size_bytes().map_err(|error| error.to_string())? {
-        bytes if bytes + value_bytes <= limit => Ok(bytes),
-        bytes => Err(format!(
-            "its value and its messages have {} bytes, and this storage allows {limit}",
-            bytes + value_bytes
-        )),
+    let limit = match Activation::current() {
+        Some((activation, _)) => activation.write_bytes_max() / 16 * 15,
+        None => usize::MAX,
+    };
+    let message_bytes = effects.size_bytes().map_err(|error| error.to_string())?;
+    let bytes = message_bytes + value_bytes;
+    if bytes > limit {
+        return Err(format!("its value and its messages have {bytes} bytes, and this storage allows {limit}"));
     }
+    Ok(message_bytes)
 }
 
 /// The error of an attempt, or its encoded value.
@@ -62,16 +64,18 @@ pub(super) struct Awaited(pub(super) Arc<Mutex<Pass>>, pub(super) usize);
 
 impl Drop for Awaited {
     fn drop(&mut self) {
-        self.0.lock().leave(self.1);
+        let Self(pass, number) = self;
+        pass.lock().leave(*number);
     }
 }
 
 impl Awaited {
     /// Waits for the outcome, or returns `None` when an attempt is due.
     pub(super) async fn next(&self) -> Option<StepOutcome> {
+        let Self(pass, number) = self;
         poll_fn(|cx| {
-            let mut pass = self.0.lock();
-            let slot = pass.slot(self.1);
+            let mut pass = pass.lock();
+            let slot = pass.slot(*number);
             slot.waker.clone_from(cx.waker());
             match &slot.stage {
                 Stage::Released(outcome) => Poll::Ready(Some(outcome.clone())),
@@ -84,18 +88,24 @@ impl Awaited {
 
     /// The idempotency key of the step.
     pub(super) fn key(&self) -> u128 {
-        let pass = self.0.lock();
-        hash(&[pass.run.seed.as_bytes(), pass.slots[&self.1].step.as_bytes()])
+        let Self(pass, number) = self;
+        let pass = pass.lock();
+        hash(&[pass.run.seed.as_bytes(), pass.slots[number].step.as_bytes()])
     }
 
     /// For a step that has ended without a value.
     pub(super) fn attempted_key(&self) -> Option<String> {
-        let pass = self.0.lock();
-        let slot = &pass.slots[&self.1];
+        let Self(pass, number) = self;
+        let pass = pass.lock();
+        let slot = &pass.slots[number];
         let has_run =
-            matches!(slot.want, Want::Attempt) && pass.run.steps.get(&slot.step).is_some_and(|of| of.failures > 0);
+            matches!(slot.want, Want::Attempt) && pass.run.steps.get(&slot.step).is_some_and(|step| step.failures > 0);
         drop(pass);
-        has_run.then(|| format!("{:032x}", self.key()))
+        if has_run {
+            Some(format!("{:032x}", self.key()))
+        } else {
+            None
+        }
     }
 
     /// Its messages are stored with its value, and dropped after a failure.
@@ -107,19 +117,22 @@ impl Awaited {
     ) {
         // Another host may have ended the step, and may have undone it. The next pass finds that out.
         if Activation::current().is_some_and(|(activation, _)| !activation.is_current()) {
-            let mut pass = self.0.lock();
-            pass.slot(self.1).stage = Stage::Spent;
+            let Self(pass, number) = self;
+            pass.lock().slot(*number).stage = Stage::Spent;
             return;
         }
         let mut attempt = StepAttempt::new(self, is_idempotent);
         let limit = policy.time_limit.unwrap_or(TIME_LIMIT_DEFAULT);
         let mut timer = pin!(tokio::time::sleep(limit));
-        let ended = poll_fn(|cx| match attempt.poll(&mut || code.as_mut().poll(cx)) {
-            Poll::Pending => timer.as_mut().poll(cx).map(|()| None),
-            ready => ready.map(Some),
+        let ended = poll_fn(|cx| {
+            let polled = attempt.poll(&mut || code.as_mut().poll(cx));
+            match polled {
+                Poll::Ready(attempted) => Poll::Ready(Ok(attempted)),
+                Poll::Pending => timer.as_mut().poll(cx).map(|()| Err(limit)),
+            }
         })
         .await;
-        attempt.end(policy, ended.ok_or(limit));
+        attempt.end(policy, ended);
     }
 }
 
@@ -139,22 +152,27 @@ impl<'a> StepAttempt<'a> {
     fn new(step: &'a Awaited, is_idempotent: bool) -> Self {
         let id = Some(CallId::new(step.key()));
         let effects = Effects { id, lasting_answers: Some(BTreeSet::new()), ..Effects::default() };
+        let Awaited(pass, _) = step;
         // The ids of calls must stay as they were when the run began.
-        let rules = KeyRules { names_arguments: step.0.lock().run.version > 0, ..KeyRules::default() };
-        let key = is_idempotent.then(|| RequestKey::of_step(step.key(), rules));
+        let names_arguments = pass.lock().run.version > 0;
+        let rules = KeyRules { names_arguments, ..KeyRules::default() };
+        let key = if is_idempotent { Some(RequestKey::of_step(step.key(), rules)) } else { None };
         Self { step, effects, awaited_runs: Arc::default(), has_panicked: false, listed_answers: 0, key }
     }
 
     fn poll(&mut self, code: &mut dyn FnMut() -> Poll<Attempted>) -> Poll<Attempted> {
         let _with_key = self.key.as_ref().map(RequestKey::enter);
-        let polled = Scope::run(&self.step.0, Some(self.awaited_runs.clone()), &mut None, &mut self.effects, code);
+        let Awaited(pass, number) = self.step;
+        let polled = Scope::run(pass, Some(self.awaited_runs.clone()), &mut None, &mut self.effects, code);
         self.has_panicked = polled.is_err();
-        if let Some(answers) = self.effects.lasting_answers.as_ref().filter(|all| all.len() > self.listed_answers) {
+        if let Some(answers) = &self.effects.lasting_answers
+            && answers.len() > self.listed_answers
+        {
             self.listed_answers = answers.len();
             // The function can drop the attempt at any wait.
-            self.step.0.lock().slot(self.step.1).answers.clone_from(answers);
+            pass.lock().slot(*number).answers.clone_from(answers);
         }
-        polled?
+        polled.unwrap_or_else(|panic| Poll::Ready(Err(panic)))
     }
 
     /// The error is the time limit that it has reached.
@@ -165,37 +183,45 @@ impl<'a> StepAttempt<'a> {
         let step = pass.slots[number].step.clone();
         let answers = std::mem::take(&mut pass.slot(*number).answers);
         let ended = match ended {
-            Ok(Ok(value)) => return end_with_value(pass, *number, value, self.effects, answers),
+            Ok(Ok(value)) => {
+                end_with_value(pass, *number, value, self.effects, answers);
+                return;
+            }
             Ok(Err(error)) => Ok(error),
             Err(limit) => Err(limit),
         };
         pass.keep_answers(&step, answers);
         let error = match ended {
             Ok(error) => brief(error),
-            // Another run can take any time, so the wait for it uses up no attempt.
-            Err(_) if policy.time_limit.is_none() && Arc::strong_count(&self.awaited_runs) > 1 => return,
-            Err(limit) => format!("it has not ended within {limit:?}"),
+            Err(limit) => {
+                // Another run can take any time, so the wait for it uses up no attempt.
+                let awaits_run = Arc::strong_count(&self.awaited_runs) > 1;
+                if policy.time_limit.is_none() && awaits_run {
+                    return;
+                }
+                format!("it has not ended within {limit:?}")
+            }
         };
         let bytes = error.len();
         if pass.cancel_watchers.is_some() && pass.is_cancelled(&pass.slots[number]) {
             // The step now ends as cancelled, also if this was its last attempt.
-            return pass.write(Some(Entry::Failed { step, error, until_ms: 0, halted_in: None }), Order::None, bytes);
+            let failed = Entry::Failed { step, error, until_ms: 0, halted_in: None };
+            pass.write(Some(failed), Order::None, bytes);
+            return;
         }
-        match policy.pause_after(pass.run.steps[&step].failures + 1) {
+        let failures = pass.run.steps[&step].failures + 1;
+        match policy.pause_after(failures) {
             Some(pause) => {
-                let warning = Order::Warn(format!("tries its step `{}` again: {error}", kind_and_name(&step).1));
-                pass.write(
-                    Some(Entry::Failed { step, error, until_ms: after(pause), halted_in: None }),
-                    warning,
-                    bytes,
-                );
+                let (_, name) = kind_and_name(&step);
+                let warning = Order::Warn(format!("tries its step `{name}` again: {error}"));
+                let failed = Entry::Failed { step, error, until_ms: after(pause), halted_in: None };
+                pass.write(Some(failed), warning, bytes);
             }
             // An error would let the function undo its work because of a bug.
-            None if self.has_panicked => pass.write(
-                Some(Entry::Failed { step, error, until_ms: 0, halted_in: Some(pass.epoch) }),
-                Order::None,
-                bytes,
-            ),
+            None if self.has_panicked => {
+                let halted = Entry::Failed { step, error, until_ms: 0, halted_in: Some(pass.epoch) };
+                pass.write(Some(halted), Order::None, bytes);
+            }
             None => pass.end(*number, now_ms(), StepOutcome::Failed(error), (Order::None, bytes)),
         }
     }
@@ -212,11 +238,17 @@ fn end_with_value(
     let step = pass.slots[&number].step.clone();
     let earlier = &pass.run.steps[&step].answers;
     if earlier.difference(&answers).any(|answer| answer.is_change) {
-        warnings::on_abandoned_calls(&pass.key.0, kind_and_name(&step).1);
+        let (workflow, _) = &pass.key;
+        let (_, name) = kind_and_name(&step);
+        warnings::on_abandoned_calls(workflow, name);
     }
     effects.forget(answers.union(earlier));
     let value = value.map_err(|error| error.to_string());
-    match value.and_then(|value| Ok((check_size(value.len(), &effects)?, value))) {
+    let checked = value.and_then(|value| {
+        let bytes = check_size(value.len(), &effects)?;
+        Ok((bytes, value))
+    });
+    match checked {
         Ok((bytes, value)) => pass.end(number, now_ms(), StepOutcome::Value(value), (Order::Messages(effects), bytes)),
         Err(error) => {
             pass.keep_answers(&step, answers);

@@ -46,7 +46,8 @@ fn warn_of_run(what: &str) {
 }
 
 fn limit(workflow: &str) -> Option<usize> {
-    (Definition::named(workflow).ok()?.max_running)()
+    let definition = Definition::named(workflow).ok()?;
+    (definition.max_running)()
 }
 
 /// A run in memory. It is locked before its pass.
@@ -57,10 +58,15 @@ pub(super) struct Live {
 
 impl Live {
     pub(super) fn begin_pass(&mut self, epoch: u64) -> Option<Arc<Mutex<Pass>>> {
-        let mut pass = (self.run.phase == Phase::Running).then(|| Pass::new(key(), self.run.clone()))?;
+        if self.run.phase != Phase::Running {
+            return None;
+        }
+        let mut pass = Pass::new(key(), self.run.clone());
         pass.epoch = epoch;
         pass.is_real = true;
-        Some(self.pass.insert(Arc::new(Mutex::new(pass))).clone())
+        let pass = Arc::new(Mutex::new(pass));
+        self.pass = Some(pass.clone());
+        Some(pass)
     }
 }
 
@@ -83,13 +89,16 @@ impl Change<'_> {
 
     fn store(self) {
         let Some((activation, call)) = Activation::current() else { return };
-        let event = || {
-            let arguments = stored_record(&(&self.entries,)).expect("invariant: entries are plain data");
-            StateWrite::Event([&activation.event_header("apply")[..], &arguments].concat())
+        let write = match self.write {
+            Some(write) => write,
+            None if self.entries.is_empty() => return,
+            None => {
+                let arguments = stored_record(&(&self.entries,)).expect("invariant: entries are plain data");
+                let header = activation.event_header("apply");
+                StateWrite::Event([&header[..], &arguments].concat())
+            }
         };
-        if let Some(write) = self.write.or_else(|| (!self.entries.is_empty()).then(event)) {
-            activation.with_effects(call, |effects| effects.write = Some(write));
-        }
+        activation.with_effects(call, |effects| effects.write = Some(write));
     }
 
     fn add(&mut self, entry: Entry) {
@@ -102,8 +111,9 @@ impl Change<'_> {
         if self.run.is_final() || entry.needs_snapshot() {
             self.write = Some(StateWrite::Snapshot);
         }
-        // Such a run could keep its place for ever.
-        if matches!(entry, Entry::Cancel | Entry::Stuck(_)) && self.run.is_cancelled && self.run.stuck.is_some() {
+        // A run that is cancelled and stuck could keep its place in the queue for ever.
+        let is_cancelled_and_stuck = self.run.is_cancelled && self.run.stuck.is_some();
+        if is_cancelled_and_stuck && matches!(entry, Entry::Cancel | Entry::Stuck(_)) {
             self.leave_queue();
         }
         self.entries.push(entry);
@@ -112,10 +122,12 @@ impl Change<'_> {
     /// Adds an entry from outside, and lets a pass act on it.
     fn input(&mut self, entry: Entry) {
         self.add(entry.clone());
-        match self.pass.map(Mutex::lock).filter(|pass| !pass.is_closed) {
-            Some(mut pass) => pass.on_input(entry),
-            None if self.run.phase == Phase::Running => drop(myself().tell().advance()),
-            None => {}
+        if let Some(mut pass) = self.pass.map(Mutex::lock)
+            && !pass.is_closed
+        {
+            pass.on_input(entry);
+        } else if self.run.phase == Phase::Running {
+            myself().tell().advance();
         }
     }
 
@@ -142,10 +154,11 @@ impl Change<'_> {
         myself().cancel_reminder(WAKE);
     }
 
-    /// These steps cannot run again.
+    /// Forgets the stored answers of the steps that are over, and so cannot run again.
     fn forget_answers(&self, is_over: fn(&StepState) -> bool) {
         let steps = self.run.steps.values().filter(|step| is_over(step));
-        Effects::of_call(|effects| effects.forget(steps.flat_map(|step| &step.answers)));
+        let answers = steps.flat_map(|step| &step.answers);
+        Effects::of_call(|effects| effects.forget(answers));
     }
 
     fn leave_queue(&self) {
@@ -166,26 +179,28 @@ impl Change<'_> {
     pub(super) fn flush(&mut self) -> u64 {
         let Some(mut pass) = self.pass.map(Mutex::lock) else { return u64::MAX };
         let mut bytes = 0;
-        while let Some((entry, order, size)) =
-            (bytes < FLUSH_BYTES_MAX).then(|| pass.writes.waiting.pop_front()).flatten()
-        {
+        while bytes < FLUSH_BYTES_MAX {
+            let Some((entry, order, size)) = pass.writes.waiting.pop_front() else { break };
             bytes += WRITE_BYTES + size;
             match entry {
                 Some(entry) if !pass.is_orphan => self.add(entry),
-                Some(Entry::Called { answers, .. }) => _ = Effects::of_call(|effects| effects.forget(&answers)),
+                Some(Entry::Called { answers, .. }) => {
+                    Effects::of_call(|effects| effects.forget(&answers));
+                }
                 _ => {}
             }
             match order {
                 Order::Messages(effects) => effects.send(),
                 _ if pass.is_orphan => {}
                 Order::None => {}
-                Order::Watch(run, input, watcher) => drop(RunEntity::of(run).tell().follow(input, watcher)),
-                Order::Cancel(run) => drop(RunEntity::of(run).tell().cancel()),
+                Order::Watch(run, input, watcher) => {
+                    RunEntity::of(run).tell().follow(input, watcher);
+                }
+                Order::Cancel(run) => {
+                    RunEntity::of(run).tell().cancel();
+                }
                 Order::Warn(text) => warn_of_run(&text),
-                Order::Wake(at) => drop(match at.saturating_sub(now_ms()) {
-                    0 => myself().tell().advance(),
-                    delay => myself().remind(WAKE, Duration::from_millis(delay)).advance(),
-                }),
+                Order::Wake(at) => wake_at(at),
             }
         }
         pass.writes.count - pass.writes.waiting.len() as u64
@@ -195,13 +210,18 @@ impl Change<'_> {
     pub(super) fn start(&mut self, input: Bytes, parent: Option<&Watcher>) -> Result<(), String> {
         let origin = origin_of(&input, parent);
         if self.run.phase != Phase::NotStarted {
-            return self.run.origin.map_or(Ok(()), |first| check_reuse(first, origin));
+            return match self.run.origin {
+                Some(first) => check_reuse(first, origin),
+                None => Ok(()),
+            };
         }
         let (workflow, _) = key();
         // Parents of the same workflow could take all places while they wait for their children.
-        let is_limited = parent.is_none_or(|parent| parent.run.0 != workflow) && limit(&workflow).is_some();
+        let is_own_child =
+            matches!(parent, Some(Watcher { run: (parent_workflow, _), .. }) if *parent_workflow == workflow);
+        let is_limited = !is_own_child && limit(&workflow).is_some();
         let seed = call_id().unwrap_or_default();
-        let ticket = (is_limited && !self.run.is_cancelled).then(|| seed.clone());
+        let ticket = if is_limited && !self.run.is_cancelled { Some(seed.clone()) } else { None };
         let version = Definition::named(&workflow).map_or(0, |workflow| workflow.version);
         self.input(Entry::Started { seed, input, at_ms: now_ms(), ticket, version, origin: Some(origin) });
         self.enter_queue();
@@ -223,9 +243,10 @@ impl Change<'_> {
         if matches!(self.run.phase, Phase::Failed(_)) {
             warn_of_run(&format!("has failed, so its signal `{name}` waits for a `retry`"));
         }
-        match self.run.is_final() {
-            true => warn_of_run(&format!("has ended, so its signal `{name}` is dropped")),
-            false => self.input(Entry::Signal { name, value }),
+        if self.run.is_final() {
+            warn_of_run(&format!("has ended, so its signal `{name}` is dropped"));
+        } else {
+            self.input(Entry::Signal { name, value });
         }
         Ok(())
     }
@@ -234,10 +255,13 @@ impl Change<'_> {
     pub(super) fn follow(&mut self, input: Option<Bytes>, watcher: Watcher) {
         if let Some(input) = input {
             let must_retry = watcher.is_retried && matches!(self.run.phase, Phase::Failed(_));
-            let continued =
-                self.start(input, Some(&watcher)).and_then(|()| if must_retry { self.retry() } else { Ok(()) });
+            let mut continued = self.start(input, Some(&watcher));
+            if continued.is_ok() && must_retry {
+                continued = self.retry();
+            }
             if let Err(error) = continued {
-                return tell_end(watcher, &Phase::Failed(error));
+                tell_end(watcher, &Phase::Failed(error));
+                return;
             }
         }
         match &self.run.phase {
@@ -284,7 +308,8 @@ impl Change<'_> {
     }
 
     pub(super) fn allow_change(&mut self, name: String) -> Result<(), String> {
-        if !self.run.steps.keys().any(|step| kind_and_name(step).1 == name) {
+        let mut step_names = self.run.steps.keys().map(|step| kind_and_name(step)).map(|(_, name)| name);
+        if !step_names.any(|step_name| step_name == name) {
             return Err(format!("the run {:?} has no step `{name}`", key()));
         }
         if !self.run.is_final() {
@@ -307,8 +332,7 @@ impl Change<'_> {
     }
 
     pub(super) fn delete(&mut self) {
-        let is_open_child = |(step, state): (&String, &StepState)| kind_and_name(step).0 == "child" && state.is_open();
-        if !self.run.is_final() && self.run.steps.iter().any(is_open_child) {
+        if !self.run.is_final() && self.run.steps.iter().any(|(step, state)| is_open_child(step, state)) {
             warn_of_run("is deleted, and its children continue; cancel a run first to end them");
         }
         self.on_end(&Phase::NotStarted);
@@ -322,9 +346,26 @@ impl Change<'_> {
     }
 }
 
+fn is_open_child(step: &str, state: &StepState) -> bool {
+    let (kind, _) = kind_and_name(step);
+    kind == "child" && state.is_open()
+}
+
+/// Lets the next pass begin at this time.
+fn wake_at(at_ms: u64) {
+    let delay_ms = at_ms.saturating_sub(now_ms());
+    if delay_ms == 0 {
+        myself().tell().advance();
+    } else {
+        myself().remind(WAKE, Duration::from_millis(delay_ms)).advance();
+    }
+}
+
 fn origin_of(input: &[u8], parent: Option<&Watcher>) -> Origin {
-    let parent = parent.map(|Watcher { run, seed, step, .. }| {
-        (hash(&[run.0.as_bytes(), run.1.as_bytes()]) as u64, hash(&[seed.as_bytes(), step.as_bytes()]) as u64)
+    let parent = parent.map(|Watcher { run: (workflow, id), seed, step, .. }| {
+        let run_hash = hash(&[workflow.as_bytes(), id.as_bytes()]) as u64;
+        let step_hash = hash(&[seed.as_bytes(), step.as_bytes()]) as u64;
+        (run_hash, step_hash)
     });
     Origin { input: hash_without_order(input), parent }
 }
@@ -333,14 +374,19 @@ fn origin_of(input: &[u8], parent: Option<&Watcher>) -> Origin {
 fn check_reuse(first: Origin, again: Origin) -> Result<(), String> {
     const OTHER_INPUT: &str = "exists with another input, so this start has no effect; use a new id";
     let is_same_input = first.input == again.input;
-    match first.parent.zip(again.parent) {
-        Some((first, again)) if first == again => {}
-        Some((first, again)) if first.0 == again.0 && is_same_input => {
-            warn_of_run("is a child of the same parent again, which gets its first result; use a new id");
+    if let Some((first_parent, first_step)) = first.parent
+        && let Some((parent, step)) = again.parent
+        && parent == first_parent
+    {
+        if step == first_step {
+            return Ok(());
         }
-        Some((first, again)) if first.0 == again.0 => return Err(format!("the run {:?} {OTHER_INPUT}", key())),
-        _ if is_same_input => {}
-        _ => warn_of_run(OTHER_INPUT),
+        if !is_same_input {
+            return Err(format!("the run {:?} {OTHER_INPUT}", key()));
+        }
+        warn_of_run("is a child of the same parent again, which gets its first result; use a new id");
+    } else if !is_same_input {
+        warn_of_run(OTHER_INPUT);
     }
     Ok(())
 }

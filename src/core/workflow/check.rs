@@ -50,13 +50,20 @@ fn check(key: RunKey, run: &RunState) -> Option<StoppedRun> {
     }
     let (pass, returned) = Player::replay(key.clone(), run.clone());
     let pass = pass.lock();
-    let changed_steps = pass.changed_steps(matches!(returned, Poll::Ready(Ok(_))));
-    let reason = match returned {
+    let has_returned = matches!(returned, Poll::Ready(Ok(_)));
+    let changed_steps = pass.changed_steps(has_returned);
+    let obstacle = match returned {
         Poll::Ready(Err(reason)) => Some(reason),
         Poll::Ready(Ok(result)) => pass.obstacle_to_end(result.is_err()),
         Poll::Pending => pass.obstacle_ahead(),
     };
-    let reason = pass.misfit.clone().or_else(|| pass.conflict()).or(reason)?;
+    let reason = if let Some(misfit) = &pass.misfit {
+        misfit.clone()
+    } else if let Some(conflict) = pass.conflict() {
+        conflict
+    } else {
+        obstacle?
+    };
     let (workflow, id) = key;
     Some(StoppedRun { workflow, id, version: run.version.max(1), reason, changed_steps })
 }

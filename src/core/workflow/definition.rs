@@ -67,18 +67,27 @@ impl Definition {
         F: Future<Output = Result<T, E>> + Send + 'static,
     {
         steps.on_value::<I>(input);
-        let future = function(steps, from_stored(input)?);
-        Ok(Box::pin(async move { stored(&future.await.map_err(ErrorText::of)?).map_err(ErrorText::of) }))
+        let input = from_stored(input)?;
+        let future = function(steps, input);
+        Ok(Box::pin(async move {
+            let value = future.await.map_err(ErrorText::of)?;
+            stored(&value).map_err(ErrorText::of)
+        }))
     }
 
     pub(super) fn named(name: &str) -> Result<&'static Self, TaskError> {
         let mut found = inventory::iter::<Self>.into_iter().filter(|definition| definition.name == name);
-        let reason = match (found.next(), found.next()) {
-            (Some(only), None) if (only.max_running)() == Some(0) => "its `max_running` must be at least 1",
-            (Some(only), None) => return Ok(only),
-            (None, _) => "this build has no such workflow; keep its stored name with `name = \"..\"`",
-            _ => "two workflows have this name; set `name = \"..\"` on one",
+        let refusal = |reason: &str| TaskErrorKind::codec(name, reason.to_owned());
+        let Some(definition) = found.next() else {
+            return Err(refusal("this build has no such workflow; keep its stored name with `name = \"..\"`"));
         };
-        Err(TaskErrorKind::codec(name, reason.to_owned()))
+        let has_namesake = found.next().is_some();
+        if has_namesake {
+            return Err(refusal("two workflows have this name; set `name = \"..\"` on one"));
+        }
+        if (definition.max_running)() == Some(0) {
+            return Err(refusal("its `max_running` must be at least 1"));
+        }
+        Ok(definition)
     }
 }

@@ -63,7 +63,8 @@ impl Driver {
             pass.warn_of_conflicts();
             if !self.player.effects.is_empty() {
                 if self.player.effects.reach_other_than_runs() {
-                    warnings::on_message_outside_of_steps(&pass.key.0);
+                    let (workflow, _) = &pass.key;
+                    warnings::on_message_outside_of_steps(workflow);
                 }
                 let effects = std::mem::take(&mut self.player.effects);
                 self.player.effects.id = effects.id;
@@ -75,26 +76,32 @@ impl Driver {
             let now = now_ms();
             let obstacle = match &polled {
                 Poll::Ready(Ok(result)) => pass.obstacle_to_end(result.is_err()),
-                _ => pass.next_input.as_ref().and_then(|_| pass.obstacle_to_end(false)),
+                _ if pass.next_input.is_some() => pass.obstacle_to_end(false),
+                _ => None,
             };
             if let Some(reason) = obstacle {
                 return Ok(Stop::Stuck(reason));
             }
-            match (polled, pass.next_input.take()) {
-                (Poll::Ready(Err(reason)), _) => return Ok(Stop::Stuck(reason)),
-                (Poll::Ready(Ok(result)), _) => finish(pass, result),
-                (Poll::Pending, Some(input)) => {
+            let next_input = pass.next_input.take();
+            match polled {
+                Poll::Ready(Err(reason)) => return Ok(Stop::Stuck(reason)),
+                Poll::Ready(Ok(result)) => finish(pass, result),
+                Poll::Pending if let Some(input) = next_input => {
                     let seed = format!("{:032x}", hash(&[pass.run.seed.as_bytes(), b"again"]));
                     let version = pass.declared_version;
                     pass.write(Some(Entry::StartedOver { seed, input, at_ms: now, version }), Order::Wake(now), 0);
                 }
-                (Poll::Pending, None) => {
-                    pass.is_yielding |=
-                        is_moving || (self.first_attempt.is_some_and(|at| at.elapsed() > TURN) && !pass.has_attempts());
+                Poll::Pending => {
+                    let is_turn_over = self.first_attempt.is_some_and(|at| at.elapsed() > TURN);
+                    if is_moving || (is_turn_over && !pass.has_attempts()) {
+                        pass.is_yielding = true;
+                    }
                     match pass.settle(now) {
                         Settled::Progress => continue,
                         Settled::Busy(until) => {
-                            self.first_attempt = self.first_attempt.or_else(|| pass.has_attempts().then(Instant::now));
+                            if self.first_attempt.is_none() && pass.has_attempts() {
+                                self.first_attempt = Some(Instant::now());
+                            }
                             return Err(until);
                         }
                         Settled::Doubt => return Ok(Stop::Doubt),
@@ -116,21 +123,27 @@ impl Driver {
                 Err(until) => until,
             };
             let has_writes = !self.player.pass.lock().writes.waiting.is_empty();
-            self.flushing = self.flushing.take().or_else(|| has_writes.then(self.flush));
-            match self.flushing.as_mut().map(|flushing| Pin::new(flushing).poll(cx)) {
-                Some(Poll::Ready(Ok(stored))) => {
-                    self.player.pass.lock().writes.stored = stored;
-                    self.flushing = None;
-                    continue;
+            if has_writes && self.flushing.is_none() {
+                self.flushing = Some((self.flush)());
+            }
+            if let Some(flushing) = &mut self.flushing
+                && let Poll::Ready(flushed) = Pin::new(flushing).poll(cx)
+            {
+                match flushed {
+                    Ok(stored) => self.player.pass.lock().writes.stored = stored,
+                    Err(error) => return Poll::Ready(Stop::NotStored(error)),
                 }
-                Some(Poll::Ready(Err(error))) => return Poll::Ready(Stop::NotStored(error)),
-                _ if until == UnixMs::MAX => return Poll::Pending,
-                _ => {}
+                self.flushing = None;
+                continue;
+            }
+            if until == UnixMs::MAX {
+                return Poll::Pending;
             }
             self.timer.take_if(|(at, _)| *at != until);
-            let (_, timer) = self
-                .timer
-                .get_or_insert_with(|| (until, Box::pin(sleep(Duration::from_millis(until.saturating_sub(now_ms()))))));
+            let (_, timer) = self.timer.get_or_insert_with(|| {
+                let delay = Duration::from_millis(until.saturating_sub(now_ms()));
+                (until, Box::pin(sleep(delay)))
+            });
             std::task::ready!(timer.as_mut().poll(cx));
             self.timer = None;
         }
@@ -151,8 +164,11 @@ impl Driver {
 /// The function has returned.
 fn finish(pass: &mut Pass, result: Result<Bytes, ErrorText>) {
     let is_opaque = result.as_ref().is_err_and(|error| error.is_opaque || pass.has_opaque_error);
-    let fitting = |value: Bytes| check_size(value.len(), &Effects::default()).map(|_| value);
-    let phase = match result.map_err(|error| error.text).and_then(fitting) {
+    let storable = match result {
+        Ok(value) => check_size(value.len(), &Effects::default()).map(|_| value),
+        Err(error) => Err(error.text),
+    };
+    let phase = match storable {
         Ok(value) => Phase::Done(value),
         // If a compensation has failed, a retry must remain possible.
         Err(_) if pass.run.is_cancelled && pass.run.failed.is_empty() => Phase::Cancelled,
@@ -179,8 +195,11 @@ pub(super) async fn drive(
     let count = {
         let pass = &mut *pass.lock();
         pass.is_closed = true;
-        if let Some(reason) = ran.clone().err().map(brief).filter(|reason| pass.run.stuck.as_ref() != Some(reason)) {
-            pass.record(Entry::Stuck(Some(reason)));
+        if let Err(reason) = &ran {
+            let reason = brief(reason.clone());
+            if pass.run.stuck.as_ref() != Some(&reason) {
+                pass.record(Entry::Stuck(Some(reason)));
+            }
         }
         pass.writes.count
     };

@@ -55,20 +55,30 @@ impl Serialize for RunEntity {
 }
 
 fn upcast(snapshot: Stored<'_>) -> Result<RunEntity, TaskError> {
-    Ok(RunState::from(snapshot.decode::<RunOfVersion1>()?).into())
+    let old = snapshot.decode::<RunOfVersion1>()?;
+    Ok(RunState::from(old).into())
 }
 
 inventory::submit! { StateCheck(CLASS, replays) }
 
 /// Whether this build reads the input and the results of an open run. It attempts no step.
 fn replays(state: &dyn Any) -> Result<(), String> {
-    let run = state.downcast_ref().map(|RunEntity(live)| std::mem::take(&mut live.lock().run));
-    let Some(run) = run.filter(|run| matches!(run.phase, Phase::Queued | Phase::Running)) else { return Ok(()) };
+    let Some(RunEntity(live)) = state.downcast_ref() else { return Ok(()) };
+    let run = std::mem::take(&mut live.lock().run);
+    if !matches!(run.phase, Phase::Queued | Phase::Running) {
+        return Ok(());
+    }
     let hint = |why| format!("{why}; keep the types of a workflow while it has open runs");
-    let pass = Arc::new(Mutex::new(Pass::new(myself().key().unwrap_or_default(), run)));
-    let _ = Player::new(pass.clone()).map_err(hint)?.poll(&Context::from_waker(Waker::noop()));
+    let key = myself().key().unwrap_or_default();
+    let pass = Arc::new(Mutex::new(Pass::new(key, run)));
+    let mut player = Player::new(pass.clone()).map_err(hint)?;
+    let _ = player.poll(&Context::from_waker(Waker::noop()));
+    drop(player);
     let misfit = pass.lock().misfit.take();
-    misfit.map(hint).map_or(Ok(()), Err)
+    match misfit {
+        Some(why) => Err(hint(why)),
+        None => Ok(()),
+    }
 }
 
 #[remote]
@@ -91,7 +101,9 @@ impl RunEntity {
         let driven = drive(pass, activation, || myself().flush()).await;
         self.0.lock().pass = None;
         // A panic keeps the message for a mended build.
-        driven.unwrap_or_else(|reason| panic!("{reason}"));
+        if let Err(reason) = driven {
+            panic!("{reason}");
+        }
     }
 
     #[remote(concurrency_group = "actinic.changes")]

@@ -27,19 +27,22 @@ type Path = Vec<Inserted>;
 /// Whether two paths part at steps that are alike, and the first has reached its step earlier.
 fn is_earlier_twin(one: &Path, other: &Path) -> bool {
     let parting = one.iter().zip(other).find(|(one, other)| one.slot != other.slot);
-    parting
-        .is_some_and(|(one, other)| one.likeness == other.likeness && one.site == other.site && one.slot < other.slot)
+    let Some((one, other)) = parting else { return false };
+    let are_alike = one.likeness == other.likeness && one.site == other.site;
+    are_alike && one.slot < other.slot
 }
 
 /// Whether twins have reached a step right after the outcome at `place`. Only the first `count` steps of the run are examined.
 fn has_twins_after(place: u64, count: u64, run: &RunState) -> bool {
     let mut seen = BTreeSet::new();
     for (key, step) in run.steps.iter().filter(|(_, step)| step.number < count) {
-        let Some(Position { site: Site(build, code), .. }) = step.position.filter(|first| first.after == place) else {
+        let Some(Position { after, site: Site(build, code), .. }) = step.position else { continue };
+        if after != place {
             continue;
-        };
+        }
         let stem = key.trim_end_matches(|char: char| char.is_ascii_digit());
-        if !seen.insert((stem, build, code)) {
+        let is_new = seen.insert((stem, build, code));
+        if !is_new {
             return true;
         }
     }
@@ -99,12 +102,15 @@ impl Hold {
         if self.until.is_none() && until.is_some() {
             self.has_twins_ahead = has_twins_after(here.after, self.older_steps, run);
         }
-        let until = *self.until.get_or_insert(until?);
+        let own_until = until?;
+        let until = *self.until.get_or_insert(own_until);
         let (kind, name) = kind_and_name(step);
-        let likeness = match self.has_twins_ahead {
-            true if has_effects(step) => kind.into(),
-            true => format!("{kind} {name}").into(),
-            false => stem.into(),
+        let likeness = if !self.has_twins_ahead {
+            stem.into()
+        } else if has_effects(step) {
+            kind.into()
+        } else {
+            format!("{kind} {name}").into()
         };
         let mut path = self.current.clone();
         let steps_at_retry = stored.map_or(0, |stored| stored.steps_at_retry);
@@ -118,7 +124,8 @@ impl Hold {
         if self.is_after_newer_outcome {
             return 0..self.older_steps;
         }
-        self.older_steps..self.current.iter().map(|inserted| inserted.steps_at_retry).max().unwrap_or(0)
+        let steps_at_retry = self.current.iter().map(|inserted| inserted.steps_at_retry).max().unwrap_or(0);
+        self.older_steps..steps_at_retry
     }
 
     pub(super) fn remove(&mut self, number: usize) {
@@ -140,7 +147,9 @@ impl Hold {
             return;
         }
         let path = self.open.remove(&number).unwrap_or_default();
-        self.has_lost_twin |= self.has_branch_ended && is_earlier_twin(&self.current, &path);
+        if self.has_branch_ended && is_earlier_twin(&self.current, &path) {
+            self.has_lost_twin = true;
+        }
         self.has_branch_ended = true;
         self.is_after_newer_outcome = path.is_empty();
         self.current = path;

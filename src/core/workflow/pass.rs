@@ -182,8 +182,10 @@ impl Pass {
     /// Acts on an entry from outside.
     pub(super) fn on_input(&mut self, entry: Entry) {
         self.run.apply(entry);
-        if self.run.is_cancelled {
-            for attempt in self.cancel_watchers.iter_mut().flat_map(std::mem::take) {
+        if self.run.is_cancelled
+            && let Some(watchers) = &mut self.cancel_watchers
+        {
+            for attempt in std::mem::take(watchers) {
                 attempt.wake();
             }
         }
@@ -203,8 +205,12 @@ impl Pass {
 
     /// Plans the release of a slot, if its step has an outcome.
     pub(super) fn offer(&mut self, number: usize) {
-        let end = self.run.steps.get(&self.slots[&number].step).and_then(|step| step.end.as_ref());
-        self.ended.extend(end.map(|(place, ..)| (*place, number)));
+        let step = &self.slots[&number].step;
+        if let Some(stored) = self.run.steps.get(step)
+            && let Some((place, ..)) = stored.end
+        {
+            self.ended.insert((place, number));
+        }
     }
 
     /// The function has stopped waiting for a step.
@@ -223,7 +229,7 @@ impl Pass {
     /// Gives the function the earliest outcome for which it waits. Returns the time to which its clock advances.
     pub(super) fn release(&mut self) -> Option<UnixMs> {
         self.replay.on_rest();
-        let (place, number) = *self.ended.iter().find(|(place, number)| self.replay.hold.lets_pass(*place, *number))?;
+        let &(place, number) = self.ended.iter().find(|&&(place, number)| self.replay.hold.lets_pass(place, number))?;
         self.ended.remove(&(place, number));
         let stored = &self.run.steps[&self.slots[&number].step];
         let (_, at_ms, outcome) = stored.end.clone()?;
@@ -240,8 +246,8 @@ impl Pass {
 
     pub(super) fn end(&mut self, number: usize, at_ms: UnixMs, outcome: StepOutcome, (order, bytes): (Order, usize)) {
         let step = self.slots[&number].step.clone();
-        let own = if let StepOutcome::Value(value) = &outcome { value.len() } else { 0 };
-        self.write(Some(Entry::Ended { step, at_ms, outcome }), order, bytes + own);
+        let value_bytes = if let StepOutcome::Value(value) = &outcome { value.len() } else { 0 };
+        self.write(Some(Entry::Ended { step, at_ms, outcome }), order, bytes + value_bytes);
         self.offer(number);
     }
 
@@ -251,22 +257,31 @@ impl Pass {
 
     /// The function rests, and has all outcomes.
     pub(super) fn settle(&mut self, now: UnixMs) -> Settled {
-        let open: Vec<usize> = self
-            .slots
-            .iter()
-            .filter(|(_, slot)| slot.stage != Stage::Runs && !self.has_outcome(slot))
-            .filter(|(number, slot)| !self.stays_dropped(**number, slot))
-            .map(|(number, _)| *number)
-            .collect();
+        let mut open = Vec::new();
+        for (&number, slot) in &self.slots {
+            let is_waiting = slot.stage != Stage::Runs && !self.has_outcome(slot);
+            if is_waiting && !self.stays_dropped(number, slot) {
+                open.push(number);
+            }
+        }
         if self.is_orphan {
             return if self.has_attempts() { Settled::Busy(UnixMs::MAX) } else { Settled::Rests(UnixMs::MAX) };
         }
-        if let Some(settled) = open.iter().find_map(|number| self.begin(*number, now)) {
-            return settled;
+        for &number in &open {
+            if let Some(settled) = self.begin(number, now) {
+                return settled;
+            }
         }
-        // One at a time, since the function may then stop waiting for the others.
-        if self.take_signal(&open, now) || open.iter().any(|number| self.end_wait(*number, now)) {
+        // One wait ends at a time, since the function may then stop waiting for the others.
+        let has_taken_signal = self.take_signal(&open, now);
+        if has_taken_signal {
             return Settled::Progress;
+        }
+        for &number in &open {
+            let has_ended = self.end_wait(number, now);
+            if has_ended {
+                return Settled::Progress;
+            }
         }
         self.start_attempts(&open, now)
     }
@@ -294,9 +309,10 @@ impl Pass {
 
     /// The rehearsals have not found these stored steps.
     pub(super) fn on_rehearsed(&mut self, gone: BTreeSet<String>) {
-        let is_new = |(_, slot): &(&usize, &Slot)| !self.run.steps.contains_key(&slot.step);
-        let new_slots: Vec<usize> = self.slots.iter().filter(is_new).map(|(number, _)| *number).collect();
-        if !self.replay.on_rehearsed(gone, &self.run, &new_slots) {
+        let unstored = self.slots.iter().filter(|(_, slot)| !self.run.steps.contains_key(&slot.step));
+        let new_slots: Vec<usize> = unstored.map(|(number, _)| *number).collect();
+        let are_inserted = self.replay.on_rehearsed(gone, &self.run, &new_slots);
+        if !are_inserted {
             for number in new_slots {
                 self.slot(number).position.holds_until = None;
             }
@@ -306,11 +322,16 @@ impl Pass {
     fn begin(&mut self, number: usize, now: UnixMs) -> Option<Settled> {
         let slot = &self.slots[&number];
         let stored = self.run.steps.get(&slot.step);
-        if stored.is_some_and(|step| !step.is_left && step.halted_in.is_none_or(|epoch| epoch == self.epoch)) {
-            return None;
+        if let Some(stored) = stored {
+            let has_halted_in_other_epoch = stored.halted_in.is_some_and(|epoch| epoch != self.epoch);
+            if !stored.is_left && !has_halted_in_other_epoch {
+                return None;
+            }
         }
         let step = slot.step.clone();
-        if let Some(settled) = stored.is_none().then(|| self.obstacle_to(&step)).flatten() {
+        if stored.is_none()
+            && let Some(settled) = self.obstacle_to(&step)
+        {
             return Some(settled);
         }
         let is_added = self.replay.missing(&self.run).next().is_some();
@@ -326,29 +347,39 @@ impl Pass {
         };
         let position = Some(slot.position);
         let follows_failure = is_added && slot.follows_failure;
-        self.write(
-            Some(Entry::Began { step, at_ms: now, until_ms: slot.until_ms, is_added, follows_failure, position }),
-            order,
-            bytes,
-        );
-        is_cancelled
-            .then(|| self.end(number, now, StepOutcome::Cancelled, (Order::None, 0)))
-            .map(|()| Settled::Progress)
+        let began = Entry::Began { step, at_ms: now, until_ms: slot.until_ms, is_added, follows_failure, position };
+        self.write(Some(began), order, bytes);
+        if !is_cancelled {
+            return None;
+        }
+        self.end(number, now, StepOutcome::Cancelled, (Order::None, 0));
+        Some(Settled::Progress)
+    }
+
+    /// The index and the name of the earliest signal for which a step waits, and the slot of that step. Runs user code.
+    fn awaited_signal(&self, open: &[usize]) -> Option<(usize, String, usize)> {
+        let mut waits = BTreeMap::new();
+        // In reverse, so that the first wait for a name stays.
+        for &number in open.iter().rev() {
+            let slot = &self.slots[&number];
+            if let Want::Signal(fits) = slot.want {
+                let (_, name) = kind_and_name(&slot.step);
+                waits.insert(name, (number, fits));
+            }
+        }
+        for (index, (name, value)) in self.run.signals.iter().enumerate() {
+            let Some(&(number, fits)) = waits.get(name.as_str()) else { continue };
+            match fits(value) {
+                Ok(()) => return Some((index, name.clone(), number)),
+                Err(wanted) => self.warn_of_misfit(name, wanted),
+            }
+        }
+        None
     }
 
     /// Takes the earliest signal for which a step waits. Runs user code.
     fn take_signal(&mut self, open: &[usize], at_ms: UnixMs) -> bool {
-        let waits = open.iter().rev().filter_map(|number| match &self.slots[number] {
-            slot @ Slot { want: Want::Signal(fits), .. } => Some((kind_and_name(&slot.step).1, (*number, *fits))),
-            _ => None,
-        });
-        let waits: BTreeMap<_, _> = waits.collect();
-        let find_wait = |(index, (name, value)): (usize, &(String, Bytes))| {
-            let (number, fits) = waits.get(&name[..])?;
-            fits(value).inspect_err(|wanted| self.warn_of_misfit(name, wanted)).ok()?;
-            Some((index, name.clone(), *number))
-        };
-        let Some((index, name, number)) = self.run.signals.iter().enumerate().find_map(find_wait) else { return false };
+        let Some((index, name, number)) = self.awaited_signal(open) else { return false };
         if self.run.signals[..index].iter().any(|(other, _)| *other == name) {
             self.record(Entry::Overtook(index));
         }
@@ -369,17 +400,17 @@ impl Pass {
     fn end_wait(&mut self, number: usize, now: UnixMs) -> bool {
         let slot = &self.slots[&number];
         let step = &self.run.steps[&slot.step];
-        let outcome = match (&slot.want, self.run.notices.get(&slot.step)) {
-            (_, Some(outcome)) => outcome.clone(),
-            (Want::Run(child, Some(_)), _) if self.is_cancelled(slot) => {
+        let outcome = match &slot.want {
+            _ if let Some(notice) = self.run.notices.get(&slot.step) => notice.clone(),
+            Want::Run(child, Some(_)) if self.is_cancelled(slot) => {
                 self.write(None, Order::Cancel(child.clone()), 0);
                 self.slot(number).is_shielded = true;
                 return false;
             }
             // Before a crash, its first attempt may have had an effect. The function needs the outcome to undo that.
-            (Want::Attempt, _) if step.failures == 0 => return false,
+            Want::Attempt if step.failures == 0 => return false,
             _ if self.is_cancelled(slot) => StepOutcome::Cancelled,
-            (Want::Time | Want::Signal(_), _) if step.until_ms <= now => StepOutcome::Empty,
+            Want::Time | Want::Signal(_) if step.until_ms <= now => StepOutcome::Empty,
             _ => return false,
         };
         self.end(number, now, outcome, (Order::None, 0));
@@ -394,7 +425,8 @@ impl Pass {
         for (_, slot) in self.slots.iter_mut().filter(|(number, _)| open.binary_search(number).is_ok()) {
             let step = &self.run.steps[&slot.step];
             if step.halted_in.is_some() {
-                halt = step.error.as_ref().map(|error| format!("step `{}`: {error}", kind_and_name(&slot.step).1));
+                let (_, name) = kind_and_name(&slot.step);
+                halt = step.error.as_ref().map(|error| format!("step `{name}`: {error}"));
             } else if matches!(slot.want, Want::Run(..)) {
                 // Only a notice ends it.
             } else if step.until_ms > now {
@@ -404,19 +436,29 @@ impl Pass {
                 is_due = true;
             } else {
                 is_busy = true;
-                match if let Stage::Starts(after) = slot.stage { after } else { self.writes.count } {
-                    after if after <= self.writes.stored => slot.advance(Stage::Runs),
-                    after => slot.stage = Stage::Starts(after),
+                let needed_writes = match slot.stage {
+                    Stage::Starts(writes) => writes,
+                    _ => self.writes.count,
+                };
+                if needed_writes <= self.writes.stored {
+                    slot.advance(Stage::Runs);
+                } else {
+                    slot.stage = Stage::Starts(needed_writes);
                 }
             }
         }
         if halt.is_none() && self.run.stuck.is_some() {
             self.record(Entry::Stuck(None));
         }
+        if is_busy {
+            return Settled::Busy(next);
+        }
+        if is_due {
+            return Settled::Rests(now);
+        }
         match halt {
-            _ if is_busy => Settled::Busy(next),
-            Some(error) if !is_due => Settled::Halted(error),
-            _ => Settled::Rests(if is_due { now } else { next }),
+            Some(error) => Settled::Halted(error),
+            None => Settled::Rests(next),
         }
     }
 }

@@ -56,7 +56,12 @@ fn current_task() -> Option<TaskId> {
 impl Scope {
     /// A blocked thread can run other tasks, which are outside of its scope.
     pub(super) fn current() -> Option<Self> {
-        SCOPE.with_borrow(Clone::clone).filter(|scope| scope.task == current_task())
+        let scope = SCOPE.with_borrow(Clone::clone)?;
+        if scope.task == current_task() {
+            Some(scope)
+        } else {
+            None
+        }
     }
 
     /// Runs user code, and collects its messages. The error is the text of its panic.
@@ -80,8 +85,9 @@ struct Woken(AtomicBool, AtomicWaker);
 
 impl Wake for Woken {
     fn wake(self: Arc<Self>) {
-        self.0.store(true, Ordering::Release);
-        self.1.wake();
+        let Self(is_woken, outer_waker) = &*self;
+        is_woken.store(true, Ordering::Release);
+        outer_waker.wake();
     }
 }
 
@@ -98,15 +104,17 @@ impl Player {
     /// Fails if this build lacks the workflow, or its input does not fit.
     pub(super) fn new(pass: Arc<Mutex<Pass>>) -> Result<Self, String> {
         let mut own = pass.lock();
-        let workflow = Definition::named(&own.key.0).map_err(|error| error.to_string())?;
+        let (name, _) = &own.key;
+        let workflow = Definition::named(name).map_err(|error| error.to_string())?;
         own.declared_version = workflow.version;
         let input = own.run.input.clone();
-        let script = Script::new(own.run.started_ms, Chance::Chain(hash(&[own.run.seed.as_bytes()])));
+        let chance = Chance::Chain(hash(&[own.run.seed.as_bytes()]));
+        let script = Script::new(own.run.started_ms, chance);
         drop(own);
-        let function = (workflow.start)(Steps::new(pass.clone()), &input);
+        let function = (workflow.start)(Steps::new(pass.clone()), &input).map_err(|error| error.to_string())?;
         let effects = Effects { id: Effects::of_call(|own| own.id).flatten(), ..Effects::default() };
         Ok(Self {
-            function: function.map_err(|error| error.to_string())?,
+            function,
             pass,
             woken: Arc::new(Woken(true.into(), AtomicWaker::new())),
             script: Some(script),
@@ -136,13 +144,21 @@ impl Player {
     pub(super) fn poll(&mut self, cx: &Context<'_>) -> Poll<Returned> {
         let Self { pass, function, woken, script, effects } = self;
         let waker = Waker::from(woken.clone());
-        woken.1.take();
+        let Woken(is_woken, outer_waker) = &**woken;
+        outer_waker.take();
         loop {
-            for _ in (0..POLLS_MAX).take_while(|_| woken.0.swap(false, Ordering::AcqRel)) {
-                if let Poll::Ready(result) = Scope::run(pass, None, script, effects, || {
+            for _ in 0..POLLS_MAX {
+                let was_woken = is_woken.swap(false, Ordering::AcqRel);
+                if !was_woken {
+                    break;
+                }
+                let polled = Scope::run(pass, None, script, effects, || {
                     function.as_mut().poll(&mut Context::from_waker(&waker))
-                })? {
-                    return Poll::Ready(Ok(result));
+                });
+                match polled {
+                    Ok(Poll::Ready(result)) => return Poll::Ready(Ok(result)),
+                    Ok(Poll::Pending) => {}
+                    Err(panic) => return Poll::Ready(Err(panic)),
                 }
             }
             let Some(time_ms) = pass.lock().release() else { break };
@@ -150,9 +166,9 @@ impl Player {
                 script.time_ms = script.time_ms.max(time_ms);
             }
         }
-        woken.1.register(cx.waker());
-        if woken.0.load(Ordering::Acquire) {
-            woken.1.wake();
+        outer_waker.register(cx.waker());
+        if is_woken.load(Ordering::Acquire) {
+            outer_waker.wake();
         }
         Poll::Pending
     }

@@ -32,7 +32,8 @@ impl RunQueue {
 
     #[remote(event)]
     fn leave(&mut self, ticket: String, limit: usize) {
-        if !self.running.remove(&ticket) {
+        let was_running = self.running.remove(&ticket);
+        if !was_running {
             self.waiting.retain(|(_, other)| *other != ticket);
         }
         admit(self, limit);

@@ -41,40 +41,68 @@ pub(super) struct Rehearsal {
 ///
 /// `patience` is for futures other than steps. Without it, a rehearsal ends at such a future.
 pub(super) async fn rehearse(real: &Mutex<Pass>, patience: Option<Duration>) {
-    let to_rehearse = |real: &Pass| real.replay.to_rehearse(&real.run);
-    let Some(mut skipped) = to_rehearse(&real.lock()) else { return };
+    let to_rehearse = {
+        let real = real.lock();
+        real.replay.to_rehearse(&real.run)
+    };
+    let Some(mut skipped) = to_rehearse else { return };
     let deadline = patience.map(|patience| tokio::time::Instant::now() + patience);
     let acts_on_failure = real.lock().acts_on_failure();
     // Breadth first, so the lists with the fewest other choices than zero come first.
     let mut open = VecDeque::from([Vec::new()]);
     for _ in 0..REHEARSALS_MAX {
-        let Some(given) = open.pop_front().filter(|_| !skipped.is_empty()) else { break };
+        if skipped.is_empty() {
+            break;
+        }
+        let Some(given) = open.pop_front() else { break };
         let rehearsal = Rehearsal { choices: Choices { given, met: Vec::new() }, missing: skipped, acts_on_failure };
-        let copy = |real: &Pass| Pass::new(real.key.clone(), real.run.clone());
-        let pass = Arc::new(Mutex::new(copy(&real.lock())));
-        pass.lock().rehearsal = Some(rehearsal);
+        let mut copy = {
+            let real = real.lock();
+            Pass::new(real.key.clone(), real.run.clone())
+        };
+        copy.rehearsal = Some(rehearsal);
+        let pass = Arc::new(Mutex::new(copy));
         if let Ok(player) = Player::new(pass.clone()) {
             match deadline {
-                Some(deadline) => drop(tokio::time::timeout_at(deadline, until_end(player)).await),
-                None => drop(until_end(player).now_or_never()),
+                Some(deadline) => {
+                    let _ = tokio::time::timeout_at(deadline, until_end(player)).await;
+                }
+                None => {
+                    until_end(player).now_or_never();
+                }
             }
         }
-        let Rehearsal { choices: Choices { given, met }, missing, .. } =
-            pass.lock().rehearsal.take().unwrap_or_default();
-        let others =
-            met.iter().enumerate().skip(given.len()).flat_map(|(at, count)| (1..*count).map(move |other| (at, other)));
-        let lists = others.map(|(at, other)| [&given[..], &vec![0; at - given.len()], &[other]].concat());
-        open.extend(lists.take(REHEARSALS_MAX.saturating_sub(open.len())));
+        let Rehearsal { choices, missing, .. } = pass.lock().rehearsal.take().unwrap_or_default();
+        queue_alternatives(&choices, &mut open);
         skipped = missing;
     }
     real.lock().on_rehearsed(skipped);
 }
 
+/// Queues each list of choices that differs from a finished rehearsal in one choice after the given ones.
+fn queue_alternatives(Choices { given, met }: &Choices, open: &mut VecDeque<Vec<usize>>) {
+    for (at, count) in met.iter().enumerate().skip(given.len()) {
+        for other in 1..*count {
+            if open.len() >= REHEARSALS_MAX {
+                return;
+            }
+            let mut list = given.clone();
+            list.resize(at, 0);
+            list.push(other);
+            open.push_back(list);
+        }
+    }
+}
+
 /// Polls a function until it returns, pauses, or panics at a made-up value.
 async fn until_end(mut player: Player) {
-    let is_elsewhere = |pass: &Pass| pass.slots.is_empty() && pass.next_input.is_none();
     poll_fn(|cx| {
-        if player.poll(cx).is_pending() && is_elsewhere(&player.pass.lock()) {
+        if player.poll(cx).is_ready() {
+            return Poll::Ready(());
+        }
+        let pass = player.pass.lock();
+        let awaits_other_future = pass.slots.is_empty() && pass.next_input.is_none();
+        if awaits_other_future {
             Poll::Pending
         } else {
             Poll::Ready(())
@@ -86,7 +114,8 @@ async fn until_end(mut player: Player) {
 /// In a rehearsal: the made-up outcome of a step. Without one, the step gets its stored outcome, or ends the rehearsal.
 pub(super) fn outcome<T: Data>(Awaited(pass, number): &Awaited, name: &str) -> Option<Result<T, StepError>> {
     let pass = &mut *pass.lock();
-    match choose(pass, *number)? {
+    let source = choose(pass, *number)?;
+    match source {
         Some(choices) => choices.value().map(Ok),
         None => Some(Err(StepError::new(name, "this error is made up"))),
     }
@@ -109,8 +138,13 @@ fn choose(pass: &mut Pass, number: usize) -> Option<Option<&mut Choices>> {
         Some(stored) if stored.was_dropped() => choices.next(2) == 0,
         _ => false,
     };
-    if is_as_stored || missing.is_empty() || number > pass.run.steps.len() + STEPS_MAX {
+    if is_as_stored || missing.is_empty() {
         return None;
     }
-    Some((!has_effects(step) || choices.next(2) == 0).then_some(choices))
+    let has_too_many_steps = number > pass.run.steps.len() + STEPS_MAX;
+    if has_too_many_steps {
+        return None;
+    }
+    let fails = has_effects(step) && choices.next(2) != 0;
+    Some(if fails { None } else { Some(choices) })
 }

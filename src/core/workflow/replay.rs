@@ -58,19 +58,29 @@ impl Uses {
     ///
     /// It takes no step with a number in `steps_of_others`.
     fn take_number(&mut self, stem: &str, site: Site, steps_of_others: Range<u64>, run: &RunState) -> usize {
-        let position = |number: usize| run.steps.get(&format!("{stem}{number}"))?.position;
+        let stored = |number: usize| run.steps.get(&format!("{stem}{number}"));
+        let position = |number: usize| stored(number).and_then(|step| step.position);
         let is_of_other = |number: usize| {
-            run.steps.get(&format!("{stem}{number}")).is_some_and(|step| steps_of_others.contains(&step.number))
+            !steps_of_others.is_empty() && stored(number).is_some_and(|step| steps_of_others.contains(&step.number))
         };
         let mut number = self.matched + 1;
-        while self.matched_ahead.contains(&number) || (!steps_of_others.is_empty() && is_of_other(number)) {
+        while self.matched_ahead.contains(&number) || is_of_other(number) {
             number += 1;
         }
-        if let Some(first) = position(number).filter(|first| first.site.differs_within_build(site)) {
-            let together = (number..).map_while(|number| Some((number, position(number)?)));
-            let mut together = together.take_while(|(_, other)| other.after == first.after);
-            let own = together.find(|(number, other)| other.site == site && !self.matched_ahead.contains(number));
-            number = own.map_or(number, |(own, _)| own);
+        if let Some(first) = position(number)
+            && first.site.differs_within_build(site)
+        {
+            for candidate in number.. {
+                let Some(other) = position(candidate) else { break };
+                let was_reached_together = other.after == first.after;
+                if !was_reached_together {
+                    break;
+                }
+                if other.site == site && !self.matched_ahead.contains(&candidate) {
+                    number = candidate;
+                    break;
+                }
+            }
         }
         self.matched_ahead.insert(number);
         while self.matched_ahead.remove(&(self.matched + 1)) {
@@ -132,8 +142,11 @@ impl Replay {
         uses.count += 1;
         uses.open += 1;
         let steps_of_others = if self.has_twins { self.hold.steps_of_others() } else { 0..0 };
-        let step = format!("{stem}{}", uses.take_number(stem, site, steps_of_others, run));
-        self.has_twins |= uses.open > 1;
+        let number = uses.take_number(stem, site, steps_of_others, run);
+        let step = format!("{stem}{number}");
+        if uses.open > 1 {
+            self.has_twins = true;
+        }
         self.unreached.remove(&step);
 
         let here = Position { after: self.frontier, site, draws, holds_until: None };
@@ -157,53 +170,68 @@ impl Replay {
         let first = stored.position?;
         let uses = self.uses.get_mut(stem)?;
         uses.last_place = stored.end.as_ref().map(|(place, ..)| *place);
-        if first.after != here.after {
+        let has_moved = first.after != here.after;
+        if has_moved {
             uses.moved.insert(first.after, here.site);
         }
-        if first.after != here.after || first.site != here.site {
+        if has_moved || first.site != here.site {
             uses.uncertain_site = Some(here.site);
         }
         let may_be_of_other = self.has_twins || self.has_failed_insertion;
-        if may_be_of_other && first.after != here.after && kind_and_name(step).0 == "run" {
+        let (kind, _) = kind_and_name(step);
+        if may_be_of_other && has_moved && kind == "run" {
             self.add_conflict(step, OF_OTHER_BRANCH, false);
         }
         let further_draws = here.draws.wrapping_sub(first.draws);
-        if has_effects(step) && std::mem::replace(&mut self.further_draws, further_draws) != further_draws {
+        if has_effects(step) && further_draws != self.further_draws {
+            self.further_draws = further_draws;
             self.add_conflict(step, AFTER_OTHER_DRAWS, false);
         }
         if self.hold.has_lost_twin {
             let next = format!("{stem}{}", self.uses[stem].matched + 1);
-            let is_sibling =
-                run.steps.get(&next).and_then(|next| next.position).is_some_and(|next| next.after == first.after);
-            self.expected_siblings.extend(is_sibling.then_some(next));
+            let position = run.steps.get(&next).and_then(|next| next.position);
+            let is_sibling = position.is_some_and(|next| next.after == first.after);
+            if is_sibling {
+                self.expected_siblings.push(next);
+            }
         }
         first.holds_until
     }
 
     /// Returns [`Position::holds_until`].
     fn reach_new(&mut self, stem: &str, step: &str, site: Site, run: &RunState) -> Option<u64> {
-        self.has_new_signal |= kind_and_name(step).0 == "signal";
+        let (kind, _) = kind_and_name(step);
+        if kind == "signal" {
+            self.has_new_signal = true;
+        }
         let is_inserted = self.hold.may_insert() && self.has_overdue_step(run);
         let uses = self.uses.get_mut(stem)?;
         let moved_to = uses.moved.get(&self.frontier).copied();
-        let follows_namesake = uses.last_place.take() == Some(self.frontier);
+        let last_place = uses.last_place.take();
+        let follows_namesake = last_place == Some(self.frontier);
         let has_moved_namesake = moved_to.is_some() || uses.uncertain_site.is_some_and(|other| other != site);
-        if has_effects(step) && (has_moved_namesake || (is_inserted && follows_namesake)) {
-            self.add_conflict(step, IN_FURTHER_PLACE, moved_to.is_some_and(|other| other != site));
+        let is_in_further_place = has_moved_namesake || (is_inserted && follows_namesake);
+        if has_effects(step) && is_in_further_place {
+            let is_certain = moved_to.is_some_and(|other| other != site);
+            self.add_conflict(step, IN_FURTHER_PLACE, is_certain);
         }
-        is_inserted.then(|| run.ends())
+        if is_inserted {
+            Some(run.ends())
+        } else {
+            None
+        }
     }
 
     fn add_conflict(&mut self, step: &str, text: &str, is_certain: bool) {
-        let name = kind_and_name(step).1.to_owned();
-        self.conflicts.push(Conflict { text: format!("the step `{name}` {text}"), name, is_certain });
+        let (_, name) = kind_and_name(step);
+        self.conflicts.push(Conflict { name: name.to_owned(), text: format!("the step `{name}` {text}"), is_certain });
     }
 
     /// Whether the function has yet to reach a stored step that followed its last outcome the first time.
     fn has_overdue_step(&self, run: &RunState) -> bool {
-        let is_overdue = |step: &&String| run.steps[*step].position.is_some_and(|first| first.after == self.frontier);
+        let is_overdue = |step: &String| run.steps[step].position.is_some_and(|first| first.after == self.frontier);
         let is_gone = |step: &String| self.gone.as_ref().is_some_and(|gone| gone.contains(step));
-        self.unreached.iter().filter(is_overdue).any(|step| !is_gone(step))
+        self.unreached.iter().any(|step| is_overdue(step) && !is_gone(step))
     }
 
     /// The function has stopped waiting for the step in this slot.
@@ -231,7 +259,9 @@ impl Replay {
             self.frontier = place;
         }
         self.follows_failure = matches!(outcome, StepOutcome::Failed(_));
-        self.has_failed_insertion |= self.follows_failure && self.hold.is_active();
+        if self.follows_failure && self.hold.is_active() {
+            self.has_failed_insertion = true;
+        }
         self.hold.on_release(number);
     }
 
@@ -252,8 +282,15 @@ impl Replay {
 
     /// The steps for which rehearsals must search before a new step begins. `None` if that is done or needless.
     pub(super) fn to_rehearse(&self, run: &RunState) -> Option<BTreeSet<String>> {
-        let is_needed = || self.missing(run).next().is_some() || self.has_overdue_step(run);
-        (self.gone.is_none() && is_needed()).then(|| self.unreached.clone())
+        if self.gone.is_some() {
+            return None;
+        }
+        let is_needed = self.missing(run).next().is_some() || self.has_overdue_step(run);
+        if is_needed {
+            Some(self.unreached.clone())
+        } else {
+            None
+        }
     }
 
     /// The rehearsals have not found these steps. Returns whether the new steps are inserted ones after all.

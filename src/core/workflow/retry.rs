@@ -43,9 +43,13 @@ pub(super) fn further_steps(key: &RunKey, run: &RunState) -> Result<Vec<String>,
         reopened.truncate(SINGLE_TRIES_MAX);
         reopened.retain(|step| are_unused(std::slice::from_ref(step)));
     }
-    let Poll::Ready(Ok(Err(error))) = try_retry(key, run, &reopened).returned else { return Ok(reopened) };
+    let tried = try_retry(key, run, &reopened);
+    let Poll::Ready(Ok(Err(error))) = tried.returned else { return Ok(reopened) };
     let cause = match earlier.iter().find(|step| !reopened.contains(step)) {
-        Some(step) => format!("later steps have acted on the failure of `{}`", kind_and_name(step).1),
+        Some(step) => {
+            let (_, name) = kind_and_name(step);
+            format!("later steps have acted on the failure of `{name}`")
+        }
         None => "its error is from no step that can run again".to_owned(),
     };
     Err(format!("the run {key:?} would fail again, since {cause}: {}", error.text))

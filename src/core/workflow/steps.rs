@@ -320,12 +320,14 @@ impl Steps {
         if let Some(made_up) = rehearsal::outcome(&step, name) {
             return made_up;
         }
-        if step.next().await.is_none() {
+        let is_attempt_due = step.next().await.is_none();
+        if is_attempt_due {
             let code = async {
-                attempt(format!("{:032x}", step.key()))
-                    .await
-                    .map(|value| stored(&value))
-                    .map_err(|error| ErrorText::of(error).text)
+                let key = format!("{:032x}", step.key());
+                match attempt(key).await {
+                    Ok(value) => Ok(stored(&value)),
+                    Err(error) => Err(ErrorText::of(error).text),
+                }
             };
             step.attempt(self.policy, self.is_idempotent, pin!(code)).await;
         }
@@ -346,12 +348,11 @@ impl Steps {
     /// # Panics
     /// As [`Steps::run`].
     pub async fn child<I: Data, T: Data>(&self, run: Run<I, T>, input: I) -> Result<T, StepError> {
-        let input = Definition::named(&run.key.0)
-            .and_then(|_| stored(&input))
-            .map_err(|error| StepError::new(&run.key.0, error))?;
-        check_size(input.len(), &Effects::default())
-            .and(run.check_id().map_err(|error| error.to_string()))
-            .map_err(|error| StepError::new(&run.key.0, error))?;
+        let (workflow, _) = &run.key;
+        Definition::named(workflow).map_err(|error| StepError::new(workflow, error))?;
+        let input = stored(&input).map_err(|error| StepError::new(workflow, error))?;
+        check_size(input.len(), &Effects::default()).map_err(|error| StepError::new(workflow, error))?;
+        run.check_id().map_err(|error| StepError::new(workflow, error))?;
         self.wait_for("child", &run, Some(input)).await
     }
 
@@ -361,7 +362,8 @@ impl Steps {
         run: &Run<I, T>,
         input: Option<Bytes>,
     ) -> Result<T, StepError> {
-        let name = format!("{}({})", run.key.0, run.key.1);
+        let (workflow, id) = &run.key;
+        let name = format!("{workflow}({id})");
         if run.key == self.pass.lock().key {
             return Err(StepError::new(&name, "a run cannot wait for itself"));
         }
@@ -375,7 +377,8 @@ impl Steps {
     /// Whether this run has attempted a step with this name, in any build. [`Steps::version`] is the simpler way to keep old steps.
     #[must_use]
     pub fn has_run(&self, name: &str) -> bool {
-        self.pass.lock().run.steps.contains_key(&(stem("run", name, &self.scope) + "1"))
+        let first_step = stem("run", name, &self.scope) + "1";
+        self.pass.lock().run.steps.contains_key(&first_step)
     }
 
     /// Continues after `duration`, also if the service restarts meanwhile.
@@ -415,16 +418,23 @@ impl Steps {
     pub async fn start_over<T>(&self, input: impl Data) -> Result<T, StepError> {
         const NAME: &str = "start over";
         self.sleep(NAME, Duration::ZERO).await?;
-        let workflow = Definition::named(&self.pass.lock().key.0);
-        let input = stored(&input).and_then(|input| (workflow?.start)(self.clone(), &input).map(|_| input));
-        let input = input.map_err(|error| StepError::new(NAME, error))?;
+        let workflow = {
+            let (name, _) = &self.pass.lock().key;
+            Definition::named(name)
+        };
+        let input = stored(&input).map_err(|error| StepError::new(NAME, error))?;
+        let workflow = workflow.map_err(|error| StepError::new(NAME, error))?;
+        // The start checks that the input fits. Its future never runs.
+        let started = (workflow.start)(self.clone(), &input).map_err(|error| StepError::new(NAME, error))?;
+        drop(started);
         check_size(input.len(), &Effects::default()).map_err(|error| StepError::new(NAME, error))?;
         self.pass.lock().next_input = Some(input);
         pending().await
     }
 
     fn reach(&self, kind: &str, name: &str, want: Want, until_ms: u64, site: Site) -> Result<Awaited, StepError> {
-        if Scope::current().is_none_or(|scope| scope.attempt.is_some()) {
+        let is_in_function = Scope::current().is_some_and(|scope| scope.attempt.is_none());
+        if !is_in_function {
             return Err(StepError::new(
                 name,
                 "only the function of the workflow can await a step; a step or a spawned future cannot",
@@ -441,7 +451,8 @@ impl Steps {
             return Err(StepError::new(name, format!("a run has at most {STEPS_MAX} steps; use `Steps::start_over`")));
         }
         if pass.is_real && matches!(want, Want::Attempt | Want::Time) && !pass.run.steps.contains_key(&step) {
-            warnings::check_new_step(&pass.key.0, name, site, &pass.replay.uses[&stem], &pass.values);
+            let (workflow, _) = &pass.key;
+            warnings::check_new_step(workflow, name, site, &pass.replay.uses[&stem], &pass.values);
         }
         pass.slots.insert(
             number,
@@ -467,13 +478,18 @@ impl Steps {
         if let Some(made_up) = rehearsal::outcome(&step, name) {
             return made_up;
         }
-        value_of(name, step.next().await)?.map(|value| self.decode(name, &value)).transpose()
+        let outcome = step.next().await;
+        let value = value_of(name, outcome)?;
+        let Some(value) = value else { return Ok(None) };
+        self.decode(name, &value).map(Some)
     }
 
     async fn result<T: Data>(&self, name: &str, step: Awaited) -> Result<T, StepError> {
-        let value = value_of(name, step.next().await);
-        let value =
-            value.map_err(|error| StepError { attempted_key: step.attempted_key(), ..error })?.unwrap_or_default();
+        let outcome = step.next().await;
+        let value = match value_of(name, outcome) {
+            Ok(value) => value.unwrap_or_default(),
+            Err(error) => return Err(StepError { attempted_key: step.attempted_key(), ..error }),
+        };
         // An error would let the function undo a step that has succeeded.
         Ok(self.decode(name, &value).unwrap_or_else(|error| panic!("{error}")))
     }
@@ -485,9 +501,11 @@ impl Steps {
 
     fn decode<T: Data>(&self, name: &str, value: &Bytes) -> Result<T, StepError> {
         self.on_value::<T>(value);
-        from_stored(value)
-            .map_err(|error| StepError::new(name, error))
-            .inspect_err(|error| self.pass.lock().misfit = Some(error.to_string()))
+        let decoded = from_stored(value).map_err(|error| StepError::new(name, error));
+        if let Err(error) = &decoded {
+            self.pass.lock().misfit = Some(error.to_string());
+        }
+        decoded
     }
 }
 

@@ -13,27 +13,35 @@ use crate::{
 /// Decodes a value of one type, and encodes it again.
 type Copy = fn(&[u8]) -> Option<Bytes>;
 
+fn copy_of<T: Data>(encoded: &[u8]) -> Option<Bytes> {
+    let value = from_stored::<T>(encoded).ok()?;
+    stored(&value).ok()
+}
+
 /// The latest value of each type that the function has got.
 #[derive(Default)]
 pub(super) struct SeenValues(Vec<(&'static str, Copy, Bytes)>);
 
 impl SeenValues {
     pub(super) fn add<T: Data>(&mut self, value: &Bytes) {
-        let of = std::any::type_name::<T>();
-        match self.0.iter_mut().find(|(other, ..)| *other == of) {
+        let type_name = std::any::type_name::<T>();
+        match self.0.iter_mut().find(|(other, ..)| *other == type_name) {
             Some((.., latest)) => latest.clone_from(value),
-            None => self.0.push((of, |value| stored(&from_stored::<T>(value).ok()?).ok(), value.clone())),
+            None => self.0.push((type_name, copy_of::<T>, value.clone())),
         }
     }
 
     /// The type of one that contains a `HashMap` or a `HashSet`. Each copy of those has an order of its own. Runs user code.
     fn find_unordered(&self) -> Option<&'static str> {
         const COPIES: usize = 16;
-        let varies = |copy: Copy, value: &[u8]| {
+        for (type_name, copy, value) in &self.0 {
             let first = copy(value);
-            (0..COPIES).any(|_| copy(value) != first)
-        };
-        self.0.iter().find(|(_, copy, value)| varies(*copy, value)).map(|(of, ..)| *of)
+            let varies = (0..COPIES).any(|_| copy(value) != first);
+            if varies {
+                return Some(type_name);
+            }
+        }
+        None
     }
 }
 
@@ -41,11 +49,15 @@ impl SeenValues {
 fn is_first_loop(workflow: &str, name: &str) -> bool {
     static CHECKED: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
     let mut checked = CHECKED.lock();
-    let is_first = checked.len() < 1_000 && !checked.iter().any(|loop_| (&*loop_.0, &*loop_.1) == (workflow, name));
-    if is_first {
-        checked.push((workflow.to_owned(), name.to_owned()));
+    if checked.len() >= 1_000 {
+        return false;
     }
-    is_first
+    let is_known = checked.iter().any(|(its_workflow, its_name)| its_workflow == workflow && its_name == name);
+    if is_known {
+        return false;
+    }
+    checked.push((workflow.to_owned(), name.to_owned()));
+    true
 }
 
 /// The function has reached a step that the run has not stored.

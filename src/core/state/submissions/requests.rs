@@ -100,13 +100,17 @@ fn missing(id: &str) -> StateError {
 
 /// Checks that a program can be found, as `execvp` does it.
 fn find_program(program: &Path) -> io::Result<()> {
-    let folders = std::env::var_os("PATH").filter(|_| program.components().count() == 1);
-    let is_in_path = folders.is_some_and(|all| std::env::split_paths(&all).any(|folder| folder.join(program).exists()));
-    let failed = |error| io::Error::other(format!("cannot start {}: {error}", program.display()));
-    if is_in_path {
+    let is_bare_name = program.components().count() == 1;
+    if is_bare_name
+        && let Some(folders) = std::env::var_os("PATH")
+        && std::env::split_paths(&folders).any(|folder| folder.join(program).exists())
+    {
         return Ok(());
     }
-    program.metadata().map(drop).map_err(failed)
+    match program.metadata() {
+        Ok(_) => Ok(()),
+        Err(error) => Err(io::Error::other(format!("cannot start {}: {error}", program.display()))),
+    }
 }
 
 impl State {
@@ -116,27 +120,32 @@ impl State {
     /// If a file cannot be read, the upload exceeds 4 GiB, or no node answers.
     pub fn submit(&self, new: &NewSubmission) -> Result<SubmissionRow> {
         let mut new = new.clone();
-        let launch = &mut new.request.launch;
-        let upload = match launch.command.first_mut() {
-            None => Err(io::Error::other("a submission needs a command")),
-            Some(_) if new.is_in_place && self.local_nodes().is_empty() => {
-                Err(io::Error::other("no node of the cluster runs on this machine"))
-            }
-            Some(program) if new.is_in_place => {
-                find_program(program.as_ref()).and(std::env::current_dir()).map(|cwd| {
-                    launch.place = Some((cwd.into(), std::env::vars_os().collect()));
-                    Upload::default()
-                })
-            }
-            Some(program) => Upload::collect(new.folder.as_deref(), &new.excluded, program),
-        };
-        let upload = upload.map_err(|error| StateError::Refused(error.to_string()))?;
+        let upload = self.prepare_upload(&mut new).map_err(|error| StateError::Refused(error.to_string()))?;
         self.submit_archive(new, &mut |to: &mut dyn Write| upload.write(to))
+    }
+
+    /// Collects the files of a submission. One that runs in place gets the folder and the environment of this process instead.
+    fn prepare_upload(&self, new: &mut NewSubmission) -> io::Result<Upload> {
+        let launch = &mut new.request.launch;
+        let Some(program) = launch.command.first_mut() else {
+            return Err(io::Error::other("a submission needs a command"));
+        };
+        if !new.is_in_place {
+            return Upload::collect(new.folder.as_deref(), &new.excluded, program);
+        }
+        if self.local_nodes().is_empty() {
+            return Err(io::Error::other("no node of the cluster runs on this machine"));
+        }
+        find_program(program.as_ref())?;
+        let cwd = std::env::current_dir()?;
+        launch.place = Some((cwd.into(), std::env::vars_os().collect()));
+        Ok(Upload::default())
     }
 
     /// Submits with a working folder that `archive` writes as a tar archive.
     pub(crate) fn submit_archive(&self, new: NewSubmission, archive: WriteUpload<'_>) -> Result<SubmissionRow> {
-        self.submission_rows(&ToolRequest::Submit(Box::new(new.request)), Some(archive))?.pop().ok_or_else(unexpected)
+        let mut rows = self.submission_rows(&ToolRequest::Submit(Box::new(new.request)), Some(archive))?;
+        rows.pop().ok_or_else(unexpected)
     }
 
     /// The submission with this id, such as `s1`.
@@ -144,7 +153,9 @@ impl State {
     /// # Errors
     /// If there is none, or no node answers.
     pub fn submission(&self, id: &str) -> Result<SubmissionRow> {
-        self.submission_rows(&ToolRequest::Submissions(Some(number_of(id)?)), None)?.pop().ok_or_else(|| missing(id))
+        let number = number_of(id)?;
+        let mut rows = self.submission_rows(&ToolRequest::Submissions(Some(number)), None)?;
+        rows.pop().ok_or_else(|| missing(id))
     }
 
     /// Sends SIGTERM to the processes of a submission, and SIGKILL five seconds later. Returns at once.
@@ -153,7 +164,8 @@ impl State {
     /// As [`State::submission`].
     pub fn stop_submission(&self, id: &str) -> Result<()> {
         self.submission(id)?;
-        self.request(&ToolRequest::Stop(number_of(id)?), None).map(drop)
+        let number = number_of(id)?;
+        self.request(&ToolRequest::Stop(number), None).map(drop)
     }
 
     /// The output of a submission from this offset on: that of its program and its workers, in all attempts.
@@ -165,11 +177,13 @@ impl State {
     }
 
     pub(crate) fn log_part(&self, id: &str, from: LogStart) -> Result<SubmissionLog> {
+        let number = number_of(id)?;
         let reply = match &self.0 {
             StateSource::Files(files) => {
-                ToolReply::Log(files.submission_log(number_of(id)?, from).ok_or_else(|| missing(id))?)
+                let part = files.submission_log(number, from).ok_or_else(|| missing(id))?;
+                ToolReply::Log(part)
             }
-            _ => self.request(&ToolRequest::Log(number_of(id)?, from), None)?,
+            _ => self.request(&ToolRequest::Log(number, from), None)?,
         };
         match reply {
             ToolReply::Log(LogPart { start, bytes }) => Ok(SubmissionLog { start, bytes: bytes.into() }),
@@ -184,13 +198,15 @@ impl State {
     /// Those of that method.
     #[deprecated(note = "use `cancel_task`, `kill_actor`, `stop_job`, `stop_node` or `stop_submission`")]
     pub fn kill(&self, kind: &str, id: &str) -> Result<()> {
-        match (kind.trim_end_matches('s'), id.parse()) {
-            ("task", _) => self.cancel_task(id),
-            ("actor", _) => self.kill_actor(id),
-            ("node", _) => self.stop_node(id),
-            ("submission", _) => self.stop_submission(id),
-            ("job", Ok(job)) => self.stop_job(job),
-            ("job", Err(_)) => Err(StateError::Refused(format!("'{id}' is not the number of a job"))),
+        match kind.trim_end_matches('s') {
+            "task" => self.cancel_task(id),
+            "actor" => self.kill_actor(id),
+            "node" => self.stop_node(id),
+            "submission" => self.stop_submission(id),
+            "job" => match id.parse() {
+                Ok(job) => self.stop_job(job),
+                Err(_) => Err(StateError::Refused(format!("'{id}' is not the number of a job"))),
+            },
             _ => {
                 Err(StateError::Refused("only a task, an actor, a job, a submission or a node can be ended".to_owned()))
             }
@@ -198,9 +214,12 @@ impl State {
     }
 
     fn submission_rows(&self, request: &ToolRequest, upload: Option<WriteUpload<'_>>) -> Result<Vec<SubmissionRow>> {
-        let reply = match (&self.0, request) {
-            (StateSource::Files(files), ToolRequest::Submissions(id)) => ToolReply::Submissions(files.submissions(*id)),
-            _ => self.request(request, upload)?,
+        let reply = if let StateSource::Files(files) = &self.0
+            && let ToolRequest::Submissions(id) = request
+        {
+            ToolReply::Submissions(files.submissions(*id))
+        } else {
+            self.request(request, upload)?
         };
         let ToolReply::Submissions(records) = reply else { return Err(unexpected()) };
         let now_us = actinic_actors::state::now_us();

@@ -35,18 +35,20 @@ impl Checkpoints {
             return Ok(Self::Automatic);
         }
         // SQLite follows links, and puts the log beside their target.
-        Ok(Self::UnderWriteLock { database: database.canonicalize()? })
+        let database = database.canonicalize()?;
+        Ok(Self::UnderWriteLock { database })
     }
 
     /// Must precede the first write.
     pub(super) fn configure(&self, writer: &Connection) -> rusqlite::Result<()> {
-        writer.execute_batch(&match self {
+        let pragmas = match self {
             Self::Automatic => format!("PRAGMA wal_autocheckpoint = {LOG_PAGES_MAX};"),
             // A reset cuts the file back to the limit, so a larger file needs a checkpoint.
             Self::UnderWriteLock { .. } => {
                 format!("PRAGMA wal_autocheckpoint = 0; PRAGMA journal_size_limit = {LOG_BYTES_MAX};")
             }
-        })
+        };
+        writer.execute_batch(&pragmas)
     }
 
     /// Runs a checkpoint if one is due, and SQLite does not.

@@ -44,8 +44,12 @@ enum Attempted {
 async fn attempt(database: Database, table: TableShape) -> Result<Attempted, Failure> {
     let client = database.connection().await?;
     let mut existing = Vec::new();
-    for column in client.query_typed(COLUMNS, &[(&table.name, Type::TEXT)]).await? {
-        existing.push((column.try_get(0)?, column.try_get(1)?, column.try_get(2)?));
+    let columns = client.query_typed(COLUMNS, &[(&table.name, Type::TEXT)]).await?;
+    for column in columns {
+        let name = column.try_get(0)?;
+        let sql_type = column.try_get(1)?;
+        let is_optional = column.try_get(2)?;
+        existing.push((name, sql_type, is_optional));
     }
     let definition = table.definition(Dialect::Postgres, &existing)?;
     if !definition.is_empty() {
@@ -55,9 +59,9 @@ async fn attempt(database: Database, table: TableShape) -> Result<Attempted, Fai
                 return Err(error.into());
             }
             client.batch_execute("ROLLBACK").await?;
-            let holder = client.query_typed(OLDEST_HOLDER, &[(&table.name, Type::TEXT)]).await?.pop();
+            let mut holders = client.query_typed(OLDEST_HOLDER, &[(&table.name, Type::TEXT)]).await?;
             client.reuse();
-            let holder = holder.and_then(|row| row.try_get(0).ok());
+            let holder = holders.pop().and_then(|row| row.try_get(0).ok());
             return Ok(Attempted::Locked(holder.unwrap_or_else(|| "other transactions hold a lock".to_owned())));
         }
     }
@@ -74,7 +78,8 @@ pub(super) fn prepare(
     let began = Instant::now();
     let mut has_warned = false;
     loop {
-        let holder = match executor.run(TIMEOUT, attempt(database.clone(), table.clone()))? {
+        let attempted = executor.run(TIMEOUT, attempt(database.clone(), table.clone()))?;
+        let holder = match attempted {
             Attempted::Prepared(existing) => return Ok(existing),
             Attempted::Locked(holder) => holder,
         };
@@ -82,7 +87,8 @@ pub(super) fn prepare(
         if began.elapsed() > GIVE_UP_AFTER {
             return Err(executor.error(&format!("{obstacle}; end that transaction, and start again").into()));
         }
-        if began.elapsed() > WARN_AFTER && !std::mem::replace(&mut has_warned, true) {
+        if began.elapsed() > WARN_AFTER && !has_warned {
+            has_warned = true;
             warn(&format!("{obstacle}; this start waits for up to {} s", GIVE_UP_AFTER.as_secs()));
         }
         std::thread::sleep(PAUSE);

@@ -45,15 +45,16 @@ impl Column {
     }
 }
 
-/// The deleted ranges or the puts.
+/// The partitions of the deleted ranges with their starts and ends, or those of the puts with their keys and values.
 #[derive(Default)]
 struct Columns(Vec<i32>, [Column; 2]);
 
 impl Columns {
     fn push(&mut self, partition: u16, one: &[u8], other: &[u8]) {
-        self.0.push(partition.into());
-        self.1[0].push(one);
-        self.1[1].push(other);
+        let Self(partitions, [ones, others]) = self;
+        partitions.push(partition.into());
+        ones.push(one);
+        others.push(other);
     }
 }
 
@@ -78,7 +79,8 @@ impl Writes {
                 let mut start = keys.start.clone();
                 let first = puts.partition_point(|(key, _)| *key < start);
                 for (key, _) in puts[first..].iter().take_while(|(key, _)| *key < keys.end) {
-                    writes.deletes.push(batch.partition, &std::mem::replace(&mut start, successor(key)), key);
+                    writes.deletes.push(batch.partition, &start, key);
+                    start = successor(key);
                 }
                 writes.deletes.push(batch.partition, &start, &keys.end);
             }
@@ -99,22 +101,36 @@ pub(super) async fn commit(
     let mut turn = lease.turn().await;
     let valid = writes.epochs.iter().filter(|(partition, epoch)| !lease.is_revoked(*partition, *epoch));
     let (ids, epochs): (Vec<_>, Vec<_>) = valid.map(|&(partition, epoch)| (i32::from(partition), epoch as i64)).unzip();
-    let has_deletes = !writes.deletes.0.is_empty();
-    let mut statement = [COMMIT, if has_deletes { DELETE } else { "" }].concat();
-    let columns = [&writes.puts, &writes.deletes].map(|Columns(ids, both)| (ids, both.each_ref().map(Column::items)));
-    let mut parameters: Vec<Parameter<'_>> = vec![(&ids, Type::INT4_ARRAY), (&epochs, Type::INT8_ARRAY)];
-    for (ids, [one, other]) in &columns[..=usize::from(has_deletes)] {
-        let three: [Parameter<'_>; 3] =
-            [(*ids, Type::INT4_ARRAY), (one, Type::BYTEA_ARRAY), (other, Type::BYTEA_ARRAY)];
-        parameters.extend(three);
+    let Columns(put_ids, put_columns) = &writes.puts;
+    let Columns(delete_ids, delete_columns) = &writes.deletes;
+    let [keys, values] = put_columns.each_ref().map(Column::items);
+    let [starts, ends] = delete_columns.each_ref().map(Column::items);
+    let mut statement = COMMIT.to_owned();
+    let mut parameters: Vec<Parameter<'_>> = vec![
+        (&ids, Type::INT4_ARRAY),
+        (&epochs, Type::INT8_ARRAY),
+        (put_ids, Type::INT4_ARRAY),
+        (&keys, Type::BYTEA_ARRAY),
+        (&values, Type::BYTEA_ARRAY),
+    ];
+    if !delete_ids.is_empty() {
+        statement += DELETE;
+        parameters.push((delete_ids, Type::INT4_ARRAY));
+        parameters.push((&starts, Type::BYTEA_ARRAY));
+        parameters.push((&ends, Type::BYTEA_ARRAY));
     }
-    for ((table, action, rows), number) in rows.iter().zip(FIRST_PARAMETER + parameters.len()..) {
+    for (table, action, rows) in &rows {
+        let number = FIRST_PARAMETER + parameters.len();
         let current = format!("jsonb_array_elements(${number}::jsonb) WHERE (value->>0)::bigint % {PARTITIONS} = ANY(ARRAY(SELECT partition FROM changed))");
         statement += &format!(", table_{number} AS ({})", table.statement(Dialect::Postgres, *action, &current));
         parameters.push((rows, Type::TEXT));
     }
-    match turn.write(&statement, &parameters, lock_timeout).await.map(Option::unwrap_or_default) {
-        Ok(written) => Ok(Ok(writes.epochs.iter().map(|(partition, _)| written.contains_key(partition)).collect())),
+    match turn.write(&statement, &parameters, lock_timeout).await {
+        Ok(changed) => {
+            let changed = changed.unwrap_or_default();
+            let written = writes.epochs.iter().map(|(partition, _)| changed.contains_key(partition)).collect();
+            Ok(Ok(written))
+        }
         Err(error) => match error.downcast_ref().and_then(refusals::of) {
             Some(refusal) if !rows.is_empty() => Ok(Err(refusal)),
             _ => Err(error),

@@ -26,7 +26,8 @@ pub(super) struct Hosts {
 
 impl Hosts {
     pub(super) fn new(settings: Settings) -> Result<Self, Failure> {
-        Ok(Self { connector: Connector::new(&settings.tls, &settings.hosts[0])?, settings })
+        let connector = Connector::new(&settings.tls, &settings.hosts[0])?;
+        Ok(Self { settings, connector })
     }
 
     async fn open(&self, host: &Config, mode: SslMode) -> Result<Session, tokio_postgres::Error> {
@@ -40,15 +41,19 @@ impl Hosts {
         let is_local = host.get_hostaddrs().is_empty() && matches!(host.get_hosts(), [Host::Unix(_)]);
         let mode = if is_local { SslMode::Disable } else { self.connector.mode };
         let session = match self.open(host, mode).await {
+            Ok(session) => session,
             Err(error) if mode == SslMode::Prefer && may_concern_tls(&error) => {
-                let plain = self.open(host, SslMode::Disable).await;
-                plain.inspect(|_| log!(warn, %error, "the connection to PostgreSQL has no TLS")).map_err(|_| error)
+                let Ok(plain) = self.open(host, SslMode::Disable).await else { return Err(error.into()) };
+                log!(warn, %error, "the connection to PostgreSQL has no TLS");
+                plain
             }
-            opened => opened,
-        }?;
+            Err(error) => return Err(error.into()),
+        };
         if let Some(condition) = condition {
             let rows = session.client.query_typed(&format!("SELECT 1 WHERE {condition}"), &[]).await?;
-            rows.first().ok_or("the server does not fit `target_session_attrs`")?;
+            if rows.is_empty() {
+                return Err("the server does not fit `target_session_attrs`".into());
+            }
         }
         Ok(session)
     }
@@ -62,24 +67,29 @@ impl Manager for Hosts {
         let mut hosts: Vec<&Config> = self.settings.hosts.iter().collect();
         let count = hosts.len();
         if hosts[0].get_load_balance_hosts() == LoadBalanceHosts::Random {
-            hosts.rotate_left(getrandom::u32().unwrap_or(0) as usize % count);
+            let first = getrandom::u32().unwrap_or(0) as usize % count;
+            hosts.rotate_left(first);
         }
         let mut errors = Vec::new();
         for condition in self.settings.roles {
             for (host, number) in hosts.iter().zip(1..) {
                 let default = if number < count { CONNECT_TIMEOUT } else { TIMEOUT };
                 let limit = host.get_connect_timeout().copied().unwrap_or(default);
-                errors.push(match tokio::time::timeout(limit, self.connect(host, *condition)).await {
+                let error = match tokio::time::timeout(limit, self.connect(host, *condition)).await {
                     Ok(Ok(session)) => return Ok(session),
                     Ok(Err(error)) => sentence(&*error),
                     Err(_) => format!("it has not answered within {} s", limit.as_secs()),
-                });
+                };
+                errors.push(error);
             }
         }
         Err(errors.join("; the next host: ").into())
     }
 
     async fn recycle(&self, session: &mut Session, _: &Metrics) -> RecycleResult<Failure> {
-        (!session.client.is_closed()).then_some(()).ok_or(RecycleError::message("the connection is closed"))
+        if session.client.is_closed() {
+            return Err(RecycleError::message("the connection is closed"));
+        }
+        Ok(())
     }
 }

@@ -32,7 +32,9 @@ pub(super) struct Database {
 impl Database {
     pub(super) fn new(settings: Settings, namespace: &str) -> Result<Self, Failure> {
         let size = settings.pool_size;
-        Ok(Self { pool: Pool::builder(Hosts::new(settings)?).max_size(size).build()?, namespace: namespace.into() })
+        let hosts = Hosts::new(settings)?;
+        let pool = Pool::builder(hosts).max_size(size).build()?;
+        Ok(Self { pool, namespace: namespace.into() })
     }
 
     pub(super) fn pool_size(&self) -> usize {
@@ -47,8 +49,13 @@ impl Database {
         lock_timeout: Option<Duration>,
     ) -> Result<Vec<Row>, Failure> {
         let mut connection = self.connection().await?;
-        let rows = connection.0.as_mut().expect(HELD).transact(statement, parameters, lock_timeout).await;
-        if rows.as_ref().err().is_none_or(|error| refusals::of(error).is_some()) {
+        let session = connection.0.as_mut().expect(HELD);
+        let rows = session.transact(statement, parameters, lock_timeout).await;
+        let is_reusable = match &rows {
+            Ok(_) => true,
+            Err(error) => refusals::of(error).is_some(),
+        };
+        if is_reusable {
             connection.reuse();
         }
         Ok(rows?)
@@ -83,7 +90,9 @@ impl Deref for Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        drop(self.0.take().map(Object::take));
+        if let Some(pooled) = self.0.take() {
+            drop(Object::take(pooled));
+        }
     }
 }
 
@@ -98,7 +107,8 @@ impl Executor {
     pub(super) fn start(name: String) -> Result<Self, StorageError> {
         let runtime =
             Builder::new_multi_thread().worker_threads(1).thread_name("actinic-postgres").enable_all().build();
-        Ok(Self { runtime: Some(runtime.map_err(|error| StorageError::new(&name, error))?), name })
+        let runtime = runtime.map_err(|error| StorageError::new(&name, error))?;
+        Ok(Self { name, runtime: Some(runtime) })
     }
 
     pub(super) fn error(&self, error: &Failure) -> StorageError {
@@ -118,10 +128,14 @@ impl Executor {
     ) -> Result<T, StorageError> {
         let (sender, answer) = mpsc::sync_channel(1);
         self.spawn(async move {
-            let late = |_| Err(format!("it has not answered within {} s", limit.as_secs()).into());
-            let _ = sender.send(tokio::time::timeout(limit, request).await.unwrap_or_else(late));
+            let result = match tokio::time::timeout(limit, request).await {
+                Ok(result) => result,
+                Err(_) => Err(format!("it has not answered within {} s", limit.as_secs()).into()),
+            };
+            let _ = sender.send(result);
         });
-        answer.recv().unwrap_or_else(|error| Err(error.into())).map_err(|error| self.error(&error))
+        let result = answer.recv().unwrap_or_else(|error| Err(error.into()));
+        result.map_err(|error| self.error(&error))
     }
 }
 

@@ -78,7 +78,8 @@ pub(super) struct Turn<'a> {
 impl Lease {
     pub(super) fn new(database: Database, cluster: Option<u128>) -> Self {
         let random = RandomState::new().hash_one(std::process::id());
-        let key = [&cluster.unwrap_or(random.into()).to_be_bytes()[..], &random.to_be_bytes()].concat();
+        let runtime_id = cluster.unwrap_or(random.into());
+        let key = [runtime_id.to_be_bytes().as_slice(), &random.to_be_bytes()].concat();
         Self { database, key, is_of_cluster: cluster.is_some(), serials: Mutex::default(), claims: Default::default() }
     }
 
@@ -88,7 +89,8 @@ impl Lease {
 
     pub(super) fn latest_epochs(&self, partitions: &[u16]) -> Vec<i64> {
         let claims = self.claims.lock();
-        partitions.iter().map(|partition| claims.get(partition).map_or(0, |claim| claim.latest as i64)).collect()
+        let latest_epoch = |partition| claims.get(partition).map_or(0, |claim| claim.latest as i64);
+        partitions.iter().map(latest_epoch).collect()
     }
 
     pub(super) fn on_claimed(&self, epochs: &BTreeMap<u16, u64>) {
@@ -114,11 +116,13 @@ impl Lease {
         loop {
             let is_last = began.elapsed() > DURATION;
             let is_taken = self.turn().await.take().await?;
-            match is_taken {
-                true => return Ok(()),
-                false if is_last => return Err(IN_USE.into()),
-                false => sleep(RENEW_EVERY / 5).await,
+            if is_taken {
+                return Ok(());
             }
+            if is_last {
+                return Err(IN_USE.into());
+            }
+            sleep(RENEW_EVERY / 5).await;
         }
     }
 
@@ -141,7 +145,8 @@ impl Lease {
     }
 
     pub(super) async fn release(self: Arc<Self>) -> Result<(), Failure> {
-        if self.serials.lock().await.confirmed.take().is_some() {
+        let confirmed = self.serials.lock().await.confirmed.take();
+        if confirmed.is_some() {
             let client = self.database.connection().await?;
             let namespace = &*self.database.namespace;
             client.query_typed(RELEASE, &[(&namespace, Type::TEXT), (&self.key, Type::BYTEA)]).await?;
@@ -161,17 +166,23 @@ impl Turn<'_> {
         let serial = self.next_serial();
         let Lease { database, key, is_of_cluster, .. } = self.lease;
         let namespace: Parameter<'_> = (&&*database.namespace, Type::TEXT);
-        let [own, other] = [FORGET_AFTER, DURATION].map(|age| age.as_millis() as i64);
+        let own_cluster_age_ms = FORGET_AFTER.as_millis() as i64;
+        let other_age_ms = DURATION.as_millis() as i64;
         let insert = format!(
             "INSERT INTO actinic_rows SELECT $1, -1, $2, {VALUE} WHERE NOT EXISTS ({OTHERS}) ON CONFLICT (namespace, partition, key)
             DO UPDATE SET value = excluded.value WHERE substr(actinic_rows.value, 9) < int8send($3) RETURNING 1");
         let client = database.connection().await?;
-        let (.., taken, ()) = futures::future::try_join5(
+        let (_begun, _locked, _expired, inserted, _committed) = futures::future::try_join5(
             client.batch_execute(BEGIN),
             client.query_typed(ONE_AT_A_TIME, std::slice::from_ref(&namespace)),
             client.query_typed(
                 EXPIRE,
-                &[namespace.clone(), (&&key[..16], Type::BYTEA), (&own, Type::INT8), (&other, Type::INT8)],
+                &[
+                    namespace.clone(),
+                    (&&key[..16], Type::BYTEA),
+                    (&own_cluster_age_ms, Type::INT8),
+                    (&other_age_ms, Type::INT8),
+                ],
             ),
             client.query_typed(
                 &insert,
@@ -181,8 +192,9 @@ impl Turn<'_> {
         )
         .await?;
         client.reuse();
-        self.serials.confirmed = taken.first().map(|_| (serial, Instant::now()));
-        Ok(!taken.is_empty())
+        let is_taken = !inserted.is_empty();
+        self.serials.confirmed = if is_taken { Some((serial, Instant::now())) } else { None };
+        Ok(is_taken)
     }
 
     /// Renews the lease in one statement with `changes`. These are common table expressions that must depend on the row of `lease`.
@@ -204,16 +216,20 @@ impl Turn<'_> {
             [(&&*database.namespace, Type::TEXT), (key, Type::BYTEA), (&serial, Type::INT8), (&confirmed, Type::INT8)];
         let parameters = [&own, parameters].concat();
         let rows = database.transact(&statement, &parameters, lock_timeout).await?;
-        self.serials.confirmed = rows.first().map(|_| (serial, Instant::now()));
         if rows.is_empty() {
+            self.serials.confirmed = None;
             self.lease.revoke_claims();
             return Ok(None);
         }
+        self.serials.confirmed = Some((serial, Instant::now()));
         let mut epochs = BTreeMap::new();
         for row in rows {
-            if let Some(partition) = row.try_get::<_, Option<i32>>(0)? {
-                epochs.insert(partition.try_into()?, row.try_get::<_, i64>(1)?.try_into()?);
-            }
+            let partition: Option<i32> = row.try_get(0)?;
+            let Some(partition) = partition else { continue };
+            let partition = u16::try_from(partition)?;
+            let epoch: i64 = row.try_get(1)?;
+            let epoch = u64::try_from(epoch)?;
+            epochs.insert(partition, epoch);
         }
         Ok(Some(epochs))
     }

@@ -21,14 +21,15 @@ pub(super) fn of(error: &Error) -> Option<Refusal> {
     let cause = match error.code() {
         &SqlState::LOCK_NOT_AVAILABLE if !has_context => RefusalCause::LockedTable,
         &SqlState::LOCK_NOT_AVAILABLE | &SqlState::T_R_DEADLOCK_DETECTED => RefusalCause::LockedRow,
+        _ if OF_ROWS.contains(&class) => RefusalCause::Row,
         // A trigger can raise any code.
-        _ if OF_ROWS.contains(&class) || (has_context && !OF_SERVER.contains(&class)) => RefusalCause::Row,
+        _ if has_context && !OF_SERVER.contains(&class) => RefusalCause::Row,
         _ => return None,
     };
     Some(Refusal { cause, message: error.message().to_owned() })
 }
 
-/// All writes of a host wait while a commit does. So after one vain wait, further commits hardly wait for a while.
+/// How long a commit waits for a lock. All writes of a host wait with it, so after one wait in vain, the next commits give up sooner.
 #[derive(Default)]
 pub(super) struct LockPatience {
     refused_at: Mutex<Option<Instant>>,
@@ -40,7 +41,8 @@ impl LockPatience {
     const MEMORY: Duration = Duration::from_secs(10);
 
     pub(super) fn timeout(&self) -> Duration {
-        if self.refused_at.lock().is_some_and(|at| at.elapsed() < Self::MEMORY) {
+        let was_refused_lately = self.refused_at.lock().is_some_and(|at| at.elapsed() < Self::MEMORY);
+        if was_refused_lately {
             Self::FURTHER_WAIT
         } else {
             Self::FIRST_WAIT

@@ -36,7 +36,8 @@ impl Scans {
         self.waiting.lock().push((scans, sender));
         // In a task of its own, since it serves other readers after the timeout of this one.
         tokio::spawn(self.serve());
-        Ok(pages.await??)
+        let answer = pages.await?;
+        Ok(answer?)
     }
 
     async fn serve(self: Arc<Self>) {
@@ -44,13 +45,24 @@ impl Scans {
         let mut waiting = std::mem::take(&mut *self.waiting.lock());
         waiting.retain(|(_, sender)| !sender.is_closed());
         let scans: Vec<&Scan> = waiting.iter().flat_map(|(scans, _)| scans).collect();
-        let pages = tokio::time::timeout(TIMEOUT, self.query(&scans))
-            .await
-            .unwrap_or_else(|_| Err("it has not answered".into()));
-        let mut pages = pages.map(Vec::into_iter).map_err(|error| sentence(&*error));
-        for (scans, sender) in waiting {
-            let _ = sender
-                .send(pages.as_mut().map(|pages| pages.take(scans.len()).collect()).map_err(|error| error.clone()));
+        let answer = match tokio::time::timeout(TIMEOUT, self.query(&scans)).await {
+            Ok(answer) => answer,
+            Err(_) => Err("it has not answered".into()),
+        };
+        match answer {
+            Ok(pages) => {
+                let mut pages = pages.into_iter();
+                for (scans, sender) in waiting {
+                    let own_pages = pages.by_ref().take(scans.len()).collect();
+                    let _ = sender.send(Ok(own_pages));
+                }
+            }
+            Err(error) => {
+                let message = sentence(&*error);
+                for (_, sender) in waiting {
+                    let _ = sender.send(Err(message.clone()));
+                }
+            }
         }
     }
 
@@ -72,9 +84,12 @@ impl Scans {
         ];
         let rows = self.database.transact(SCAN, &parameters, None).await?;
         for row in rows {
-            let page =
-                pages.get_mut(usize::try_from(row.try_get::<_, i64>(0)? - 1)?).ok_or("a row belongs to no scan")?;
-            page.rows.push((row.try_get(1)?, row.try_get(2)?));
+            let scan_number: i64 = row.try_get(0)?;
+            let index = usize::try_from(scan_number - 1)?;
+            let page = pages.get_mut(index).ok_or("a row belongs to no scan")?;
+            let key = row.try_get(1)?;
+            let value = row.try_get(2)?;
+            page.rows.push((key, value));
         }
         for (page, scan) in pages.iter_mut().zip(scans) {
             page.rows.sort_unstable();

@@ -20,7 +20,8 @@ pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL 
     SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL jit = off";
 /// For a session that has the other settings.
 const BEGIN_ADOPTED: &str = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '2s'";
-/// Makes the same the defaults of the session, if its process has announced itself to this client. A pooler announces its own number.
+/// Makes the settings of `BEGIN` the defaults of the session, if the peer has announced the id of the server's process. A pooler
+/// announces an id of its own.
 const ADOPT: &str =
     "SELECT set_config(name, value, false) FROM (VALUES ('default_transaction_isolation', 'read committed'),
     ('statement_timeout', '10s'), ('enable_seqscan', 'off'), ('enable_bitmapscan', 'off'), ('enable_hashjoin', 'off'),
@@ -78,7 +79,8 @@ impl Session {
                         prepared.clear();
                     }
                     let (new, rows) = join(client.prepare_typed(statement, &types), unprepared).await;
-                    prepared.insert(statement.to_owned(), new?);
+                    let new = new?;
+                    prepared.insert(statement.to_owned(), new);
                     rows
                 };
                 match lock_timeout {
@@ -102,7 +104,10 @@ async fn within_transaction(
         None => begin.to_owned(),
     };
     let (begun, rows, committed) = join3(client.batch_execute(&begin), request, client.batch_execute("COMMIT")).await;
-    begun.and(rows).and_then(|rows| committed.map(|()| rows))
+    begun?;
+    let rows = rows?;
+    committed?;
+    Ok(rows)
 }
 
 impl Drop for Session {

@@ -45,7 +45,8 @@ type Parameters = BTreeMap<String, String>;
 type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 pub(super) fn variable(name: &str) -> Option<String> {
-    actinic_actors::environment::variable(name)?.into_string().ok().filter(|value| !value.is_empty())
+    let value = actinic_actors::environment::variable(name)?;
+    value.into_string().ok().filter(|value| !value.is_empty())
 }
 
 pub(super) struct Settings {
@@ -57,75 +58,135 @@ pub(super) struct Settings {
     pub(super) pool_size: usize,
 }
 
+/// Splits what follows the scheme of a URL into the login, which can be empty, and the rest.
+fn split_login(text: &str) -> (&str, &str) {
+    let Some((login, rest)) = text.split_once('@') else { return ("", text) };
+    // A password can contain a question mark or a slash, and a query an at sign.
+    let is_in_query = login.split_once('?').is_some_and(|(place, query)| place.contains('/') && query.contains('='));
+    if is_in_query {
+        ("", text)
+    } else {
+        (login, rest)
+    }
+}
+
+/// The hosts and the ports of a list of servers, as two lists with commas.
+fn hosts_and_ports(servers: &str) -> (String, String) {
+    let mut hosts = Vec::new();
+    let mut ports = Vec::new();
+    for server in servers.split(',') {
+        let is_ipv6_without_port = server.ends_with(']');
+        let (host, port) = match server.rsplit_once(':') {
+            Some(host_and_port) if !is_ipv6_without_port => host_and_port,
+            _ => (server, ""),
+        };
+        hosts.push(host.trim_matches(['[', ']']));
+        ports.push(port);
+    }
+    (hosts.join(","), ports.join(","))
+}
+
 fn of_url(url: &str) -> Parameters {
     let rest = url.split_once("://").map_or("", |(_, rest)| rest);
-    // A password can contain a question mark or a slash, and a query an at sign.
-    let is_in_query =
-        |before: &str| before.split_once('?').is_some_and(|(place, query)| place.contains('/') && query.contains('='));
-    let (login, rest) = rest.split_once('@').filter(|(before, _)| !is_in_query(before)).unwrap_or(("", rest));
+    let (login, rest) = split_login(rest);
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (servers, database) = place.split_once('/').unwrap_or((place, ""));
-    let servers = servers
-        .split(',')
-        .map(|server| server.rsplit_once(':').filter(|_| !server.ends_with(']')).unwrap_or((server, "")));
-    let (hosts, ports): (Vec<_>, Vec<_>) = servers.map(|(host, port)| (host.trim_matches(['[', ']']), port)).unzip();
-    let [hosts, ports] = [hosts, ports].map(|list| list.join(","));
+    let (hosts, ports) = hosts_and_ports(servers);
     let given = [("user", user), ("password", password), ("dbname", database), ("host", &hosts), ("port", &ports)];
     let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let mut further = Parameters::new();
-    for (name, value) in query.split('&').map(|parameter| parameter.split_once('=').unwrap_or((parameter, ""))) {
+    for parameter in query.split('&') {
+        let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+        let earlier = further.remove(name);
         // A repeated `host` adds to the list.
-        let earlier = further.remove(name).filter(|_| ["host", "hostaddr", "port"].contains(&name));
-        further.insert(decode(name), earlier.map(|list| list + ",").unwrap_or_default() + &decode(value));
+        let is_list = ["host", "hostaddr", "port"].contains(&name);
+        let value = match earlier {
+            Some(list) if is_list => format!("{list},{}", decode(value)),
+            _ => decode(value),
+        };
+        further.insert(decode(name), value);
     }
     let given = given.into_iter().map(|(name, value)| (name.to_owned(), decode(value)));
     given.chain(further).filter(|(_, value)| !value.is_empty()).collect()
 }
 
 fn text_of(file: &str) -> Option<String> {
-    Some(String::from_utf8_lossy(&fs::read(file).ok()?).trim_start_matches('\u{feff}').to_owned())
+    let bytes = fs::read(file).ok()?;
+    Some(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned())
+}
+
+/// The path of a file in the user's home folder.
+fn in_home(file: &str, variable: Environment<'_>) -> Option<String> {
+    let home = variable("HOME")?;
+    Some(format!("{home}/{file}"))
 }
 
 fn of_service(service: &str, variable: Environment<'_>) -> Result<Parameters, String> {
-    let own = variable("PGSERVICEFILE").or_else(|| Some(variable("HOME")? + "/.pg_service.conf"));
+    let own = variable("PGSERVICEFILE").or_else(|| in_home(".pg_service.conf", variable));
     let shared = variable("PGSYSCONFDIR").unwrap_or("/etc/postgresql-common".to_owned()) + "/pg_service.conf";
-    for text in own.into_iter().chain([shared]).filter_map(|file| text_of(&file)) {
+    let header = format!("[{service}]");
+    for file in [own, Some(shared)].into_iter().flatten() {
+        let Some(text) = text_of(&file) else { continue };
         let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-        if lines.any(|line| line == format!("[{service}]")) {
-            let entry = |line: &str| {
-                line.split_once('=').map(|(name, value)| (name.trim().to_owned(), value.trim().to_owned()))
-            };
-            let entries: Option<Parameters> = lines.take_while(|line| !line.starts_with('[')).map(entry).collect();
-            return entries.ok_or(format!("a line of the service `{service}` is not NAME=VALUE"));
+        // The search consumes the lines up to the header.
+        let has_service = lines.any(|line| line == header);
+        if !has_service {
+            continue;
         }
+        let mut entries = Parameters::new();
+        for line in lines.take_while(|line| !line.starts_with('[')) {
+            let Some((name, value)) = line.split_once('=') else {
+                return Err(format!("a line of the service `{service}` is not NAME=VALUE"));
+            };
+            entries.insert(name.trim().to_owned(), value.trim().to_owned());
+        }
+        return Ok(entries);
     }
     Err(format!("no file of services has `[{service}]`; check `PGSERVICEFILE`"))
 }
 
 /// The password for a host, a port, a database and a user.
 fn password_in(file: &str, wanted: [&str; 4]) -> Option<String> {
-    if fs::metadata(file).ok()?.permissions().mode() & 0o077 != 0 {
+    let metadata = fs::metadata(file).ok()?;
+    let is_open_to_others = metadata.permissions().mode() & 0o077 != 0;
+    if is_open_to_others {
         warn_once(&format!(
             "the passwords in {file} are not used, since other users have access to it; run `chmod 600` on it"
         ));
         return None;
     }
-    text_of(file)?.lines().find_map(|line| {
-        let mut fields = vec![String::new()];
-        let mut letters = line.chars();
-        while let Some(letter) = letters.next() {
-            match letter {
-                ':' => fields.push(String::new()),
-                '\\' => fields.last_mut()?.push(letters.next().unwrap_or(letter)),
-                _ => fields.last_mut()?.push(letter),
-            }
+    let text = text_of(file)?;
+    for line in text.lines() {
+        let fields = fields_of(line);
+        let is_wanted = fields.iter().zip(wanted).all(|(field, wanted)| field == "*" || field == wanted);
+        if is_wanted && let Some(password) = fields.get(4) {
+            return Some(password.clone());
         }
-        fields
-            .get(4)
-            .filter(|_| fields.iter().zip(wanted).all(|(field, wanted)| field == "*" || field == wanted))
-            .cloned()
-    })
+    }
+    None
+}
+
+/// Splits a line of a password file at its colons. A backslash escapes the next letter.
+fn fields_of(line: &str) -> Vec<String> {
+    let mut fields = Vec::new();
+    let mut field = String::new();
+    let mut letters = line.chars();
+    while let Some(letter) = letters.next() {
+        match letter {
+            ':' => {
+                fields.push(field);
+                field = String::new();
+            }
+            '\\' => {
+                let escaped = letters.next().unwrap_or(letter);
+                field.push(escaped);
+            }
+            _ => field.push(letter),
+        }
+    }
+    fields.push(field);
+    fields
 }
 
 fn roles(attributes: &str) -> Result<&'static [Option<&'static str>], Failure> {
@@ -153,54 +214,131 @@ fn common(mut all: Parameters) -> Result<Config, Failure> {
         all.insert("keepalives_retries".to_owned(), count);
     }
     // The client's parser would read seconds.
-    let silence = all.remove("tcp_user_timeout").map(|ms| ms.parse().map(Duration::from_millis)).transpose();
-    // Providers add `pgbouncer` to the URL of a pooler.
-    all.retain(|name, value| {
-        !matches!(
-            (&**name, &**value),
-            ("pgbouncer" | "client_encoding", _) | ("gssencmode", "disable" | "prefer") | ("sslsni", "1")
-        )
-    });
-    let quoted =
-        all.iter().map(|(name, value)| format!("{name}='{}' ", value.replace('\\', r"\\").replace('\'', r"\'")));
-    let mut config: Config = quoted.collect::<String>().parse()?;
-    config.tcp_user_timeout(silence.map_err(|_| "`tcp_user_timeout` is a number of milliseconds")?.unwrap_or(TIMEOUT));
+    let silence_ms = all.remove("tcp_user_timeout");
+    all.retain(|name, value| !is_ignored(name, value));
+    let mut quoted = String::new();
+    for (name, value) in &all {
+        let escaped = value.replace('\\', r"\\").replace('\'', r"\'");
+        quoted += &format!("{name}='{escaped}' ");
+    }
+    let mut config: Config = quoted.parse()?;
+    let silence = match silence_ms {
+        Some(text) => {
+            let ms = text.parse().map_err(|_| "`tcp_user_timeout` is a number of milliseconds")?;
+            Duration::from_millis(ms)
+        }
+        None => TIMEOUT,
+    };
+    config.tcp_user_timeout(silence);
     Ok(config)
 }
 
+/// Whether a setting is accepted, and not passed to the client.
+fn is_ignored(name: &str, value: &str) -> bool {
+    match name {
+        // Providers add `pgbouncer` to the URL of a pooler.
+        "pgbouncer" | "client_encoding" => true,
+        "gssencmode" => value == "disable" || value == "prefer",
+        "sslsni" => value == "1",
+        _ => false,
+    }
+}
+
+/// The item of a list for the host with this index, unless it is empty. A single item applies to all hosts.
+fn item_for<'a>(list: &[&'a str], index: usize) -> Option<&'a str> {
+    let item = list[index % list.len()];
+    if item.is_empty() {
+        None
+    } else {
+        Some(item)
+    }
+}
+
 fn hosts(mut all: Parameters, variable: Environment<'_>) -> Result<Vec<Config>, Failure> {
-    let passwords = all.remove("passfile").or_else(|| Some(variable("HOME")? + "/.pgpass"));
+    let password_file = all.remove("passfile").or_else(|| in_home(".pgpass", variable));
     let lists = ["host", "hostaddr", "port"].map(|name| all.remove(name).unwrap_or_default());
     let [names, addresses, ports] = lists.each_ref().map(|list| list.split(',').collect::<Vec<_>>());
     let count = names.len().max(addresses.len());
-    if [&names, &addresses].iter().any(|list| list.len() != count && **list != [""])
-        || ![1, count].contains(&ports.len())
-    {
+    let is_full_or_unset = |list: &[&str]| list.len() == count || list == [""];
+    let ports_fit = ports.len() == 1 || ports.len() == count;
+    let lists_fit = is_full_or_unset(&names) && is_full_or_unset(&addresses) && ports_fit;
+    if !lists_fit {
         return Err("the lists `host`, `hostaddr` and `port` have different lengths".into());
     }
     let common = common(all)?;
     let user = common.get_user().map(str::to_owned).or_else(|| variable("USER")).unwrap_or_default();
-    let sockets = Some("/var/run/postgresql").filter(|folder| Path::new(folder).exists()).unwrap_or("/tmp");
-    let host = |at: usize| {
-        let [name, address, port] =
-            [&names, &addresses, &ports].map(|list| Some(list[at % list.len()]).filter(|item| !item.is_empty()));
-        let name = name.or(address).unwrap_or(sockets);
-        let port = port.unwrap_or("5432");
+    let sockets = if Path::new("/var/run/postgresql").exists() { "/var/run/postgresql" } else { "/tmp" };
+    let mut hosts = Vec::with_capacity(count);
+    for index in 0..count {
+        let address = item_for(&addresses, index);
+        let name = item_for(&names, index).or(address).unwrap_or(sockets);
+        let port = item_for(&ports, index).unwrap_or("5432");
+        let port_number = port.parse().map_err(|_| "a port is a number up to 65535")?;
         let mut config = common.clone();
-        config.host(name).port(port.parse().map_err(|_| "a port is a number up to 65535")?);
+        config.host(name).port(port_number);
         if let Some(address) = address {
-            config.hostaddr(address.parse().map_err(|_| "`hostaddr` is an IP address")?);
+            let address = address.parse().map_err(|_| "`hostaddr` is an IP address")?;
+            config.hostaddr(address);
         }
-        let wanted =
-            [if name == sockets { "localhost" } else { name }, port, common.get_dbname().unwrap_or(&user), &user];
-        if let Some(password) =
-            passwords.as_ref().filter(|_| common.get_password().is_none()).and_then(|file| password_in(file, wanted))
+        let name_in_file = if name == sockets { "localhost" } else { name };
+        let database = common.get_dbname().unwrap_or(&user);
+        if common.get_password().is_none()
+            && let Some(file) = &password_file
+            && let Some(password) = password_in(file, [name_in_file, port, database, &user])
         {
             config.password(password);
         }
-        Ok(config)
+        hosts.push(config);
+    }
+    Ok(hosts)
+}
+
+fn warn_of_unsupported(variable: Environment<'_>) {
+    let warn = |name: &str| warn_once(&format!("`{name}` has no effect on the connections of Actinic to PostgreSQL"));
+    for name in UNSUPPORTED {
+        if variable(name).is_some() {
+            warn(name);
+        }
+    }
+    let requires_kerberos = variable("PGGSSENCMODE").is_some_and(|mode| mode == "require");
+    if requires_kerberos {
+        warn("PGGSSENCMODE");
+    }
+}
+
+/// The path of a file in `~/.postgresql`, if it exists.
+fn default_tls_file(name: &str, variable: Environment<'_>) -> Option<String> {
+    let file = in_home(&format!(".postgresql/{name}"), variable)?;
+    if Path::new(&file).exists() {
+        Some(file)
+    } else {
+        None
+    }
+}
+
+/// Removes the settings of TLS from `all`, and adds their defaults.
+fn take_tls(all: &mut Parameters, variable: Environment<'_>) -> TlsSettings {
+    let roots = all.remove("sslrootcert").or_else(|| default_tls_file("root.crt", variable));
+    let certificate = all.remove("sslcert").or_else(|| default_tls_file("postgresql.crt", variable));
+    let key = all.remove("sslkey").or_else(|| default_tls_file("postgresql.key", variable));
+    let key = if certificate.is_some() { key } else { None };
+    let requires_tls = variable("PGREQUIRESSL").as_deref() == Some("1");
+    let default_mode = if roots.as_deref() == Some("system") {
+        "verify-full"
+    } else if requires_tls {
+        "require"
+    } else {
+        "prefer"
     };
-    (0..count).map(host).collect()
+    let mode = all.remove("sslmode").unwrap_or(default_mode.to_owned());
+    TlsSettings { mode, roots, certificate, key }
+}
+
+fn parse_pool_size(text: &str) -> Result<usize, String> {
+    match text.parse() {
+        Ok(size) if (1..=POOL_SIZE_MAX).contains(&size) => Ok(size),
+        _ => Err(format!("`pool_size` is a number from 1 to {POOL_SIZE_MAX}")),
+    }
 }
 
 impl Settings {
@@ -209,37 +347,28 @@ impl Settings {
         if given.contains_key("sslrootcert") {
             given.entry("sslmode".to_owned()).or_insert("verify-full".to_owned());
         }
-        let mut all: Parameters =
-            VARIABLES.iter().filter_map(|(name, of)| Some(((*name).to_owned(), variable(of)?))).collect();
-        if let Some(service) = given.remove("service").or_else(|| variable("PGSERVICE")) {
-            all.extend(of_service(&service, variable)?);
+        let mut all = Parameters::new();
+        for (name, variable_name) in VARIABLES {
+            if let Some(value) = variable(variable_name) {
+                all.insert(name.to_owned(), value);
+            }
+        }
+        let service = given.remove("service").or_else(|| variable("PGSERVICE"));
+        if let Some(service) = service {
+            let entries = of_service(&service, variable)?;
+            all.extend(entries);
         }
         all.extend(given);
-        let kerberos = variable("PGGSSENCMODE").filter(|mode| mode == "require").map(|_| "PGGSSENCMODE");
-        for name in UNSUPPORTED.into_iter().filter(|name| variable(name).is_some()).chain(kerberos) {
-            warn_once(&format!("`{name}` has no effect on the connections of Actinic to PostgreSQL"));
-        }
-        let mut file = |name, default| {
-            all.remove(name).or_else(|| {
-                Some(format!("{}/.postgresql/{default}", variable("HOME")?)).filter(|file| Path::new(file).exists())
-            })
+        warn_of_unsupported(variable);
+        let tls = take_tls(&mut all, variable);
+        let pool_size = match all.remove("pool_size") {
+            Some(text) => parse_pool_size(&text)?,
+            None => POOL_SIZE_DEFAULT,
         };
-        let roots = file("sslrootcert", "root.crt");
-        let certificate = file("sslcert", "postgresql.crt");
-        let key = file("sslkey", "postgresql.key").filter(|_| certificate.is_some());
-        let default = match variable("PGREQUIRESSL").as_deref() {
-            _ if roots.as_deref() == Some("system") => "verify-full",
-            Some("1") => "require",
-            _ => "prefer",
-        };
-        let pool_size = all.remove("pool_size").map_or(Some(POOL_SIZE_DEFAULT), |size| size.parse().ok());
-        let pool_size = pool_size.filter(|size| (1..=POOL_SIZE_MAX).contains(size));
-        Ok(Self {
-            tls: TlsSettings { mode: all.remove("sslmode").unwrap_or(default.to_owned()), roots, certificate, key },
-            pool_size: pool_size.ok_or_else(|| format!("`pool_size` is a number from 1 to {POOL_SIZE_MAX}"))?,
-            roles: roles(all.remove("target_session_attrs").as_deref().unwrap_or("any"))?,
-            hosts: hosts(all, variable)?,
-        })
+        let attributes = all.remove("target_session_attrs");
+        let roles = roles(attributes.as_deref().unwrap_or("any"))?;
+        let hosts = hosts(all, variable)?;
+        Ok(Self { hosts, roles, tls, pool_size })
     }
 }
 

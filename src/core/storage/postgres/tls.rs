@@ -36,10 +36,12 @@ pub(super) struct Connector {
 }
 
 fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    match CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
-        Ok(found) if found.is_empty() => Err(format!("{path} has no certificate in PEM format")),
-        read => read.map_err(|error| format!("{path} cannot be read: {error}")),
+    let read: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path).and_then(|certificates| certificates.collect());
+    let found = read.map_err(|error| format!("{path} cannot be read: {error}"))?;
+    if found.is_empty() {
+        return Err(format!("{path} has no certificate in PEM format"));
     }
+    Ok(found)
 }
 
 fn unreadable(source: &str, error: &Error) -> String {
@@ -49,17 +51,23 @@ fn unreadable(source: &str, error: &Error) -> String {
 impl Connector {
     pub(super) fn new(settings: &TlsSettings, config: &Config) -> Result<Self, Failure> {
         let mode = settings.mode.as_str();
-        let (ssl_mode, trusted) = match (mode, settings.roots.as_deref()) {
-            ("disable", _) => (SslMode::Disable, None),
-            ("allow" | "prefer", _) => (SslMode::Prefer, None),
-            ("require", None) => (SslMode::Require, None),
-            ("verify-full", None | Some("system")) => {
-                (SslMode::Require, Some(rustls_native_certs::load_native_certs().certs))
+        let roots = settings.roots.as_deref();
+        let (ssl_mode, trusted) = match mode {
+            "disable" => (SslMode::Disable, None),
+            "allow" | "prefer" => (SslMode::Prefer, None),
+            "require" if roots.is_none() => (SslMode::Require, None),
+            "require" | "verify-ca" | "verify-full" => {
+                let trusted = match roots {
+                    Some(file) if file != "system" => certificates(file)?,
+                    _ if mode == "verify-full" => rustls_native_certs::load_native_certs().certs,
+                    _ => {
+                        return Err(
+                            "name the file of your authority in `sslrootcert`, or use `sslmode=verify-full`".into()
+                        )
+                    }
+                };
+                (SslMode::Require, Some(trusted))
             }
-            ("require" | "verify-ca", None | Some("system")) => {
-                return Err("name the file of your authority in `sslrootcert`, or use `sslmode=verify-full`".into());
-            }
-            ("require" | "verify-ca" | "verify-full", Some(file)) => (SslMode::Require, Some(certificates(file)?)),
             _ => return Err("`sslmode` is disable, allow, prefer, require, verify-ca or verify-full".into()),
         };
 
@@ -77,9 +85,8 @@ impl Connector {
             (Some(certificate), Some(key)) => {
                 let key =
                     PrivateKeyDer::from_pem_file(key).map_err(|error| format!("{key} cannot be read: {error}"))?;
-                builder
-                    .with_client_auth_cert(certificates(certificate)?, key)
-                    .map_err(|error| unreadable(certificate, &error))?
+                let chain = certificates(certificate)?;
+                builder.with_client_auth_cert(chain, key).map_err(|error| unreadable(certificate, &error))?
             }
             _ => return Err("give both `sslcert` and `sslkey`".into()),
         };
@@ -107,8 +114,12 @@ struct Verifier {
 }
 
 impl Verifier {
+    /// Accepts any signature if the certificate cannot be read, and nothing relies on it.
     fn unchecked(&self, own: &CertificateDer<'_>) -> Option<HandshakeSignatureValid> {
-        (!self.needs_certificate && ParsedCertificate::try_from(own).is_err()).then(HandshakeSignatureValid::assertion)
+        if self.needs_certificate || ParsedCertificate::try_from(own).is_ok() {
+            return None;
+        }
+        Some(HandshakeSignatureValid::assertion())
     }
 }
 
@@ -142,7 +153,10 @@ impl ServerCertVerifier for Verifier {
         own: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.unchecked(own).map_or_else(|| verify_tls12_signature(message, own, signed, &self.algorithms), Ok)
+        match self.unchecked(own) {
+            Some(valid) => Ok(valid),
+            None => verify_tls12_signature(message, own, signed, &self.algorithms),
+        }
     }
 
     fn verify_tls13_signature(
@@ -151,7 +165,10 @@ impl ServerCertVerifier for Verifier {
         own: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.unchecked(own).map_or_else(|| verify_tls13_signature(message, own, signed, &self.algorithms), Ok)
+        match self.unchecked(own) {
+            Some(valid) => Ok(valid),
+            None => verify_tls13_signature(message, own, signed, &self.algorithms),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

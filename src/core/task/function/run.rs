@@ -6,7 +6,6 @@ use actinic_actors::{
     core_worker::CoreWorker,
     error::TaskError,
     log,
-    options::TaskOptions,
     panics::{self, Panic},
     protocol::RunTask,
     runtime::{
@@ -86,22 +85,46 @@ impl<A: ArgSet, O: Output> Task for FunctionCell<A, O> {
     }
 }
 
+/// How far the code of a task has come when its function returns.
+enum Ran {
+    Ended(Result<(), TaskError>),
+    Pending(AnyFuture),
+}
+
+/// The future of an `async` task that has begun.
+#[inline]
+fn running_future(head: &TaskHead) -> Option<Arc<Inflight>> {
+    if !head.is_inflight() {
+        return None;
+    }
+    head.future()?.lock().clone()
+}
+
 fn execute(function: &FunctionEntry, cell: Arc<dyn AnyCell>, engine: &Arc<Engine>) {
     let head = cell.head();
-    if let Some(inflight) = head.is_inflight().then(|| head.future()?.lock().clone()).flatten() {
-        return inflight.poll_claimed();
+    if let Some(inflight) = running_future(head) {
+        inflight.poll_claimed();
+        return;
     }
     let may_lack_arguments = head.dependencies().is_some() && engine.config.cluster.is_some();
-    if may_lack_arguments && !fetch_arguments(cell.clone(), engine) {
-        cell.release_args();
-        return cell.end_without_retry(engine, head.cancelled_error());
+    if may_lack_arguments {
+        let is_fetched = fetch_arguments(cell.clone(), engine);
+        if !is_fetched {
+            cell.release_args();
+            cell.end_without_retry(engine, head.cancelled_error());
+            return;
+        }
     }
     // A child that runs beside its parent may be returned meanwhile, and its heir needs the call.
     let may_be_returned = head.call_hash().is_some() && head.grant().is_some();
-    let params = match cell.params(may_retry(head, None) || may_be_returned) {
+    let keeps_args = may_retry(head, None) || may_be_returned;
+    let params = match cell.params(keeps_args) {
         Some(Ok(params)) => params,
         // Another attempt would have the same arguments.
-        Some(Err(error)) => return cell.end_without_retry(engine, error),
+        Some(Err(error)) => {
+            cell.end_without_retry(engine, error);
+            return;
+        }
         None => return,
     };
     let task: Arc<dyn Task> = cell.clone();
@@ -110,17 +133,20 @@ fn execute(function: &FunctionEntry, cell: Arc<dyn AnyCell>, engine: &Arc<Engine
     }
     engine.observer.on_start(head);
     context::begin_task(task, head.grant().map(|grant| grant.gpus.clone()));
-    let ran = panics::catch(|| match cell.observed(|| (function.run)(params)) {
-        Body::Now(given) => Ok(cell.fill(engine, given)),
-        Body::Later(future) => Err(future),
-        Body::Deferred(_) => Ok(Err(errors::dropped_reply(head))),
+    let ran = panics::catch(|| {
+        let body = cell.observed(|| (function.run)(params));
+        match body {
+            Body::Now(given) => Ran::Ended(cell.fill(engine, given)),
+            Body::Later(future) => Ran::Pending(future),
+            Body::Deferred(_) => Ran::Ended(Err(errors::dropped_reply(head))),
+        }
     });
     match ran {
-        Ok(Ok(filled)) => {
+        Ok(Ran::Ended(filled)) => {
             end(&cell, engine, filled);
             context::end_task();
         }
-        Ok(Err(future)) => fly(&cell, engine, future),
+        Ok(Ran::Pending(future)) => fly(&cell, engine, future),
         Err(panic) => {
             if !head.shares_args() {
                 // An injected panic comes before the code takes its arguments.
@@ -136,14 +162,17 @@ fn execute(function: &FunctionEntry, cell: Arc<dyn AnyCell>, engine: &Arc<Engine
 fn fly(cell: &Arc<dyn AnyCell>, engine: &Arc<Engine>, future: AnyFuture) {
     let Some(frame) = context::pop_frame() else { return };
     let running = cell.clone();
-    let on = engine.clone();
-    let future = Box::pin(async move { end(&running, &on, running.fill_later(&on, future).await) });
+    let its_engine = engine.clone();
+    let future = Box::pin(async move {
+        let filled = running.fill_later(&its_engine, future).await;
+        end(&running, &its_engine, filled);
+    });
     let ended = cell.clone();
-    let on = engine.clone();
+    let its_engine = engine.clone();
     let on_end = Box::new(move |how: End| match how {
         End::Completed => {}
-        End::Panicked(panic) => end(&ended, &on, Err(ended.panicked(panic))),
-        End::Cancelled | End::Abandoned(_) => end(&ended, &on, Err(ended.head().cancelled_error())),
+        End::Panicked(panic) => end(&ended, &its_engine, Err(ended.panicked(panic))),
+        End::Cancelled | End::Abandoned(_) => end(&ended, &its_engine, Err(ended.head().cancelled_error())),
     });
     let inflight = Inflight::new(engine.clone(), frame, future, on_end, None);
     cell.head().keep_future(inflight.clone());
@@ -157,18 +186,22 @@ fn may_retry(head: &TaskHead, error: Option<&TaskError>) -> bool {
 
 /// Ends the task, or runs it again.
 fn end(cell: &Arc<dyn AnyCell>, engine: &Arc<Engine>, result: Result<(), TaskError>) {
-    let Err(error) = result else { return cell.succeed(engine) };
+    let Err(error) = result else {
+        cell.succeed(engine);
+        return;
+    };
     let head = cell.head();
     let_go_of_future(head);
     group::remove_of_failed(engine, head.id);
-    let error = match engine
-        .after_attempt(head, || panics::catch(|| !cell.is_abandoned() && may_retry(head, Some(&error))))
-    {
+    let wants_retry = || !cell.is_abandoned() && may_retry(head, Some(&error));
+    let runs_again = engine.after_attempt(head, || panics::catch(wants_retry));
+    let error = match runs_again {
         Ok(true) if head.is_cancelled() => head.cancelled_error(),
         Ok(true) if !engine.is_down() => {
             log!(debug, task = head.name(), %error, "a task runs again");
             engine.observer.on_end(head, Ending::Retried(&error));
-            return engine.retry(cell.clone());
+            engine.retry(cell.clone());
+            return;
         }
         Ok(_) => shutdown::after_run(head, engine, error),
         Err(panic) => {
@@ -200,9 +233,12 @@ fn settle(cell: Arc<dyn AnyCell>, engine: &Arc<Engine>, outcomes: Vec<Result<Wir
 }
 
 fn can_leave(task: &dyn Task) -> bool {
+    let is_local_stream = task.stream().is_some_and(|stream| stream.is_local());
+    if !is_local_stream {
+        return true;
+    }
     // Only a lease can meet another demand than the default one.
-    !task.stream().is_some_and(|stream| stream.is_local())
-        || task.head().options.as_ref().is_some_and(|options| !options.is_plain())
+    task.head().options.as_ref().is_some_and(|options| !options.is_plain())
 }
 
 fn help(cell: Arc<dyn Task>, engine: &Arc<Engine>) -> bool {
@@ -215,36 +251,63 @@ fn help(cell: Arc<dyn Task>, engine: &Arc<Engine>) -> bool {
     if engine.config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver()) {
         return false;
     }
+    let is_on_cluster = engine.config.cluster.is_some();
     // A crash here would end the parent, and its retry would run this task again.
-    let runs_once = || head.options.as_ref().is_some_and(|options| options.max_retries == Some(0));
-    let is_retry = || context::current_task().is_some_and(|parent| parent.head().attempts() > 0);
-    if engine.config.cluster.is_some() && (runs_once() || is_retry()) {
+    if is_on_cluster && (forbids_retries(head) || is_within_retry()) {
         // A recursion without retries repeats nothing, and would need a process for each call that waits.
         let is_step = |task: &TaskHead| task.function() == head.function() && surroundings(task).runs_once;
         let is_recursion = is_step(head) && context::current_task().is_some_and(|parent| is_step(parent.head()));
-        return is_recursion && blocking::help_here(engine, cell);
+        if !is_recursion {
+            return false;
+        }
+        return blocking::help_here(engine, cell);
     }
-    // An embedded runtime starts a task without a demand at once.
-    let needs_nothing = |options: &TaskOptions| engine.config.cluster.is_some() && options.needs_nothing();
-    // The children of a task or actor without a CPU need a lease. Otherwise they would exceed the node's CPUs and the share of their job.
-    let needs_lease = |core: Arc<CoreWorker>| match core.idle.hosts_actors() {
-        true => !matches!(context::cpu(), context::Cpu::Permit),
-        false => !core.idle.has_cpu() && !head.options.as_deref().is_some_and(needs_nothing),
-    };
-    if engine.config.cluster.is_some() && CoreWorker::of(engine).is_some_and(needs_lease) {
+    if is_on_cluster && CoreWorker::of(engine).is_some_and(|core| needs_lease(&core, head)) {
         return false;
     }
-    match head.options.as_ref().is_none_or(|options| options.is_plain() || needs_nothing(options)) {
-        true => blocking::help_here(engine, cell),
-        false => !cell.is_async() && blocking::help_with_grant(engine, cell),
+    let needs_no_grant = match &head.options {
+        // An embedded runtime starts a task without a demand at once.
+        Some(options) => options.is_plain() || (is_on_cluster && options.needs_nothing()),
+        None => true,
+    };
+    if needs_no_grant {
+        return blocking::help_here(engine, cell);
     }
+    if cell.is_async() {
+        return false;
+    }
+    blocking::help_with_grant(engine, cell)
+}
+
+fn forbids_retries(head: &TaskHead) -> bool {
+    head.options.as_ref().is_some_and(|options| options.max_retries == Some(0))
+}
+
+/// Whether the task of this thread has had an earlier attempt.
+fn is_within_retry() -> bool {
+    context::current_task().is_some_and(|parent| parent.head().attempts() > 0)
+}
+
+/// The children of a task or actor without a CPU need a lease. Otherwise they would exceed the node's CPUs and the share of their job.
+fn needs_lease(core: &CoreWorker, child: &TaskHead) -> bool {
+    if core.idle.hosts_actors() {
+        return !matches!(context::cpu(), context::Cpu::Permit);
+    }
+    if core.idle.has_cpu() {
+        return false;
+    }
+    child.options.as_ref().is_none_or(|options| !options.needs_nothing())
 }
 
 /// Waits until the large arguments of a task that runs at its owner are on this machine. The recovery of a lost one can take any time.
 /// Returns `false` if the task is cancelled meanwhile.
 fn fetch_arguments(task: Arc<dyn Task>, engine: &Arc<Engine>) -> bool {
     let mut fetches: Vec<Arc<dyn Object>> = Vec::new();
-    task.each_dependency(&mut |object| fetches.extend(object.remote().map(|remote| remote.fetch() as _)));
+    task.each_dependency(&mut |object| {
+        if let Some(remote) = object.remote() {
+            fetches.push(remote.fetch());
+        }
+    });
     // In the frame of the task, so that its cancel ends the wait. It finds other errors when it reads the arguments.
     context::begin_task(task.clone(), None);
     let _ = blocking::wait_all(engine, &fetches, None);

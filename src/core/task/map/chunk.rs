@@ -44,7 +44,8 @@ enum Form {
 
 impl Packed {
     pub(super) fn of<T: Data>(value: T) -> Result<Self, TaskError> {
-        Ok(match Self::on_cluster(&value)? {
+        let encoded = Self::on_cluster(&value)?;
+        Ok(match encoded {
             Some(encoded) => encoded,
             None => Self::live(value),
         })
@@ -60,10 +61,11 @@ impl Packed {
 
     /// The encoded value. `None` in an embedded runtime.
     pub(super) fn on_cluster<T: Data>(value: &T) -> Result<Option<Self>, TaskError> {
-        match context::with_thread(|thread| thread.engine().config.cluster.is_some())? {
-            true => Self::encoded(value).map(Some),
-            false => Ok(None),
+        let is_on_cluster = context::with_thread(|thread| thread.engine().config.cluster.is_some())?;
+        if !is_on_cluster {
+            return Ok(None);
         }
+        Self::encoded(value).map(Some)
     }
 
     pub(super) fn unpack<T: Data>(self) -> Result<T, TaskError> {
@@ -83,8 +85,8 @@ impl Packed {
 }
 
 fn encode(type_name: &str, encode: &dyn Fn() -> Result<Opaque, TaskError>) -> Result<Packed, TaskError> {
-    let encoded = panics::catch(encode).unwrap_or_else(|panic| Err(TaskErrorKind::codec(type_name, panic.message)));
-    Ok(Packed(Form::Encoded(encoded?)))
+    let encoded = panics::catch(encode).map_err(|panic| TaskErrorKind::codec(type_name, panic.message))?;
+    encoded.map(|value| Packed(Form::Encoded(value)))
 }
 
 /// The errors of a chunk, with their positions in it.
@@ -128,12 +130,16 @@ impl<F> NoRunner for RunnerOf<F> {}
 #[remote]
 pub(super) fn chunk(function: FunctionId, shared: Option<Packed>, inputs: Packed) -> Result<ChunkResult, UserError> {
     static RUNNERS: LazyLock<SortedMap<FunctionId, ChunkRunner>> = LazyLock::new(|| {
-        inventory::iter::<RegisteredMap>
-            .into_iter()
-            .filter_map(|RegisteredMap(id, runner)| Some((id(), (*runner)?)))
-            .collect()
+        let mut runners = SortedMap::new();
+        for RegisteredMap(id, runner) in inventory::iter::<RegisteredMap> {
+            if let Some(runner) = runner {
+                runners.insert(id(), *runner);
+            }
+        }
+        runners
     });
-    RUNNERS.get(&function).ok_or("this executable lacks the function of the map")?(shared, inputs)
+    let runner = RUNNERS.get(&function).ok_or("this executable lacks the function of the map")?;
+    runner(shared, inputs)
 }
 
 /// Calls `function` for each input, until the time of a chunk is over.
@@ -155,7 +161,11 @@ pub fn run_chunk_with<S: Data, I: Data, O: Data>(
 ) -> Given<ChunkResult> {
     let began = Instant::now();
     let object = shared.unpack::<ObjectRef<S>>()?;
-    let shared = shared::value_of(object.id(), &|| Ok(Arc::new(object.get()?)))?;
+    let read = || -> Result<shared::AnyShared, TaskError> {
+        let value = object.get()?;
+        Ok(Arc::new(value))
+    };
+    let shared = shared::value_of(object.id(), &read)?;
     let shared: &S = shared.downcast_ref().ok_or("the shared argument of the map has another type")?;
     run(inputs, began.elapsed(), &|input| function(shared.clone(), input))
 }
@@ -168,10 +178,23 @@ fn run<I: Data, O: Data>(inputs: Packed, setup: Duration, function: &dyn Fn(I) -
     let began = Instant::now();
     let deadline = coarse_time() + duration_max(setup);
     for (at, input) in inputs.by_ref().enumerate() {
-        match if len == 1 { Ok(Ok(function(input)?)) } else { panics::catch(|| function(input)) } {
+        let outcome = if len == 1 {
+            // The error of a single input is that of the task.
+            let value = function(input)?;
+            Ok(Ok(value))
+        } else {
+            panics::catch(|| function(input))
+        };
+        match outcome {
             Ok(Ok(value)) => values.push(value),
-            Ok(Err(error)) => errors.push((at, error_of(Ok(error))?)),
-            Err(panic) => errors.push((at, error_of(Err(panic))?)),
+            Ok(Err(error)) => {
+                let error = error_of(Ok(error))?;
+                errors.push((at, error));
+            }
+            Err(panic) => {
+                let error = error_of(Err(panic))?;
+                errors.push((at, error));
+            }
         }
         if coarse_time() > deadline {
             break;
@@ -183,7 +206,9 @@ fn run<I: Data, O: Data>(inputs: Packed, setup: Duration, function: &dyn Fn(I) -
         Ok(None) => Packed::live(values),
         Err(_) => without_unencodable(values, &mut errors)?,
     };
-    Ok(ChunkResult { values, errors: reported(errors)?, rest: Packed::of(Vec::from_iter(inputs))?, setup, took })
+    let errors = reported(errors)?;
+    let rest = Packed::of(Vec::from_iter(inputs))?;
+    Ok(ChunkResult { values, errors, rest, setup, took })
 }
 
 /// Replaces each value that cannot be encoded by an error.
@@ -208,7 +233,9 @@ fn without_unencodable<O: Data>(values: Vec<O>, errors: &mut Errors) -> Result<P
 
 /// Records each failed input for the state API, as a failed child of its chunk.
 fn reported(errors: Errors) -> Result<Packed, TaskError> {
-    if let Some(task) = errors.first().and_then(|_| context::current_task()) {
+    if !errors.is_empty()
+        && let Some(task) = context::current_task()
+    {
         context::with_thread(|thread| thread.engine().observer.on_failed_inputs(task.head(), &errors))?;
     }
     Packed::of(errors)

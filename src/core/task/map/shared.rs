@@ -27,12 +27,9 @@ pub(super) fn value_of(
     if engine.config.cluster.is_none() {
         return read();
     }
-    let known = DECODED.lock().get_mut(&object).map(|(value, is_used)| {
+    if let Some((value, is_used)) = DECODED.lock().get_mut(&object) {
         *is_used = true;
-        value.clone()
-    });
-    if let Some(value) = known {
-        return Ok(value);
+        return Ok(value.clone());
     }
     let value = read()?;
     let former = DECODED.lock().insert(object, (value.clone(), true));
@@ -47,11 +44,15 @@ fn check_later(engine: &Arc<Engine>, object: ObjectId) {
         let mut decoded = DECODED.lock();
         let Some((value, is_used)) = decoded.get_mut(&object) else { return };
         let is_in_use = Arc::strong_count(value) > 1;
-        if std::mem::replace(is_used, is_in_use) || is_in_use {
-            return check_later(engine, object);
+        let was_used = *is_used;
+        *is_used = is_in_use;
+        if was_used || is_in_use {
+            check_later(engine, object);
+            return;
         }
         let unused = decoded.remove(&object);
-        // The drop of the value is user code.
-        drop((decoded, unused));
+        // The drop of the value is user code, so the lock is released first.
+        drop(decoded);
+        drop(unused);
     });
 }

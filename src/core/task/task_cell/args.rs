@@ -35,7 +35,11 @@ pub(crate) struct ArgSlot<A: ArgSet>(BriefMutex<Held<A>>);
 impl<A: ArgSet> ArgSlot<A> {
     #[inline]
     pub(crate) fn new(args: Option<A>) -> Self {
-        Self(BriefMutex::new(if let Some(args) = args { Held::Own(args) } else { Held::Nothing }))
+        let held = match args {
+            Some(args) => Held::Own(args),
+            None => Held::Nothing,
+        };
+        Self(BriefMutex::new(held))
     }
 
     #[inline]
@@ -93,7 +97,8 @@ pub(crate) trait AnyArgs: Any + Send + Sync {
 
 impl<A: ArgSet> AnyArgs for ArgSlot<A> {
     fn import(&self, args: ReceivedArgs<'_>) -> Result<(), TaskError> {
-        self.replace(Held::Own(A::import(args)?));
+        let args = A::import(args)?;
+        self.replace(Held::Own(args));
         Ok(())
     }
 
@@ -117,7 +122,8 @@ impl<A: ArgSet> AnyArgs for ArgSlot<A> {
     }
 
     fn export(&self, exporter: &dyn TaskEncoder) -> Option<Result<Vec<WireArg>, TaskError>> {
-        Some(A::export(self.share()?.borrow(), exporter))
+        let args = self.share()?;
+        Some(A::export(args.borrow(), exporter))
     }
 
     fn resolve(&self, keeps: bool) -> Option<Result<AnyValue, TaskError>> {
@@ -153,7 +159,11 @@ impl dyn AnyArgs {
     pub(crate) fn dependencies(&self) -> Option<Box<[ObjectId]>> {
         let mut ids = SmallVec::<[_; 8]>::new();
         self.each(&mut |object| ids.push(object.id()));
-        (!ids.is_empty()).then(|| ids[..].into())
+        if ids.is_empty() {
+            None
+        } else {
+            Some(ids.as_slice().into())
+        }
     }
 }
 
@@ -171,10 +181,13 @@ impl Params<'_> {
     pub(crate) fn take<A: ArgSet>(self) -> Result<A::Params, TaskError> {
         match self {
             Self::Resolved(params) => Ok(typed(params)),
-            Self::InSlot(slot) => match (slot as &dyn Any).downcast_ref::<ArgSlot<A>>().expect(OWN_TYPE).take() {
-                Some(args) => args.resolve(),
-                None => Err(dropped()),
-            },
+            Self::InSlot(slot) => {
+                let slot = (slot as &dyn Any).downcast_ref::<ArgSlot<A>>().expect(OWN_TYPE);
+                match slot.take() {
+                    Some(args) => args.resolve(),
+                    None => Err(dropped()),
+                }
+            }
         }
     }
 }

@@ -28,10 +28,13 @@ fn unwrapped(error: UserError) -> UserError {
     if let Some(crate::error::families::TopicError::Failed(inner)) = error.downcast_ref() {
         return inner.clone().into();
     }
-    match (error.downcast_ref(), error.downcast_ref()) {
-        (Some(Error::Task(inner)), _) | (_, Some(QueueError::Task(inner))) => inner.clone().into(),
-        _ => error,
+    if let Some(Error::Task(inner)) = error.downcast_ref() {
+        return inner.clone().into();
     }
+    if let Some(QueueError::Task(inner)) = error.downcast_ref() {
+        return inner.clone().into();
+    }
+    error
 }
 
 fn node_name() -> String {
@@ -41,9 +44,10 @@ fn node_name() -> String {
 pub(crate) fn panicked(head: &TaskHead, Panic { message, location, is_loss }: Panic) -> TaskError {
     let task = head.name().to_owned();
     let node = node_name();
-    match is_loss {
-        true => TaskErrorKind::WorkerLost { task, node, reason: message }.into(),
-        false => TaskErrorKind::Panicked { task, node, message, location }.into(),
+    if is_loss {
+        TaskErrorKind::WorkerLost { task, node, reason: message }.into()
+    } else {
+        TaskErrorKind::Panicked { task, node, message, location }.into()
     }
 }
 

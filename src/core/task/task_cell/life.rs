@@ -77,7 +77,8 @@ impl dyn AnyCell {
     pub(crate) fn on_imported(&self, run: &RunTask) {
         let head = self.head();
         let dependencies = if run.inputs.is_empty() { self.args().dependencies() } else { Some(run.inputs[..].into()) };
-        head.set_origins(dependencies, cfg!(feature = "opentelemetry").then(|| run.trace_context()).flatten());
+        let trace = if cfg!(feature = "opentelemetry") { run.trace_context() } else { None };
+        head.set_origins(dependencies, trace);
         head.set_attempts(run.attempt);
         if run.is_additional && head.kind() != TaskKind::Function {
             head.mark_essential();
@@ -91,7 +92,8 @@ impl dyn AnyCell {
         if !keeps && head.has_plain_args() {
             return Some(Ok(Params::InSlot(self.args())));
         }
-        Some(self.resolved_params(keeps)?.map(Params::Resolved))
+        let resolved = self.resolved_params(keeps)?;
+        Some(resolved.map(Params::Resolved))
     }
 
     /// Reads, decodes or clones the arguments, which runs user code.
@@ -99,7 +101,10 @@ impl dyn AnyCell {
         if keeps {
             self.head().share_args();
         }
-        panics::catch(|| self.args().resolve(keeps)).unwrap_or_else(|panic| Some(Err(self.panicked(panic))))
+        match panics::catch(|| self.args().resolve(keeps)) {
+            Ok(resolved) => resolved,
+            Err(panic) => Some(Err(self.panicked(panic))),
+        }
     }
 
     /// Runs user code with its injected faults and its span.
@@ -129,14 +134,22 @@ impl dyn AnyCell {
     /// Lets the code of a new call run in the current `tracing` span.
     #[inline]
     pub(crate) fn keep_span(&self) {
-        if let Some(span) = has_subscriber().then(Span::current).filter(|span| !span.is_disabled()) {
+        if !has_subscriber() {
+            return;
+        }
+        let span = Span::current();
+        if !span.is_disabled() {
             self.head().set_span(span);
         }
     }
 
     #[inline]
     fn span_of_caller(&self) -> Option<Span> {
-        has_subscriber().then(|| self.head().take_span())?
+        if has_subscriber() {
+            self.head().take_span()
+        } else {
+            None
+        }
     }
 
     /// Stores the result of user code, which runs further user code. After an error, the results are still empty.
@@ -157,7 +170,10 @@ impl dyn AnyCell {
         // A method runs even if its stream is dropped, since it may change the state of its actor.
         let future = match head.kind() {
             TaskKind::Function => future,
-            _ => Box::pin(std::future::ready(future.await)),
+            _ => {
+                let given = future.await;
+                Box::pin(std::future::ready(given))
+            }
         };
         let mut filled = pin!(async {
             match future.await {
@@ -179,7 +195,8 @@ impl dyn AnyCell {
     /// Stores the outcomes that another process has sent.
     pub(crate) fn fill_received(&self, outcomes: Vec<Result<WireForm, TaskError>>) -> Result<(), TaskError> {
         self.head().set_run_mark(RunMark::Elsewhere);
-        self.output().store_encoded(outcomes.into_iter().collect::<Result<_, _>>()?)
+        let results = outcomes.into_iter().collect::<Result<_, _>>()?;
+        self.output().store_encoded(results)
     }
 
     /// Ends a call that has its results.
@@ -254,32 +271,38 @@ impl dyn AnyCell {
     ) -> Option<Result<Box<RunTask>, TaskError>> {
         let head = self.head();
         head.share_args();
-        let args =
-            panics::catch(|| self.args().export(exporter)).unwrap_or_else(|panic| Some(Err(self.panicked(panic))))?;
+        let exported = match panics::catch(|| self.args().export(exporter)) {
+            Ok(exported) => exported?,
+            Err(panic) => Err(self.panicked(panic)),
+        };
+        let args = match exported {
+            Ok(args) => args,
+            Err(error) => return Some(Err(error)),
+        };
         let options = head.options.as_deref();
-        Some(args.map(|args| {
-            let mut run = Box::new(RunTask {
-                id: head.id,
-                parent: head.parent,
-                caller,
-                attempt: head.attempts(),
-                function,
-                num_returns: options.and_then(|options| options.num_returns).unwrap_or(1) as u32,
-                args,
-                gpus: Vec::new(),
-                has_cpu: function::hosts_children(head),
-                is_additional: head.is_essential(),
-                name: options.and_then(|options| options.name.clone()),
-                inputs: head
-                    .dependencies()
-                    .map_or_else(Vec::new, |all| all[..all.len().min(RunTask::INPUTS_MAX)].to_vec()),
-                trace: None,
-                payload: Payload::new(),
-            });
-            run.add_trace_context(head.trace_context());
-            run.add_surroundings(function::surroundings(head));
-            run
-        }))
+        let inputs = match head.dependencies() {
+            Some(all) => all.iter().copied().take(RunTask::INPUTS_MAX).collect(),
+            None => Vec::new(),
+        };
+        let mut run = Box::new(RunTask {
+            id: head.id,
+            parent: head.parent,
+            caller,
+            attempt: head.attempts(),
+            function,
+            num_returns: options.and_then(|options| options.num_returns).unwrap_or(1) as u32,
+            args,
+            gpus: Vec::new(),
+            has_cpu: function::hosts_children(head),
+            is_additional: head.is_essential(),
+            name: options.and_then(|options| options.name.clone()),
+            inputs,
+            trace: None,
+            payload: Payload::new(),
+        });
+        run.add_trace_context(head.trace_context());
+        run.add_surroundings(function::surroundings(head));
+        Some(Ok(run))
     }
 }
 
@@ -294,19 +317,26 @@ pub(crate) fn let_go_of_future(head: &TaskHead) {
 pub(crate) fn pass_on_cancel(task: &Arc<dyn Task>) -> bool {
     let head = task.head();
     let cluster = context::engine_of(head).and_then(|engine| CoreWorker::of(&engine));
-    if let (Some(cluster), false) = (&cluster, head.is_kept_here()) {
+    if let Some(cluster) = &cluster
+        && !head.is_kept_here()
+    {
         cluster.cancel(head);
     }
     if head.state() == TaskState::Done {
         return true;
     }
     group::cancel_unplaced(head);
-    if let Some(cluster) = cluster.filter(|_| head.is_forced() && head.kind() == TaskKind::Function) {
+    if let Some(cluster) = cluster
+        && head.is_forced()
+        && head.kind() == TaskKind::Function
+    {
         cluster.host.end_task_if_stuck(task);
     }
     // Without a check of `is_inflight`: the lock orders this after a new future, or before its first poll.
     let inflight = head.future_or_default().lock().clone();
-    inflight.map(std::task::Wake::wake).is_some()
+    let Some(inflight) = inflight else { return false };
+    std::task::Wake::wake(inflight);
+    true
 }
 
 #[inline]

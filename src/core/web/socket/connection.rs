@@ -18,7 +18,7 @@ use actix_web::{
     HttpRequest, HttpResponse,
 };
 use actix_ws::{AggregatedMessage, AggregatedMessageStream, CloseCode, ProtocolError, Session};
-use futures::{future::OptionFuture, stream, FutureExt, StreamExt};
+use futures::{stream, FutureExt, StreamExt};
 use tokio::{
     sync::{oneshot, watch},
     time::{sleep, timeout},
@@ -42,7 +42,9 @@ impl Deadline {
     async fn of_write<E>(&self, write: impl Future<Output = Result<(), E>>) -> Result<(), Closed> {
         let after_the_end = async {
             match self.has_ended.clone() {
-                Some(mut has_ended) => drop(has_ended.wait_for(|has_ended| *has_ended).await),
+                Some(mut has_ended) => {
+                    let _ = has_ended.wait_for(|has_ended| *has_ended).await;
+                }
                 None => pending().await,
             }
             sleep(LAST_WRITE).await;
@@ -85,14 +87,14 @@ impl Connection {
             });
             BodyStream::new(frames).boxed()
         });
-        let watches = |services: &Services| (services.is_closing.subscribe(), services.has_ended.subscribe());
-        let (is_closing, has_ended) =
-            context::with_thread(|thread| watches(Services::of(thread.engine()))).ok().unzip();
+        let watches = context::with_thread(|thread| {
+            let services = Services::of(thread.engine());
+            (services.is_closing.subscribe(), services.has_ended.subscribe())
+        });
+        let (is_closing, has_ended) = watches.ok().unzip();
         let ends = request.peer_addr().map(|peer| (request.app_config().local_addr().port(), peer));
-        Ok((
-            response,
-            Self { session, incoming, deadline: Deadline { patience, has_ended }, is_closing, body_dropped, ends },
-        ))
+        let deadline = Deadline { patience, has_ended };
+        Ok((response, Self { session, incoming, deadline, is_closing, body_dropped, ends }))
     }
 
     /// Sends and receives after `on_open`, until one of both ends or `stop` is ready. Texts that have arrived by then are still handled.
@@ -118,18 +120,21 @@ impl Connection {
             }
         };
         let why = AssertUnwindSafe(open).catch_unwind().await.unwrap_or(Closed::Panicked);
-        let unread = (why != Closed::Panicked).then(|| self.arrived_texts(inbox));
+        let unread = if why == Closed::Panicked { None } else { Some(self.arrived_texts(inbox)) };
         let patience = self.deadline.patience;
         actix_web::rt::spawn(self.close(why));
         let Some(unread) = unread else { return why };
         let rest = async {
-            OptionFuture::from(running.as_pin_mut()).await;
+            if let Some(callback) = running.as_pin_mut() {
+                callback.await;
+            }
             for text in unread {
                 on_text(text).await;
             }
         };
         match timeout(patience, AssertUnwindSafe(rest).catch_unwind()).await {
-            Ok(handled) => handled.map_or(Closed::Panicked, |()| why),
+            Ok(Ok(())) => why,
+            Ok(Err(_panic)) => Closed::Panicked,
             Err(_) => {
                 report::warn(&format!(
                     "the last texts of a closed WebSocket were dropped, since `on_text` took over {patience:?}"
@@ -172,7 +177,8 @@ impl Connection {
                 }
             }
             // A drain ends subscriptions.
-            if self.is_closing.as_ref().is_some_and(|is_closing| *is_closing.borrow()) {
+            let is_draining = self.is_closing.as_ref().is_some_and(|is_closing| *is_closing.borrow());
+            if is_draining {
                 Closed::GoingAway
             } else {
                 Closed::StreamEnded
@@ -184,7 +190,9 @@ impl Connection {
                     Ok(text) => running.set(Some(on_text(text))),
                     Err(why) => return why,
                 }
-                OptionFuture::from(running.as_mut().as_pin_mut()).await;
+                if let Some(callback) = running.as_mut().as_pin_mut() {
+                    callback.await;
+                }
                 running.set(None);
             }
         };
@@ -212,7 +220,10 @@ impl Connection {
             let _ = session.close(Some(code.into())).await;
             body_dropped.await
         };
-        if let (Err(Closed::TimedOut), Some((port, peer))) = (deadline.of_write(closed).await, ends) {
+        let written = deadline.of_write(closed).await;
+        if written == Err(Closed::TimedOut)
+            && let Some((port, peer)) = ends
+        {
             // Actix-web has no deadline for a write, and would keep the connection for ever.
             foreign_socket::shut_down(port, peer);
         }
@@ -228,7 +239,8 @@ async fn read(
 ) -> Infallible {
     loop {
         inbox.wait_for_room().await;
-        inbox.push(next_text(incoming, session, deadline, inbox).await);
+        let next = next_text(incoming, session, deadline, inbox).await;
+        inbox.push(next);
     }
 }
 
@@ -243,7 +255,7 @@ async fn silence(session: &mut Session, deadline: &Deadline, inbox: &Inbox) -> C
     Closed::TimedOut
 }
 
-/// Meanwhile, this sends and answers pings.
+/// Waits for the next text of the client, and meanwhile sends and answers pings.
 async fn next_text(
     incoming: &mut AggregatedMessageStream,
     session: &mut Session,
@@ -269,5 +281,6 @@ async fn next_text(
 }
 
 fn is_loss(error: &ProtocolError) -> bool {
-    matches!(error, ProtocolError::Io(error) if error.get_ref().is_some_and(|cause| cause.is::<PayloadError>()))
+    let ProtocolError::Io(error) = error else { return false };
+    error.get_ref().is_some_and(|cause| cause.is::<PayloadError>())
 }

@@ -18,12 +18,16 @@ impl Pass {
         if self.replay.to_rehearse(&self.run).is_some() {
             return Some(Settled::Doubt);
         }
-        // Another wait does no harm, and its real outcome may lead to the stored steps.
         let (kind, name) = kind_and_name(step);
         let old = self.replay.lost_steps(&self.run).next()?;
-        let may_replace = has_effects(step) || kind == kind_and_name(old).0;
+        let (old_kind, _) = kind_and_name(old);
+        let may_replace = has_effects(step) || kind == old_kind;
+        // Another wait does no harm, and its real outcome may lead to the stored steps.
+        if !may_replace {
+            return None;
+        }
         let reason = format!("this build reaches `{name}`, and no path to the stored step `{old}` was found; {ADVICE}");
-        may_replace.then_some(Settled::Halted(reason))
+        Some(Settled::Halted(reason))
     }
 
     /// After the rehearsals: what will stop the run.
@@ -59,7 +63,7 @@ impl Pass {
 
     /// Removes the conflicts at which the run does not stop.
     pub(in crate::workflow) fn warn_of_conflicts(&mut self) {
-        let workflow = &self.key.0;
+        let (workflow, _) = &self.key;
         if let Some(Conflict { text, .. }) = self.conflicts().next() {
             warn_once_for(&format!("{workflow} {text}"), || format!("in the workflow `{workflow}`, {text}"));
         }
@@ -73,7 +77,7 @@ impl Pass {
         } else {
             self.replay.lost_steps(&self.run).collect()
         };
-        let lost = lost.into_iter().map(|step| kind_and_name(step).1);
+        let lost = lost.into_iter().map(|step| kind_and_name(step)).map(|(_, name)| name);
         let in_conflict = self.conflicts().filter(|conflict| self.stops_at(conflict)).map(|conflict| &*conflict.name);
         let names: BTreeSet<&str> = lost.chain(in_conflict).collect();
         names.into_iter().map(str::to_owned).collect()

@@ -19,7 +19,9 @@ pub(super) async fn process_id(client: &Client) -> Option<i32> {
     let mut written = Vec::new();
     client.cancel_token().cancel_query_raw(Recorder(&mut written), Unencrypted).await.ok()?;
     // The request ends with the id and a key of four bytes.
-    Some(i32::from_be_bytes(*written.last_chunk::<8>()?.first_chunk()?))
+    let id_and_key = written.last_chunk::<8>()?;
+    let id = id_and_key.first_chunk()?;
+    Some(i32::from_be_bytes(*id))
 }
 
 /// Keeps what is written, and accepts a request for TLS.
