@@ -53,11 +53,12 @@ use self::{
 /// Returns whether the output is still open.
 fn on_written(written: std::io::Result<()>) -> bool {
     match written {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
+        Ok(()) => true,
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => false,
+        Err(error) => {
             eprintln!("actinic: cannot write the output: {error}");
             std::process::exit(1)
         }
-        written => written.is_ok(),
     }
 }
 
@@ -262,7 +263,8 @@ const LIST_EXAMPLES: &str = "Examples:
   actinic list nodes --format json";
 
 fn is_broken_pipe(error: &(dyn std::error::Error + 'static)) -> bool {
-    error.downcast_ref().is_some_and(|error: &std::io::Error| error.kind() == std::io::ErrorKind::BrokenPipe)
+    let Some(error) = error.downcast_ref::<std::io::Error>() else { return false };
+    error.kind() == std::io::ErrorKind::BrokenPipe
 }
 
 fn main() -> ExitCode {
@@ -291,18 +293,23 @@ fn dispatch(what: What) -> Outcome {
         What::Autoscale(autoscale) => autoscale::run(autoscale),
         What::Backup(save) => backup::save(save),
         What::Restore(restore) => backup::restore(&restore),
-        What::Stop { which, all, node, drain } => match (node, drain.map(Duration::from_secs)) {
-            (Some(node), Some(timeout)) => drain::drain(&node, &which, timeout, false),
-            (Some(node), None) => stop::stop_node(&node, &which),
-            (None, drain) => stop::stop(&which, all, drain),
+        What::Stop { which, all, node: None, drain } => stop::stop(&which, all, drain.map(Duration::from_secs)),
+        What::Stop { which, node: Some(node), drain, .. } => match drain {
+            Some(seconds) => drain::drain(&node, &which, Duration::from_secs(seconds), false),
+            None => stop::stop_node(&node, &which),
         },
         What::Drain { node, which, timeout, cancel } => {
             drain::drain(&node, &which, Duration::from_secs(timeout), cancel)
         }
         What::Status { which, format, json, check, ready } => {
-            status(&which, if json { Format::Json } else { format }, check, ready)
+            let format = if json { Format::Json } else { format };
+            status(&which, format, check, ready)
         }
-        What::Token { new: true, .. } => Ok(writeln!(std::io::stdout(), "{}", new_token()?)?),
+        What::Token { new: true, .. } => {
+            let token = new_token()?;
+            writeln!(std::io::stdout(), "{token}")?;
+            Ok(())
+        }
         What::Token { which, http, .. } => token(&which, http.as_deref()),
         What::Run(run) => run::run(&run),
         What::Job(command) => jobs::job(command),
@@ -324,20 +331,23 @@ fn dispatch(what: What) -> Outcome {
             Ok(())
         }
         What::Man { folder: Some(folder) } => Ok(clap_mangen::generate_to(Command::command(), folder)?),
-        What::Man { folder: None } => Ok(clap_mangen::Man::new(Command::command()).render(&mut std::io::stdout())?),
+        What::Man { folder: None } => {
+            let page = clap_mangen::Man::new(Command::command());
+            Ok(page.render(&mut std::io::stdout())?)
+        }
     }
 }
 
 fn kill(kind: &str, id: &str, force: bool, which: &Which) -> Outcome {
     let state = which.state()?;
     #[allow(deprecated, reason = "the user gives the kind as a text")]
-    let hint = match kind {
-        "task" if force => state.force_cancel_task(id).map(|()| "")?,
-        "task" => {
-            state.cancel_task(id).map(|()| "; synchronous code ends when it checks `is_cancelled`, or by --force")?
-        }
-        _ => state.kill(kind, id).map(|()| "")?,
-    };
+    match kind {
+        "task" if force => state.force_cancel_task(id)?,
+        "task" => state.cancel_task(id)?,
+        _ => state.kill(kind, id)?,
+    }
+    let is_cooperative = kind == "task" && !force;
+    let hint = if is_cooperative { "; synchronous code ends when it checks `is_cancelled`, or by --force" } else { "" };
     say!("{kind} {id} is ending{hint}");
     Ok(())
 }
@@ -345,54 +355,80 @@ fn kill(kind: &str, id: &str, force: bool, which: &Which) -> Outcome {
 fn token(which: &Which, http: Option<&str>) -> Outcome {
     let token = which.token()?;
     let Some(http) = http else {
-        say!("{}", token.ok_or("this cluster has no token: its nodes authenticate with certificates (--tls-ca)")?);
+        let token = token.ok_or("this cluster has no token: its nodes authenticate with certificates (--tls-ca)")?;
+        say!("{token}");
         return Ok(());
     };
-    let permission =
-        [("read", Permission::Read), ("full", Permission::Full)].into_iter().find(|(name, _)| *name == http);
-    let served = which.clusters()?.iter().flatten().find_map(DashboardAccess::of_node);
-    let token = match (permission, served, token) {
-        (Some((_, permission)), Some(dashboard), _) => dashboard.token(permission),
-        (Some((_, permission)), None, Some(token)) => token_of(&token, permission),
-        (None, Some(dashboard), _) => dashboard.submit_token(),
-        (None, None, Some(token)) => submit_token_of(&token),
-        (_, None, None) => return Err("this cluster has no token; start a node with --dashboard".into()),
+    let permission = match http {
+        "read" => Some(Permission::Read),
+        "full" => Some(Permission::Full),
+        _ => None,
+    };
+    let clusters = which.clusters()?;
+    let served = clusters.iter().flatten().find_map(DashboardAccess::of_node);
+    let token = if let Some(dashboard) = served {
+        match permission {
+            Some(permission) => dashboard.token(permission),
+            None => dashboard.submit_token(),
+        }
+    } else {
+        let token = token.ok_or("this cluster has no token; start a node with --dashboard")?;
+        match permission {
+            Some(permission) => token_of(&token, permission),
+            None => submit_token_of(&token),
+        }
     };
     say!("{token}");
     Ok(())
 }
 
 fn status(which: &Which, format: Format, check: bool, ready: bool) -> Outcome {
-    let report = |state: State, status: ClusterStatus, others: &[Vec<Found>]| {
-        let cluster = state.cluster_id().unwrap_or_default();
-        format.print(&status::to_json(&cluster, &status), || {
-            status::show(&cluster, &status);
-            if !others.is_empty() {
-                let addresses = addresses(others);
-                say!("\nother clusters run here; `actinic status --address HOST:PORT` shows them: {addresses}");
-            }
-        });
-        let mut faults = if check { state.snapshot()?.faults() } else { Vec::new() };
-        faults.extend(status::unreadiness(&status).filter(|_| ready).map(str::to_owned));
-        for fault in &faults {
-            eprintln!("actinic: {}", status::plain(fault));
+    let (state, status, others) = find_status(which)?;
+    let cluster = state.cluster_id().unwrap_or_default();
+    format.print(&status::to_json(&cluster, &status), || {
+        status::show(&cluster, &status);
+        if !others.is_empty() {
+            let addresses = addresses(&others);
+            say!("\nother clusters run here; `actinic status --address HOST:PORT` shows them: {addresses}");
         }
-        exit_with(if faults.is_empty() { 0 } else { CHECK_FAILED })
-    };
-    if which.remote_address()?.is_some() {
+    });
+    let mut faults = if check { state.snapshot()?.faults() } else { Vec::new() };
+    if ready && let Some(unreadiness) = status::unreadiness(&status) {
+        faults.push(unreadiness.to_owned());
+    }
+    for fault in &faults {
+        eprintln!("actinic: {}", status::plain(fault));
+    }
+    exit_with(if faults.is_empty() { 0 } else { CHECK_FAILED })
+}
+
+/// The selected cluster, its status, and the nodes of the other clusters on this machine.
+fn find_status(which: &Which) -> Fallible<(State, ClusterStatus, Vec<Vec<Found>>)> {
+    let remote_address = which.remote_address()?;
+    if remote_address.is_some() {
         let state = which.state()?;
-        return report(state.clone(), state.status()?, &[]);
+        let status = state.status()?;
+        return Ok((state, status, Vec::new()));
     }
     let clusters = which.clusters()?;
-    let mut silent = None;
+    let mut first_error = None;
     let is_named = |found: &&Found| which.address() == Some(found.card.address.as_str());
-    let (named, others): (Vec<&Found>, Vec<&Found>) = clusters.iter().flatten().partition(is_named);
-    for found in named.into_iter().chain(others) {
-        // Another node may answer if one is ending.
-        let Ok(status) = ask(found, Caller::Status).map_err(|error| _ = silent.get_or_insert(error)) else { continue };
-        let others: Vec<_> =
-            clusters.iter().filter(|nodes| nodes[0].card.cluster != found.card.cluster).cloned().collect();
-        return report(State::of_node(found), status, &others);
+    let (named, unnamed): (Vec<&Found>, Vec<&Found>) = clusters.iter().flatten().partition(is_named);
+    for found in named.into_iter().chain(unnamed) {
+        match ask(found, Caller::Status) {
+            Ok(status) => {
+                let others =
+                    clusters.iter().filter(|nodes| nodes[0].card.cluster != found.card.cluster).cloned().collect();
+                return Ok((State::of_node(found), status, others));
+            }
+            // Another node may answer if one is ending.
+            Err(error) => {
+                first_error.get_or_insert(error);
+            }
+        }
     }
-    Err(silent.map_or_else(|| which.none().into(), Into::into))
+    match first_error {
+        Some(error) => Err(error.into()),
+        None => Err(which.none().into()),
+    }
 }

@@ -261,7 +261,8 @@ pub trait Handle: Clone + Send + Sync + 'static {
     /// After a kill, a handle that leaves its process has no id: its calls, `watch` and `link` give errors.
     #[must_use]
     fn current() -> Option<Self> {
-        Some(Self::from_raw(AnyHandle::current(TypeId::of::<Self::Actor>())?.cast()))
+        let handle = AnyHandle::current(TypeId::of::<Self::Actor>())?;
+        Some(Self::from_raw(handle.cast()))
     }
 
     /// Calls `tick` every `period`, as long as a handle exists.
@@ -388,8 +389,9 @@ pub trait Handle: Clone + Send + Sync + 'static {
 
     /// Cancels the timer with this name, and its call if that still waits in this process. Returns whether there was either.
     fn cancel_timer(&self, name: &str) -> bool {
-        let cancel = |actor| self.raw().engine().map(|engine| engine.actors.timers.cancel(actor, name));
-        self.raw().id().and_then(cancel).unwrap_or(false)
+        let Ok(actor) = self.raw().id() else { return false };
+        let Ok(engine) = self.raw().engine() else { return false };
+        engine.actors.timers.cancel(actor, name)
     }
 }
 
@@ -491,6 +493,12 @@ fn unlinkable(entity: impl std::fmt::Display) -> Error {
     Error::Unsupported(format!("cannot link `{entity}`: entities do not support links"))
 }
 
+/// The core worker of the runtime that `remote` belongs to.
+fn core_of(remote: &RemoteActor) -> Option<Arc<CoreWorker>> {
+    let engine = remote.engine()?;
+    CoreWorker::of(&engine)
+}
+
 impl<A: Send + Sync + 'static> Clone for WeakHandle<A> {
     fn clone(&self) -> Self {
         Self(self.0.clone(), PhantomData)
@@ -504,7 +512,7 @@ impl<A: Send + Sync + 'static> WeakHandle<A> {
     /// that created the actor.
     #[must_use]
     pub fn upgrade(&self) -> Option<ActorHandle<A>> {
-        self.try_upgrade().ok().flatten()
+        self.try_upgrade().unwrap_or(None)
     }
 
     /// As [`WeakHandle::upgrade`].
@@ -525,7 +533,11 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// Creates another handle to an actor of this process. `None` if the actor has ended. If no handle exists at present, also
     /// `None`, unless `revived` is set.
     pub(crate) fn to(cell: &Arc<ActorCell>, revived: bool) -> Option<Self> {
-        cell.hold(revived).then(|| Self::here(cell.clone()))
+        let is_held = cell.hold(revived);
+        if !is_held {
+            return None;
+        }
+        Some(Self::here(cell.clone()))
     }
 
     fn current(class: TypeId) -> Option<Self> {
@@ -535,18 +547,29 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         let task = context::current_task()?;
         let kind = task.head().kind();
         let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = kind else { return None };
-        let cell =
-            task.local_actor().or_else(|| context::with_thread(|thread| thread.engine().actors.get(actor)).ok()?)?;
-        let cell = Some(cell.into_cell()).filter(|cell| cell.class() == class)?;
+        let cell = match task.local_actor() {
+            Some(cell) => cell,
+            None => {
+                let thread = context::running_state().ok()?;
+                thread.engine().actors.get(actor)?
+            }
+        };
+        let cell = cell.into_cell();
+        if cell.class() != class {
+            return None;
+        }
         if let Some(entity) = (entities().of_cell)(&*cell) {
             return Some(Self::of_entity(entity));
         }
         // A killed actor counts no further handles, but its code that still runs expects one.
         let Some(handle) = Self::to(&cell, true) else { return Some(Self::here(cell)) };
         // A call of the constructor may be encoded only after its end, when nothing else keeps the actor alive.
-        let core = CoreWorker::of(cell.engine()).filter(|_| matches!(kind, TaskKind::Creation(_)));
-        if let Some(Ok(counted)) = core.and_then(|core| core.host.share_hosted(actor)) {
-            let _ = handle.rare().map(|rare| rare.counted.set(counted));
+        if matches!(kind, TaskKind::Creation(_))
+            && let Some(core) = CoreWorker::of(cell.engine())
+            && let Some(Ok(counted)) = core.host.share_hosted(actor)
+            && let Some(rare) = handle.rare()
+        {
+            let _ = rare.counted.set(counted);
         }
         Some(handle)
     }
@@ -566,26 +589,30 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     fn set_link<B: Send + Sync + 'static>(&self, other: &ActorHandle<B>, is_linked: bool) -> Result<()> {
-        let ids = (self.id()?, other.id()?);
-        let core = match (self.place()?, other.place()?) {
+        let own_id = self.id()?;
+        let other_id = other.id()?;
+        let own_place = self.place()?;
+        let other_place = other.place()?;
+        let core = match (own_place, other_place) {
             (Place::Entity(entity), _) | (_, Place::Entity(entity)) => return Err(unlinkable(entity)),
-            (Place::Here(cell), Place::Here(_))
-                if [ids.0, ids.1].iter().all(|id| cell.engine().managing_worker(*id).is_none()) =>
-            {
-                Err(cell.engine())
+            (Place::Here(cell), other_place) => {
+                let engine = cell.engine();
+                let are_both_in_process = matches!(other_place, Place::Here(_))
+                    && engine.managing_worker(own_id).is_none()
+                    && engine.managing_worker(other_id).is_none();
+                let core = if are_both_in_process { None } else { CoreWorker::of(engine) };
+                let Some(core) = core else {
+                    engine.supervisor.link(own_id, other_id, is_linked);
+                    return Ok(());
+                };
+                core
             }
-            (Place::Here(cell), _) => CoreWorker::of(cell.engine()).ok_or(cell.engine()),
-            (Place::There(remote), _) => {
-                Ok(remote.engine().and_then(|engine| CoreWorker::of(&engine)).ok_or_else(disconnected)?)
-            }
+            (Place::There(remote), _) => core_of(remote).ok_or_else(disconnected)?,
         };
-        match core {
-            Err(engine) => engine.supervisor.link(ids.0, ids.1, is_linked),
-            Ok(core) if ids.0 != ids.1 => {
-                let ends = [self.linked(&core)?, other.linked(&core)?];
-                core.actors.link_actors(ends, is_linked).map_err(|NoAnswer| disconnected())?;
-            }
-            Ok(_) => {}
+        if own_id != other_id {
+            let own_end = self.linked(&core)?;
+            let other_end = other.linked(&core)?;
+            core.actors.link_actors([own_end, other_end], is_linked).map_err(|NoAnswer| disconnected())?;
         }
         Ok(())
     }
@@ -593,11 +620,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// Whether the actor has ended with the call that has just failed. On a cluster, this is a request to its process.
     pub(crate) fn has_ended_by_failure(&self) -> bool {
         let Ok(Place::There(remote)) = self.place() else { return self.is_dead() };
-        remote.is_ended()
-            || remote
-                .engine()
-                .and_then(|engine| CoreWorker::of(&engine))
-                .is_some_and(|core| core.host.confirms_end(remote))
+        remote.is_ended() || core_of(remote).is_some_and(|core| core.host.confirms_end(remote))
     }
 
     /// Whether the actor is dead or will certainly end, as far as this process knows.
@@ -615,12 +638,14 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// move. On a cluster, a process other than the creator learns of the start by its first call. An entity always counts as alive.
     #[must_use]
     pub fn is_alive(&self) -> bool {
-        !self.is_dead()
-            && match self.place() {
-                Ok(Place::Here(cell)) => cell.phase() == ActorPhase::Alive,
-                Ok(Place::There(remote)) => remote.is_alive(),
-                _ => true,
-            }
+        if self.is_dead() {
+            return false;
+        }
+        match self.place() {
+            Ok(Place::Here(cell)) => cell.phase() == ActorPhase::Alive,
+            Ok(Place::There(remote)) => remote.is_alive(),
+            _ => true,
+        }
     }
 
     /// The id of the actor. It does not change when the actor restarts.
@@ -700,9 +725,14 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         };
         // The stop follows the messages that recipients have accepted. Without a recipient, it is dropped here.
         let stop = Arc::new(stop::StopOnDrop(self.clone().cast()));
-        let _ = self
-            .engine()
-            .map(|engine| Services::of(&engine).messages.get().map(|messages| messages.flush(self.id().ok(), stop)));
+        let engine = self.engine();
+        if let Ok(engine) = &engine
+            && let Some(messages) = Services::of(engine).messages.get()
+        {
+            messages.flush(self.id().ok(), stop);
+        } else {
+            drop(stop);
+        }
         exit
     }
 
@@ -711,8 +741,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         const REASON: &str = "the runtime was drained before its start";
         let has_calls = self.load() != Ok((0, 0));
         let exit = self.stop();
+        if has_calls {
+            return exit;
+        }
         match self.place() {
-            _ if has_calls => {}
             Ok(Place::Here(cell)) if shutdown::lacks_resources(cell.clone().creation().head()) => cell.kill(REASON),
             // If it has a host, it still ends in order.
             Ok(Place::There(remote)) if remote.is_pending() => remote.end(REASON, true),
@@ -723,7 +755,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
 
     /// As [`ActorHandle::watch`], but ready only once the state is dropped.
     pub(crate) fn exit_after_drop(&self, cell: &Arc<ActorCell>) -> ObjectRef<Exit> {
-        let object = ObjectCell::<Exit>::pending(context::next_put(cell.engine()).1);
+        let (_, object_id) = context::next_put(cell.engine());
+        let object = ObjectCell::<Exit>::pending(object_id);
         let watcher = Watcher(object.clone());
         let own = cell.clone();
         let on_death = move |exit| own.after_drop(Box::new(move || watcher.fill(exit)));
@@ -785,30 +818,39 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         if let Some(watched) = self.rare().and_then(|rare| rare.watched.get()) {
             return watched.clone();
         }
-        let watched = || {
-            if let Place::Entity(entity) = self.place()? {
-                return entity.watch();
-            }
-            let engine = self.engine()?;
-            let actor = self.id()?;
-            let object = ObjectCell::<Exit>::pending(context::next_put(&engine).1);
-            // A callback cannot be removed, so all handles of this process share one.
-            match Services::of(&engine).watches.lock().entry(actor) {
-                Entry::Occupied(shared) => return Ok(shared.get().clone()),
-                Entry::Vacant(place) => place.insert(ObjectRef::of(object.clone())),
-            };
-            let watcher = Watcher(object.clone());
-            let engine = Arc::downgrade(&engine);
-            self.after_death(move |exit| {
-                engine.upgrade().map(|engine| Services::of(&engine).watches.lock().remove(&actor));
-                watcher.fill(exit);
-            });
-            Ok(ObjectRef::of(object))
+        let watched = match self.shared_watch() {
+            Ok(watched) => watched,
+            Err(error) => return ObjectRef::failed(error),
         };
-        match watched() {
-            Ok(watched) => self.rare().map_or(&watched, |rare| rare.watched.get_or_init(|| watched.clone())).clone(),
-            Err(error) => ObjectRef::failed(error),
+        match self.rare() {
+            Some(rare) => rare.watched.get_or_init(|| watched).clone(),
+            None => watched,
         }
+    }
+
+    /// Finds or starts the watch of the actor. A callback cannot be removed, so all handles of this process share one.
+    fn shared_watch(&self) -> Result<ObjectRef<Exit>, TaskError> {
+        if let Place::Entity(entity) = self.place()? {
+            return entity.watch();
+        }
+        let engine = self.engine()?;
+        let actor = self.id()?;
+        let (_, object_id) = context::next_put(&engine);
+        let object = ObjectCell::<Exit>::pending(object_id);
+        match Services::of(&engine).watches.lock().entry(actor) {
+            Entry::Occupied(shared) => return Ok(shared.get().clone()),
+            Entry::Vacant(place) => place.insert(ObjectRef::of(object.clone())),
+        };
+        let watcher = Watcher(object.clone());
+        let engine = Arc::downgrade(&engine);
+        self.after_death(move |exit| {
+            if let Some(engine) = engine.upgrade() {
+                // The reference is dropped after the lock is released.
+                let _removed = Services::of(&engine).watches.lock().remove(&actor);
+            }
+            watcher.fill(exit);
+        });
+        Ok(ObjectRef::of(object))
     }
 
     /// Calls `on_death` on a worker thread when the actor is dead for ever, or at once if it could not be created.
@@ -827,7 +869,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         match self.place() {
             Ok(Place::Here(cell)) => {
                 let weak: Weak<dyn AnyActor> = Arc::<ActorCell>::downgrade(cell);
-                cell.engine().supervisor.watch(cell.id(), after_orderly_end(cell.engine(), weak, Box::new(on_death)));
+                let on_exit = after_orderly_end(cell.engine(), weak, Box::new(on_death));
+                cell.engine().supervisor.watch(cell.id(), on_exit);
             }
             Ok(Place::There(remote)) => remote.on_death(Box::new(on_death)),
             // An entity never dies.
@@ -897,7 +940,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             Place::Here(cell) => {
                 let (waiting, running) = cell.load();
                 let messages = Services::of(cell.engine()).messages.get();
-                (waiting + messages.map_or(0, |messages| messages.waiting(cell.id())), running)
+                let waiting_messages = messages.map_or(0, |messages| messages.waiting(cell.id()));
+                (waiting + waiting_messages, running)
             }
             Place::There(remote) => remote.load(),
             Place::Entity(entity) => entity.load(),
@@ -907,15 +951,13 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// Returns a handle that does not keep the actor alive.
     #[must_use]
     pub fn downgrade(&self) -> WeakHandle<A> {
-        WeakHandle(
-            match self.place() {
-                Ok(Place::Here(cell)) => WeakPlace::Here(Arc::downgrade(cell)),
-                Ok(Place::There(remote)) => WeakPlace::There(remote.downgrade()),
-                Ok(Place::Entity(entity)) => WeakPlace::Entity(entity.without_timers()),
-                Err(_) => WeakPlace::Nowhere,
-            },
-            PhantomData,
-        )
+        let place = match self.place() {
+            Ok(Place::Here(cell)) => WeakPlace::Here(Arc::downgrade(cell)),
+            Ok(Place::There(remote)) => WeakPlace::There(remote.downgrade()),
+            Ok(Place::Entity(entity)) => WeakPlace::Entity(entity.without_timers()),
+            Err(_) => WeakPlace::Nowhere,
+        };
+        WeakHandle(place, PhantomData)
     }
 
     /// Calls `tick` after `period`, and repeatedly if `repeat` is set, until it returns `false`, the timer is cancelled, or the
@@ -936,13 +978,18 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         repeat: bool,
         tick: impl Fn(&Self) -> bool + Send + Sync + 'static,
     ) -> TimerHandle {
-        match self.place() {
-            Ok(Place::Here(cell)) if cell.runs_here() => return start_own_timer(cell, period, repeat, tick),
-            _ => {}
+        if let Ok(Place::Here(cell)) = self.place()
+            && cell.runs_here()
+        {
+            return start_own_timer(cell, period, repeat, tick);
         }
         let weak = self.downgrade();
         let tick = move || match weak.try_upgrade() {
-            Ok(Some(handle)) => !handle.is_dead() && tick(&handle) && repeat,
+            Ok(Some(handle)) if handle.is_dead() => false,
+            Ok(Some(handle)) => {
+                let goes_on = tick(&handle);
+                goes_on && repeat
+            }
             // Without a handle the actor answers its remaining calls, and may get a new handle meanwhile.
             Ok(None) => repeat,
             Err(NoAnswer) => true,
@@ -966,14 +1013,17 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         let latest = Arc::new(parking_lot::Mutex::default());
         let of_timer = latest.clone();
         let timer = self.callback_timer(period, repeat, move |handle| {
-            if LatestCall::is_done(&of_timer)
-                && let Some(call) = &call(handle).as_object().producer()
-            {
-                LatestCall::set(&of_timer, call);
+            if LatestCall::is_done(&of_timer) {
+                let answer = call(handle);
+                if let Some(call) = &answer.as_object().producer() {
+                    LatestCall::set(&of_timer, call);
+                }
             }
             true
         });
-        let _ = self.engine().map(|engine| engine.actors.timers.name(actor, name, timer, latest));
+        if let Ok(engine) = self.engine() {
+            engine.actors.timers.name(actor, name, timer, latest);
+        }
     }
 }
 
@@ -988,7 +1038,14 @@ fn start_own_timer<A: Send + Sync + 'static>(
     let own_tick = move || {
         let Some(cell) = weak.upgrade() else { return false };
         let is_skipped = cell.is_taken_down() && cell.engine().has_ended(&*cell);
-        is_skipped || cell.run_own_tick(false, &|| ActorHandle::to(&cell, true).is_some_and(|own| tick(&own) && repeat))
+        if is_skipped {
+            return true;
+        }
+        cell.run_own_tick(false, &|| {
+            let Some(own) = ActorHandle::to(&cell, true) else { return false };
+            let goes_on = tick(&own);
+            goes_on && repeat
+        })
     };
     cell.clone().start_timer(period, repeat, Box::new(own_tick))
 }
@@ -1014,11 +1071,16 @@ type OnExit = Box<dyn FnOnce(Exit) + Send>;
 /// Delays the report of an end in order until the state is dropped, as the host of a remote actor does.
 fn after_orderly_end(engine: &Arc<Engine>, cell: Weak<dyn AnyActor>, on_death: OnExit) -> OnExit {
     let engine = Arc::downgrade(engine);
-    Box::new(move |exit| match cell.upgrade().zip(engine.upgrade()).filter(|_| exit == Exit::Normal) {
-        Some((cell, engine)) => {
-            cell.after_drop(Box::new(move || engine.call_program("on_death", move |_| on_death(exit))))
+    Box::new(move |exit: Exit| {
+        if exit == Exit::Normal
+            && let Some(cell) = cell.upgrade()
+            && let Some(engine) = engine.upgrade()
+        {
+            let report = move || engine.call_program("on_death", move |_| on_death(exit));
+            cell.after_drop(Box::new(report));
+        } else {
+            on_death(exit);
         }
-        None => on_death(exit),
     })
 }
 
@@ -1065,7 +1127,8 @@ impl<A: Send + Sync + 'static> Serialize for ActorHandle<A> {
             Ok(Place::There(remote)) => remote.clone().into_ref(),
             Ok(Place::Entity(entity)) => return EncodedHandle::Entity(entity.encoded()).serialize(serializer),
             Ok(Place::Here(cell)) => {
-                match CoreWorker::of(cell.engine()).and_then(|core| core.host.share_hosted(cell.id())) {
+                let shared = CoreWorker::of(cell.engine()).and_then(|core| core.host.share_hosted(cell.id()));
+                match shared {
                     Some(Ok(remote)) => remote.into_ref(),
                     Some(Err(error)) => return EncodedHandle::Err(error).serialize(serializer),
                     None => Arc::new(self.clone()),
@@ -1086,16 +1149,22 @@ impl<'de, A: Send + Sync + 'static> Deserialize<'de> for ActorHandle<A> {
             EncodedHandle::Err(error) => return Ok(Self::nowhere(error)),
             EncodedHandle::Entity(key) => {
                 let entity = (entities().decoded)(std::any::TypeId::of::<A>(), type_name::<A>(), &key);
-                return Ok(entity.map_or_else(Self::nowhere, Self::of_entity));
+                return match entity {
+                    Ok(entity) => Ok(Self::of_entity(entity)),
+                    Err(error) => Ok(Self::nowhere(error)),
+                };
             }
         };
         let handle = codec::decode_ref(index)
             .ok_or_else(|| de::Error::custom("an actor's handle can only be decoded as part of an object"))?;
-        let other = || de::Error::custom("the handle belongs to another class");
+        let wrong_class = || de::Error::custom("the handle belongs to another class");
         match RemoteActor::of_ref(&handle) {
             Some(remote) if remote.wire().type_name == type_name::<A>() => Ok(Self::there(remote)),
-            Some(_) => Err(other()),
-            None => handle.downcast::<Self>().map(|handle| Self::clone(&handle)).map_err(|_| other()),
+            Some(_) => Err(wrong_class()),
+            None => match handle.downcast::<Self>() {
+                Ok(local) => Ok(Self::clone(&local)),
+                Err(_) => Err(wrong_class()),
+            },
         }
     }
 }

@@ -25,7 +25,13 @@ impl Wake for Signal {
 pub fn finish_hook<F: Future>(hook: F) -> F::Output {
     let mut hook = pin!(tokio::task::unconstrained(hook));
     let mut output = None;
-    poll_until_ready(&mut |cx| hook.as_mut().poll(cx).map(|value| output = Some(value)));
+    poll_until_ready(&mut |cx| match hook.as_mut().poll(cx) {
+        Poll::Ready(value) => {
+            output = Some(value);
+            Poll::Ready(())
+        }
+        Poll::Pending => Poll::Pending,
+    });
     output.expect("invariant: the future is ready")
 }
 

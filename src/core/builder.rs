@@ -421,26 +421,21 @@ impl RuntimeBuilder {
     pub fn init(self) -> Result<Runtime> {
         actinic_actors::before_main::play_role();
         self.share()?;
-        let address = self.cluster.address.clone().or_else(|| {
-            let address = actinic_actors::environment::variable("ACTINIC_ADDRESS")?;
-            Some(address.to_string_lossy().into_owned())
-        });
+        let address = self.cluster.address.clone().or_else(address_of_environment);
         let address = address.filter(|address| !address.is_empty());
         #[cfg(feature = "chaos")]
         if let Some(plan) = self.chaos.clone() {
             plan.check(address.is_some())?;
-            return self.start(address).inspect(|rt| crate::chaos::inject::start_in_driver(&rt.engine, plan));
+            let runtime = self.start(address)?;
+            crate::chaos::inject::start_in_driver(&runtime.engine, plan);
+            return Ok(runtime);
         }
         self.start(address)
     }
 
     fn start(self, address: Option<String>) -> Result<Runtime> {
         #[cfg(feature = "dashboard")]
-        let dashboard = self.observation.dashboard.clone().or_else(|| {
-            let address = actinic_actors::environment::variable("ACTINIC_DASHBOARD")?.into_string().ok()?;
-            // A second runtime of the process must not take the port again.
-            (!address.is_empty() && Runtime::current().is_err()).then_some(address)
-        });
+        let dashboard = self.observation.dashboard.clone().or_else(dashboard_of_environment);
         let start_entities = self.service.prepare(address.is_some())?;
         let dependencies = self.provided.0.clone();
         let runtime = match address {
@@ -450,19 +445,24 @@ impl RuntimeBuilder {
         *Services::of(&runtime.engine).dependencies.lock() = dependencies;
         start_entities(&runtime)?;
         #[cfg(feature = "dashboard")]
-        dashboard.iter().try_for_each(|address| runtime.start_dashboard(address))?;
+        if let Some(address) = &dashboard {
+            runtime.start_dashboard(address)?;
+        }
         Ok(runtime)
     }
 
     fn share(&self) -> Result<actinic_actors::protocol::JobShare> {
-        let zero = || Error::Setting { name: "weight", value: "0".to_owned(), hint: "give 1 or more".to_owned() };
-        let weight = std::num::NonZeroU32::new(self.cluster.weight).ok_or_else(zero)?;
+        let Some(weight) = std::num::NonZeroU32::new(self.cluster.weight) else {
+            return Err(Error::Setting { name: "weight", value: "0".to_owned(), hint: "give 1 or more".to_owned() });
+        };
         Ok(actinic_actors::protocol::JobShare { priority: self.cluster.priority, weight })
     }
 
     fn embed(self) -> Result<Runtime> {
         let folder = self.observation.history_folder.clone();
-        let runtime = Runtime::own(RunningEngine::start(self.config()?)?);
+        let config = self.config()?;
+        let engine = RunningEngine::start(config)?;
+        let runtime = Runtime::own(engine);
         if let Some(folder) = folder {
             let archive = ArchiveWriter::create(&folder, runtime.engine.id, runtime.engine.id).map_err(|error| {
                 let value = folder.display().to_string();
@@ -521,4 +521,20 @@ impl RuntimeBuilder {
             cluster: None,
         })
     }
+}
+
+fn address_of_environment() -> Option<String> {
+    let address = actinic_actors::environment::variable("ACTINIC_ADDRESS")?;
+    Some(address.to_string_lossy().into_owned())
+}
+
+#[cfg(feature = "dashboard")]
+fn dashboard_of_environment() -> Option<String> {
+    let address = actinic_actors::environment::variable("ACTINIC_DASHBOARD")?;
+    let address = address.into_string().ok()?;
+    // A second runtime of the process must not take the port again.
+    if address.is_empty() || Runtime::current().is_ok() {
+        return None;
+    }
+    Some(address)
 }

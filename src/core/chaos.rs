@@ -123,10 +123,17 @@ struct Rule {
 
 impl Rule {
     fn matches(&self, call: &str) -> bool {
-        let mut tails = std::iter::successors(Some(call), |call| Some(call.split_once("::")?.1));
-        match self.name.strip_suffix('*') {
-            Some(start) => tails.any(|tail| tail.starts_with(start)),
-            None => tails.any(|tail| tail == self.name),
+        let mut path = call;
+        loop {
+            let is_match = match self.name.strip_suffix('*') {
+                Some(start) => path.starts_with(start),
+                None => path == self.name,
+            };
+            if is_match {
+                return true;
+            }
+            let Some((_module, rest)) = path.split_once("::") else { return false };
+            path = rest;
         }
     }
 }
@@ -221,8 +228,13 @@ impl Chaos {
             Trigger::At(at) => number == at,
             Trigger::Every(period) => number.is_multiple_of(period),
             Trigger::Probability(probability) => {
-                let drawn = [rule as u64, number].into_iter().fold(mix(self.seed), |state, part| mix(state ^ part));
-                ((drawn >> 11) as f64) < probability * (1_u64 << 53) as f64
+                let of_plan = mix(self.seed);
+                let of_rule = mix(of_plan ^ rule as u64);
+                let of_call = mix(of_rule ^ number);
+                // An `f64` holds the upper 53 bits exactly.
+                let drawn = (of_call >> 11) as f64;
+                let threshold = probability * (1_u64 << 53) as f64;
+                drawn < threshold
             }
         }
     }

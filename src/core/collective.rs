@@ -97,10 +97,12 @@ impl Group {
     #[must_use]
     pub fn new(size: usize) -> Self {
         // The group ends with this process anyway, so the loss of no other node needs to end it.
-        let here =
-            Runtime::current().map(|runtime| SchedulingStrategy::NodeAffinity { node: runtime.node_id(), soft: true });
-        let options = Exchange::options().scheduling_strategy(here.unwrap_or_default());
-        let exchange = options.max_concurrency(size.saturating_mul(4).saturating_add(16)).remote(size);
+        let strategy = match Runtime::current() {
+            Ok(runtime) => SchedulingStrategy::NodeAffinity { node: runtime.node_id(), soft: true },
+            Err(_) => SchedulingStrategy::default(),
+        };
+        let concurrency = size.saturating_mul(4).saturating_add(16);
+        let exchange = Exchange::options().scheduling_strategy(strategy).max_concurrency(concurrency).remote(size);
         Self { exchange, size, timeout: Duration::from_secs(300), algorithm: None }
     }
 
@@ -143,7 +145,9 @@ impl Group {
 /// If `size` is zero.
 #[must_use]
 pub fn segment(len: usize, size: usize, rank: usize) -> Range<usize> {
-    let start = |rank: usize| rank * (len / size) + rank.min(len % size);
+    let short_len = len / size;
+    let longer_segments = len % size;
+    let start = |rank: usize| rank * short_len + rank.min(longer_segments);
     start(rank)..start(rank + 1)
 }
 

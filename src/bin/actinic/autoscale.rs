@@ -70,8 +70,16 @@ impl FaultLog {
     const LASTING: Duration = Duration::from_secs(1);
 
     fn update(&mut self, fault: Option<String>, recovery: &str) {
-        self.since = fault.as_ref().map(|_| self.since.unwrap_or_else(Instant::now));
-        if fault == self.logged || self.since.is_some_and(|since| since.elapsed() < Self::LASTING) {
+        if fault.is_none() {
+            self.since = None;
+        } else if self.since.is_none() {
+            self.since = Some(Instant::now());
+        }
+        if fault == self.logged {
+            return;
+        }
+        let is_recent = self.since.is_some_and(|since| since.elapsed() < Self::LASTING);
+        if is_recent {
             return;
         }
         match &fault {
@@ -110,7 +118,8 @@ impl Autoscaler {
         event: impl FnOnce(&mut AutoscalerCore, Millis, &mut Vec<AutoscalerEffect>),
     ) {
         let mut effects = Vec::new();
-        event(&mut self.core, Millis(self.began.elapsed().as_millis() as u64), &mut effects);
+        let now = Millis(self.began.elapsed().as_millis() as u64);
+        event(&mut self.core, now, &mut effects);
         for effect in effects {
             match effect {
                 AutoscalerEffect::Start(instance) => self.start_instance(instance, ctx),
@@ -129,7 +138,8 @@ impl Autoscaler {
         let access = self.access.clone();
         let this = ctx.address();
         let start = actix::spawn(async move {
-            if let Err(why) = provider.start(&instance, &access, async { _ = abandoned.await }).await {
+            let abandoned = async { _ = abandoned.await };
+            if let Err(why) = provider.start(&instance, &access, abandoned).await {
                 this.do_send(InstanceEnded(instance, why));
             }
         });
@@ -146,7 +156,8 @@ impl Autoscaler {
                 drop(abandon);
                 let _ = start.await;
             }
-            (provider.stop(&instance, node, &access).await, instance)
+            let result = provider.stop(&instance, node, &access).await;
+            (result, instance)
         };
         ctx.spawn(stop.into_actor(self).map(|(result, instance), this, ctx| {
             this.with_core(ctx, |core, now, effects| core.on_stopped(now, &instance.name, result, effects));
@@ -184,11 +195,14 @@ impl Autoscaler {
 
     fn sweep(&mut self, ctx: &mut Context<Self>) {
         let provider = self.provider.clone();
-        ctx.spawn(async move { provider.list().await }.into_actor(self).map(|listed, this, ctx| {
+        let listing = async move { provider.list().await };
+        ctx.spawn(listing.into_actor(self).map(|listed, this, ctx| {
             let fault = listed.as_ref().err().map(|why| format!("cannot list the instances: {why}"));
             this.provider_fault.update(fault, "the provider answers");
-            for (instance, why) in listed.into_iter().flatten().filter_map(|(instance, end)| Some((instance, end?))) {
-                ctx.notify(InstanceEnded(instance, why));
+            for (instance, end) in listed.unwrap_or_default() {
+                if let Some(why) = end {
+                    ctx.notify(InstanceEnded(instance, why));
+                }
             }
             ctx.run_later(SWEEP, Self::sweep);
         }));
@@ -215,14 +229,20 @@ impl Handler<InstanceEnded> for Autoscaler {
 pub(crate) fn run(Autoscale { config, which }: Autoscale) -> Outcome {
     let config = AutoscaleConfig::read(&config)?;
     // Ten hexadecimal digits of milliseconds repeat after 34 years.
-    let mut core = AutoscalerCore::new(config.settings(format!("{:010x}", now_us() / 1_000 % (1 << 40))));
-    let provider = Rc::new(Provider::new(config)?);
+    let now_ms = now_us() / 1_000;
+    let run = format!("{:010x}", now_ms % (1 << 40));
+    let mut core = AutoscalerCore::new(config.settings(run));
+    let provider = Provider::new(config)?;
+    let provider = Rc::new(provider);
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).with_target(false).init();
     System::new().block_on(async move {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
-        for (instance, _) in provider.list().await?.into_iter().filter(|(_, end)| end.is_none()) {
-            core.on_found(Millis(0), instance);
+        let listed = provider.list().await?;
+        for (instance, end) in listed {
+            if end.is_none() {
+                core.on_found(Millis(0), instance);
+            }
         }
         let _autoscaler = Autoscaler {
             core,

@@ -44,8 +44,13 @@ fn report(summary: &BackupSummary) -> String {
     for warning in &summary.warnings {
         eprintln!("actinic: warning: {}", plain(warning));
     }
-    let age = summary.taken_at.map(|at| at.elapsed().unwrap_or_default().as_micros() as f64);
-    let age = age.map(|micros| format!(" as it was {} ago", output::duration(micros))).unwrap_or_default();
+    let age = match summary.taken_at {
+        Some(taken_at) => {
+            let micros = taken_at.elapsed().unwrap_or_default().as_micros() as f64;
+            format!(" as it was {} ago", output::duration(micros))
+        }
+        None => String::new(),
+    };
     let BackupSummary { rows, executables, .. } = summary;
     let size = output::bytes(summary.bytes as f64);
     format!("cluster {:.8}{age} (rows: {rows}, executables: {executables}, size: {size})", plain(&summary.cluster))
@@ -53,35 +58,45 @@ fn report(summary: &BackupSummary) -> String {
 
 pub(crate) fn save(save: Save) -> Outcome {
     if save.verify {
-        say!("the checksum matches: {}", report(&cluster::verify_backup(input(save.file))?));
+        let summary = cluster::verify_backup(input(save.file))?;
+        say!("the checksum matches: {}", report(&summary));
         return Ok(());
     }
     let files = save.which.certificates.files()?;
-    let backup = match save.which.remote_address()? {
-        Some(address) => Backup::of(address).token(save.which.token()?.unwrap_or_default()),
-        None => match any_node(&save.which)?.card {
-            here if here.token.is_empty() && files.is_none() => {
+    let mut backup = match save.which.remote_address()? {
+        Some(address) => {
+            let token = save.which.token()?;
+            Backup::of(address).token(token.unwrap_or_default())
+        }
+        None => {
+            let here = any_node(&save.which)?.card;
+            if here.token.is_empty() && files.is_none() {
                 return Err(
                     "this cluster uses certificates of your own; pass --tls-ca, --tls-cert and --tls-key".into()
                 );
             }
-            here => Backup::of(here.address).token(here.token),
-        },
+            Backup::of(here.address).token(here.token)
+        }
     };
-    let backup = files.into_iter().fold(backup, Backup::tls_files);
+    if let Some(files) = files {
+        backup = backup.tls_files(files);
+    }
     if save.file.as_os_str() != "-" {
-        say!("written to {}: {}", save.file.display(), report(&backup.save(&save.file)?));
+        let summary = backup.save(&save.file)?;
+        say!("written to {}: {}", save.file.display(), report(&summary));
     } else if std::io::stdout().is_terminal() {
         return Err("a backup is binary; redirect the output, or name a file".into());
     } else {
-        eprintln!("written: {}", report(&backup.write_to(std::io::stdout().lock())?));
+        let summary = backup.write_to(std::io::stdout().lock())?;
+        eprintln!("written: {}", report(&summary));
     }
     Ok(())
 }
 
 pub(crate) fn restore(restore: &Restore) -> Outcome {
     let sources: Vec<PathBuf> = restore.source.iter().cloned().map(input).collect();
-    say!("restored: {}", report(&cluster::restore(&sources, &restore.gcs_folder)?));
+    let summary = cluster::restore(&sources, &restore.gcs_folder)?;
+    say!("restored: {}", report(&summary));
     say!(
         "start the new cluster without the old token: actinic start --head --listen IP:PORT --gcs-folder {}",
         restore.gcs_folder.display()

@@ -18,9 +18,16 @@ use crate::{any_node, status::plain, Fallible, Outcome, Which};
 const POLL: Duration = Duration::from_millis(200);
 
 pub(crate) fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) -> Outcome {
-    let via = which.remote_address()?.is_none().then(|| any_node(which)).transpose()?;
-    let state = via.as_ref().map_or_else(|| which.state(), |via| Ok(State::of_node(via)))?;
-    let nodes: Vec<_> = state.status()?.nodes.into_iter().map(|node| node.spec).collect();
+    let via = match which.remote_address()? {
+        Some(_) => None,
+        None => Some(any_node(which)?),
+    };
+    let state = match &via {
+        Some(via) => State::of_node(via),
+        None => which.state()?,
+    };
+    let status = state.status()?;
+    let nodes: Vec<_> = status.nodes.into_iter().map(|node| node.spec).collect();
     let named: Vec<_> =
         nodes.iter().filter(|spec| spec.address == name || spec.id.to_string().starts_with(name)).collect();
     let node = match &named[..] {
@@ -36,9 +43,12 @@ pub(crate) fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) 
     }
     say!("draining node {short}");
     let mut shown = BTreeSet::new();
-    let mut show = |all: &[String]| {
-        for text in all.iter().filter(|text| shown.insert((*text).clone())) {
-            say!("  {}", plain(text));
+    let mut show = |obstacles: &[String]| {
+        for obstacle in obstacles {
+            let is_new = shown.insert(obstacle.clone());
+            if is_new {
+                say!("  {}", plain(obstacle));
+            }
         }
     };
     let deadline = Instant::now().checked_add(timeout);
@@ -73,7 +83,10 @@ pub(crate) fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) 
 
 fn has_ended(node: &Found) -> bool {
     // A node that is ending lists no nodes.
-    !ask(node, Caller::Status).is_ok_and(|status| !status.nodes.is_empty())
+    match ask(node, Caller::Status) {
+        Ok(status) => status.nodes.is_empty(),
+        Err(_) => true,
+    }
 }
 
 /// Follows a drain over the network. There it counts as complete if its node has left in order.
@@ -86,17 +99,16 @@ fn follow(
     let mut obstacles = vec!["it has reported no obstacle yet".to_owned()];
     while deadline.is_none_or(|deadline| Instant::now() < deadline) {
         std::thread::sleep(POLL);
-        let row = state.list::<NodeRow>(&StateQuery::new().filter(format!("id={node}")))?.rows.pop();
-        match row.map(|row| (row.state, row.detail)) {
-            Some((state, detail)) if state == "DEAD" => {
-                let has_left = detail.is_some_and(|detail| KnownCause::LeftCluster.is_in(&detail));
-                return Ok(if has_left { Ok(()) } else { Err(DrainError::Interrupted) });
-            }
-            Some((_, Some(detail))) => {
-                obstacles = vec![detail];
-                progress(&obstacles);
-            }
-            _ => {}
+        let mut page = state.list::<NodeRow>(&StateQuery::new().filter(format!("id={node}")))?;
+        let Some(NodeRow { state: node_state, detail, .. }) = page.rows.pop() else { continue };
+        if node_state == "DEAD" {
+            let has_left = detail.is_some_and(|detail| KnownCause::LeftCluster.is_in(&detail));
+            let drained = if has_left { Ok(()) } else { Err(DrainError::Interrupted) };
+            return Ok(drained);
+        }
+        if let Some(detail) = detail {
+            obstacles = vec![detail];
+            progress(&obstacles);
         }
     }
     Ok(Err(DrainError::Blocked(obstacles)))

@@ -37,23 +37,32 @@ pub(crate) struct Subject {
 
 impl Subject {
     pub(crate) fn state(&self) -> Fallible<State> {
-        Ok(match &self.history {
-            Some(folder) => {
-                let mut folder = folder.clone().map_or_else(run_folder, Ok)?;
-                if let Some(id) = &self.which.cluster {
-                    let name = format!("history-{id:.8}");
-                    let mut all = std::fs::read_dir(&folder)?.flatten();
-                    let found = all.find(|entry| entry.file_name().to_string_lossy().starts_with(&name));
-                    folder =
-                        found.ok_or_else(|| format!("{} has no history of cluster {id}", folder.display()))?.path();
-                }
-                State::open(folder).inspect(|state| eprintln!("actinic: reading {state}"))?
-            }
-            None if self.which.remote_address()?.is_none() && self.which.clusters()?.is_empty() => {
+        let Some(folder) = &self.history else { return self.running_state() };
+        let mut folder = match folder {
+            Some(folder) => folder.clone(),
+            None => run_folder()?,
+        };
+        if let Some(id) = &self.which.cluster {
+            let name = format!("history-{id:.8}");
+            let entries = std::fs::read_dir(&folder)?;
+            let found = entries.flatten().find(|entry| entry.file_name().to_string_lossy().starts_with(&name));
+            let history = found.ok_or_else(|| format!("{} has no history of cluster {id}", folder.display()))?;
+            folder = history.path();
+        }
+        let state = State::open(folder)?;
+        eprintln!("actinic: reading {state}");
+        Ok(state)
+    }
+
+    fn running_state(&self) -> Fallible<State> {
+        let remote_address = self.which.remote_address()?;
+        if remote_address.is_none() {
+            let clusters = self.which.clusters()?;
+            if clusters.is_empty() {
                 return Err(format!("{}. `--history` reads the files of an ended cluster", self.which.none()).into());
             }
-            None => self.which.state()?,
-        })
+        }
+        self.which.state()
     }
 }
 
@@ -136,8 +145,12 @@ pub(crate) fn list(list: List) -> Outcome {
     let kind = list.kind.0;
     let state = list.view.subject.state()?;
     let mut query = list.filters.query().limit(list.limit);
-    query = list.sort.into_iter().fold(query, StateQuery::sort);
-    query = list.cursor.into_iter().fold(query, StateQuery::after);
+    if let Some(column) = list.sort {
+        query = query.sort(column);
+    }
+    if let Some(cursor) = list.cursor {
+        query = query.after(cursor);
+    }
     let names: Vec<&str> = kind.columns.iter().map(|column| column.name).collect();
     if let Some(unknown) = list.columns.iter().find(|column| !names.contains(&column.as_str())) {
         return Err(format!("there is no column '{unknown}'; the columns are: {}", names.join(", ")).into());
@@ -154,11 +167,15 @@ pub(crate) fn list(list: List) -> Outcome {
             remark_on_lost_nodes(&state);
         }
     });
-    match list.expect {
-        Some(Expectation::Some) if page.total == 0 => Err(Exit(CHECK_FAILED).into()),
-        Some(Expectation::None) if page.total > 0 || !page.warnings.is_empty() => Err(Exit(CHECK_FAILED).into()),
-        _ => Ok(()),
+    let is_as_expected = match list.expect {
+        Some(Expectation::Some) => page.total > 0,
+        Some(Expectation::None) => page.total == 0 && page.warnings.is_empty(),
+        None => true,
+    };
+    if !is_as_expected {
+        return Err(Exit(CHECK_FAILED).into());
     }
+    Ok(())
 }
 
 pub(crate) fn get(kind: &KindName, id: &str, view: &View) -> Outcome {
@@ -166,8 +183,12 @@ pub(crate) fn get(kind: &KindName, id: &str, view: &View) -> Outcome {
     if kind.columns[0].name != "id" {
         return Err(format!("{0} have no id; use `actinic list {0}`", kind.name).into());
     }
-    let query = StateQuery::new().filter(format!("id={id}"));
-    let page = kind.list(&view.subject.state()?, &if kind.name == "tasks" { query.sort("-attempt") } else { query })?;
+    let mut query = StateQuery::new().filter(format!("id={id}"));
+    if kind.name == "tasks" {
+        query = query.sort("-attempt");
+    }
+    let state = view.subject.state()?;
+    let page = kind.list(&state, &query)?;
     match page.rows.first() {
         Some(row) if page.rows.iter().all(|other| other["id"] == row["id"]) => {
             view.format.print(row, || output::record(kind, row));
@@ -206,13 +227,31 @@ pub(crate) enum Summarised {
 }
 
 fn actors_by_class(actors: &[ActorRow]) -> Vec<Value> {
-    let mut groups = BTreeMap::<_, [u64; 3]>::new();
+    #[derive(Default)]
+    struct Sums {
+        actors: u64,
+        waiting: u64,
+        restarts: u64,
+    }
+
+    let mut groups = BTreeMap::<_, Sums>::new();
     for actor in actors {
         let sums = groups.entry((&actor.class, actor.state)).or_default();
-        *sums = [sums[0] + 1, sums[1] + actor.waiting, sums[2] + u64::from(actor.restarts)];
+        sums.actors += 1;
+        sums.waiting += actor.waiting;
+        sums.restarts += u64::from(actor.restarts);
     }
-    let row = |((class, state), [actors, waiting, restarts]): ((&String, actinic::state::ActorState), [u64; 3])| json!({ "class": class, "state": state.to_string(), "actors": actors, "waiting": waiting, "restarts": restarts });
-    groups.into_iter().map(row).collect()
+    let mut rows = Vec::with_capacity(groups.len());
+    for ((class, state), sums) in groups {
+        rows.push(json!({
+            "class": class,
+            "state": state.to_string(),
+            "actors": sums.actors,
+            "waiting": sums.waiting,
+            "restarts": sums.restarts,
+        }));
+    }
+    rows
 }
 
 const ACTOR_SUMMARY: &str = "class state actors waiting restarts";
@@ -221,13 +260,14 @@ const ACTOR_SUMMARY: &str = "class state actors waiting restarts";
 fn objects_by(column: &str, objects: &[ObjectRow]) -> Vec<Value> {
     let mut groups = BTreeMap::<String, BTreeMap<_, u64>>::new();
     for object in objects {
-        groups
-            .entry(object.to_json()[column].as_str().unwrap_or("-").to_owned())
-            .or_default()
-            .insert(object.id, object.size_bytes);
+        let key = object.to_json()[column].as_str().unwrap_or("-").to_owned();
+        groups.entry(key).or_default().insert(object.id, object.size_bytes);
     }
-    let row = |(key, sizes): (String, BTreeMap<_, u64>)| json!({ column: key, "objects": sizes.len(), "size_bytes": sizes.values().sum::<u64>() });
-    let mut rows: Vec<Value> = groups.into_iter().map(row).collect();
+    let mut rows = Vec::with_capacity(groups.len());
+    for (key, sizes) in groups {
+        let size_bytes: u64 = sizes.values().sum();
+        rows.push(json!({ column: key, "objects": sizes.len(), "size_bytes": size_bytes }));
+    }
     rows.sort_by_key(|row| std::cmp::Reverse(row["size_bytes"].as_u64()));
     rows
 }
@@ -240,9 +280,13 @@ pub(crate) fn summary(of: Summarised, filters: &Filters, view: &View) -> Outcome
             let rows = all_rows::<actinic::state::FunctionRow>(&state, query)?;
             (actinic::state::FunctionRow::BRIEF, rows.iter().map(Row::to_json).collect())
         }
-        Summarised::Actors => (ACTOR_SUMMARY, actors_by_class(&all_rows(&state, query)?)),
+        Summarised::Actors => {
+            let actors = all_rows(&state, query)?;
+            (ACTOR_SUMMARY, actors_by_class(&actors))
+        }
         Summarised::Objects => {
-            ("made_by objects size_bytes", objects_by("made_by", &all_rows(&state, query.filter("reference=owner"))?))
+            let objects = all_rows(&state, query.filter("reference=owner"))?;
+            ("made_by objects size_bytes", objects_by("made_by", &objects))
         }
     };
     view.format.print(&rows, || {
@@ -258,19 +302,19 @@ pub(crate) fn memory(filters: &Filters, view: &View) -> Outcome {
     const LARGEST: usize = 30;
     let state = view.subject.state()?;
     let objects = all_rows::<ObjectRow>(&state, filters.query())?;
-    let nodes: Vec<Value> = all_rows::<actinic::state::NodeRow>(&state, StateQuery::new().filter("state!=dead"))?
-        .iter()
-        .map(Row::to_json)
-        .collect();
+    let nodes = all_rows::<actinic::state::NodeRow>(&state, StateQuery::new().filter("state!=dead"))?;
+    let nodes: Vec<Value> = nodes.iter().map(Row::to_json).collect();
     let processes = objects_by("worker", &objects);
     let references = objects.iter().map(Row::to_json).collect::<Vec<_>>();
     view.format.print(&json!({ "nodes": nodes, "processes": processes, "references": references }), || {
         say!("{}\n", output::table("id hostname store_used_bytes store_bytes spilled_bytes", &nodes));
         if objects.is_empty() {
-            return say!("no process has a reference to an object over 100 KiB");
+            say!("no process has a reference to an object over 100 KiB");
+            return;
         }
         say!("{}\n", output::table("worker objects size_bytes", &processes));
-        say!("{}", output::table(ObjectRow::BRIEF, &references[..references.len().min(LARGEST)]));
+        let largest = &references[..references.len().min(LARGEST)];
+        say!("{}", output::table(ObjectRow::BRIEF, largest));
         if references.len() > LARGEST {
             say!("and {} smaller ones; `actinic list objects` has all", references.len() - LARGEST);
         }
@@ -311,27 +355,47 @@ fn lines_of_actor(state: &State, id: &str) -> Fallible<Vec<String>> {
     }
     let find =
         |column| state.list::<ActorRow>(&StateQuery::new().filter(format!("{column}={id}")).sort("-since_at_us"));
-    let found = find("name")?.rows.into_iter().next().or(find("id")?.rows.into_iter().next());
+    let by_name = find("name")?;
+    let by_id = find("id")?;
+    let found = by_name.rows.into_iter().chain(by_id.rows).next();
     let actor = found.ok_or_else(|| format!("no actor has the name or id '{id}'"))?;
     let class = actor.class.rsplit("::").next().unwrap_or_default();
-    let mut filters = vec![actor.name.as_ref().map_or(format!("name={class}"), |name| format!("name={class}:{name}"))];
-    filters.extend(actor.job.map(|job| format!("job={}", job.0)));
+    let mut filters = match &actor.name {
+        Some(name) => vec![format!("name={class}:{name}")],
+        None => vec![format!("name={class}")],
+    };
+    if let Some(job) = actor.job {
+        filters.push(format!("job={}", job.0));
+    }
     let lives =
         state.list::<TaskRow>(&StateQuery::new().filter(format!("actor={}", actor.id)).filter("kind=constructor"))?;
-    let workers: Vec<String> =
-        lives.rows.iter().map(|life| life.worker).chain(actor.worker).map(|id| id.to_string()).collect();
-    filters.extend((actor.name.is_none() && !workers.is_empty()).then(|| format!("worker={}", workers.join("|"))));
+    let mut workers: Vec<String> = lives.rows.iter().map(|life| life.worker.to_string()).collect();
+    if let Some(worker) = actor.worker {
+        workers.push(worker.to_string());
+    }
+    if actor.name.is_none() && !workers.is_empty() {
+        filters.push(format!("worker={}", workers.join("|")));
+    }
     Ok(filters)
 }
 
 pub(crate) fn logs(logs: &Logs) -> Outcome {
     let state = logs.view.subject.state()?;
-    let given =
-        [("job", logs.job.map(|job| job.to_string())), ("worker", logs.worker.clone()), ("node", logs.node.clone())];
-    let mut filters: Vec<String> =
-        given.into_iter().filter_map(|(column, value)| Some(format!("{column}={}", value?))).collect();
-    filters.extend(logs.actor.as_deref().map(|id| lines_of_actor(&state, id)).transpose()?.into_iter().flatten());
-    let query = filters.into_iter().fold(logs.filters.query(), StateQuery::filter);
+    let mut query = logs.filters.query();
+    if let Some(job) = logs.job {
+        query = query.filter(format!("job={job}"));
+    }
+    if let Some(worker) = &logs.worker {
+        query = query.filter(format!("worker={worker}"));
+    }
+    if let Some(node) = &logs.node {
+        query = query.filter(format!("node={node}"));
+    }
+    if let Some(actor) = &logs.actor {
+        for filter in lines_of_actor(&state, actor)? {
+            query = query.filter(filter);
+        }
+    }
     let mut page = state.logs_after(&query.clone().limit(logs.tail), &BTreeMap::new())?;
     for warning in &page.warnings {
         eprintln!("actinic: incomplete: {}", plain(warning));
@@ -345,14 +409,12 @@ pub(crate) fn logs(logs: &Logs) -> Outcome {
     loop {
         for line in &page.rows {
             known.insert(line.node, line.line);
-            let name = line.name.as_ref().map(|name| format!("{name} ")).unwrap_or_default();
-            let text = match logs.view.format {
-                _ if !is_shown => continue,
-                Format::Table => plain(format!("({name}worker={}) {}", line.worker, line.text.replace('\t', "    "))),
-                Format::Json => line.to_json().to_string(),
-                Format::Yaml => format!("---\n{}", serde_norway::to_string(&line.to_json())?.trim_end()),
-            };
-            if !crate::on_written(writeln!(std::io::stdout(), "{text}")) {
+            if !is_shown {
+                continue;
+            }
+            let text = formatted_line(line, logs.view.format)?;
+            let is_output_open = crate::on_written(writeln!(std::io::stdout(), "{text}"));
+            if !is_output_open {
                 return Ok(());
             }
         }
@@ -365,13 +427,33 @@ pub(crate) fn logs(logs: &Logs) -> Outcome {
         let dropped = page.dropped;
         page = state.logs_after(&query, &known)?;
         is_shown = true;
-        let follows = |line: &LogRow| known.insert(line.node, line.line).unwrap_or(0) + 1 == line.line;
-        let gaps = page.rows.iter().map(follows).filter(|follows| !follows).count();
-        if gaps > 0 && page.dropped > dropped {
+        let mut has_gap = false;
+        for line in &page.rows {
+            let previous = known.insert(line.node, line.line).unwrap_or(0);
+            if previous + 1 != line.line {
+                has_gap = true;
+            }
+        }
+        if has_gap && page.dropped > dropped {
             eprintln!("actinic: lines may be missing, since workers write faster than their nodes can keep them");
         }
         for warning in &page.warnings {
             eprintln!("actinic: incomplete: {}", plain(warning));
+        }
+    }
+}
+
+fn formatted_line(line: &LogRow, format: Format) -> Fallible<String> {
+    match format {
+        Format::Table => {
+            let name = line.name.as_ref().map(|name| format!("{name} ")).unwrap_or_default();
+            let text = line.text.replace('\t', "    ");
+            Ok(plain(format!("({name}worker={}) {text}", line.worker)))
+        }
+        Format::Json => Ok(line.to_json().to_string()),
+        Format::Yaml => {
+            let yaml = serde_norway::to_string(&line.to_json())?;
+            Ok(format!("---\n{}", yaml.trim_end()))
         }
     }
 }
@@ -385,16 +467,15 @@ pub(crate) fn stack(id: &str, is_native: bool, which: &Which) -> Outcome {
     let running =
         StateQuery::new().filter(format!("worker={}", worker.id)).filter("state=running").sort("started_at_us");
     let mut threads = BTreeMap::<_, Vec<TaskRow>>::new();
-    for task in state.list::<TaskRow>(&running)?.rows {
+    let tasks = state.list::<TaskRow>(&running)?;
+    for task in tasks.rows {
         threads.entry(task.thread).or_default().push(task);
     }
     for (thread, tasks) in threads {
-        say!(
-            "\n{}",
-            thread.map_or("tasks without an event:".to_owned(), |thread| format!(
-                "started on thread {thread}, the outermost first:"
-            ))
-        );
+        match thread {
+            Some(thread) => say!("\nstarted on thread {thread}, the outermost first:"),
+            None => say!("\ntasks without an event:"),
+        }
         let rows: Vec<Value> = tasks.iter().map(Row::to_json).collect();
         say!("{}", output::table("id name duration_us detail", &rows));
     }
@@ -402,12 +483,16 @@ pub(crate) fn stack(id: &str, is_native: bool, which: &Which) -> Outcome {
         say!("\n--native adds the backtraces of all threads");
         return Ok(());
     }
-    if !actinic_actors::protocol::run_dir::find()?.iter().any(|node| node.card.node == worker.node.to_string()) {
+    let local_nodes = actinic_actors::protocol::run_dir::find()?;
+    let is_local = local_nodes.iter().any(|node| node.card.node == worker.node.to_string());
+    if !is_local {
         return Err(format!("--native works only on the machine of node {}", worker.node.short()).into());
     }
     let pid = worker.pid.to_string();
-    let gdb = || Command::new("gdb").args(["-nx", "-batch", "-p", &pid, "-ex", "thread apply all backtrace"]).output();
-    let traced = Command::new("eu-stack").args(["-p", &pid]).output().or_else(|_| gdb());
+    let traced = match Command::new("eu-stack").args(["-p", &pid]).output() {
+        Ok(traced) => Ok(traced),
+        Err(_) => Command::new("gdb").args(["-nx", "-batch", "-p", &pid, "-ex", "thread apply all backtrace"]).output(),
+    };
     let traced = traced.map_err(|_| "--native needs eu-stack (package elfutils) or gdb")?;
     for line in String::from_utf8_lossy(&traced.stdout).lines() {
         say!("{}", plain(line));
@@ -423,7 +508,8 @@ pub(crate) fn stack(id: &str, is_native: bool, which: &Which) -> Outcome {
 }
 
 pub(crate) fn timeline(file: &PathBuf, filters: &Filters, subject: &Subject) -> Outcome {
-    let trace = subject.state()?.timeline(&filters.query())?;
+    let state = subject.state()?;
+    let trace = state.timeline(&filters.query())?;
     if file.as_os_str() == "-" {
         say!("{trace}");
         return Ok(());
@@ -444,7 +530,6 @@ pub(crate) fn explain(id: &str, view: &View) -> Outcome {
 }
 
 fn screen(state: &State, before: &StateSnapshot, now: &StateSnapshot, seconds: f64) -> String {
-    const ROWS: usize = 10;
     let tasks = now.tasks();
     let nodes = now.nodes.iter().filter(|node| node.state != "DEAD").count();
     let rate = tasks.finished.saturating_sub(before.tasks().finished) as f64 / seconds;
@@ -456,26 +541,37 @@ fn screen(state: &State, before: &StateSnapshot, now: &StateSnapshot, seconds: f
     for fault in &now.faults() {
         text += &format!("! {}\n", plain(fault));
     }
-    let with_load = |worker: &WorkerRow| {
-        let earlier = before.workers.iter().find(|earlier| earlier.id == worker.id).map_or(0, |earlier| earlier.cpu_us);
-        let mut row = worker.to_json();
-        row["cpu%"] = ((worker.cpu_us.saturating_sub(earlier) as f64 / seconds / 1e4).round() as u64).into();
-        row
-    };
-    let mut add = |columns, mut rows: Vec<Value>, by: &[&str]| {
-        rows.sort_by_key(|row| std::cmp::Reverse(by.iter().map(|column| row[column].as_u64()).collect::<Vec<_>>()));
-        if !rows.is_empty() {
-            text += &format!("\n{}\n", output::table(columns, &rows[..rows.len().min(ROWS)]));
-        }
-    };
-    add("id role job pid cpu% resident_bytes actors running", now.workers.iter().map(with_load).collect(), &["cpu%"]);
-    add(
-        actinic::state::FunctionRow::BRIEF,
-        now.functions.iter().map(Row::to_json).collect(),
-        &["running", "queued", "job"],
-    );
-    add(ACTOR_SUMMARY, actors_by_class(&now.actors), &["waiting", "actors"]);
+    let workers = now.workers.iter().map(|worker| with_cpu_load(worker, before, seconds)).collect();
+    text += &top_rows("id role job pid cpu% resident_bytes actors running", workers, &["cpu%"]);
+    let functions = now.functions.iter().map(Row::to_json).collect();
+    text += &top_rows(actinic::state::FunctionRow::BRIEF, functions, &["running", "queued", "job"]);
+    text += &top_rows(ACTOR_SUMMARY, actors_by_class(&now.actors), &["waiting", "actors"]);
     text
+}
+
+/// The row of a worker, with the column `cpu%`: its load in the `seconds` since the snapshot `before`.
+fn with_cpu_load(worker: &WorkerRow, before: &StateSnapshot, seconds: f64) -> Value {
+    let earlier = before.workers.iter().find(|earlier| earlier.id == worker.id);
+    let earlier_us = earlier.map_or(0, |earlier| earlier.cpu_us);
+    let used_us = worker.cpu_us.saturating_sub(earlier_us);
+    let percent = used_us as f64 / seconds / 1e4;
+    let mut row = worker.to_json();
+    row["cpu%"] = (percent.round() as u64).into();
+    row
+}
+
+/// A table of the rows with the largest values in the columns `by`. Empty without rows.
+fn top_rows(columns: &str, mut rows: Vec<Value>, by: &[&str]) -> String {
+    const ROWS: usize = 10;
+    if rows.is_empty() {
+        return String::new();
+    }
+    rows.sort_by_key(|row| {
+        let values: Vec<_> = by.iter().map(|column| row[column].as_u64()).collect();
+        std::cmp::Reverse(values)
+    });
+    rows.truncate(ROWS);
+    format!("\n{}\n", output::table(columns, &rows))
 }
 
 pub(crate) fn top(is_once: bool, which: &Which) -> Outcome {
@@ -511,12 +607,12 @@ pub(crate) struct Serve {
 pub(crate) fn dashboard(serve: &Serve) -> Outcome {
     let permission = if serve.read_only { Permission::Read } else { Permission::Full };
     let state = serve.subject.state()?;
-    if serve.listen.is_none()
-        && serve.subject.history.is_none()
-        && let Some(served) = serve.subject.which.clusters()?.iter().flatten().find_map(DashboardAccess::of_node)
-    {
-        say!("{}", served.login_link(permission));
-        return Ok(());
+    if serve.listen.is_none() && serve.subject.history.is_none() {
+        let clusters = serve.subject.which.clusters()?;
+        if let Some(served) = clusters.iter().flatten().find_map(DashboardAccess::of_node) {
+            say!("{}", served.login_link(permission));
+            return Ok(());
+        }
     }
     // A browser trusts what an earlier server on the same port has installed, so the default is a free port.
     let address = serve.listen.as_deref().unwrap_or("127.0.0.1:0");

@@ -103,7 +103,10 @@ pub(crate) struct Submit {
 fn variable(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
-        None => Ok((text.to_owned(), std::env::var(text).map_err(|error| error.to_string())?)),
+        None => {
+            let value = std::env::var(text).map_err(|error| error.to_string())?;
+            Ok((text.to_owned(), value))
+        }
     }
 }
 
@@ -112,14 +115,27 @@ fn submit(submit: Submit) -> Outcome {
     let asks_upload =
         submit.upload || submit.working_dir.is_some() || submit.retries.is_some() || !submit.label.is_empty();
     let mut new = NewSubmission::new(submit.command);
-    if !asks_upload && !submit.which.clusters()?.is_empty() {
-        new = new.in_place();
+    if !asks_upload {
+        let local_clusters = submit.which.clusters()?;
+        if !local_clusters.is_empty() {
+            new = new.in_place();
+        }
     }
-    new = submit.working_dir.into_iter().fold(new, NewSubmission::working_dir);
-    new = submit.exclude.into_iter().fold(new, NewSubmission::exclude);
-    new = submit.retries.into_iter().fold(new, NewSubmission::retries);
-    new = submit.env.into_iter().fold(new, |new, (name, value)| new.env(name, value));
-    new = submit.label.iter().fold(new, |new, (key, condition)| new.label_selector(key, condition));
+    if let Some(folder) = submit.working_dir {
+        new = new.working_dir(folder);
+    }
+    for path in submit.exclude {
+        new = new.exclude(path);
+    }
+    if let Some(retries) = submit.retries {
+        new = new.retries(retries);
+    }
+    for (name, value) in submit.env {
+        new = new.env(name, value);
+    }
+    for (key, condition) in &submit.label {
+        new = new.label_selector(key, condition);
+    }
     let id = state.submit(&new)?.id;
     if submit.no_wait {
         say!("{id}");
@@ -135,17 +151,20 @@ fn wait(state: &State, id: &str) -> Outcome {
         Err(error) if is_broken_pipe(&*error) => await_end(state, id)?,
         printed => printed?,
     };
-    let why =
-        || plain(format!("submission {id} is {}: {}", row.state, row.detail.as_deref().unwrap_or("it has not run")));
-    exit_with(row.exit_code.ok_or_else(why)?)
+    let Some(exit_code) = row.exit_code else {
+        let detail = row.detail.as_deref().unwrap_or("it has not run");
+        return Err(plain(format!("submission {id} is {}: {detail}", row.state)).into());
+    };
+    exit_with(exit_code)
 }
 
 fn await_end(state: &State, id: &str) -> Fallible<SubmissionRow> {
     loop {
-        match patiently(|| state.submission(id))? {
-            row if row.has_ended() => return Ok(row),
-            _ => thread::sleep(POLL),
+        let row = patiently(|| state.submission(id))?;
+        if row.has_ended() {
+            return Ok(row);
         }
+        thread::sleep(POLL);
     }
 }
 
@@ -156,7 +175,8 @@ fn patiently<T>(request: impl Fn() -> Result<T, StateError>) -> Result<T, StateE
     loop {
         match request() {
             Err(StateError::Unreachable(why)) if began.elapsed() < OUTAGE_MAX => {
-                if !std::mem::replace(&mut has_warned, true) {
+                if !has_warned {
+                    has_warned = true;
                     eprintln!("actinic: waiting up to {} s for the cluster: {why}", OUTAGE_MAX.as_secs());
                 }
                 thread::sleep(10 * POLL);
@@ -169,7 +189,7 @@ fn patiently<T>(request: impl Fn() -> Result<T, StateError>) -> Result<T, StateE
 /// Returns the last row that it has read.
 fn print_log(state: &State, id: &str, follow: bool) -> Fallible<SubmissionRow> {
     let mut offset = 0;
-    let mut queued = 0;
+    let mut polls_while_queued = 0;
     let mut row = state.submission(id)?;
     loop {
         let log = patiently(|| state.submission_log(id, offset))?;
@@ -177,7 +197,8 @@ fn print_log(state: &State, id: &str, follow: bool) -> Fallible<SubmissionRow> {
             eprintln!("actinic: {} of the output are no longer kept", output::bytes((log.start - offset) as f64));
         }
         offset = log.start + log.bytes.len() as u64;
-        io::stdout().write_all(&log.bytes).and_then(|()| io::stdout().flush())?;
+        io::stdout().write_all(&log.bytes)?;
+        io::stdout().flush()?;
         if !log.bytes.is_empty() {
             continue;
         }
@@ -186,8 +207,8 @@ fn print_log(state: &State, id: &str, follow: bool) -> Fallible<SubmissionRow> {
         }
         thread::sleep(POLL);
         row = patiently(|| state.submission(id))?;
-        queued = if row.state == "QUEUED" { queued + 1 } else { 0 };
-        if queued == 30 {
+        polls_while_queued = if row.state == "QUEUED" { polls_while_queued + 1 } else { 0 };
+        if polls_while_queued == 30 {
             eprintln!("actinic: submission {id} is queued: {}", plain(row.detail.as_deref().unwrap_or_default()));
         }
     }
@@ -215,23 +236,37 @@ fn stop(state: &State, id: &str) -> Outcome {
 
 /// The selected cluster. If none runs here and none is named, the latest history, provided that it has this submission.
 fn state_with(which: &Which, id: &str) -> Fallible<State> {
-    let is_stopped = which.address().is_none() && which.cluster.is_none() && which.clusters()?.is_empty();
-    let history = is_stopped.then(|| State::open(run_folder().ok()?).ok()).flatten();
-    match history.filter(|history| history.submission(id).is_ok()) {
-        Some(history) => {
-            eprintln!("actinic: reading {history}");
-            Ok(history)
-        }
-        None => which.state(),
+    if which.address().is_some() || which.cluster.is_some() {
+        return which.state();
     }
+    let local_clusters = which.clusters()?;
+    if local_clusters.is_empty()
+        && let Ok(folder) = run_folder()
+        && let Ok(history) = State::open(folder)
+        && history.submission(id).is_ok()
+    {
+        eprintln!("actinic: reading {history}");
+        return Ok(history);
+    }
+    which.state()
 }
 
 pub(crate) fn job(command: JobCommand) -> Outcome {
     match command {
         JobCommand::Submit(arguments) => submit(arguments),
-        JobCommand::Wait { id, which } => wait(&which.state()?, &id),
-        JobCommand::Logs { id, follow, which } => print_log(&state_with(&which, &id)?, &id, follow).map(drop),
-        JobCommand::Stop { id, which } => stop(&which.state()?, &id),
+        JobCommand::Wait { id, which } => {
+            let state = which.state()?;
+            wait(&state, &id)
+        }
+        JobCommand::Logs { id, follow, which } => {
+            let state = state_with(&which, &id)?;
+            print_log(&state, &id, follow)?;
+            Ok(())
+        }
+        JobCommand::Stop { id, which } => {
+            let state = which.state()?;
+            stop(&state, &id)
+        }
         JobCommand::List { format, which } => {
             let state = which.state()?;
             let rows = state.list::<SubmissionRow>(&StateQuery::new().limit(LIMIT_MAX))?.rows;
@@ -244,7 +279,8 @@ pub(crate) fn job(command: JobCommand) -> Outcome {
             let row = state.submission(&id)?;
             let json = to_json(&state, &row);
             format.print(&json, || say!("{}", output::table(SubmissionRow::BRIEF, std::slice::from_ref(&json))));
-            exit_with(if row.has_ended() && row.state != "SUCCEEDED" { CHECK_FAILED } else { 0 })
+            let has_failed = row.has_ended() && row.state != "SUCCEEDED";
+            exit_with(if has_failed { CHECK_FAILED } else { 0 })
         }
     }
 }

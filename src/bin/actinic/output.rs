@@ -39,7 +39,8 @@ impl Format {
 fn scaled(value: f64, units: &[(f64, &str)]) -> String {
     let (size, unit) = units.iter().rev().find(|(size, _)| value >= *size).unwrap_or(&units[0]);
     let value = value / size;
-    format!("{value:.*} {unit}", usize::from(value < 10.0 && *size > 1.0))
+    let decimals = if value < 10.0 && *size > 1.0 { 1 } else { 0 };
+    format!("{value:.decimals$} {unit}")
 }
 
 pub(crate) fn bytes(value: f64) -> String {
@@ -59,35 +60,68 @@ fn cell(column: &str, value: &Value, is_brief: bool) -> String {
         Value::Null => "-".to_owned(),
         Value::Array(items) => items.iter().map(|item| cell(column, item, is_brief)).collect::<Vec<_>>().join("; "),
         Value::Object(map) => {
-            let entry = |(key, value): (&String, &Value)| match value.as_f64() {
-                Some(0.0) => None,
-                Some(_) if is_brief && key.contains("memory") => None,
-                Some(units) if key.contains("memory") => Some(format!("{} {}", bytes(units), plain(key))),
-                Some(units) => Some(format!("{units} {}", plain(key))),
-                None => Some(format!("{}={}", plain(key), cell("", value, false))),
-            };
-            map.iter().filter_map(entry).collect::<Vec<_>>().join(", ")
+            let entries: Vec<_> = map.iter().filter_map(|(key, value)| entry(key, value, is_brief)).collect();
+            entries.join(", ")
         }
-        Value::Number(number) => match number.as_f64().unwrap_or_default() {
-            time if column.ends_with("_at_us") => format!("{} ago", duration((now_us() as f64 - time).max(0.0))),
-            time if column.ends_with("_us") => duration(time),
-            size if column.ends_with("_bytes") => bytes(size),
-            _ => number.to_string(),
-        },
-        Value::String(text) if is_brief => {
-            let is_id = text.get(..32).is_some_and(|id| id.bytes().all(|digit| digit.is_ascii_hexdigit()));
-            let is_path = ["name", "class", "running", "made_by"].contains(&column) && !text.contains([' ', '<']);
-            match text.rsplit("::").next() {
-                _ if column == "key" && text.chars().count() > KEY_CHARS_MAX => {
-                    plain(text.chars().take(KEY_CHARS_MAX).chain(['…']).collect::<String>())
-                }
-                _ if is_id && column != "text" && column != "key" => plain(format!("{}{}", &text[..8], &text[32..])),
-                Some(last) if is_path => plain(last),
-                _ => plain(text),
-            }
-        }
+        Value::Number(number) => quantity(column, number),
+        Value::String(text) if is_brief => shortened(column, text),
         Value::String(text) => plain(text),
-        Value::Bool(flag) => if *flag { "yes" } else { "no" }.to_owned(),
+        Value::Bool(true) => "yes".to_owned(),
+        Value::Bool(false) => "no".to_owned(),
+    }
+}
+
+/// An entry of a map: a label, or an amount of a resource. `None` if it is not shown.
+fn entry(key: &str, value: &Value, is_brief: bool) -> Option<String> {
+    let Some(units) = value.as_f64() else { return Some(format!("{}={}", plain(key), cell("", value, false))) };
+    let is_memory = key.contains("memory");
+    if units == 0.0 || (is_brief && is_memory) {
+        return None;
+    }
+    let amount = if is_memory { bytes(units) } else { units.to_string() };
+    Some(format!("{amount} {}", plain(key)))
+}
+
+/// A number in the unit that the name of its column ends with.
+fn quantity(column: &str, number: &serde_json::Number) -> String {
+    let value = number.as_f64().unwrap_or_default();
+    if column.ends_with("_at_us") {
+        let age_us = (now_us() as f64 - value).max(0.0);
+        format!("{} ago", duration(age_us))
+    } else if column.ends_with("_us") {
+        duration(value)
+    } else if column.ends_with("_bytes") {
+        bytes(value)
+    } else {
+        number.to_string()
+    }
+}
+
+/// A text for a table: a long key is cut, an id keeps eight digits, and a path keeps its last segment.
+fn shortened(column: &str, text: &str) -> String {
+    if column == "key" && text.chars().count() > KEY_CHARS_MAX {
+        let beginning: String = text.chars().take(KEY_CHARS_MAX).collect();
+        return plain(beginning + "…");
+    }
+    if column != "text" && column != "key" && begins_with_id(text) {
+        return plain(format!("{}{}", &text[..8], &text[32..]));
+    }
+    let is_path = ["name", "class", "running", "made_by"].contains(&column) && !text.contains([' ', '<']);
+    if is_path && let Some(last_segment) = text.rsplit("::").next() {
+        return plain(last_segment);
+    }
+    plain(text)
+}
+
+fn begins_with_id(text: &str) -> bool {
+    let Some(id) = text.get(..32) else { return false };
+    id.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+fn cut(text: String, chars_max: usize) -> String {
+    match text.char_indices().nth(chars_max) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
     }
 }
 
@@ -99,13 +133,11 @@ fn title(column: &str) -> &str {
 pub(crate) fn table(columns: &str, rows: &[Value]) -> String {
     let columns: Vec<&str> = columns.split(' ').collect();
     let chars_max = if std::io::stdout().is_terminal() { CELL_CHARS_MAX } else { usize::MAX };
-    let cut = |text: String| match text.char_indices().nth(chars_max) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text,
-    };
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(columns.iter().map(|column| title(column).to_uppercase()));
-    table.add_rows(rows.iter().map(|row| columns.iter().map(|column| cut(cell(column, &row[column], true)))));
+    for row in rows {
+        table.add_row(columns.iter().map(|column| cut(cell(column, &row[column], true), chars_max)));
+    }
     for (column, name) in table.column_iter_mut().zip(&columns) {
         column.set_padding((0, 2));
         if rows.iter().any(|row| row[name].is_number()) {

@@ -31,7 +31,13 @@ use crate::{exit_with, Fallible, Outcome};
 
 /// The exit code as a shell reports it.
 fn code_of(status: ExitStatus) -> u8 {
-    status.code().or(status.signal().map(|signal| 128 + signal)).unwrap_or(1) as u8
+    if let Some(code) = status.code() {
+        return code as u8;
+    }
+    match status.signal() {
+        Some(signal) => (128 + signal) as u8,
+        None => 1,
+    }
 }
 
 #[derive(Args)]
@@ -56,30 +62,47 @@ pub(crate) struct Run {
 impl Run {
     /// Runs the program on the cluster at this address. Its exit code is the outcome.
     fn program_on(&self, cluster: &str, signals: &mut Signals) -> Outcome {
-        let serve = |address| -> Fallible<Dashboard> {
-            Ok(Dashboard::start(State::connect(cluster)?, address)
-                .map_err(|error| format!("cannot serve the dashboard at {address}: {error}"))?)
+        let dashboard = match &self.dashboard {
+            Some(address) => Some(serve_dashboard(cluster, address)?),
+            None => None,
         };
-        let dashboard = self.dashboard.as_ref().map(serve).transpose()?;
         if let Some(dashboard) = &dashboard {
             eprintln!("actinic: dashboard at {}", dashboard.login_link(Permission::Full));
         }
         let mut program = Command::new(&self.command[0]);
         program.args(&self.command[1..]).env("ACTINIC_ADDRESS", cluster);
         let ended = signals.pass_to(program);
-        exit_with(code_of(ended.map_err(|error| format!("cannot start {}: {error}", self.command[0].display()))?))
+        let status = ended.map_err(|error| format!("cannot start {}: {error}", self.command[0].display()))?;
+        exit_with(code_of(status))
     }
+}
+
+fn serve_dashboard(cluster: &str, address: &str) -> Fallible<Dashboard> {
+    let state = State::connect(cluster)?;
+    let dashboard = Dashboard::start(state, address);
+    Ok(dashboard.map_err(|error| format!("cannot serve the dashboard at {address}: {error}"))?)
+}
+
+/// An equal share of the CPUs of this process, and at least one.
+fn cpus_for_each(nodes: usize) -> f64 {
+    let all = thread::available_parallelism().map_or(1, usize::from);
+    (all / nodes).max(1) as f64
 }
 
 pub(crate) fn run(run: &Run) -> Outcome {
     let variable = |name: &str| std::env::var(name).ok();
-    if let Some(allocation) = run.nodes.is_none().then(|| Allocation::of(variable, describe_job)).flatten() {
+    if run.nodes.is_none()
+        && let Some(allocation) = Allocation::of(variable, describe_job)
+    {
         return step::run(run, &allocation);
     }
     let nodes = usize::from(run.nodes.unwrap_or(1));
-    let cpus =
-        run.num_cpus.unwrap_or_else(|| (thread::available_parallelism().map_or(1, usize::from) / nodes).max(1) as f64);
-    let builder = Cluster::builder().gcs_replicas(if nodes >= 3 { 3 } else { 1 }).history_folder(run_folder()?);
-    let cluster = builder.start(&vec![&[("CPU", cpus)][..]; nodes])?;
-    run.program_on(cluster.address(), &mut Signals::catch()?)
+    let cpus = run.num_cpus.unwrap_or_else(|| cpus_for_each(nodes));
+    let replicas = if nodes >= 3 { 3 } else { 1 };
+    let history_folder = run_folder()?;
+    let builder = Cluster::builder().gcs_replicas(replicas).history_folder(history_folder);
+    let resources: &[(&str, f64)] = &[("CPU", cpus)];
+    let cluster = builder.start(&vec![resources; nodes])?;
+    let mut signals = Signals::catch()?;
+    run.program_on(cluster.address(), &mut signals)
 }

@@ -51,26 +51,31 @@ enum What {
 
 pub(crate) fn run(command: &ServiceCommand) -> Outcome {
     let ServiceCommand { storage, address, namespace, json, what } = command;
-    let connect = |address| Runtime::builder().address(address).namespace(namespace).host_entities(false).init();
-    let runtime = address.as_ref().map(connect).transpose()?;
-    let service = match (&runtime, storage) {
-        (Some(runtime), _) => Service::of(runtime),
-        (None, Some(url)) => Service::open(url, namespace)?,
-        (None, None) => return Err("name the service with `--storage URL`, or with `--address` on a cluster".into()),
+    let runtime = match address {
+        Some(address) => {
+            let builder = Runtime::builder().address(address).namespace(namespace).host_entities(false);
+            Some(builder.init()?)
+        }
+        None => None,
+    };
+    let service = if let Some(runtime) = &runtime {
+        Service::of(runtime)
+    } else if let Some(url) = storage {
+        Service::open(url, namespace)?
+    } else {
+        return Err("name the service with `--storage URL`, or with `--address` on a cluster".into());
     };
     if let What::Select { release, percent, .. } = what {
-        release.as_ref().map_or_else(|| service.select_newest(), |release| service.select(release, *percent))?;
-        let began = Instant::now();
-        while !service.status()?.is_settled {
-            if began.elapsed() > MOVES_MAX {
-                return Err("the selection is stored, but entities have not moved; check that the replicas run".into());
-            }
-            std::thread::sleep(Duration::from_millis(200));
+        match release {
+            Some(release) => service.select(release, *percent)?,
+            None => service.select_newest()?,
         }
+        await_moves(&service)?;
     }
     let status = service.status()?;
     if *json {
-        say!("{}", serde_json::to_string(&status)?);
+        let text = serde_json::to_string(&status)?;
+        say!("{text}");
         return Ok(());
     }
     let rows: Vec<_> = status.replicas.iter().map(serde_json::to_value).collect::<Result<_, _>>()?;
@@ -84,4 +89,18 @@ pub(crate) fn run(command: &ServiceCommand) -> Outcome {
         None => say!("selected: the newest release"),
     }
     Ok(())
+}
+
+fn await_moves(service: &Service) -> Outcome {
+    let began = Instant::now();
+    loop {
+        let status = service.status()?;
+        if status.is_settled {
+            return Ok(());
+        }
+        if began.elapsed() > MOVES_MAX {
+            return Err("the selection is stored, but entities have not moved; check that the replicas run".into());
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
 }

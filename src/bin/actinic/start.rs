@@ -10,7 +10,7 @@ use std::{
 
 use actinic::{
     cluster::{
-        has_saved_node, run_folder, ClusterSettings, NodeBuilder, NodeCard, NodeSettings, NodeTls, TlsFiles,
+        has_saved_node, run_folder, ClusterSettings, Found, NodeBuilder, NodeCard, NodeSettings, NodeTls, TlsFiles,
         WorkerLimits, IDLE_WORKER_TIMEOUT, MAJORITY_WAIT_MAX,
     },
     dashboard::DashboardAccess,
@@ -135,13 +135,26 @@ struct Timing {
 
 impl Timing {
     fn apply(&self, node: NodeBuilder) -> NodeBuilder {
-        let node = node.join_wait(Duration::from_secs(self.join_wait)).grace(Duration::from_secs(self.grace));
-        let node = self.submissions.into_iter().fold(node, NodeBuilder::submissions);
-        let node = self.spill_dir.iter().fold(node, NodeBuilder::spill_dir);
-        let node = self.lease.map(Duration::from_secs).into_iter().fold(node, NodeBuilder::lease);
-        let node = self.gcs_wait.map(Duration::from_secs).into_iter().fold(node, NodeBuilder::gcs_wait);
-        let node = self.actor_processes.into_iter().fold(node, NodeBuilder::actor_processes);
-        self.election_timeout.map(Duration::from_millis).into_iter().fold(node, NodeBuilder::election_timeout)
+        let mut node = node.join_wait(Duration::from_secs(self.join_wait)).grace(Duration::from_secs(self.grace));
+        if let Some(count) = self.submissions {
+            node = node.submissions(count);
+        }
+        if let Some(folder) = &self.spill_dir {
+            node = node.spill_dir(folder);
+        }
+        if let Some(seconds) = self.lease {
+            node = node.lease(Duration::from_secs(seconds));
+        }
+        if let Some(seconds) = self.gcs_wait {
+            node = node.gcs_wait(Duration::from_secs(seconds));
+        }
+        if let Some(count) = self.actor_processes {
+            node = node.actor_processes(count);
+        }
+        if let Some(millis) = self.election_timeout {
+            node = node.election_timeout(Duration::from_millis(millis));
+        }
+        node
     }
 }
 
@@ -192,8 +205,11 @@ pub(crate) struct Certificates {
 
 impl Certificates {
     pub(crate) fn files(&self) -> std::io::Result<Option<TlsFiles>> {
-        let (Some(ca), Some(cert), Some(key)) = (&self.tls_ca, &self.tls_cert, &self.tls_key) else { return Ok(None) };
-        Ok(Some(TlsFiles { ca: absolute(ca)?, cert: absolute(cert)?, key: absolute(key)? }))
+        let Self { tls_ca: Some(ca), tls_cert: Some(cert), tls_key: Some(key) } = self else { return Ok(None) };
+        let ca = absolute(ca)?;
+        let cert = absolute(cert)?;
+        let key = absolute(key)?;
+        Ok(Some(TlsFiles { ca, cert, key }))
     }
 }
 
@@ -205,7 +221,8 @@ pub(crate) fn units(text: &str) -> Result<f64, String> {
 
 fn resolved(text: &str) -> Result<SocketAddr, String> {
     let found = text.to_socket_addrs().map_err(|error| format!("{error}; give HOST:PORT"))?;
-    found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| "the name has no address".to_owned())
+    let preferring_ipv4 = found.min_by_key(SocketAddr::is_ipv6);
+    preferring_ipv4.ok_or_else(|| "the name has no address".to_owned())
 }
 
 fn named(text: &str) -> Result<(&str, &str), String> {
@@ -245,7 +262,8 @@ fn part(text: &str) -> Result<f64, String> {
 
 pub(crate) fn begin(start: Start) -> Outcome {
     let NewCluster { gcs_replicas, gcs_shards, mesh_nodes_max } = start.cluster;
-    if start.join.is_some() && !start.head && gcs_replicas.or(gcs_shards).or(mesh_nodes_max).is_some() {
+    let has_cluster_settings = gcs_replicas.is_some() || gcs_shards.is_some() || mesh_nodes_max.is_some();
+    if start.join.is_some() && !start.head && has_cluster_settings {
         let why = "--gcs-replicas, --gcs-shards and --mesh-nodes-max cannot be used with --join alone: they are settings of a new cluster\n";
         clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, why).exit();
     }
@@ -257,14 +275,27 @@ pub(crate) fn begin(start: Start) -> Outcome {
         return Err("no node has run with this --gcs-folder; add --head or --join HOST:PORT".into());
     }
     let mut resources: BTreeMap<String, f64> = start.offered.resource.into_iter().collect();
-    let given = [("CPU", start.offered.num_cpus), ("GPU", start.offered.num_gpus)];
-    resources.extend(given.into_iter().filter_map(|(name, units)| Some((name.to_owned(), units?))));
+    if let Some(units) = start.offered.num_cpus {
+        resources.insert("CPU".to_owned(), units);
+    }
+    if let Some(units) = start.offered.num_gpus {
+        resources.insert("GPU".to_owned(), units);
+    }
     // If a node of the cluster runs on this machine, it provides the token.
     let here = start.join.as_deref().and_then(|head| node_of(head).ok());
     // An empty variable counts as none.
-    let token = start.token.filter(|token| !token.is_empty()).or_else(|| here.map(|found| found.card.token));
+    let given_token = start.token.filter(|token| !token.is_empty());
+    let token = given_token.or(here.map(|found| found.card.token));
     let files = start.tls.certificates.files()?;
     let listen = start.listen.unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
+    let history_folder = match start.observation.history_folder {
+        Some(folder) => absolute(folder)?,
+        None => run_folder()?,
+    };
+    let cgroup = match start.limits.cgroup {
+        Some(folder) => Some(absolute(folder)?),
+        None => None,
+    };
     let settings = NodeSettings {
         join: start.join,
         token,
@@ -274,30 +305,37 @@ pub(crate) fn begin(start: Start) -> Outcome {
         resources,
         labels: start.label.into_iter().collect(),
         gcs_folder: start.gcs_folder,
-        history_folder: Some(start.observation.history_folder.map_or_else(run_folder, absolute)?),
+        history_folder: Some(history_folder),
         dashboard: start.observation.dashboard,
         cluster: ClusterSettings {
             gcs_replicas: gcs_replicas.unwrap_or(3),
             mesh_nodes_max: mesh_nodes_max.unwrap_or(ClusterSettings::default().mesh_nodes_max),
         },
-        limits: WorkerLimits {
-            memory_threshold: start.limits.memory_threshold,
-            cgroup: start.limits.cgroup.map(absolute).transpose()?,
-        },
+        limits: WorkerLimits { memory_threshold: start.limits.memory_threshold, cgroup },
         idle_worker_timeout: IDLE_WORKER_TIMEOUT,
         attached: false,
         apart: false,
     };
-    let node = start.limits.timing.apply(NodeBuilder::from(settings).or_found(start.head).rejoin(true));
-    let node = if start.listen.is_some() { node } else { node.listen_by_default() };
-    let node = gcs_shards.into_iter().fold(node, NodeBuilder::gcs_shards);
-    let node = start.heads.into_iter().fold(node, NodeBuilder::heads);
-    let node = start.previous_token.into_iter().fold(node, NodeBuilder::previous_token);
+    let node = NodeBuilder::from(settings).or_found(start.head).rejoin(true);
+    let mut node = start.limits.timing.apply(node);
+    if start.listen.is_none() {
+        node = node.listen_by_default();
+    }
+    if let Some(shards) = gcs_shards {
+        node = node.gcs_shards(shards);
+    }
+    if let Some(heads) = start.heads {
+        node = node.heads(heads);
+    }
+    if let Some(token) = start.previous_token {
+        node = node.previous_token(token);
+    }
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
     if start.block {
         return Ok(node.run(|card| tell(card, "its log comes here"))?);
     }
-    let node = node.log_folder(run_folder()?).spawn()?;
+    let log_folder = run_folder()?;
+    let node = node.log_folder(log_folder).spawn()?;
     let log = node.log.as_ref().map(|log| format!("log {}", log.display()));
     tell(&node.card, &log.unwrap_or_default());
     if let Some(wanted) = gcs_shards {
@@ -308,12 +346,18 @@ pub(crate) fn begin(start: Start) -> Outcome {
     Ok(())
 }
 
+/// The node of `card` among those of this machine.
+fn find_node(card: &NodeCard) -> Option<Found> {
+    let nodes = find().ok()?;
+    nodes.into_iter().find(|found| found.card.node == card.node)
+}
+
 /// Warns if the cluster has another number of shards than the command asks for.
 fn check_shards(card: &NodeCard, wanted: u32) {
-    let own = find().unwrap_or_default().into_iter().find(|found| found.card.node == card.node);
-    let status = own.and_then(|own| State::of_node(&own).status().ok());
-    let shards = status.map(|status| status.gcs.shards.len());
-    if let Some(shards) = shards.filter(|shards| ![0, wanted as usize].contains(shards)) {
+    let Some(own) = find_node(card) else { return };
+    let Ok(status) = State::of_node(&own).status() else { return };
+    let shards = status.gcs.shards.len();
+    if shards != 0 && shards != wanted as usize {
         eprintln!("actinic: --gcs-shards {wanted} is ignored: the cluster has {shards}, and only a restore changes that number");
     }
 }
@@ -321,7 +365,7 @@ fn check_shards(card: &NodeCard, wanted: u32) {
 /// Prints that a node runs.
 fn tell(card: &NodeCard, log: &str) {
     say!("node {} runs at {} (process {}, {log})", &card.node[..8], card.address, card.pid);
-    let own = find().unwrap_or_default().into_iter().find(|found| found.card.node == card.node);
+    let own = find_node(card);
     if let Some(dashboard) = own.as_ref().and_then(DashboardAccess::of_node) {
         // This output may become a log, so it has no login link.
         say!("its dashboard is at http://{}; `actinic dashboard` prints a login link", dashboard.address());
@@ -341,18 +385,20 @@ fn advise(card: &NodeCard) {
     say!("run a program on it:   ACTINIC_ADDRESS={address} ./your-program");
     say!("add a node here:       actinic start --join {address}");
     let is_local = address.parse().is_ok_and(|at: SocketAddr| at.ip().to_canonical().is_loopback());
-    match card.token.as_str() {
-        _ if is_local => {
-            let own =
-                actinic::cluster::own_address().map_or("IP:0".to_owned(), |ip| SocketAddr::new(ip, 0).to_string());
-            say!("for nodes elsewhere:   found a new cluster instead, with actinic start --head --listen {own}");
-        }
-        "" => say!("add one elsewhere:     actinic start --join {address} --tls-ca .. --tls-cert .. --tls-key .."),
-        // Any other output may become a log.
-        _ if !std::io::stdout().is_terminal() => {
-            say!("add one elsewhere:     actinic start --join {address}, with the output of `actinic token` in ACTINIC_TOKEN");
-        }
-        token => say!("add one elsewhere:     ACTINIC_TOKEN={token} actinic start --join {address}"),
+    let token = &card.token;
+    if is_local {
+        let own = match actinic::cluster::own_address() {
+            Some(ip) => SocketAddr::new(ip, 0).to_string(),
+            None => "IP:0".to_owned(),
+        };
+        say!("for nodes elsewhere:   found a new cluster instead, with actinic start --head --listen {own}");
+    } else if token.is_empty() {
+        say!("add one elsewhere:     actinic start --join {address} --tls-ca .. --tls-cert .. --tls-key ..");
+    } else if std::io::stdout().is_terminal() {
+        say!("add one elsewhere:     ACTINIC_TOKEN={token} actinic start --join {address}");
+    } else {
+        // This output may become a log, so it has no token.
+        say!("add one elsewhere:     actinic start --join {address}, with the output of `actinic token` in ACTINIC_TOKEN");
     }
     say!("see it:                actinic status; actinic dashboard");
     say!("end it:                actinic stop");

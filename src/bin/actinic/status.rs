@@ -4,7 +4,7 @@
 
 use std::io::Write as _;
 
-use actinic::cluster::{ClusterStatus, Quantity};
+use actinic::cluster::{ClusterStatus, GcsStatus, NodeStatus};
 use actinic_actors::{gcs::FOLDER_LABEL, node::credentials::TOKENS_LABEL};
 use serde_json::{json, Value};
 
@@ -24,16 +24,7 @@ pub(crate) fn show(cluster: &str, status: &ClusterStatus) {
     say!("{:<10} {:<22} {:<16} {:>8}  free / all", "node", "address", "host", "workers");
     for node in &status.nodes {
         let id = node.spec.id.to_string();
-        let resources: Vec<String> = node
-            .spec
-            .resources
-            .iter()
-            .filter(|(_, all)| !all.is_zero())
-            .map(|(name, all)| match name {
-                "memory" => format!("{:.1}/{:.1} GiB", gib(node.load.free.of(name).units()), gib(all.units())),
-                _ => format!("{}/{} {}", node.load.free.of(name).units(), all.units(), plain(name)),
-            })
-            .collect();
+        let resources = free_resources(node);
         let head = if node.spec.head { "*" } else { "" };
         say!(
             "{:<10} {:<22} {:<16} {:>8}  {}",
@@ -66,15 +57,35 @@ pub(crate) fn show(cluster: &str, status: &ClusterStatus) {
     }
 }
 
+/// The free and the total amount of each resource that the node has.
+fn free_resources(node: &NodeStatus) -> Vec<String> {
+    let mut resources = Vec::new();
+    for (name, all) in node.spec.resources.iter() {
+        if all.is_zero() {
+            continue;
+        }
+        let free = node.load.free.of(name);
+        let text = match name {
+            "memory" => format!("{:.1}/{:.1} GiB", gib(free.units()), gib(all.units())),
+            _ => format!("{}/{} {}", free.units(), all.units(), plain(name)),
+        };
+        resources.push(text);
+    }
+    resources
+}
+
 /// Prints nothing unless a node accepts two tokens.
 fn show_rotation(status: &ClusterStatus) {
-    let nodes =
-        || status.nodes.iter().filter_map(|node| Some((&node.spec.address, node.spec.labels.get(TOKENS_LABEL)?)));
-    let Some((new, old)) = nodes().find_map(|(_, tokens)| tokens.split_once('.')) else { return };
+    let mut labels = status.nodes.iter().filter_map(|node| node.spec.labels.get(TOKENS_LABEL));
+    let Some((new, old)) = labels.find_map(|tokens| tokens.split_once('.')) else { return };
     say!("\nthe rotation of the token is not complete");
-    for (address, tokens) in nodes().filter(|(_, tokens)| tokens.contains(old)) {
-        let state = if tokens.contains(new) { "still accepts the old token" } else { "lacks the new token" };
-        say!("  {} {state}", plain(address));
+    for node in &status.nodes {
+        if let Some(tokens) = node.spec.labels.get(TOKENS_LABEL)
+            && tokens.contains(old)
+        {
+            let state = if tokens.contains(new) { "still accepts the old token" } else { "lacks the new token" };
+            say!("  {} {state}", plain(&node.spec.address));
+        }
     }
 }
 
@@ -87,101 +98,118 @@ fn with_folders(status: &ClusterStatus) -> Vec<&String> {
 /// Whether most replicas are on live nodes with a folder.
 pub(crate) fn is_durable(status: &ClusterStatus) -> bool {
     let folders = with_folders(status);
-    let is_in_folder = |(address, lives): &&(String, bool)| *lives && folders.contains(&address);
-    status.gcs.shards.iter().all(|replicas| replicas.iter().filter(is_in_folder).count() > replicas.len() / 2)
+    for replicas in &status.gcs.shards {
+        let in_folders = replicas.iter().filter(|(address, lives)| *lives && folders.contains(&address)).count();
+        if in_folders <= replicas.len() / 2 {
+            return false;
+        }
+    }
+    true
 }
 
 /// Why the next node must not be stopped on account of the answering one, which is listed first.
 pub(crate) fn unreadiness(status: &ClusterStatus) -> Option<&'static str> {
-    let own = status.nodes.first().map(|node| &node.spec.address);
-    let is_served = |voters: &Vec<(String, bool)>| {
-        let living: Vec<_> = voters.iter().filter(|(_, lives)| *lives).map(|(address, _)| Some(address)).collect();
-        living.contains(&own) || living.len() >= status.gcs.wanted as usize
-    };
     if status.gcs.shards.is_empty() || !status.gcs.has_majority() {
         return Some("the control store has no majority");
     }
-    (!status.gcs.shards.iter().all(is_served)).then_some("this node's replica of the control store does not vote yet")
+    let own_address = status.nodes.first().map(|node| &node.spec.address);
+    for voters in &status.gcs.shards {
+        let living = voters.iter().filter(|(_, lives)| *lives).count();
+        let is_complete = living >= status.gcs.wanted as usize;
+        let has_own_replica = voters.iter().any(|(address, lives)| *lives && Some(address) == own_address);
+        if !is_complete && !has_own_replica {
+            return Some("this node's replica of the control store does not vote yet");
+        }
+    }
+    None
+}
+
+fn describe_replica(status: &ClusterStatus, address: &str, is_healthy: bool) -> String {
+    let state = if is_healthy {
+        ""
+    } else if status.nodes.iter().any(|node| node.spec.address == address) {
+        " (lost, but its node runs)"
+    } else {
+        " (lost)"
+    };
+    format!("{}{state}", plain(address))
 }
 
 fn show_gcs(status: &ClusterStatus) {
     let gcs = &status.gcs;
     say!();
     for (shard, replicas) in gcs.shards.iter().enumerate() {
-        let described = |(address, is_healthy): &(String, bool)| {
-            let state = match is_healthy {
-                true => "",
-                false if status.nodes.iter().any(|node| node.spec.address == *address) => " (lost, but its node runs)",
-                false => " (lost)",
-            };
-            format!("{}{state}", plain(address))
-        };
-        let all: Vec<String> = replicas.iter().map(described).collect();
+        let all: Vec<String> =
+            replicas.iter().map(|(address, is_healthy)| describe_replica(status, address, *is_healthy)).collect();
         let living = replicas.iter().filter(|(_, lives)| *lives).count();
         let shard = if gcs.shards.len() > 1 { format!(", shard {shard}") } else { String::new() };
         say!("control store{shard}: {living} of {} replicas: {}", gcs.wanted, all.join(", "));
     }
     if !gcs.has_majority() {
-        return say!(
-            "no majority: start the lost nodes from their folders, or make a new cluster with `actinic restore`"
-        );
+        say!("no majority: start the lost nodes from their folders, or make a new cluster with `actinic restore`");
+        return;
     }
     let has_folders = !with_folders(status).is_empty();
-    match is_durable(status) {
-        true => say!("it is in folders, and survives a restart of all nodes"),
-        false if has_folders => say!("it is moving to the nodes with a folder"),
-        false => say!("it ends with the cluster; a node with `--gcs-folder` would keep it"),
+    if is_durable(status) {
+        say!("it is in folders, and survives a restart of all nodes");
+    } else if has_folders {
+        say!("it is moving to the nodes with a folder");
+    } else {
+        say!("it ends with the cluster; a node with `--gcs-folder` would keep it");
     }
-    let survived = match (gcs.survives_a_machine, gcs.survives_a_node) {
-        (true, _) => "the loss of any one machine would be survived".to_owned(),
-        (false, true) => {
+    show_survival(gcs, has_folders);
+}
+
+/// Prints which loss the control store would survive.
+fn show_survival(gcs: &GcsStatus, has_folders: bool) {
+    if gcs.survives_a_machine {
+        say!("the loss of any one machine would be survived");
+    } else if gcs.survives_a_node {
+        say!(
             "the loss of any one node would be survived, but not that of this machine: most replicas are on \
-                          one; add nodes elsewhere"
-                .to_owned()
-        }
-        (false, false) if gcs.wanted == 1 && gcs.shards.len() > 1 => {
-            "the loss of a node with a shard would not be survived; `--gcs-replicas 3` changes that".to_owned()
-        }
-        (false, false) if gcs.wanted == 1 => {
-            "the loss of the head would not be survived; start it with `--gcs-replicas 3` to change that".to_owned()
-        }
-        (false, false) => {
-            let folder = if has_folders { " and have a `--gcs-folder`" } else { "" };
-            format!("the loss of a node would not be survived yet; it takes {} nodes that live{folder}, so add or restart some", gcs.wanted)
-        }
-    };
-    say!("{survived}");
+             one; add nodes elsewhere"
+        );
+    } else if gcs.wanted == 1 && gcs.shards.len() > 1 {
+        say!("the loss of a node with a shard would not be survived; `--gcs-replicas 3` changes that");
+    } else if gcs.wanted == 1 {
+        say!("the loss of the head would not be survived; start it with `--gcs-replicas 3` to change that");
+    } else {
+        let wanted = gcs.wanted;
+        let folder = if has_folders { " and have a `--gcs-folder`" } else { "" };
+        say!("the loss of a node would not be survived yet; it takes {wanted} nodes that live{folder}, so add or restart some");
+    }
 }
 
 fn gib(bytes: f64) -> f64 {
     bytes / (1 << 30) as f64
 }
 
+fn node_to_json(node: &NodeStatus) -> Value {
+    let mut resources = serde_json::Map::new();
+    for (name, all) in node.spec.resources.iter() {
+        let free = node.load.free.of(name);
+        resources.insert(name.to_owned(), json!({ "total": all.units(), "free": free.units() }));
+    }
+    json!({
+        "id": node.spec.id.to_string(),
+        "address": node.spec.address,
+        "hostname": node.spec.hostname,
+        "is_head": node.spec.head,
+        "labels": node.spec.labels,
+        "resources": resources,
+        "workers": node.load.workers,
+        "drain_waits_for": node.load.draining,
+    })
+}
+
+fn replicas_to_json(replicas: &[(String, bool)]) -> Vec<Value> {
+    replicas.iter().map(|(address, lives)| json!({ "address": address, "is_alive": lives })).collect()
+}
+
 /// The status as one JSON object.
 pub(crate) fn to_json(cluster: &str, status: &ClusterStatus) -> Value {
-    let nodes: Vec<Value> = status
-        .nodes
-        .iter()
-        .map(|node| {
-            let resource = |(name, all): (&str, Quantity)| {
-                (name.to_owned(), json!({ "total": all.units(), "free": node.load.free.of(name).units() }))
-            };
-            let resources: serde_json::Map<String, Value> = node.spec.resources.iter().map(resource).collect();
-            json!({
-                "id": node.spec.id.to_string(),
-                "address": node.spec.address,
-                "hostname": node.spec.hostname,
-                "is_head": node.spec.head,
-                "labels": node.spec.labels,
-                "resources": resources,
-                "workers": node.load.workers,
-                "drain_waits_for": node.load.draining,
-            })
-        })
-        .collect();
-    let replica = |(address, lives): &(String, bool)| json!({ "address": address, "is_alive": lives });
-    let shards: Vec<Vec<Value>> =
-        status.gcs.shards.iter().map(|replicas| replicas.iter().map(replica).collect()).collect();
+    let nodes: Vec<Value> = status.nodes.iter().map(node_to_json).collect();
+    let shards: Vec<Vec<Value>> = status.gcs.shards.iter().map(|replicas| replicas_to_json(replicas)).collect();
     json!({
         "cluster": cluster,
         "nodes": nodes,

@@ -35,8 +35,11 @@ pub(crate) fn stop_node(id: &str, which: &Which) -> Outcome {
 fn say_losses(state: &State, is_chosen: impl Fn(NodeId) -> bool) {
     let (send, survey) = mpsc::channel();
     let state = state.clone();
-    std::thread::spawn(move || drop(send.send(Holdings::of(&state))));
-    let Ok(Ok(holdings)) = survey.recv_timeout(SURVEY_MAX) else { return };
+    std::thread::spawn(move || {
+        let _ = send.send(Holdings::of(&state));
+    });
+    let Ok(surveyed) = survey.recv_timeout(SURVEY_MAX) else { return };
+    let Ok(holdings) = surveyed else { return };
     for loss in holdings.losses(is_chosen) {
         say!("{loss}");
     }
@@ -53,12 +56,11 @@ struct Holdings {
 impl Holdings {
     fn of(state: &State) -> Result<Self, StateError> {
         let query = |filter: &str| StateQuery::new().filter(filter).limit(LIMIT_MAX);
-        Ok(Self {
-            status: state.status()?,
-            nodes: state.list(&query("state!=dead"))?.rows,
-            jobs: state.list(&query("state=running"))?.rows,
-            actors: state.list(&query("state=alive"))?.rows,
-        })
+        let status = state.status()?;
+        let nodes = state.list(&query("state!=dead"))?.rows;
+        let jobs = state.list(&query("state=running"))?.rows;
+        let actors = state.list(&query("state=alive"))?.rows;
+        Ok(Self { status, nodes, jobs, actors })
     }
 
     fn losses(&self, is_chosen: impl Fn(NodeId) -> bool) -> Vec<String> {
@@ -73,27 +75,39 @@ impl Holdings {
             let megabytes = bytes.div_ceil(1_000_000);
             losses.push(format!("this ends {jobs} jobs, {actors} actors and {megabytes} MB of objects{advice}"));
         }
-        let stays =
-            |(address, is_healthy): &&(String, bool)| *is_healthy && chosen.iter().all(|node| node.address != *address);
-        let keeps_majority = |voters: &Vec<(String, bool)>| voters.iter().filter(stays).count() > voters.len() / 2;
         let is_durable = is_durable(&self.status);
         if is_whole && !is_durable {
             losses.push("the control store is in no folder, so its key-values and detached actors end, too".to_owned());
-        } else if !is_whole && is_durable && !self.status.gcs.shards.iter().all(keeps_majority) {
+        } else if !is_whole && is_durable && !self.keeps_majority_without(&chosen) {
             losses
                 .push("the control store loses its majority, so the other nodes wait until these are back".to_owned());
         }
         losses
     }
+
+    fn keeps_majority_without(&self, chosen: &[&NodeRow]) -> bool {
+        let is_chosen = |address: &str| chosen.iter().any(|node| node.address == address);
+        for voters in &self.status.gcs.shards {
+            let staying = voters.iter().filter(|(address, is_healthy)| *is_healthy && !is_chosen(address)).count();
+            if staying <= voters.len() / 2 {
+                return false;
+            }
+        }
+        true
+    }
 }
 
 /// With a time for `drain`, each node is drained first.
 pub(crate) fn stop(which: &Which, all: bool, drain: Option<Duration>) -> Outcome {
-    let clusters = match all {
-        true => by_cluster(find()?),
-        false if which.cluster.is_some() => which.clusters()?,
+    let clusters = if all {
+        let nodes = find()?;
+        by_cluster(nodes)
+    } else if which.cluster.is_some() {
+        which.clusters()?
+    } else {
         // Without an address, temporary clusters are left to the programs that started them.
-        false => clusters_at(find()?, which.address().unwrap_or("auto")),
+        let nodes = find()?;
+        clusters_at(nodes, which.address().unwrap_or("auto"))
     };
     if clusters.len() > 1 && !all {
         let addresses = addresses(&clusters);
@@ -109,21 +123,17 @@ pub(crate) fn stop(which: &Which, all: bool, drain: Option<Duration>) -> Outcome
     }
     let nodes: Vec<Found> = clusters.into_iter().flatten().collect();
     if nodes.is_empty() {
-        match which.address() {
-            _ if which.cluster.is_some() => return Err(which.none().into()),
-            None if !starting().is_empty() => return Err(which.none().into()),
-            None if !find()?.is_empty() => {
-                say!("only temporary clusters run here, which end with their programs; --all ends them")
-            }
-            _ => say!("{}", which.none()),
-        }
-        return Ok(());
+        return report_no_nodes(which);
     }
     if let Some(timeout) = drain {
-        if State::of_node(&nodes[0]).status()?.nodes.len() <= nodes.len() {
+        let status = State::of_node(&nodes[0]).status()?;
+        if status.nodes.len() <= nodes.len() {
             return Err("the cluster has no node on another machine that could take the work; omit --drain".into());
         }
-        return nodes.iter().rev().try_for_each(|found| crate::drain::drain(&found.card.node, which, timeout, false));
+        for found in nodes.iter().rev() {
+            crate::drain::drain(&found.card.node, which, timeout, false)?;
+        }
+        return Ok(());
     }
     if which.cluster.is_some() && !all {
         stop_elsewhere(&nodes)?;
@@ -140,31 +150,60 @@ pub(crate) fn stop(which: &Which, all: bool, drain: Option<Duration>) -> Outcome
             }
         }
     }
-    let left = || -> std::io::Result<Vec<String>> {
-        let still = find()?.into_iter().filter(|found| nodes.iter().any(|node| node.card.node == found.card.node));
-        Ok(still.map(|found| found.card.pid.to_string()).collect())
-    };
     let began = Instant::now();
     while began.elapsed() < patience {
-        if left()?.is_empty() {
+        let left = remaining_pids(&nodes)?;
+        if left.is_empty() {
             say!("all nodes have ended");
             return Ok(());
         }
         std::thread::sleep(Duration::from_millis(50));
     }
-    Err(format!(
-        "these node processes have not ended in {} s: {}; `kill -9` ends them",
-        patience.as_secs(),
-        left()?.join(" ")
-    )
-    .into())
+    let left = remaining_pids(&nodes)?;
+    let seconds = patience.as_secs();
+    Err(format!("these node processes have not ended in {seconds} s: {}; `kill -9` ends them", left.join(" ")).into())
+}
+
+/// Says why there is no node to stop. That is an error if a cluster is named by its id, or a node is still starting.
+fn report_no_nodes(which: &Which) -> Outcome {
+    if which.cluster.is_some() {
+        return Err(which.none().into());
+    }
+    if which.address().is_none() {
+        if !starting().is_empty() {
+            return Err(which.none().into());
+        }
+        let temporary_nodes = find()?;
+        if !temporary_nodes.is_empty() {
+            say!("only temporary clusters run here, which end with their programs; --all ends them");
+            return Ok(());
+        }
+    }
+    say!("{}", which.none());
+    Ok(())
+}
+
+/// The process ids of those of `nodes` that still run.
+fn remaining_pids(nodes: &[Found]) -> std::io::Result<Vec<String>> {
+    let mut pids = Vec::new();
+    for found in find()? {
+        if nodes.iter().any(|node| node.card.node == found.card.node) {
+            pids.push(found.card.pid.to_string());
+        }
+    }
+    Ok(pids)
 }
 
 /// Stops the nodes of other machines. `here` are those of this one.
 fn stop_elsewhere(here: &[Found]) -> Outcome {
     let state = State::of_node(&here[0]);
-    let nodes = state.list::<NodeRow>(&StateQuery::new().filter("state!=dead").sort("is_head").limit(LIMIT_MAX))?.rows;
-    for node in nodes.iter().filter(|node| here.iter().all(|own| own.card.node != node.id.to_string())) {
+    let query = StateQuery::new().filter("state!=dead").sort("is_head").limit(LIMIT_MAX);
+    let nodes = state.list::<NodeRow>(&query)?.rows;
+    for node in &nodes {
+        let is_here = here.iter().any(|own| own.card.node == node.id.to_string());
+        if is_here {
+            continue;
+        }
         match state.stop_node(&node.id.to_string()) {
             Ok(()) => say!("node {} is ending", node.id.short()),
             Err(error) => say!("node {}: {error}", node.id.short()),

@@ -96,11 +96,15 @@ enum What {
 fn print_lines(records: impl Iterator<Item = actinic::Result<impl Serialize>>) -> Outcome {
     let mut output = BufWriter::new(stdout().lock());
     for record in records {
-        for letter in serde_json::to_string(&record?)?.chars() {
-            // JSON leaves some characters as they are that steer a terminal.
-            match letter < '\x7f' || plain(letter).starts_with(letter) {
-                true => write!(output, "{letter}")?,
-                false => write!(output, "\\u{:04x}", u32::from(letter))?,
+        let record = record?;
+        let line = serde_json::to_string(&record)?;
+        for letter in line.chars() {
+            // JSON does not escape all characters that control a terminal.
+            let is_harmless = letter < '\x7f' || plain(letter).starts_with(letter);
+            if is_harmless {
+                write!(output, "{letter}")?;
+            } else {
+                write!(output, "\\u{:04x}", u32::from(letter))?;
             }
         }
         writeln!(output)?;
@@ -112,11 +116,14 @@ const NO_ENTITY: &str = "no such entity has a stored state; `actinic store entit
 const NO_MESSAGE: &str = "no message with this id is set aside; `actinic store messages` lists them";
 
 fn find(store: &Store, class: &str, key: &str) -> Fallible<StoredAddress> {
-    Ok(store.find(class, key)?.ok_or(NO_ENTITY)?)
+    let address = store.find(class, key)?;
+    Ok(address.ok_or(NO_ENTITY)?)
 }
 
 fn report(is_found: bool, done: &str, missing: &'static str) -> Outcome {
-    is_found.then_some(()).ok_or(missing)?;
+    if !is_found {
+        return Err(missing.into());
+    }
     say!("{done}");
     Ok(())
 }
@@ -145,48 +152,89 @@ fn erase(store: &Store, class: &str, key: &str) -> Outcome {
     Err("no such entity has a state or a reminder, so only its messages and answers were erased, if it had any".into())
 }
 
+fn print_runs(store: &Store, workflow: Option<&str>, status: Option<&str>) -> Outcome {
+    let runs = store.runs().filter(|run| {
+        // An error passes, so that it is reported.
+        let Ok(run) = run else { return true };
+        let is_of_workflow = workflow.is_none_or(|name| name == run.workflow);
+        let has_status = status.is_none_or(|status| status.eq_ignore_ascii_case(run.status));
+        is_of_workflow && has_status
+    });
+    print_lines(runs)
+}
+
 pub(crate) fn run(command: &StoreCommand) -> Outcome {
     let StoreCommand { storage, namespace, what } = command;
     let open = || Store::open(storage, namespace);
     let stopped = || Store::open_stopped(storage, namespace);
     let stopped_or_running = || stopped().or_else(|_| open());
     match what {
-        What::Entities { class } => print_lines(open()?.entities(class.as_deref())),
+        What::Entities { class } => {
+            let store = open()?;
+            print_lines(store.entities(class.as_deref()))
+        }
         What::Get { class, key } => {
             let store = open()?;
-            print_lines(std::iter::once(Ok(store.entity_at(&find(&store, class, key)?)?.ok_or(NO_ENTITY)?)))
+            let address = find(&store, class, key)?;
+            let entity = store.entity_at(&address)?;
+            let entity = entity.ok_or(NO_ENTITY)?;
+            print_lines(std::iter::once(Ok(entity)))
         }
-        What::Messages => print_lines(open()?.messages()),
-        What::Reminders => print_lines(open()?.reminders()),
-        What::Runs { workflow, status } => print_lines(open()?.runs().filter(|run| {
-            run.iter().all(|run| {
-                workflow.iter().all(|name| *name == run.workflow)
-                    && status.iter().all(|status| status.eq_ignore_ascii_case(run.status))
-            })
-        })),
-        What::Export { class: None, .. } => Ok(stopped()?.export(stdout().lock()).map(drop)?),
-        What::Export { class: Some(class), key: None } => match open()?.export_class(class, stdout().lock())? {
-            0 => Err(NO_ENTITY.into()),
-            _ => Ok(()),
-        },
+        What::Messages => {
+            let store = open()?;
+            print_lines(store.messages())
+        }
+        What::Reminders => {
+            let store = open()?;
+            print_lines(store.reminders())
+        }
+        What::Runs { workflow, status } => {
+            let store = open()?;
+            print_runs(&store, workflow.as_deref(), status.as_deref())
+        }
+        What::Export { class: None, .. } => {
+            let store = stopped()?;
+            store.export(stdout().lock())?;
+            Ok(())
+        }
+        What::Export { class: Some(class), key: None } => {
+            let store = open()?;
+            let exported = store.export_class(class, stdout().lock())?;
+            if exported == 0 {
+                return Err(NO_ENTITY.into());
+            }
+            Ok(())
+        }
         What::Export { class: Some(class), key: Some(key) } => {
             let store = open()?;
-            Ok(store.export_entity(&find(&store, class, key)?, stdout().lock()).map(drop)?)
+            let address = find(&store, class, key)?;
+            store.export_entity(&address, stdout().lock())?;
+            Ok(())
         }
         What::Import { file } => import(command, file),
         What::Delete { class, key } => {
             let store = stopped()?;
-            report(store.delete(&find(&store, class, key)?)?, "deleted the entity", NO_ENTITY)
+            let address = find(&store, class, key)?;
+            let is_found = store.delete(&address)?;
+            report(is_found, "deleted the entity", NO_ENTITY)
         }
-        What::Erase { class, key } => erase(&stopped_or_running()?, class, key),
-        What::Retry { id } => report(
-            stopped_or_running()?.retry_message(id)?,
-            "the service sends the message again, now or at its next start",
-            NO_MESSAGE,
-        ),
-        What::Drop { id } => report(stopped_or_running()?.drop_message(id)?, "dropped the message", NO_MESSAGE),
+        What::Erase { class, key } => {
+            let store = stopped_or_running()?;
+            erase(&store, class, key)
+        }
+        What::Retry { id } => {
+            let store = stopped_or_running()?;
+            let is_found = store.retry_message(id)?;
+            report(is_found, "the service sends the message again, now or at its next start", NO_MESSAGE)
+        }
+        What::Drop { id } => {
+            let store = stopped_or_running()?;
+            let is_found = store.drop_message(id)?;
+            report(is_found, "dropped the message", NO_MESSAGE)
+        }
         What::Copy { to } => {
-            say!("copied {} rows", Store::copy(storage, to, namespace)?);
+            let rows = Store::copy(storage, to, namespace)?;
+            say!("copied {rows} rows");
             Ok(())
         }
     }

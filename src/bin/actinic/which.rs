@@ -33,19 +33,29 @@ impl Which {
 
     /// The nodes of this machine, grouped by cluster. Only those of the selected cluster, if there is a selection.
     pub(crate) fn clusters(&self) -> std::io::Result<Vec<Vec<Found>>> {
-        let nodes = find()?;
-        Ok(match (&self.cluster, self.address()) {
-            (Some(id), _) => by_cluster(nodes.into_iter().filter(|node| node.card.cluster.starts_with(id)).collect()),
-            (None, Some(address)) => clusters_at(nodes, address),
-            (None, None) => by_cluster(nodes),
-        })
+        let mut nodes = find()?;
+        if let Some(id) = &self.cluster {
+            nodes.retain(|node| node.card.cluster.starts_with(id));
+            return Ok(by_cluster(nodes));
+        }
+        match self.address() {
+            Some(address) => Ok(clusters_at(nodes, address)),
+            None => Ok(by_cluster(nodes)),
+        }
     }
 
     /// The address of the cluster, if the command must reach it over the network.
     pub(crate) fn remote_address(&self) -> std::io::Result<Option<&str>> {
         let has_credentials = self.given_token().is_some() || self.certificates.files()?.is_some();
-        let address = self.address().filter(|_| has_credentials && self.cluster.is_none());
-        Ok(if address.is_some() && self.clusters()?.is_empty() { address } else { None })
+        if !has_credentials || self.cluster.is_some() {
+            return Ok(None);
+        }
+        let Some(address) = self.address() else { return Ok(None) };
+        let local_clusters = self.clusters()?;
+        if !local_clusters.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(address))
     }
 
     fn given_token(&self) -> Option<&str> {
@@ -54,43 +64,61 @@ impl Which {
 
     /// The join token: that of a node of this machine, or else the given one.
     pub(crate) fn token(&self) -> Fallible<Option<String>> {
-        Ok(match self.remote_address()? {
-            Some(_) => self.given_token().map(str::to_owned),
-            None => Some(any_node(self)?.card.token).filter(|token| !token.is_empty()),
-        })
+        let remote_address = self.remote_address()?;
+        if remote_address.is_some() {
+            return Ok(self.given_token().map(str::to_owned));
+        }
+        let token = any_node(self)?.card.token;
+        if token.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(token))
     }
 
     pub(crate) fn state(&self) -> Fallible<State> {
-        let Some(address) = self.remote_address()? else { return Ok(State::of_node(&any_node(self)?)) };
-        self.remote_state(address, self.given_token())
+        if let Some(address) = self.remote_address()? {
+            return self.remote_state(address, self.given_token());
+        }
+        let node = any_node(self)?;
+        Ok(State::of_node(&node))
     }
 
     /// The cluster at `address`, over the network.
     pub(crate) fn remote_state(&self, address: &str, token: Option<&str>) -> Fallible<State> {
-        let credentials =
-            token.into_iter().filter(|token| !token.is_empty()).fold(Credentials::default(), Credentials::token);
-        let credentials = self.certificates.files()?.into_iter().fold(credentials, Credentials::tls_files);
+        let mut credentials = Credentials::default();
+        if let Some(token) = token
+            && !token.is_empty()
+        {
+            credentials = credentials.token(token);
+        }
+        if let Some(files) = self.certificates.files()? {
+            credentials = credentials.tls_files(files);
+        }
         Ok(State::connect_remote(address, credentials)?)
     }
 
+    /// Says that no node of the selected cluster runs here, and what to do.
     pub(crate) fn none(&self) -> String {
-        match (&self.cluster, self.address(), starting().first()) {
-            (Some(id), ..) => format!("no node of the cluster {id} runs here"),
-            (None, Some(address), _) if self.given_token().is_some() => {
-                format!("no node of the cluster {address} runs here")
+        let starting_pids = starting();
+        if let Some(id) = &self.cluster {
+            return format!("no node of the cluster {id} runs here");
+        }
+        if let Some(address) = self.address() {
+            if self.given_token().is_some() {
+                return format!("no node of the cluster {address} runs here");
             }
-            (None, Some(address), _) => {
-                let others = find().map(|nodes| addresses(&by_cluster(nodes))).unwrap_or_default();
-                let others = if others.is_empty() { others } else { format!(". The clusters here are at {others}") };
-                format!(
-                    "no node of the cluster {address} runs here; check its HOST:PORT, or set ACTINIC_TOKEN to reach it from this \
-                     machine{others}"
-                )
-            }
-            (None, None, Some(pid)) => {
+            let others = find().map(|nodes| addresses(&by_cluster(nodes))).unwrap_or_default();
+            let others = if others.is_empty() { others } else { format!(". The clusters here are at {others}") };
+            return format!(
+                "no node of the cluster {address} runs here; check its HOST:PORT, or set ACTINIC_TOKEN to reach it from this \
+                 machine{others}"
+            );
+        }
+        match starting_pids.first() {
+            Some(pid) => {
                 format!("a node is starting here, and waits for a majority of the control store; `kill {pid}` ends it")
             }
-            (None, None, None) => "no node runs here; `actinic start --head` creates a cluster".to_owned(),
+            None => "no node runs here; `actinic start --head` creates a cluster".to_owned(),
         }
     }
 }
@@ -103,11 +131,13 @@ pub(crate) fn addresses(clusters: &[Vec<Found>]) -> String {
 
 /// A node of the selected cluster on this machine. If other clusters run here, this says which one is meant.
 pub(crate) fn any_node(which: &Which) -> Fallible<Found> {
-    match &which.clusters()?[..] {
+    let clusters = which.clusters()?;
+    match clusters.as_slice() {
         [] => Err(which.none().into()),
         [nodes] => {
             let card = &nodes[0].card;
-            if find()?.iter().any(|other| other.card.cluster != card.cluster) {
+            let local_nodes = find()?;
+            if local_nodes.iter().any(|other| other.card.cluster != card.cluster) {
                 eprintln!("actinic: cluster {:.8} at {}", card.cluster, card.address);
             }
             Ok(nodes[0].clone())

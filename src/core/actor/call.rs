@@ -99,7 +99,8 @@ impl Envelope {
     }
 
     fn local_actor(&self) -> Option<Arc<dyn AnyActor>> {
-        Some(self.actor()?.clone())
+        let actor = self.actor()?;
+        Some(actor.clone())
     }
 
     #[inline]
@@ -112,7 +113,10 @@ impl Envelope {
     }
 
     fn unlinked_caller(&self) -> Option<Arc<dyn AnyActor>> {
-        let (Route::Mailbox { actor, .. }, ParentLink::OnWait) = (&self.route, self.link) else { return None };
+        let Route::Mailbox { actor, .. } = &self.route else { return None };
+        if self.link != ParentLink::OnWait {
+            return None;
+        }
         actor.engine().actors.get(ActorId(self.caller.0))
     }
 
@@ -143,7 +147,10 @@ impl Envelope {
     }
 
     fn is_durable_call(&self) -> bool {
-        self.is_durable() && !matches!(&self.route, Route::Attempt(hosted) if hosted.is_received())
+        match &self.route {
+            Route::Attempt(hosted) => hosted.is_durable() && !hosted.is_received(),
+            _ => self.is_durable(),
+        }
     }
 
     fn forwarded_to(&self) -> Option<ActorId> {
@@ -172,8 +179,10 @@ impl Envelope {
     fn on_deferred(&self, waits: bool) {
         let Route::Mailbox { actor, holds_actor } = &self.route else { return };
         // On a cluster, the owner of the actor counts an unanswered call as a handle.
-        let holds = waits && actor.options().lifetime == Lifetime::Job && actor.hold(true);
-        if holds_actor.swap(holds, Ordering::AcqRel) {
+        let must_hold = waits && actor.options().lifetime == Lifetime::Job;
+        let holds = if must_hold { actor.hold(true) } else { false };
+        let held_before = holds_actor.swap(holds, Ordering::AcqRel);
+        if held_before {
             actor.clone().handle_gone();
         }
     }
@@ -193,7 +202,8 @@ impl dyn AnyCall {
     /// The parameters. After a crash, the actor may return the call to its mailbox, so the arguments are kept for that.
     #[inline(never)]
     fn params(&self, envelope: &Envelope) -> Option<Result<Params<'_>, TaskError>> {
-        self.cell().params(self.head().attempts() < envelope.max_task_retries())
+        let may_run_again = self.head().attempts() < envelope.max_task_retries();
+        self.cell().params(may_run_again)
     }
 
     /// See [`Call::run`].
@@ -201,26 +211,33 @@ impl dyn AnyCall {
         let Route::Mailbox { actor, .. } = &envelope.route else {
             return envelope.route.attempt().run(self.shared(this), state);
         };
-        let params = match head.has_plain_args() && envelope.max_task_retries() == 0 {
-            true => Params::InSlot(self.args()),
-            false => match self.params(envelope) {
+        let params = if head.has_plain_args() && envelope.max_task_retries() == 0 {
+            Params::InSlot(self.args())
+        } else {
+            match self.params(envelope) {
                 Some(Ok(params)) => params,
-                failed => {
-                    if let Some(error) = failed {
-                        self.end(actor.engine(), error.map(drop));
-                    }
+                Some(Err(error)) => {
+                    self.end(actor.engine(), Err(error));
                     return Ran::Done;
                 }
-            },
+                None => return Ran::Done,
+            }
         };
         if actor.has_checkpoints() && !envelope.method.is_stop {
             return self.run_and_save(actor, this, state, params);
         }
-        match panics::catch(
+        let caught = panics::catch(
             #[inline(always)]
             || self.cell().observed(|| envelope.method.run(state, params)),
-        ) {
-            Ok(Body::Now(Ok(value))) if value.is::<()>() && actor.end_if_unread(this, head) => Ran::Done,
+        );
+        match caught {
+            Ok(Body::Now(Ok(value))) if value.is::<()>() => {
+                let has_ended = actor.end_if_unread(this, head);
+                if has_ended {
+                    return Ran::Done;
+                }
+                self.end_with(actor.engine(), this, Body::Now(Ok(value)))
+            }
             Ok(body) => self.end_with(actor.engine(), this, body),
             Err(panic) => Ran::Crashed(panic.into()),
         }
@@ -235,18 +252,18 @@ impl dyn AnyCall {
         mut state: StateRef<'_>,
         params: Params<'_>,
     ) -> Ran {
-        let body = match panics::catch(|| self.cell().observed(|| self.envelope().method.run(state.reborrow(), params)))
-        {
+        let method = self.envelope().method;
+        let caught = panics::catch(|| self.cell().observed(|| method.run(state.reborrow(), params)));
+        let body = match caught {
             Ok(body) => body,
             Err(panic) => return Ran::Crashed(panic.into()),
         };
-        let Err(error) = actor.prepare_save(self.head(), self.envelope().method.info.exclusive, Some(state.shared()))
-        else {
-            return self.end_with(actor.engine(), this, body);
-        };
-        panics::contain_drop(body);
-        self.end(actor.engine(), Err(error));
-        Ran::Done
+        if let Err(error) = actor.prepare_save(self.head(), method.info.exclusive, Some(state.shared())) {
+            panics::contain_drop(body);
+            self.end(actor.engine(), Err(error));
+            return Ran::Done;
+        }
+        self.end_with(actor.engine(), this, body)
     }
 
     /// Ends the call of a synchronous method, unless it has a `Reply`. After a crash, the results are still empty.
@@ -270,23 +287,28 @@ impl dyn AnyCall {
             return envelope.route.attempt().start(self.clone(), state);
         };
         let engine = actor.engine().clone();
-        let params = match self.head().is_withdrawn() {
-            true => Some(Err(self.head().cancelled_error())),
-            false => self.params(envelope),
-        };
-        let started = params.map(|params| Ok(self.cell().observed_later(envelope.method.start(state, params?))));
+        let params =
+            if self.head().is_withdrawn() { Some(Err(self.head().cancelled_error())) } else { self.params(envelope) };
+        let started = params.map(|params| {
+            let params = params?;
+            let future = envelope.method.start(state, params);
+            Ok(self.cell().observed_later(future))
+        });
         // The call keeps its future until it ends, so it may end only once it has one.
         Box::pin(async move {
-            let saving = self.envelope().actor().filter(|actor| actor.has_checkpoints() && self.stream().is_none());
+            let saving_actor =
+                self.envelope().actor().filter(|actor| actor.has_checkpoints() && self.stream().is_none());
             match started {
-                Some(Ok(future)) if saving.is_some() => {
+                Some(Ok(future)) if let Some(actor) = saving_actor => {
                     let given = future.await;
-                    let saved = saving.map_or(Ok(()), |actor| {
-                        actor.prepare_save(self.head(), self.envelope().method.info.exclusive, None)
-                    });
-                    self.end(&engine, saved.and_then(|()| self.cell().fill(&engine, given)));
+                    let saved = actor.prepare_save(self.head(), self.envelope().method.info.exclusive, None);
+                    let filled = saved.and_then(|()| self.cell().fill(&engine, given));
+                    self.end(&engine, filled);
                 }
-                Some(Ok(future)) => self.end(&engine, self.cell().fill_later(&engine, future).await),
+                Some(Ok(future)) => {
+                    let filled = self.cell().fill_later(&engine, future).await;
+                    self.end(&engine, filled);
+                }
                 Some(Err(error)) => self.end(&engine, Err(error)),
                 None => let_go_of_future(self.head()),
             }
@@ -304,8 +326,11 @@ impl dyn AnyCall {
 
     /// Stores the result of a method that has returned earlier, and ends the call.
     pub(crate) fn finish(&self, engine: &Arc<Engine>, given: Given<AnyValue>) {
-        let filled = panics::catch(|| self.cell().fill(engine, given));
-        self.end(engine, filled.unwrap_or_else(|panic| Err(self.cell().panicked(panic))));
+        let filled = match panics::catch(|| self.cell().fill(engine, given)) {
+            Ok(filled) => filled,
+            Err(panic) => Err(self.cell().panicked(panic)),
+        };
+        self.end(engine, filled);
     }
 
     /// The method has returned, and its reply ends the call. From now on a cancel ends it at once.
@@ -341,8 +366,12 @@ impl dyn AnyCall {
     fn withdraw(&self) {
         let head = self.head();
         let envelope = self.envelope();
-        if !envelope.is_durable() && head.end_unstarted() {
-            return self.fail(head.cancelled_error());
+        if !envelope.is_durable() {
+            let has_ended = head.end_unstarted();
+            if has_ended {
+                self.fail(head.cancelled_error());
+                return;
+            }
         }
         let receiver = match &envelope.route {
             Route::Process { actor, .. } => actor.upgrade().map(|actor| actor.id()),
@@ -352,7 +381,9 @@ impl dyn AnyCall {
             }
             Route::Mailbox { .. } | Route::Attempt(_) | Route::Parked(_) => None,
         };
-        if let Some((actor, core)) = receiver.zip(context::engine_of(head).and_then(|engine| CoreWorker::of(&engine))) {
+        if let Some(actor) = receiver
+            && let Some(core) = context::engine_of(head).and_then(|engine| CoreWorker::of(&engine))
+        {
             core.actors.withdraw_call(head, actor);
         }
     }
@@ -360,10 +391,17 @@ impl dyn AnyCall {
     fn on_cancel(self: Arc<Self>) {
         let is_handled = match &self.envelope().route {
             Route::Host(to) => to.on_cancel(&*self),
-            Route::Parked(parked) => return parked.on_cancel(self.head()),
+            Route::Parked(parked) => {
+                parked.on_cancel(self.head());
+                return;
+            }
             Route::Mailbox { .. } | Route::Process { .. } | Route::Attempt(_) => false,
         };
-        if !is_handled && !pass_on_cancel(&(self.clone() as _)) {
+        if is_handled {
+            return;
+        }
+        let will_end = pass_on_cancel(&(self.clone() as _));
+        if !will_end {
             self.end_if_deferred_and_cancelled();
         }
     }
@@ -392,22 +430,23 @@ impl dyn AnyCall {
     /// The call was ended from outside, so later calls no longer wait for it.
     fn leave_order(&self) {
         let envelope = self.envelope();
-        match &envelope.route {
-            _ if !self.head().is_cancelled() => {}
-            Route::Process { actor, .. } => {
-                if let Some(actor) = &actor.upgrade() {
+        if self.head().is_cancelled() {
+            if let Route::Process { actor, .. } = &envelope.route {
+                if let Some(actor) = actor.upgrade() {
                     actor.on_cancelled_call();
                 }
-            }
-            _ => {
-                if let Some(actor) = &envelope.actor() {
-                    actor.on_cancelled_call(self);
-                }
+            } else if let Some(actor) = envelope.actor() {
+                actor.on_cancelled_call(self);
             }
         }
-        let has_engine =
-            || envelope.actor().map_or_else(|| context::running_state().is_ok(), |actor| !actor.engine().is_down());
-        if self.head().dependencies().is_some() && has_engine() {
+        if self.head().dependencies().is_none() {
+            return;
+        }
+        let has_engine = match envelope.actor() {
+            Some(actor) => !actor.engine().is_down(),
+            None => context::running_state().is_ok(),
+        };
+        if has_engine {
             self.on_arguments_ready();
         }
     }
@@ -417,7 +456,10 @@ impl dyn AnyCall {
     }
 
     fn blockers(&self) -> CallsBefore {
-        self.envelope().actor().map_or(CallsBefore::Each(Vec::new()), |actor| actor.calls_before(self))
+        match self.envelope().actor() {
+            Some(actor) => actor.calls_before(self),
+            None => CallsBefore::Each(Vec::new()),
+        }
     }
 
     fn to_wire(&self, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
@@ -425,7 +467,8 @@ impl dyn AnyCall {
         let caller = match route {
             // The call stays in this process, but it may be logged. The effect of a stream depends on its reader, so it needs a checkpoint.
             Route::Mailbox { .. } if self.stream().is_none() => None,
-            Route::Process { .. } => Some(*caller).filter(|caller| *caller != self.head().parent),
+            Route::Process { .. } if *caller == self.head().parent => None,
+            Route::Process { .. } => Some(*caller),
             Route::Host(to) => return to.export(self, exporter),
             Route::Mailbox { .. } | Route::Attempt(_) | Route::Parked(_) => return None,
         };
@@ -434,17 +477,23 @@ impl dyn AnyCall {
 
     /// Another process has sent these outcomes.
     fn on_answer(self: Arc<Self>, engine: &Arc<Engine>, mut outcomes: Vec<Result<WireForm, TaskError>>) {
-        let refusal = match &self.envelope().route {
+        let mut refusal = match &self.envelope().route {
             Route::Process { actor, .. } if self.head().is_essential() => {
                 actor.upgrade().and_then(|actor| actor.take_refusal(self.head()))
             }
             _ => None,
         };
-        if let Some(reason) = refusal.or_else(|| self.head().is_withdrawn().then(|| self.head().cancelled_error())) {
+        if refusal.is_none() && self.head().is_withdrawn() {
+            refusal = Some(self.head().cancelled_error());
+        }
+        if let Some(reason) = refusal {
             // The host cannot tell a caller that leaves from one that shuts down.
-            let errors = outcomes.iter_mut().filter_map(|outcome| outcome.as_mut().err());
-            for error in errors.filter(|error| matches!(error.kind(), TaskErrorKind::NoRuntime { .. })) {
-                *error = reason.clone();
+            for outcome in &mut outcomes {
+                if let Err(error) = outcome
+                    && matches!(error.kind(), TaskErrorKind::NoRuntime { .. })
+                {
+                    *error = reason.clone();
+                }
             }
         }
         match &self.envelope().route {
@@ -469,15 +518,21 @@ impl DeferredCall for Unanswered {
         let Self(call, engine) = &*self;
         // First, so that a caller with the answer can drop the last handle and reuse the actor's name.
         call.envelope().on_deferred(false);
-        match (given, &call.envelope().route) {
-            _ if call.head().state() == TaskState::Done => {}
-            (Some(given), Route::Attempt(hosted)) => hosted.on_reply(call.clone(), engine, given),
-            (Some(given), _) => call.finish(engine, given),
-            (None, _) => call.cell().end_without_retry(engine, errors::dropped_reply(call.head())),
+        if call.head().state() == TaskState::Done {
+            return;
+        }
+        let Some(given) = given else {
+            call.cell().end_without_retry(engine, errors::dropped_reply(call.head()));
+            return;
+        };
+        match &call.envelope().route {
+            Route::Attempt(hosted) => hosted.on_reply(call.clone(), engine, given),
+            _ => call.finish(engine, given),
         }
     }
 
     fn is_cancelled(&self) -> bool {
-        self.0.head().is_cancelled()
+        let Self(call, _) = self;
+        call.head().is_cancelled()
     }
 }

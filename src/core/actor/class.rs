@@ -60,17 +60,22 @@ impl ClassEntry {
                 checkpoints: if A::IS_ENTITY { |_| None } else { |every| erased(A::checkpoints(every)) },
                 empty_state: || Arc::new(RwLock::new(None::<A>)),
                 empty_args: empty_args::<A::Args>,
-                build: |params| Ok(Box::new(A::build(typed(params))?)),
+                build: |params| {
+                    let state = A::build(typed(params))?;
+                    Ok(Box::new(state))
+                },
             }
         }
     }
 
     pub(crate) fn state_id(&self) -> TypeId {
-        (self.state_type)().0
+        let (id, _) = (self.state_type)();
+        id
     }
 
     pub(crate) fn type_name(&self) -> &'static str {
-        (self.state_type)().1
+        let (_, name) = (self.state_type)();
+        name
     }
 
     /// The id by which a worker finds the class.
@@ -80,13 +85,16 @@ impl ClassEntry {
 
     /// Runs the constructor.
     pub(crate) fn build(&self, params: AnyValue) -> Result<Box<dyn Any>, TaskError> {
-        let node = || context::with_thread(|thread| thread.engine().name.clone()).unwrap_or_default();
-        (self.build)(params).map_err(|error| TaskError::failed(self.name, &node(), error))
+        (self.build)(params).map_err(|error| {
+            let node = context::with_thread(|thread| thread.engine().name.clone()).unwrap_or_default();
+            TaskError::failed(self.name, &node, error)
+        })
     }
 }
 
 pub(super) fn erased<A: Send + Sync + 'static>(functions: Option<CheckpointFns<A>>) -> Option<Box<dyn StateCodec>> {
-    Some(Box::new(functions?))
+    let functions = functions?;
+    Some(Box::new(functions))
 }
 
 /// The bounds of a state, with advice in the first error.

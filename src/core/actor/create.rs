@@ -114,41 +114,48 @@ fn create_as(class: &'static ClassEntry, args: Box<dyn AnyArgs>, mut creation: A
     check(class, &creation)?;
     context::with_thread(|thread| {
         let engine = thread.engine();
-        if let Some(id) =
-            creation.options.supervisor.filter(|id| !SupervisorId(*id).is_in_range(engine.supervisor_range()))
+        if let Some(id) = creation.options.supervisor
+            && !SupervisorId(id).is_in_range(engine.supervisor_range())
         {
             let hint = "it belongs to another runtime; call `enter` on that runtime first".to_owned();
             return Err(Error::Setting { name: "supervisor", value: id.to_string(), hint });
         }
         let is_local = creation.is_in_process || class.is_in_process;
         let ActorOptions { strategy, labels, name, lifetime, .. } = &mut creation.options;
-        if let Some(hint) = RunSettings::of(labels).refusal(engine.config.cluster.is_some() && !is_local) {
+        let runs_in_worker = engine.config.cluster.is_some() && !is_local;
+        if let Some(hint) = RunSettings::of(labels).refusal(runs_in_worker) {
             return Err(Error::Setting { name: "env_var", value: class.name.to_owned(), hint });
         }
-        if let Some(own) =
-            group::of_child(strategy).filter(|_| !is_local && name.is_none() && *lifetime == Lifetime::Job)
+        let can_join_group = !is_local && name.is_none() && *lifetime == Lifetime::Job;
+        if let Some(own) = group::of_child(strategy)
+            && can_join_group
         {
             group::adopt(own, strategy, labels);
         }
         // An actor of this process is found without the control store.
-        if let Some(name) = creation.options.name.as_ref().filter(|_| creation.options.get_if_exists) {
+        if creation.options.get_if_exists
+            && let Some(name) = &creation.options.name
+        {
             let namespace = creation.options.namespace.as_ref().unwrap_or(&engine.config.namespace);
-            if let Some(cell) = engine.actors.find(namespace, name)
-                && let Some(found) = typed(class, engine, cell, name)?
-            {
-                return Ok(found);
+            if let Some(cell) = engine.actors.find(namespace, name) {
+                let found = typed(class, engine, cell, name)?;
+                if let Some(found) = found {
+                    return Ok(found);
+                }
             }
         }
         let is_supervised = creation.options.supervisor.is_some();
         let ends_with_job = creation.options.lifetime == Lifetime::Job || engine.config.cluster.is_none();
         let stops_in_order = ends_with_job && (is_supervised || class.hooks.stopping.is_some());
         let (parent, task) = context::next_child(engine);
-        let handle = match CoreWorker::of(engine).filter(|_| !is_local) {
+        let core = if is_local { None } else { CoreWorker::of(engine) };
+        let handle = match core {
             Some(core) => remote::create(class, &core, thread, (parent, task), args, &creation)?,
             None => create_here(class, thread, (parent, task), args, creation)?,
         };
         let id = ActorId::of_creation(task);
-        if (stops_in_order || parent != engine.driver.id()) && handle.id() == Ok(id) {
+        let is_child = parent != engine.driver.id();
+        if (stops_in_order || is_child) && handle.id() == Ok(id) {
             on_created(engine, id, &handle, stops_in_order, is_supervised);
         }
         Ok(handle)
@@ -203,12 +210,8 @@ fn on_created(engine: &Arc<Engine>, id: ActorId, handle: &AnyHandle, stops_in_or
     }
     if stops_in_order {
         let weak = handle.downgrade();
-        handle.after_death(Services::stop_in_order(
-            engine,
-            id,
-            is_supervised,
-            StopBy::Itself(Arc::new(move || Some(weak.upgrade()?.stop_for_drain()))),
-        ));
+        let stop = StopBy::Itself(Arc::new(move || weak.upgrade().map(|handle| handle.stop_for_drain())));
+        handle.after_death(Services::stop_in_order(engine, id, is_supervised, stop));
     }
 }
 
@@ -233,7 +236,7 @@ fn create_here(
     let namespace = options.namespace.clone().unwrap_or_else(|| engine.config.namespace.clone());
     let name = options.name.clone();
     let is_on_cluster = engine.config.cluster.is_some();
-    if is_on_cluster && (demand_options(&options).is_some() || !RunSettings::conditions(&options.labels).is_empty()) {
+    if is_on_cluster && has_demand_or_placement(&options) {
         let why = "it lives in the process that creates it, so on a cluster it can have no resources and no placement";
         return Err(Error::Unsupported(format!("{} is an in-process actor: {why}", class.name)));
     }
@@ -247,11 +250,14 @@ fn create_here(
     group::enter(&head, GroupContext::of_actor(&options));
     options.namespace = Some(namespace.clone());
     // On a cluster, the name of an in-process actor is known only in its process.
-    let _names = name.as_ref().filter(|_| is_on_cluster).map(|_| Services::of(engine).local_names.lock());
-    let found = match &name {
-        Some(name) if is_on_cluster => holder_of(class, engine, &namespace, name, options.get_if_exists)?,
-        None if is_on_cluster => None,
-        _ => register(class, engine, id, task, &options, checkpoints.as_ref().map(|fns| fns.every()))?,
+    let _names = if is_on_cluster && name.is_some() { Some(Services::of(engine).local_names.lock()) } else { None };
+    let found = if !is_on_cluster {
+        let checkpoint_every = checkpoints.as_ref().map(|fns| fns.every());
+        register(class, engine, id, task, &options, checkpoint_every)?
+    } else if let Some(name) = &name {
+        holder_of(class, engine, &namespace, name, options.get_if_exists)?
+    } else {
+        None
     };
     if let Some(found) = found {
         return Ok(found);
@@ -283,6 +289,10 @@ fn create_here(
     Ok(handle)
 }
 
+fn has_demand_or_placement(options: &ActorOptions) -> bool {
+    demand_options(options).is_some() || !RunSettings::conditions(&options.labels).is_empty()
+}
+
 /// The in-process actor with this name, if it may be shared. `None` if the name is free.
 fn holder_of(
     class: &'static ClassEntry,
@@ -292,35 +302,42 @@ fn holder_of(
     shares: bool,
 ) -> Result<Option<AnyHandle>> {
     let Some(cell) = engine.actors.find(namespace, name) else { return Ok(None) };
-    match shares.then(|| typed(class, engine, cell.clone(), name)).transpose()?.flatten() {
-        None if !engine.wait_for_end(&*cell) => {
-            Err(Error::NameTaken { name: name.to_owned(), namespace: namespace.to_owned() })
+    if shares {
+        let found = typed(class, engine, cell.clone(), name)?;
+        if found.is_some() {
+            return Ok(found);
         }
-        found => Ok(found),
     }
+    let has_ended = engine.wait_for_end(&*cell);
+    if !has_ended {
+        return Err(Error::NameTaken { name: name.to_owned(), namespace: namespace.to_owned() });
+    }
+    Ok(None)
 }
 
 /// Checks that the options declare the concurrency group of each method. If they declare none, all methods use the default one.
 fn check_groups(class: &'static ClassEntry, options: &ActorOptions) -> Result<()> {
     let declared: Vec<&str> = options.concurrency_groups.iter().map(|(name, _)| name.as_str()).collect();
-    match (class.methods)().groups.iter().find(|group| !declared.is_empty() && !declared.contains(group)) {
-        None => Ok(()),
-        Some(group) => {
-            let hint = format!("a method belongs to the group '{group}'; correct the name, or declare this group, too");
-            Err(Error::Setting { name: "concurrency_group", value: declared.join(", "), hint })
-        }
+    let used = &(class.methods)().groups;
+    if !declared.is_empty()
+        && let Some(group) = used.iter().find(|group| !declared.contains(group))
+    {
+        let hint = format!("a method belongs to the group '{group}'; correct the name, or declare this group, too");
+        return Err(Error::Setting { name: "concurrency_group", value: declared.join(", "), hint });
     }
+    Ok(())
 }
 
 /// The resources or the placement group that the constructor waits for. `None` if it can start at once.
 fn demand_options(options: &ActorOptions) -> Option<Arc<actinic_actors::options::TaskOptions>> {
-    (!options.demand.is_empty() || options.strategy != SchedulingStrategy::Default).then(|| {
-        Arc::new(actinic_actors::options::TaskOptions {
-            demand: Some(options.demand.clone()),
-            strategy: options.strategy.clone(),
-            ..Default::default()
-        })
-    })
+    if options.demand.is_empty() && options.strategy == SchedulingStrategy::Default {
+        return None;
+    }
+    Some(Arc::new(actinic_actors::options::TaskOptions {
+        demand: Some(options.demand.clone()),
+        strategy: options.strategy.clone(),
+        ..Default::default()
+    }))
 }
 
 /// Whether the constructor runs only once: the first crash ends the actor. In a supervision tree it may restart together with
@@ -332,8 +349,12 @@ pub(super) fn is_built_once(options: &ActorOptions) -> bool {
 /// Runs the constructor with its arguments. They are kept for restarts, unless it runs only `once`.
 pub(super) fn factory(class: &'static ClassEntry, args: Box<dyn AnyArgs>, once: bool) -> Factory {
     Box::new(move || {
-        let message = "the constructor's arguments were not kept, since the actor has no restarts";
-        class.build(args.resolve(!once).ok_or_else(|| TaskErrorKind::codec(class.name, message.to_owned()))??)
+        let Some(resolved) = args.resolve(!once) else {
+            let message = "the constructor's arguments were not kept, since the actor has no restarts";
+            return Err(TaskErrorKind::codec(class.name, message.to_owned()));
+        };
+        let params = resolved?;
+        class.build(params)
     })
 }
 
@@ -352,6 +373,11 @@ pub(super) fn spec_of(
     options: &ActorOptions,
     checkpoint_every: Option<u64>,
 ) -> ActorSpec {
+    let mut max_concurrency: u32 = 0;
+    for limit in options.concurrency_limits((class.methods)().has_async_readers) {
+        let limit = u32::try_from(limit.max(1)).unwrap_or(u32::MAX);
+        max_concurrency = max_concurrency.saturating_add(limit);
+    }
     ActorSpec {
         id,
         class: class.id(),
@@ -363,19 +389,16 @@ pub(super) fn spec_of(
             Lifetime::Job => spec::Lifetime::Job(engine.config.job),
             Lifetime::Detached => spec::Lifetime::Detached,
         },
-        max_restarts: match (options.restarts.max, options.restarts.window) {
+        max_restarts: match options.restarts.max {
             // A restart with its group does not count towards the actor's own limit.
-            (Some(times), None) if options.supervisor.is_none() => Limit::AtMost(times),
+            Some(times) if options.restarts.window.is_none() && options.supervisor.is_none() => Limit::AtMost(times),
             _ => Limit::Unlimited,
         },
         max_task_retries: match options.max_task_retries {
             u32::MAX => Limit::Unlimited,
             times => Limit::AtMost(times),
         },
-        max_concurrency: options
-            .concurrency_limits((class.methods)().has_async_readers)
-            .into_iter()
-            .fold(0, |sum, limit| sum.saturating_add(u32::try_from(limit.max(1)).unwrap_or(u32::MAX))),
+        max_concurrency,
         max_pending_calls: Limit::AtMost(u32::try_from(options.max_pending_calls).unwrap_or(u32::MAX)),
         overflow: options.overflow,
         checkpoint_every: checkpoint_every.map(|calls| u32::try_from(calls).unwrap_or(u32::MAX)),
@@ -409,10 +432,11 @@ fn register(
         };
         let is_taken = match engine.actors.get(holder) {
             Some(cell) => {
-                if let Some(found) =
-                    options.get_if_exists.then(|| typed(class, engine, cell.clone(), &name)).transpose()?.flatten()
-                {
-                    return Ok(Some(found));
+                if options.get_if_exists {
+                    let found = typed(class, engine, cell.clone(), &name)?;
+                    if found.is_some() {
+                        return Ok(found);
+                    }
                 }
                 let has_ended = engine.wait_for_end(&*cell);
                 until = Instant::now() + DEATH_PATIENCE;

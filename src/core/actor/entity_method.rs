@@ -90,7 +90,8 @@ impl<P: Serialize + DeserializeOwned + Send + 'static> ParamsCodec for PhantomDa
     }
 
     fn decode(&self, input: &Input) -> Result<AnyValue, TaskError> {
-        Ok(Box::new(input.decode::<P>()?))
+        let params = input.decode::<P>()?;
+        Ok(Box::new(params))
     }
 
     fn store(&self, params: &AnyValue, mut row: Vec<u8>) -> Result<Vec<u8>, TaskError> {
@@ -108,5 +109,6 @@ impl<P: Serialize + DeserializeOwned + Send + 'static> ParamsCodec for PhantomDa
 }
 
 pub(crate) fn load<P: DeserializeOwned + Send + 'static>(stored: &[u8]) -> Result<AnyValue, TaskError> {
-    Ok(Box::new(from_stored::<P>(stored)?))
+    let params = from_stored::<P>(stored)?;
+    Ok(Box::new(params))
 }

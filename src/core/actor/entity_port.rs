@@ -87,5 +87,6 @@ thread_local! {
 /// Runs `encode`. Also returns whether it has encoded a handle with timers, which the decoded handle lacks.
 pub(crate) fn noting_timers<R>(encode: impl FnOnce() -> R) -> (R, bool) {
     HAS_ENCODED_TIMERS.set(false);
-    (encode(), HAS_ENCODED_TIMERS.get())
+    let encoded = encode();
+    (encoded, HAS_ENCODED_TIMERS.get())
 }

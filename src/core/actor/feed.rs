@@ -61,16 +61,17 @@ impl<A: ActorClass> ActorHandle<A> {
             Place::Entity(entity) => entity.max_pending_calls(),
         };
         let handle = A::Handle::from_raw(self.clone());
-        let mut answers = pin!(items.map(|item| call(&handle, item)).buffered(room.min(UNANSWERED_MAX)));
+        let unanswered_max = room.min(UNANSWERED_MAX);
+        let mut answers = pin!(items.map(|item| call(&handle, item)).buffered(unanswered_max));
         let mut count = 0;
         let mut failure = pin!(self.failure());
         loop {
             match select(answers.next(), &mut failure).await {
-                Either::Left((Some(answer), _)) => drop(answer?),
+                Either::Left((Some(Ok(_)), _)) => count += 1,
+                Either::Left((Some(Err(error)), _)) => return Err(error),
                 Either::Left((None, _)) => return Ok(count),
                 Either::Right((error, _)) => return Err(error),
             }
-            count += 1;
         }
     }
 

@@ -53,50 +53,43 @@ impl Runtime {
     /// # Errors
     /// If there is none, or it has another class.
     pub fn get_actor_in<H: Handle>(&self, namespace: &str, name: &str) -> Result<H> {
-        Ok(H::from_raw(self.find_actor(ClassEntry::of::<H::Actor>(), namespace, name)?.cast()))
+        let handle = self.find_actor(ClassEntry::of::<H::Actor>(), namespace, name)?;
+        Ok(H::from_raw(handle.cast()))
     }
 
     fn find_actor(&self, class: &'static ClassEntry, namespace: &str, name: &str) -> Result<AnyHandle> {
         let no_such_actor = || Error::NoSuchActor { name: name.to_owned(), namespace: namespace.to_owned() };
-        let here = match self.engine.actors.find(namespace, name) {
-            Some(cell) => typed(class, &self.engine, cell, name)?,
-            None => None,
-        };
-        let handle = match (here, CoreWorker::of(&self.engine)) {
-            (Some(handle), _) => handle,
-            (None, Some(core)) => {
-                let search = || remote::find(class, &core, &self.engine.gcs, namespace, name);
-                blocking::briefly_blocked(&self.engine, search)?.ok_or_else(no_such_actor)?
+        if let Some(cell) = self.engine.actors.find(namespace, name) {
+            let here = typed(class, &self.engine, cell, name)?;
+            if let Some(handle) = here {
+                return Ok(handle);
             }
-            (None, None) => return Err(no_such_actor()),
-        };
-        Ok(handle)
+        }
+        let core = CoreWorker::of(&self.engine).ok_or_else(no_such_actor)?;
+        let search = || remote::find(class, &core, &self.engine.gcs, namespace, name);
+        let found = blocking::briefly_blocked(&self.engine, search)?;
+        found.ok_or_else(no_such_actor)
     }
 
     /// The names of living actors in `namespace`. If the control store of a cluster cannot be reached, it has only in-process ones.
     #[must_use]
     pub fn actor_names(&self, namespace: &str) -> Vec<String> {
         let Some(core) = CoreWorker::of(&self.engine) else { return self.engine.actors.names(namespace) };
-        let named = |info: spec::ActorInfo| {
+        let name_if_living = |info: spec::ActorInfo| {
             // The managing node may not have recorded the death yet.
             let lives = info.state != spec::ActorState::Dead && !core.actors.has_ended(info.spec.id);
-            let is_here = lives && &*info.spec.namespace == namespace;
-            info.spec.name.filter(|_| is_here).map(|name| name.to_string())
+            if !lives || &*info.spec.namespace != namespace {
+                return None;
+            }
+            info.spec.name.map(|name| name.to_string())
         };
         let is_in_process = |name: &String| {
-            self.engine
-                .actors
-                .find(namespace, name)
-                .is_some_and(|actor| self.engine.managing_worker(actor.id()).is_none())
+            let Some(actor) = self.engine.actors.find(namespace, name) else { return false };
+            self.engine.managing_worker(actor.id()).is_none()
         };
         let in_process = self.engine.actors.names(namespace).into_iter().filter(is_in_process);
-        let all: SortedSet<_> = self
-            .ask(|| self.engine.gcs.actors())
-            .unwrap_or_default()
-            .into_iter()
-            .filter_map(named)
-            .chain(in_process)
-            .collect();
+        let registered = self.ask(|| self.engine.gcs.actors()).unwrap_or_default();
+        let all: SortedSet<_> = registered.into_iter().filter_map(name_if_living).chain(in_process).collect();
         all.into_iter().collect()
     }
 

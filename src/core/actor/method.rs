@@ -156,7 +156,11 @@ impl MethodEntry {
     pub(crate) const fn of<M: Method>() -> &'static Self {
         &const {
             let code = if M::INFO.is_async {
-                Code::Async(|state, params| Ok(erased_future(M::start(state.typed(), params.take::<M::Args>()?))))
+                Code::Async(|state, params| {
+                    let state = state.typed();
+                    let params = params.take::<M::Args>()?;
+                    Ok(erased_future(M::start(state, params)))
+                })
             } else if M::INFO.exclusive {
                 Code::Exclusive(|state, params| match params.take::<M::Args>() {
                     Ok(params) => M::run(state.downcast_mut().expect(OWN_STATE), params).erased(),
@@ -228,7 +232,8 @@ pub fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> <M::Out
 }
 
 fn send<M: Method>(sender: Sender, args: M::Args) -> ObjectRef<()> {
-    (sender.0)(const { MethodEntry::of::<M>() }, &ArgSlot::new(Some(args)))
+    let Sender(send_call) = sender;
+    send_call(const { MethodEntry::of::<M>() }, &ArgSlot::new(Some(args)))
 }
 
 /// The id of `M`, by which the actor's process finds it.

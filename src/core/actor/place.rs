@@ -105,8 +105,14 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
 
     /// A new handle to an actor or entity of this process.
     pub(super) fn unless_ending(cell: &Weak<ActorCell>) -> Option<Self> {
-        let cell = cell.upgrade().filter(|cell| !cell.is_ending())?;
-        (entities().of_cell)(&*cell).map(Self::of_entity).or_else(|| Self::to(&cell, true))
+        let cell = cell.upgrade()?;
+        if cell.is_ending() {
+            return None;
+        }
+        match (entities().of_cell)(&*cell) {
+            Some(entity) => Some(Self::of_entity(entity)),
+            None => Self::to(&cell, true),
+        }
     }
 
     pub(super) fn there(remote: Arc<RemoteActor>) -> Self {

@@ -15,8 +15,12 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             Ok(Place::There(remote)) => remote.engine(),
             Ok(Place::Entity(_)) | Err(_) => None,
         };
-        own.filter(|engine| !engine.is_down())
-            .map_or_else(|| context::with_thread(|thread| thread.engine().clone()), Ok)
+        if let Some(engine) = own
+            && !engine.is_down()
+        {
+            return Ok(engine);
+        }
+        context::with_thread(|thread| thread.engine().clone())
     }
 
     /// Runs `f` in the runtime of the actor.
@@ -39,9 +43,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     #[must_use]
     pub fn node_id(&self) -> Option<NodeId> {
         match self.place().ok()? {
-            Place::Here(cell) => {
-                Some(cell.engine().config.cluster.as_ref().map_or(cell.engine().id, |cluster| cluster.me().node))
-            }
+            Place::Here(cell) => match &cell.engine().config.cluster {
+                Some(cluster) => Some(cluster.me().node),
+                None => Some(cell.engine().id),
+            },
             Place::There(remote) => remote.node(),
             Place::Entity(_) => None,
         }
@@ -52,7 +57,11 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     pub fn gpu_ids(&self) -> Vec<u32> {
         match self.place() {
             Ok(Place::Here(cell)) => {
-                cell.clone().creation().head().grant().map(|grant| grant.gpus.to_vec()).unwrap_or_default()
+                let creation = cell.clone().creation();
+                match creation.head().grant() {
+                    Some(grant) => grant.gpus.to_vec(),
+                    None => Vec::new(),
+                }
             }
             Ok(Place::There(remote)) => remote.gpus(),
             Ok(Place::Entity(_)) | Err(_) => Vec::new(),
@@ -74,8 +83,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// On a cluster, the wait includes that for the constructor's arguments, and the start of a worker.
     #[must_use]
     pub fn waits_for_resources(&self) -> bool {
+        if self.demand().is_empty() || self.is_dead() {
+            return false;
+        }
         match self.place() {
-            _ if self.demand().is_empty() || self.is_dead() => false,
             Ok(Place::Here(cell)) => shutdown::lacks_resources(cell.clone().creation().head()),
             Ok(Place::There(remote)) => !remote.is_granted(),
             Ok(Place::Entity(_)) | Err(_) => false,

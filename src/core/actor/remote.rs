@@ -81,7 +81,7 @@ pub(crate) struct IfLinked(pub(crate) fn() -> Option<&'static BuiltIn>);
 inventory::collect!(IfLinked);
 
 fn built_in() -> impl Iterator<Item = &'static BuiltIn> {
-    inventory::iter::<IfLinked>.into_iter().filter_map(|class| class.0())
+    inventory::iter::<IfLinked>.into_iter().filter_map(|IfLinked(class_if_linked)| class_if_linked())
 }
 
 pub(super) fn all_methods() -> impl Iterator<Item = &'static RegisteredMethods> {

@@ -26,15 +26,16 @@ pub(super) fn replay(state: Arc<dyn AnyState>, method: FunctionId, args: Vec<Wir
         return Err("the method belongs to another class".to_owned());
     }
     let slot = (method.signature.empty_args)();
-    let params =
-        slot.import(ReceivedArgs::without_refs(args)).and_then(|()| slot.resolve(false).ok_or_else(dropped)?);
-    let params = Params::Resolved(params.map_err(|error| error.to_string())?);
+    slot.import(ReceivedArgs::without_refs(args)).map_err(|error| error.to_string())?;
+    let Some(resolved) = slot.resolve(false) else { return Err(dropped().to_string()) };
+    let params = resolved.map_err(|error| error.to_string())?;
+    let params = Params::Resolved(params);
     if method.info.is_async {
         drop(futures::executor::block_on(method.start(state, params)));
     } else {
-        drop(
-            method.run(StateRef::Exclusive(state.slot().write().state_mut().ok_or("the actor has no state")?), params),
-        );
+        let mut guard = state.slot().write();
+        let state = guard.state_mut().ok_or("the actor has no state")?;
+        drop(method.run(StateRef::Exclusive(state), params));
     }
     Ok(())
 }

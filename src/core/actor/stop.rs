@@ -34,7 +34,11 @@ impl Drop for StopOnDrop {
     fn drop(&mut self) {
         match self.0.place() {
             Ok(Place::Here(cell)) => {
-                if !Services::of(cell.engine()).messages.get().is_some_and(|messages| messages.close(cell.id())) {
+                let is_closed = match Services::of(cell.engine()).messages.get() {
+                    Some(messages) => messages.close(cell.id()),
+                    None => false,
+                };
+                if !is_closed {
                     cell.clone().stop();
                 }
             }
@@ -78,7 +82,8 @@ impl Method for Stop {
 pub(crate) fn send(actor: &Arc<RemoteActor>) {
     let _ = context::with_essential_calls(|| {
         context::with_thread(|thread| {
-            submit::to_process(thread, actor, &mut TypedDraft::<(), Single<()>>::new(MethodEntry::of::<Stop>(), ()))
+            let mut draft = TypedDraft::<(), Single<()>>::new(MethodEntry::of::<Stop>(), ());
+            submit::to_process(thread, actor, &mut draft);
         })
     });
 }

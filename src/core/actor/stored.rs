@@ -56,7 +56,8 @@ pub(crate) fn to_stored_key<T: Serialize>(key: &T, into: &mut Vec<u8>) -> Result
 
 /// Encodes a record of the runtime, in which the values of users are encoded already. It is not read back.
 pub(crate) fn stored_record<T: Serialize>(record: &T) -> Result<Bytes, TaskError> {
-    Ok(rmp_serde::to_vec_named(record).map_err(not_stored::<T>)?.into_boxed_slice().into())
+    let bytes = rmp_serde::to_vec_named(record).map_err(not_stored::<T>)?;
+    Ok(bytes.into_boxed_slice().into())
 }
 
 pub(crate) fn from_stored<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TaskError> {

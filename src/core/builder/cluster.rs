@@ -29,19 +29,24 @@ impl RuntimeBuilder {
         let mut env = Vec::new();
         #[cfg(feature = "opentelemetry")]
         env.extend(crate::telemetry::variables());
-        env.extend(self.observation.task_events.map(|events| (EVENTS_VARIABLE.to_owned(), events.to_string())));
-        env.extend(self.service.variable());
+        if let Some(events) = self.observation.task_events {
+            env.push((EVENTS_VARIABLE.to_owned(), events.to_string()));
+        }
+        if let Some(variable) = self.service.variable() {
+            env.push(variable);
+        }
         env.extend(self.cluster.env.clone());
         let lineage_bytes = self.cluster.max_lineage_bytes.unwrap_or(LINEAGE_BYTES_MAX);
         if lineage_bytes != LINEAGE_BYTES_MAX {
             env.push((LINEAGE_VARIABLE.to_owned(), lineage_bytes.to_string()));
         }
         let functions = crate::task::function::functions();
+        let share = self.share()?;
         let info = DriverInfo {
             namespace: self.namespace.clone().unwrap_or_default(),
             env,
             functions: functions.len() as u32,
-            share: self.share()?,
+            share,
         };
         let connection = NodeConnection::driver(address, info)?;
         let core = CoreWorker::new(connection, functions, crate::actor::remote::classes());
@@ -54,7 +59,7 @@ impl RuntimeBuilder {
 
     /// The settings that have no effect on a cluster, each with its value and the option of `actinic start` that replaces it.
     fn node_settings(&self) -> Vec<(&'static str, String, &'static str)> {
-        let resource = (!self.resources.is_empty()).then(|| self.resources.to_string());
+        let resource = if self.resources.is_empty() { None } else { Some(self.resources.to_string()) };
         #[cfg(feature = "rocksdb")]
         let gcs_folder = match &self.gcs {
             GcsStorage::Folder { path, .. } => Some(path.display().to_string()),
@@ -79,7 +84,13 @@ impl RuntimeBuilder {
                 "--history-folder",
             ),
         ];
-        settings.into_iter().filter_map(|(name, value, option)| Some((name, value?, option))).collect()
+        let mut given = Vec::new();
+        for (name, value, option) in settings {
+            if let Some(value) = value {
+                given.push((name, value, option));
+            }
+        }
+        given
     }
 
     /// Refuses settings that have no effect on a cluster. If only the environment names the cluster, prints a warning instead.
@@ -112,6 +123,7 @@ impl RuntimeBuilder {
         // Messages of other processes need no tick. On a small machine, frequent ticks of several processes would use much of the
         // CPU.
         config.pool.tick_interval = CLUSTER_TICK_INTERVAL;
-        Ok(Runtime::own(RunningEngine::start_in_cluster(config, links)?))
+        let engine = RunningEngine::start_in_cluster(config, links)?;
+        Ok(Runtime::own(engine))
     }
 }

@@ -30,6 +30,12 @@ impl std::fmt::Debug for ServiceSettings {
     }
 }
 
+/// The text of an environment variable, unless it is empty.
+fn environment_text(name: &str) -> Option<String> {
+    let value = actinic_actors::environment::variable(name)?;
+    value.into_string().ok().filter(|text| !text.is_empty())
+}
+
 impl ServiceSettings {
     /// Checks the settings. The result starts the entities of a new runtime.
     pub(super) fn prepare(&self, is_on_cluster: bool) -> Result<impl FnOnce(&Runtime) -> Result<()> + use<>> {
@@ -41,7 +47,8 @@ impl ServiceSettings {
 
     /// The environment variable that gives these settings to the workers of a cluster.
     pub(super) fn variable(&self) -> Option<(String, String)> {
-        Some((RELEASE_VARIABLE.to_owned(), self.release()?))
+        let release = self.release()?;
+        Some((RELEASE_VARIABLE.to_owned(), release))
     }
 
     fn storage(&self) -> Option<StorageUrl> {
@@ -54,10 +61,8 @@ impl ServiceSettings {
 
     /// `None` if the process is no replica.
     fn replica(&self, is_on_cluster: bool) -> Result<Option<ReplicaSettings>> {
-        let variable =
-            |name| actinic_actors::environment::variable(name)?.into_string().ok().filter(|text| !text.is_empty());
         let (listen, secret) = self.replica.clone().unzip();
-        let Some(listen) = listen.or_else(|| variable("ACTINIC_LISTEN")) else { return Ok(None) };
+        let Some(listen) = listen.or_else(|| environment_text("ACTINIC_LISTEN")) else { return Ok(None) };
         let invalid = |hint: &str| Err(Error::Setting { name: "listen", value: listen.clone(), hint: hint.to_owned() });
         if is_on_cluster {
             return invalid("a replica is no job of a cluster; omit either this setting or the address of the cluster");
@@ -65,12 +70,10 @@ impl ServiceSettings {
         if self.storage().is_none_or(|url| url.to_string() == "control-store") {
             return invalid("replicas share a storage; give its URL, as in `ACTINIC_STORAGE=postgres://…`");
         }
-        Ok(Some(ReplicaSettings {
-            secret: ReplicaSettings::secret(secret.or_else(|| variable("ACTINIC_SECRET")).as_deref())?,
-            advertise: self.advertise.clone().or_else(|| variable("ACTINIC_ADVERTISE")),
-            release: self.release(),
-            listen,
-        }))
+        let secret = secret.or_else(|| environment_text("ACTINIC_SECRET"));
+        let secret = ReplicaSettings::secret(secret.as_deref())?;
+        let advertise = self.advertise.clone().or_else(|| environment_text("ACTINIC_ADVERTISE"));
+        Ok(Some(ReplicaSettings { secret, advertise, release: self.release(), listen }))
     }
 }
 

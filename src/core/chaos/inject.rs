@@ -34,8 +34,10 @@ static OF_DRIVERS: RwLock<Vec<(Weak<Engine>, Arc<Chaos>)>> = RwLock::new(Vec::ne
 
 /// Takes the plan of a worker from its environment.
 pub(crate) fn start_in_worker() {
-    let text = actinic_actors::environment::variable(VARIABLE);
-    if let Some(plan) = text.and_then(|text| serde_json::from_str(text.to_str()?).ok()) {
+    if let Some(value) = actinic_actors::environment::variable(VARIABLE)
+        && let Some(text) = value.to_str()
+        && let Ok(plan) = serde_json::from_str(text)
+    {
         let _ = OF_WORKER.set((Arc::new(plan), ParentNode::current()));
         IS_ACTIVE.store(true, Ordering::Release);
     }
@@ -51,8 +53,11 @@ pub(crate) fn start_in_driver(engine: &Arc<Engine>, plan: Chaos) {
 
 fn plan_of(engine: &Arc<Engine>) -> Option<Arc<Chaos>> {
     let plans = OF_DRIVERS.read();
-    let of_driver = plans.iter().find(|(of, _)| of.as_ptr() == Arc::as_ptr(engine)).map(|(_, plan)| plan);
-    of_driver.or_else(|| Some(&OF_WORKER.get()?.0)).cloned()
+    if let Some((_, plan)) = plans.iter().find(|(of, _)| of.as_ptr() == Arc::as_ptr(engine)) {
+        return Some(plan.clone());
+    }
+    let (plan, _) = OF_WORKER.get()?;
+    Some(plan.clone())
 }
 
 fn records_prefix(plan: &Chaos) -> String {
@@ -62,9 +67,14 @@ fn records_prefix(plan: &Chaos) -> String {
 pub(super) fn injected(plan: &Chaos, engine: &Arc<Engine>) -> Result<Vec<Injection>> {
     blocking::briefly_blocked(engine, || {
         let mut all = Vec::new();
-        for key in engine.gcs.kv_keys(NAMESPACE, records_prefix(plan).into_bytes())? {
+        let keys = engine.gcs.kv_keys(NAMESPACE, records_prefix(plan).into_bytes())?;
+        for key in keys {
             let record = engine.gcs.kv_get(NAMESPACE, key)?;
-            all.extend(record.and_then(|record| serde_json::from_slice::<Injection>(&record).ok()));
+            if let Some(record) = record
+                && let Ok(injection) = serde_json::from_slice::<Injection>(&record)
+            {
+                all.push(injection);
+            }
         }
         Ok(all)
     })
@@ -78,7 +88,8 @@ pub(super) fn unmatched(plan: &Chaos, engine: &Arc<Engine>) -> Result<Vec<String
     blocking::briefly_blocked(engine, || {
         let mut names = Vec::new();
         for (at, rule) in plan.rules.iter().enumerate() {
-            if engine.gcs.kv_get(NAMESPACE, calls_key(plan, at))?.is_none() {
+            let last_number = engine.gcs.kv_get(NAMESPACE, calls_key(plan, at))?;
+            if last_number.is_none() {
                 names.push(rule.name.clone());
             }
         }
@@ -88,7 +99,10 @@ pub(super) fn unmatched(plan: &Chaos, engine: &Arc<Engine>) -> Result<Vec<String
 
 /// Before the end of a runtime. On a cluster, the faults may have taken the control store, for which this would wait.
 fn warn_of_unmatched(engine: &Arc<Engine>) {
-    let Some(plan) = plan_of(engine).filter(|_| engine.config.cluster.is_none()) else { return };
+    if engine.config.cluster.is_some() {
+        return;
+    }
+    let Some(plan) = plan_of(engine) else { return };
     for name in unmatched(&plan, engine).unwrap_or_default() {
         report::warn(&format!("the chaos rule `{name}` has matched no call that can meet its fault"));
     }
@@ -99,9 +113,12 @@ fn next_number(engine: &Engine, plan: &Chaos, rule: usize) -> Result<Option<u64>
     let key = calls_key(plan, rule);
     for _ in 0..RACES_MAX {
         let last = engine.gcs.kv_get(NAMESPACE, key.clone())?;
-        let next = last.as_deref().and_then(|last| last.try_into().ok()).map_or(0, u64::from_be_bytes) + 1;
+        let last_bytes = last.as_deref().and_then(|last| last.try_into().ok());
+        let last_number = last_bytes.map_or(0, u64::from_be_bytes);
+        let next = last_number + 1;
         let new = Some(next.to_be_bytes().to_vec().into());
-        if engine.gcs.kv_compare_and_swap(NAMESPACE, key.clone(), last, new)? {
+        let is_swapped = engine.gcs.kv_compare_and_swap(NAMESPACE, key.clone(), last, new)?;
+        if is_swapped {
             return Ok(Some(next));
         }
     }
@@ -110,8 +127,12 @@ fn next_number(engine: &Engine, plan: &Chaos, rule: usize) -> Result<Option<u64>
 
 /// Whether the plan of this thread's runtime has a rule for calls with this name.
 pub(crate) fn has_rule_for(call: &str) -> bool {
-    let plan = || plan_of(&context::with_thread(|thread| thread.engine().clone()).ok()?);
-    is_active() && plan().is_some_and(|plan| plan.rules.iter().any(|rule| rule.matches(call)))
+    if !is_active() {
+        return false;
+    }
+    let Ok(engine) = context::with_thread(|thread| thread.engine().clone()) else { return false };
+    let Some(plan) = plan_of(&engine) else { return false };
+    plan.rules.iter().any(|rule| rule.matches(call))
 }
 
 #[inline]
@@ -142,9 +163,14 @@ impl CallKind {
 
 fn record_faults(engine: &Engine, plan: &Chaos, call: &str, kind: CallKind) -> Result<Vec<Fault>, GcsError> {
     let mut faults = Vec::new();
-    for (at, rule) in plan.rules.iter().enumerate().filter(|(_, rule)| kind.can_meet(rule.fault) && rule.matches(call))
-    {
-        let Some(number) = next_number(engine, plan, at)?.filter(|number| plan.fires(at, *number)) else { continue };
+    for (at, rule) in plan.rules.iter().enumerate() {
+        if !kind.can_meet(rule.fault) || !rule.matches(call) {
+            continue;
+        }
+        let Some(number) = next_number(engine, plan, at)? else { continue };
+        if !plan.fires(at, number) {
+            continue;
+        }
         let record = serde_json::to_vec(&Injection { call: call.to_owned(), number, fault: rule.fault });
         let key = format!("{}{at:08x}/{number:016x}", records_prefix(plan));
         engine.gcs.kv_put(NAMESPACE, key, record.unwrap_or_default(), true)?;
@@ -171,8 +197,13 @@ impl CallFaults {
     fn by_plan(call: &str, kind: CallKind) -> Option<Self> {
         let engine = context::with_thread(|thread| thread.engine().clone()).ok()?;
         let plan = plan_of(&engine)?;
-        let faults = record_faults(&engine, &plan, call, kind);
-        faults.inspect_err(|error| log!(warn, call, %error, "cannot inject faults into a call")).map(Self).ok()
+        match record_faults(&engine, &plan, call, kind) {
+            Ok(faults) => Some(Self(faults)),
+            Err(error) => {
+                log!(warn, call, %error, "cannot inject faults into a call");
+                None
+            }
+        }
     }
 
     pub(crate) fn contains(&self, fault: Fault) -> bool {
@@ -180,7 +211,13 @@ impl CallFaults {
     }
 
     fn delay(&self) -> std::time::Duration {
-        self.0.iter().filter_map(|fault| if let Fault::Delay(delay) = fault { Some(*delay) } else { None }).sum()
+        let mut total = std::time::Duration::ZERO;
+        for fault in &self.0 {
+            if let Fault::Delay(delay) = fault {
+                total += *delay;
+            }
+        }
+        total
     }
 
     /// Injects the faults that precede the code, on this thread.
@@ -192,12 +229,15 @@ impl CallFaults {
     }
 
     fn after_delay(&self) {
-        if self.contains(Fault::LoseConnections) {
-            let _ = context::with_thread(|thread| {
-                CoreWorker::of(thread.engine()).map(|core| core.peers.break_connections())
-            });
+        if self.contains(Fault::LoseConnections)
+            && let Ok(thread) = context::running_state()
+            && let Some(core) = CoreWorker::of(thread.engine())
+        {
+            core.peers.break_connections();
         }
-        if let Some((_, node)) = OF_WORKER.get().filter(|_| self.contains(Fault::LoseNode)) {
+        if self.contains(Fault::LoseNode)
+            && let Some((_, node)) = OF_WORKER.get()
+        {
             node.kill();
         }
         if self.contains(Fault::LoseNode) || self.contains(Fault::LoseWorker) {

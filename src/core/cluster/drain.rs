@@ -43,18 +43,20 @@ pub fn drain_node(
     let began = Instant::now();
     let mut obstacles = vec!["it has reported no obstacle yet".to_owned()];
     let observer = DrainObserver::connect(via, node)?;
-    let outcome = || if observer.is_confirmed() { Ok(()) } else { Err(DrainError::Interrupted) };
     ask(via, Caller::Drain { node, is_on: true })?;
     loop {
         std::thread::sleep(POLL);
         let nodes = match ask(via, Caller::Status) {
             Ok(status) => status.nodes,
-            Err(ConnectError::Io { .. }) if via.card.node == node.to_string() => return outcome(),
+            Err(ConnectError::Io { .. }) if via.card.node == node.to_string() => break,
             Err(error) => return Err(error.into()),
         };
         // A node that is ending lists no nodes.
-        let Some(status) = nodes.into_iter().find(|status| status.spec.id == node) else { return outcome() };
-        if let Some(latest) = status.load.draining.filter(|latest| !latest.is_empty() && *latest != obstacles) {
+        let Some(status) = nodes.into_iter().find(|status| status.spec.id == node) else { break };
+        if let Some(latest) = status.load.draining
+            && !latest.is_empty()
+            && latest != obstacles
+        {
             progress(&latest);
             obstacles = latest;
         }
@@ -62,4 +64,8 @@ pub fn drain_node(
             return Err(DrainError::Blocked(obstacles));
         }
     }
+    if !observer.is_confirmed() {
+        return Err(DrainError::Interrupted);
+    }
+    Ok(())
 }

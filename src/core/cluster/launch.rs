@@ -37,9 +37,12 @@ impl NodeLaunch {
             None => "actinic-node --head".to_owned(),
         };
         let role = serde_json::to_string(&ProcessRole::Node(Box::new(self.clone())))?;
+        let mut exe = std::env::current_exe()?;
         // An upgrade may have replaced the file.
-        let exe = Some(std::env::current_exe()?).filter(|exe| exe.exists());
-        let mut command = Command::new(exe.unwrap_or_else(|| "/proc/self/exe".into()));
+        if !exe.exists() {
+            exe = "/proc/self/exe".into();
+        }
+        let mut command = Command::new(exe);
         command.env(ROLE, role).env_remove("ACTINIC_ADDRESS").arg0(name);
         Ok(command)
     }
@@ -47,12 +50,13 @@ impl NodeLaunch {
     /// Runs the node in this process. A successor replaces the program, so that no thread or memory of the dead node remains.
     pub(super) fn run(self, ready: impl FnOnce(&NodeCard) -> io::Result<()>) -> Result<(), NodeError> {
         if self.is_successor {
-            // The workers of the predecessor.
+            // Reaps the workers of the predecessor.
             while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
         }
         let mut dashboard = NodeDashboard::of(&self.settings);
         let ended = node::run_with(self.settings, self.options.clone(), |card| {
-            dashboard.start(card).and_then(|()| ready(card))
+            dashboard.start(card)?;
+            ready(card)
         });
         let Some(settings) = dashboard.end(ended)? else { return Ok(()) };
         let mut successor = Self { settings, is_successor: true, ..self };

@@ -7,7 +7,7 @@ use std::{
     io::{self, BufRead, BufReader},
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
-    process::{Child, Stdio},
+    process::{Child, ChildStdout, Stdio},
     time::{Duration, Instant},
 };
 
@@ -54,18 +54,24 @@ impl LocalNode {
     /// Ends the node normally, and waits for that. A node without a folder first hands its replica of the control store to another
     /// node, which can take two minutes. After that it is killed.
     pub fn stop(&mut self) {
-        if matches!(self.child.try_wait(), Ok(None)) {
+        if self.is_running() {
+            let pid = Pid::from_child(&self.child);
+            let _ = kill_process(pid, Signal::TERM);
             // It may be paused.
-            let _ = [Signal::TERM, Signal::CONT].map(|signal| kill_process(Pid::from_child(&self.child), signal));
+            let _ = kill_process(pid, Signal::CONT);
         }
         let began = Instant::now();
         while began.elapsed() < STOP_MAX {
-            if !matches!(self.child.try_wait(), Ok(None)) {
+            if !self.is_running() {
                 return;
             }
             std::thread::sleep(Duration::from_millis(10));
         }
         let _ = self.kill();
+    }
+
+    fn is_running(&mut self) -> bool {
+        matches!(self.child.try_wait(), Ok(None))
     }
 
     /// Moves the node's actors and objects to other nodes, and waits until it has ended. See [`drain_node`].
@@ -74,12 +80,17 @@ impl LocalNode {
     /// [`DrainError`].
     pub fn drain(&mut self, timeout: Duration) -> Result<(), DrainError> {
         // An earlier drain may have ended it.
-        if self.child.try_wait().is_ok_and(|status| status.is_some_and(|status| status.success())) {
+        if let Ok(Some(status)) = self.child.try_wait()
+            && status.success()
+        {
             return Ok(());
         }
         let found = node_of(&self.card.address)?;
-        let own = ask(&found, Caller::Status)?.nodes.first().map(|node| node.spec.id);
-        own.map_or(Ok(()), |node| drain_node(&found, node, timeout, |_| ()))?;
+        let status = ask(&found, Caller::Status)?;
+        // The answering node is listed first.
+        if let Some(own) = status.nodes.first() {
+            drain_node(&found, own.spec.id, timeout, |_| ())?;
+        }
         self.stop();
         Ok(())
     }
@@ -228,13 +239,16 @@ impl ClusterBuilder {
     pub fn start(self, nodes: &[&[(&str, f64)]]) -> Result<Cluster, ClusterError> {
         super::play_role();
         let mut cluster = Cluster { nodes: Vec::new(), settings: self };
-        let head: &[&[(&str, f64)]] = &[&[]];
-        let nodes = if nodes.is_empty() { head } else { nodes };
+        let only_head: &[&[(&str, f64)]] = &[&[]];
+        let nodes = if nodes.is_empty() { only_head } else { nodes };
         let settings = nodes.iter().enumerate().map(|(at, resources)| cluster.settings_of(at, resources));
         let saved = settings.take_while(|settings| settings.gcs_folder.as_deref().is_some_and(has_saved_node));
         // All at once, since each waits for a majority.
         let restarted: Vec<_> = std::thread::scope(|scope| {
-            let starts: Vec<_> = saved.map(|settings| scope.spawn(|| cluster.settings.spawn(settings))).collect();
+            let mut starts = Vec::new();
+            for settings in saved {
+                starts.push(scope.spawn(|| cluster.settings.spawn(settings)));
+            }
             starts.into_iter().filter_map(|start| start.join().ok()).collect()
         });
         cluster.nodes = restarted.into_iter().collect::<Result<_, _>>()?;
@@ -266,7 +280,8 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError`].
     pub fn local(nodes: usize) -> Result<Self, ClusterError> {
-        Self::builder().start(&vec![&[][..]; nodes.max(1)])
+        let detected: &[(&str, f64)] = &[];
+        Self::builder().start(&vec![detected; nodes.max(1)])
     }
 
     /// Starts a cluster with one node for each set of resources; the first is the head. Resources that are not given are detected.
@@ -328,32 +343,38 @@ impl Cluster {
         let last = self.nodes.len();
         let mut settings = self.settings_of(last, resources);
         adjust(&mut settings);
-        self.nodes.push(self.settings.spawn(settings)?);
+        let node = self.settings.spawn(settings)?;
+        self.nodes.push(node);
         Ok(&mut self.nodes[last])
     }
 
     /// Waits until the head lists all nodes and all voters.
     fn wait_until_complete(&self) {
         let most = self.nodes.len().min(self.settings.cluster.gcs_replicas as usize);
-        let wanted = most - usize::from(most.is_multiple_of(2) && most > 0);
-        let is_complete = || {
-            let status = node_of(self.address()).and_then(|found| ask(&found, Caller::Status));
-            status.is_ok_and(|status| {
-                status.nodes.len() >= self.nodes.len()
-                    && (wanted <= 1 || status.gcs.shards.iter().map(Vec::len).min() >= Some(wanted))
-            })
-        };
+        // The number of voters is odd.
+        let voters = if most.is_multiple_of(2) { most.saturating_sub(1) } else { most };
         let until = Instant::now() + COMPLETE_WAIT_MAX;
-        while !is_complete() && Instant::now() < until {
+        while !self.is_complete(voters) && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(20));
         }
+    }
+
+    /// Whether the head lists all nodes, and so many voters for each shard.
+    fn is_complete(&self, voters: usize) -> bool {
+        let Ok(head) = node_of(self.address()) else { return false };
+        let Ok(status) = ask(&head, Caller::Status) else { return false };
+        if status.nodes.len() < self.nodes.len() {
+            return false;
+        }
+        let fewest_voters = status.gcs.shards.iter().map(Vec::len).min().unwrap_or(0);
+        voters <= 1 || fewest_voters >= voters
     }
 
     fn settings_of(&self, index: usize, resources: &[(&str, f64)]) -> NodeSettings {
         let head = self.nodes.first().map(|head| head.card.clone());
         let addresses: Vec<&str> = self.nodes.iter().map(|node| node.card.address.as_str()).collect();
         NodeSettings {
-            join: head.as_ref().map(|_| addresses.join(",")),
+            join: if head.is_some() { Some(addresses.join(",")) } else { None },
             token: head.map(|head| head.token),
             tls: self.settings.tls.clone(),
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
@@ -406,7 +427,11 @@ impl Drop for Cluster {
 pub fn run_node(settings: NodeSettings, ready: impl FnOnce(&NodeCard)) -> Result<(), NodeError> {
     super::play_role();
     let mut dashboard = NodeDashboard::of(&settings);
-    let ended = node::run_in_session(settings, |card| dashboard.start(card).map(|()| ready(card)));
+    let ended = node::run_in_session(settings, |card| {
+        dashboard.start(card)?;
+        ready(card);
+        Ok(())
+    });
     dashboard.end(ended)
 }
 
@@ -431,18 +456,19 @@ impl NodeDashboard {
     /// After an error the node ends, and [`NodeDashboard::end`] has the reason.
     pub(super) fn start(&mut self, card: &NodeCard) -> io::Result<()> {
         let Some(address) = self.address else { return Ok(()) };
-        self.serve(card, address).inspect_err(|error| {
+        let served = self.serve(card, address);
+        if let Err(error) = &served {
             self.failure = Some(NodeError::Refused(format!("cannot serve the dashboard at {address}: {error}")));
-        })
+        }
+        served
     }
 
     #[cfg(feature = "dashboard")]
     fn serve(&mut self, card: &NodeCard, address: SocketAddr) -> io::Result<()> {
-        let own = actinic_actors::protocol::run_dir::find()?
-            .into_iter()
-            .find(|found| found.card.node == card.node)
-            .ok_or(io::ErrorKind::NotFound)?;
-        self.server = Some(crate::dashboard::Dashboard::start_in_node(&own, address)?);
+        let nodes = actinic_actors::protocol::run_dir::find()?;
+        let own = nodes.into_iter().find(|found| found.card.node == card.node).ok_or(io::ErrorKind::NotFound)?;
+        let server = crate::dashboard::Dashboard::start_in_node(&own, address)?;
+        self.server = Some(server);
         Ok(())
     }
 
@@ -452,7 +478,10 @@ impl NodeDashboard {
     }
 
     pub(super) fn end<T>(self, ended: Result<T, NodeError>) -> Result<T, NodeError> {
-        self.failure.map_or(ended, Err)
+        match self.failure {
+            Some(failure) => Err(failure),
+            None => ended,
+        }
     }
 }
 
@@ -473,14 +502,15 @@ pub fn spawn_node(settings: NodeSettings, log: Option<&Path>) -> Result<LocalNod
 
 pub(super) fn spawn_launch(launch: NodeLaunch) -> Result<LocalNode, ClusterError> {
     super::play_role();
-    launch.settings.check().and(launch.options.check()).map_err(ClusterError::Node)?;
+    launch.settings.check().map_err(ClusterError::Node)?;
+    launch.options.check().map_err(ClusterError::Node)?;
     let input = if launch.settings.attached { Stdio::piped() } else { Stdio::null() };
-    let mut child = launch.command()?.stdin(input).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn()?;
+    let mut command = launch.command()?;
+    let mut child = command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn()?;
     let log = launch.log.map(|folder| path_of(&folder, child.id()));
     let settings = Box::new(launch.settings);
-    // A process that takes its role within `main` may have printed other lines before.
-    let lines = child.stdout.take().into_iter().flat_map(|out| BufReader::new(out).lines().map_while(Result::ok));
-    let line = { lines }.find(|line| line.starts_with("{\"")).unwrap_or_default();
+    let output = child.stdout.take();
+    let line = output.and_then(first_json_line).unwrap_or_default();
     match serde_json::from_str::<NodeCard>(&line) {
         Ok(card) => Ok(LocalNode { card, log, child, settings }),
         Err(_) => {
@@ -489,10 +519,18 @@ pub(super) fn spawn_launch(launch: NodeLaunch) -> Result<LocalNode, ClusterError
             let _ = child.kill();
             let ended = child.wait()?;
             let mut why = why.unwrap_or_else(|| format!("its process ended before it was ready ({ended})"));
-            if let Some(log) = log.filter(|log| log.exists()) {
+            if let Some(log) = log
+                && log.exists()
+            {
                 why += &format!("\n(its log: {})", log.display());
             }
             Err(ClusterError::Node(why))
         }
     }
+}
+
+/// A process that takes its role within `main` may have printed other lines before.
+fn first_json_line(output: ChildStdout) -> Option<String> {
+    let mut lines = BufReader::new(output).lines().map_while(Result::ok);
+    lines.find(|line| line.starts_with("{\""))
 }

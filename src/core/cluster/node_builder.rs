@@ -100,7 +100,8 @@ impl NodeBuilder {
     /// The folder below which the node spills objects. The default is the system's folder for temporary files.
     pub fn spill_dir(self, folder: impl Into<PathBuf>) -> Self {
         let folder = folder.into();
-        self.with(|launch| launch.options.spill_dir = Some(std::path::absolute(&folder).unwrap_or(folder)))
+        let absolute = std::path::absolute(&folder).unwrap_or(folder);
+        self.with(|launch| launch.options.spill_dir = Some(absolute))
     }
 
     /// The token that the [new one](Self::token) replaces. The node accepts both.
@@ -141,13 +142,15 @@ impl NodeBuilder {
     }
 
     /// The units of a resource, such as `CPU`, `GPU` or `memory`.
-    pub fn resource(self, name: impl Into<String>, units: f64) -> Self {
-        self.with(|launch| _ = launch.settings.resources.insert(name.into(), units))
+    pub fn resource(mut self, name: impl Into<String>, units: f64) -> Self {
+        self.launch.settings.resources.insert(name.into(), units);
+        self
     }
 
     /// A label, for `label_selector`.
-    pub fn label(self, key: impl Into<String>, value: impl Into<String>) -> Self {
-        self.with(|launch| _ = launch.settings.labels.insert(key.into(), value.into()))
+    pub fn label(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.launch.settings.labels.insert(key.into(), value.into());
+        self
     }
 
     /// The folder from which the node can start again. This needs the feature `rocksdb`.
@@ -244,7 +247,8 @@ impl NodeBuilder {
     /// # Errors
     /// [`ClusterError`].
     pub fn spawn(self) -> Result<LocalNode, ClusterError> {
-        spawn_launch(self.into_launch().map_err(|error| ClusterError::Node(actinic_actors::error::sentence(&error)))?)
+        let launch = self.into_launch().map_err(|error| ClusterError::Node(actinic_actors::error::sentence(&error)))?;
+        spawn_launch(launch)
     }
 
     /// Runs the node in this process until `actinic stop`, SIGTERM or SIGINT. Calls `ready` once it can be used.

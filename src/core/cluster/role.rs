@@ -5,7 +5,7 @@
 
 #[cfg(feature = "node-log")]
 use std::sync::Mutex;
-use std::{io::Write as _, path::PathBuf, process::exit};
+use std::{io::Write as _, path::PathBuf, process::exit, str::FromStr};
 
 use actinic_actors::{
     core_worker::{CoreWorker, NodeConnection},
@@ -57,6 +57,12 @@ pub fn play_role() {
     }
 }
 
+fn parsed_variable<T: FromStr>(name: &str) -> Option<T> {
+    let value = environment::variable(name)?;
+    let text = value.to_str()?;
+    text.parse().ok()
+}
+
 /// Runs a worker until its node ends it.
 fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
     // For tasks the standard input is empty. Whatever they do to it does not affect the detection of the node's end.
@@ -86,12 +92,13 @@ fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
     #[cfg(feature = "chaos")]
     crate::chaos::inject::start_in_worker();
     let core = CoreWorker::new(connection, functions, crate::actor::remote::classes());
-    let lineage_bytes = environment::variable(LINEAGE_VARIABLE).and_then(|bytes| bytes.to_str()?.parse().ok());
-    if let Some(bytes) = lineage_bytes {
+    if let Some(bytes) = parsed_variable(LINEAGE_VARIABLE) {
         core.lineage.set_limit(bytes);
     }
-    let events = environment::variable(EVENTS_VARIABLE).and_then(|events| events.to_str()?.parse().ok());
-    let builder = events.into_iter().fold(RuntimeBuilder::default(), RuntimeBuilder::task_events);
+    let mut builder = RuntimeBuilder::default();
+    if let Some(events) = parsed_variable(EVENTS_VARIABLE) {
+        builder = builder.task_events(events);
+    }
     #[cfg(feature = "opentelemetry")]
     let export =
         crate::telemetry::export_from_env().inspect_err(|error| eprintln!("actinic: cannot export spans: {error}"));
@@ -133,20 +140,20 @@ actinic_actors::linked_on_use! {
 
 /// Runs a node until it is stopped. Its first line of output reports the result of the start.
 fn run_node(launch: NodeLaunch) -> i32 {
-    match launch.log.as_deref().map(LogFile::open).transpose() {
+    match launch.log.as_deref().map(LogFile::open) {
         #[cfg(feature = "node-log")]
-        Ok(Some(file)) => tracing_subscriber::fmt().with_writer(Mutex::new(file)).with_ansi(false).init(),
+        Some(Ok(file)) => tracing_subscriber::fmt().with_writer(Mutex::new(file)).with_ansi(false).init(),
         #[cfg(feature = "node-log")]
-        Ok(None) => {
+        None => {
             // The lines appear between those of the program that has started the node.
-            let level = environment::variable(LOG_VARIABLE).and_then(|level| level.to_str()?.parse().ok());
+            let level = parsed_variable(LOG_VARIABLE);
             let usual = if launch.is_successor { tracing::Level::INFO } else { tracing::Level::WARN };
             let log = tracing_subscriber::fmt().with_max_level(level.unwrap_or(usual));
             log.with_writer(std::io::stderr).with_ansi(false).init();
         }
         #[cfg(not(feature = "node-log"))]
-        Ok(_) => {}
-        Err(error) => {
+        Some(Ok(_)) | None => {}
+        Some(Err(error)) => {
             let why = format!("cannot create its log file in the run directory: {error}");
             let _ = writeln!(std::io::stdout(), "{}", serde_json::json!({ "error": why }));
             return FAILED;
@@ -154,8 +161,11 @@ fn run_node(launch: NodeLaunch) -> i32 {
     }
     if launch.is_successor {
         log!(warn, "the node was declared dead, and joins its cluster again");
-        let ended = launch.run(|_| Ok(())).inspect_err(|error| log!(error, "{}", sentence(error)));
-        return ended.map_or(FAILED, |()| 0);
+        if let Err(error) = launch.run(|_| Ok(())) {
+            log!(error, "{}", sentence(&error));
+            return FAILED;
+        }
+        return 0;
     }
     if !launch.settings.attached {
         // Signals from the terminal must not reach the node.

@@ -1,6 +1,6 @@
 //! The operations of one rank.
 
-use std::fmt;
+use std::{fmt, ops::Range};
 
 use super::{
     core::Target,
@@ -32,7 +32,8 @@ impl fmt::Debug for Communicator {
 
 impl Communicator {
     pub(super) fn new(group: Group, rank: usize) -> Self {
-        let failure = (rank >= group.size).then_some(CollectiveError::NoSuchRank { rank, size: group.size });
+        let failure =
+            if rank < group.size { None } else { Some(CollectiveError::NoSuchRank { rank, size: group.size }) };
         Self { member: Member::join(group, rank), route: None, failure }
     }
 
@@ -65,9 +66,14 @@ impl Communicator {
             if root >= this.size() {
                 return Err(CollectiveError::NoSuchRank { rank: root, size: this.size() });
             }
-            let parts =
-                if this.rank() == root { vec![(Target::Others, this.member.whole(tensor)?)] } else { Vec::new() };
+            let parts = if this.rank() == root {
+                let whole = this.member.whole(tensor)?;
+                vec![(Target::Others, whole)]
+            } else {
+                Vec::new()
+            };
             let received = this.member.relay(&format!("broadcast of {} from rank {root}", T::DTYPE), parts)?;
+            // The root receives no tensor, and each other rank one.
             for of_root in received {
                 *tensor = of_root;
             }
@@ -90,7 +96,9 @@ impl Communicator {
     pub fn allreduce<T: Element>(&mut self, tensor: &mut Tensor<T>, op: ReduceOp) -> Outcome<()> {
         let operation = Operation::new(format!("allreduce({op:?}) of {}{:?}", T::DTYPE, tensor.shape()));
         self.run(|this| {
-            if tensor.size_bytes().saturating_mul((this.size() - 1).max(1)) <= INLINE_BYTES_MAX {
+            let receivers = (this.size() - 1).max(1);
+            let sent_bytes = tensor.size_bytes().saturating_mul(receivers);
+            if sent_bytes <= INLINE_BYTES_MAX {
                 return this.reduce_in_one_step(&operation, tensor.make_mut(), op);
             }
             this.reduce(&operation, tensor, op, true)
@@ -104,7 +112,8 @@ impl Communicator {
     pub fn reduce_scatter<T: Element>(&mut self, mut tensor: Tensor<T>, op: ReduceOp) -> Outcome<Tensor<T>> {
         let operation = Operation::new(format!("reduce_scatter({op:?}) of {}{:?}", T::DTYPE, tensor.shape()));
         self.run(|this| this.reduce(&operation, &mut tensor, op, false))?;
-        Ok(tensor.as_slice()[segment(tensor.len(), self.size(), self.rank())].to_vec().into())
+        let own_segment = segment(tensor.len(), self.size(), self.rank());
+        Ok(tensor.as_slice()[own_segment].to_vec().into())
     }
 
     /// Runs an operation. Its failure is reported to the other ranks, and remembered.
@@ -112,7 +121,7 @@ impl Communicator {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
         }
-        // Stays if the operation panics between two steps.
+        // This failure stays if the operation panics between two steps.
         self.failure = Some(self.member.lost("an operation has panicked"));
         let outcome = operation(self);
         self.failure = outcome.as_ref().err().cloned();
@@ -125,7 +134,10 @@ impl Communicator {
     }
 
     fn with_route(&mut self, operation: &Operation) -> Outcome<(&mut Route, &mut Member)> {
-        let route = self.route.take().map_or_else(|| Route::choose(&mut self.member, &operation.text), Ok)?;
+        let route = match self.route.take() {
+            Some(route) => route,
+            None => Route::choose(&mut self.member, &operation.text)?,
+        };
         Ok((self.route.insert(route), &mut self.member))
     }
 
@@ -136,7 +148,8 @@ impl Communicator {
             (Route::Window(window), member) => {
                 window.write(0, values);
                 window.step(member, operation)?;
-                op.fold_segments((0..member.group.size).map(|rank| window.read(rank, 0, len)).collect(), values);
+                let all = (0..member.group.size).map(|rank| window.read(rank, 0, len)).collect();
+                op.fold_segments(all, values);
             }
             (Route::Streams(neighbours), member) => {
                 let all = Ring { neighbours, member, operation }.share(values)?;
@@ -160,26 +173,36 @@ impl Communicator {
     ) -> Outcome<()> {
         let size = self.size();
         let len = tensor.len();
-        let rounds = |piece_bytes: usize| {
-            let piece_len = piece_bytes / size_of::<T>();
-            let pieces = move |round| {
-                (0..size).map(|rank| piece_of(segment(len, size, rank), round, piece_len)).collect::<Vec<_>>()
-            };
-            (0..segment(len, size, 0).len().div_ceil(piece_len).max(1)).map(pieces)
-        };
         match self.with_route(operation)? {
-            (Route::Window(window), member) => rounds(window::piece_bytes(size))
-                .try_for_each(|pieces| window.reduce((member, operation), tensor.make_mut(), &pieces, op, is_shared)),
+            (Route::Window(window), member) => {
+                for pieces in rounds(len, size, window::piece_bytes(size) / size_of::<T>()) {
+                    window.reduce((member, operation), tensor.make_mut(), &pieces, op, is_shared)?;
+                }
+                Ok(())
+            }
             (Route::Streams(neighbours), member) => {
                 Ring { neighbours, member, operation }.reduce(tensor.make_mut(), op, is_shared)
             }
-            (Route::Relayed(algorithm), member) => rounds(STORED_PIECE_BYTES).try_for_each(|pieces| {
-                let mut round = Round { member, operation: &operation.text, tensor, pieces };
-                match algorithm {
-                    Algorithm::Direct => round.direct(op, is_shared),
-                    Algorithm::Ring => round.ring(op, is_shared),
+            (Route::Relayed(algorithm), member) => {
+                for pieces in rounds(len, size, STORED_PIECE_BYTES / size_of::<T>()) {
+                    let mut round = Round { member, operation: &operation.text, tensor, pieces };
+                    match algorithm {
+                        Algorithm::Direct => round.direct(op, is_shared)?,
+                        Algorithm::Ring => round.ring(op, is_shared)?,
+                    }
                 }
-            }),
+                Ok(())
+            }
         }
     }
+}
+
+/// For each round of a reduction of `len` elements among `size` ranks: one piece of each rank's segment.
+fn rounds(len: usize, size: usize, piece_len: usize) -> impl Iterator<Item = Vec<Range<usize>>> {
+    let longest_segment = segment(len, size, 0);
+    let count = longest_segment.len().div_ceil(piece_len).max(1);
+    (0..count).map(move |round| {
+        let segments = (0..size).map(|rank| segment(len, size, rank));
+        segments.map(|segment| piece_of(segment, round, piece_len)).collect()
+    })
 }

@@ -51,7 +51,8 @@ impl Exchange {
             Ok(completed) => (completed, "its communicator was dropped".to_owned()),
             Err(error) => match error.kind() {
                 TaskErrorKind::OwnerDied { reason, .. } => {
-                    (0, format!("its process was lost ({})", reason.split(';').next().unwrap_or(reason)))
+                    let first_clause = reason.split(';').next().unwrap_or(reason);
+                    (0, format!("its process was lost ({first_clause})"))
                 }
                 _ => (0, format!("its process was lost ({error})")),
             },
@@ -68,7 +69,10 @@ impl Exchange {
     ) -> Answer {
         let (waiter, answer) = oneshot::channel();
         self.decide(|core| core.on_arrival(rank, Arrival { step, operation, parts, waiter }));
-        Answer(answer.await.unwrap_or_else(|_| Err(CollectiveError::Unavailable("its actor has ended".to_owned()))))
+        match answer.await {
+            Ok(received) => Answer(received),
+            Err(_) => Answer(Err(CollectiveError::Unavailable("its actor has ended".to_owned()))),
+        }
     }
 
     pub(super) async fn time_out(&self, rank: usize, timeout: Duration) {

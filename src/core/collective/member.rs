@@ -47,10 +47,13 @@ thread_local! {
 
 /// Polls for a short time, and returns whether it has succeeded. It yields, since the awaited rank may need this processor.
 pub(super) fn spin(poll: &mut dyn FnMut() -> Outcome<bool>) -> Outcome<bool> {
-    let yields = WAITS_WITHOUT_YIELD.replace(WAITS_WITHOUT_YIELD.get().saturating_sub(1)) == 0;
+    let waits_without_yield = WAITS_WITHOUT_YIELD.get();
+    WAITS_WITHOUT_YIELD.set(waits_without_yield.saturating_sub(1));
+    let yields = waits_without_yield == 0;
     let began = Instant::now();
     let mut poll_for = |limit| loop {
-        if poll()? {
+        let has_succeeded = poll()?;
+        if has_succeeded {
             return Outcome::Ok(true);
         }
         let now = Instant::now();
@@ -64,11 +67,15 @@ pub(super) fn spin(poll: &mut dyn FnMut() -> Outcome<bool>) -> Outcome<bool> {
             }
         }
     };
-    if poll_for(POLL_WITH_CPU)? {
+    let has_succeeded = poll_for(POLL_WITH_CPU)?;
+    if has_succeeded {
         return Ok(true);
     }
     let engine = context::with_thread(|thread| thread.engine().clone())?;
-    Ok(yields && blocking::blocked(&engine, || poll_for(POLL_MAX))?)
+    if !yields {
+        return Ok(false);
+    }
+    blocking::blocked(&engine, || poll_for(POLL_MAX))
 }
 
 pub(super) struct Member {
@@ -90,8 +97,10 @@ impl Member {
     }
 
     pub(super) fn next_step(&mut self) -> Outcome<u64> {
-        // A rank that never sleeps would not notice that otherwise.
-        if let Some(task) = crate::is_interrupted().then(context::current_task).flatten() {
+        // A rank that never sleeps would not notice an interruption otherwise.
+        if crate::is_interrupted()
+            && let Some(task) = context::current_task()
+        {
             return Err(task.head().cancelled_error().into());
         }
         self.sleeping = None;
@@ -109,8 +118,9 @@ impl Member {
         let step = self.next_step()?;
         let answer = self.group.exchange.step(self.rank, step, operation, Some(parts));
         match answer.get_timeout(self.group.timeout) {
+            Ok(Answer(received)) => received,
             Err(error) if error.is_timeout() => self.time_out(&answer),
-            received => received?.0,
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -118,25 +128,33 @@ impl Member {
     pub(super) fn sleep(&mut self, operation: &Operation, signal: Option<ObjectRef<()>>) -> Outcome<()> {
         let call = || self.group.exchange.step(self.rank, self.step, &operation.text, None);
         let answer = self.sleeping.get_or_insert_with(call).clone();
-        let objects: Vec<_> = signal.iter().map(ObjectRef::as_object).chain([answer.as_object()]).collect();
+        let objects = match &signal {
+            Some(signal) => vec![signal.as_object(), answer.as_object()],
+            None => vec![answer.as_object()],
+        };
         let engine = context::with_thread(|thread| thread.engine().clone())?;
-        if !blocking::sleep_for(&engine, WaitKind::Some, &objects, 1, blocking::deadline_after(self.group.timeout))? {
+        let deadline = blocking::deadline_after(self.group.timeout);
+        let is_woken = blocking::sleep_for(&engine, WaitKind::Some, &objects, 1, deadline)?;
+        if !is_woken {
             self.time_out(&answer)?;
         } else if answer.has_come() {
             self.sleeping = None;
-            answer.get()?.0?;
+            let Answer(received) = answer.get()?;
+            received?;
         }
         Ok(())
     }
 
     /// Waits for the answer, since the actor may need this rank's CPU.
     pub(super) fn wake_others(&self) -> Outcome<()> {
-        Ok(self.group.exchange.wake(self.step).get_timeout(self.group.timeout.max(VERDICT_WAIT_MIN))?)
+        let answer = self.group.exchange.wake(self.step);
+        Ok(answer.get_timeout(self.group.timeout.max(VERDICT_WAIT_MIN))?)
     }
 
     fn time_out(&self, answer: &ObjectRef<Answer>) -> Outcome<Vec<Part>> {
         self.group.exchange.time_out(self.rank, self.group.timeout);
-        answer.get_timeout(self.group.timeout.max(VERDICT_WAIT_MIN))?.0
+        let Answer(received) = answer.get_timeout(self.group.timeout.max(VERDICT_WAIT_MIN))?;
+        received
     }
 
     /// Data of another rank cannot be read or written. Returns the group's first failure, which is mostly the cause.

@@ -46,12 +46,15 @@ impl ClusterLink {
     /// Looks for the cluster anew, since the last node of this machine may have ended. Only an address can lead to another cluster.
     fn connect(&mut self) -> Fallible<State> {
         let state = self.which.state()?;
-        let former = self.state.as_ref().filter(|_| self.which.address().is_none());
-        if former.is_some_and(|former| former.cluster_id() != state.cluster_id()) {
+        if let Some(former) = &self.state
+            && self.which.address().is_none()
+            && former.cluster_id() != state.cluster_id()
+        {
             return Err("another cluster has taken its place".into());
         }
         self.token = self.which.token()?.unwrap_or_default();
-        Ok(self.state.insert(state).clone())
+        self.state = Some(state.clone());
+        Ok(state)
     }
 
     pub(super) fn poll(&mut self) -> Fallible<PollAnswer> {
@@ -79,13 +82,15 @@ impl ClusterLink {
         let silent = self.silent_node(&state, loads.into_keys(), &answered)?;
         // After a rotation, a node of this machine has the new token.
         let id = state.cluster_id().unwrap_or_default();
-        if let Some(found) = find().unwrap_or_default().into_iter().find(|found| found.card.cluster == id) {
+        let local_nodes = find().unwrap_or_default();
+        if let Some(found) = local_nodes.into_iter().find(|found| found.card.cluster == id) {
             self.token = found.card.token;
         }
         let voters: BTreeMap<String, bool> = status.gcs.shards.into_iter().flatten().collect();
         let live: Vec<&str> = voters.iter().filter(|(_, is_alive)| **is_alive).map(|(at, _)| at.as_str()).collect();
         let access = ClusterAccess { join: live.join(","), token: self.token.clone() };
-        Ok(PollAnswer { demand: ClusterDemand { nodes, is_complete: silent.is_none(), voters }, silent, access, lost })
+        let demand = ClusterDemand { nodes, is_complete: silent.is_none(), voters };
+        Ok(PollAnswer { demand, silent, access, lost })
     }
 
     /// A node without a connection is missing from an answer without any warning. Only the control store says whether it is dead.
@@ -118,5 +123,6 @@ impl ClusterLink {
 }
 
 fn lost_instances(state: &State) -> Fallible<Vec<Instance>> {
-    Ok(state.lost_nodes()?.iter().filter_map(|node| Instance::of_labels(&node.labels)).collect())
+    let lost = state.lost_nodes()?;
+    Ok(lost.iter().filter_map(|node| Instance::of_labels(&node.labels)).collect())
 }

@@ -67,11 +67,17 @@ pub(super) struct KindConfig {
     pub(super) template: Option<String>,
 }
 
+fn has_port(address: &str) -> bool {
+    let Some((_, port)) = address.rsplit_once(':') else { return false };
+    port.trim().parse::<u16>().is_ok()
+}
+
 impl AutoscaleConfig {
     pub(super) fn read(path: &Path) -> Result<Self, String> {
         let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-        let config = serde_norway::from_str::<Self>(&text).map_err(|error| error.to_string());
-        config.and_then(|config| config.check().map(|()| config)).map_err(|why| format!("{}: {why}", path.display()))
+        let config: Self = serde_norway::from_str(&text).map_err(|why| format!("{}: {why}", path.display()))?;
+        config.check().map_err(|why| format!("{}: {why}", path.display()))?;
+        Ok(config)
     }
 
     fn check(&self) -> Result<(), String> {
@@ -81,9 +87,9 @@ impl AutoscaleConfig {
         if self.start_seconds == 0 {
             return Err("start_seconds: no node can join in 0 s".to_owned());
         }
-        let has_port =
-            |address: &str| address.rsplit_once(':').is_some_and(|(_, port)| port.trim().parse::<u16>().is_ok());
-        if let Some(address) = self.join.iter().flat_map(|join| join.split(',')).find(|address| !has_port(address)) {
+        if let Some(join) = &self.join
+            && let Some(address) = join.split(',').find(|address| !has_port(address))
+        {
             return Err(format!("join: '{address}' is not HOST:PORT"));
         }
         for (name, kind) in &self.kinds {
@@ -122,7 +128,8 @@ impl KindConfig {
             }
         }
         for (key, value) in &self.labels {
-            check_name(key).and(check_text(value)).map_err(|why| format!("labels: {why}"))?;
+            check_name(key).map_err(|why| format!("labels: {why}"))?;
+            check_text(value).map_err(|why| format!("labels: {why}"))?;
             if key.contains(['=', ',']) || value.contains(',') {
                 return Err(format!("labels: '{key}: {value}' cannot contain ',', and its key cannot contain '='"));
             }
@@ -130,40 +137,44 @@ impl KindConfig {
                 return Err(format!("labels: the autoscaler sets {key}"));
             }
         }
-        match (provider, &self.template) {
-            (ProviderConfig::Kubernetes(_), Some(name)) if name.split('.').all(is_dns_label) => Ok(()),
-            (ProviderConfig::Kubernetes(_), _) => Err("template: give the name of a PodTemplate".to_owned()),
-            (_, Some(_)) => Err("template: only the provider kubernetes has templates".to_owned()),
-            (_, None) => self.check_args(),
+        if matches!(provider, ProviderConfig::Kubernetes(_)) {
+            return match &self.template {
+                Some(name) if name.split('.').all(is_dns_label) => Ok(()),
+                _ => Err("template: give the name of a PodTemplate".to_owned()),
+            };
         }
+        if self.template.is_some() {
+            return Err("template: only the provider kubernetes has templates".to_owned());
+        }
+        self.check_args()
     }
 
     /// Not for pods, since Kubernetes replaces variables in their arguments.
     fn check_args(&self) -> Result<(), String> {
         let start = ["actinic", "start", "--block", "--join", "HOST:PORT"];
-        let Err(error) = crate::Command::try_parse_from(start.into_iter().chain(self.args.iter().map(String::as_str)))
-        else {
-            return Ok(());
-        };
+        let command_line = start.into_iter().chain(self.args.iter().map(String::as_str));
+        let Err(error) = crate::Command::try_parse_from(command_line) else { return Ok(()) };
         let error = error.to_string();
-        Err(format!("args: {}", error.lines().next().unwrap_or_default().trim_start_matches("error: ")))
+        let first_line = error.lines().next().unwrap_or_default();
+        Err(format!("args: {}", first_line.trim_start_matches("error: ")))
     }
 
     fn declared(&self) -> NodeKind {
-        // The size of the object store is given like a resource, but no task can demand it.
-        let resources = self.resources.iter().filter(|(name, _)| *name != "object_store_memory");
-        NodeKind {
-            min: self.min,
-            max: self.max,
-            resources: resources.fold(ResourceSet::new(), |all, (name, units)| all.with(name, *units)),
-            labels: self.labels.clone(),
+        let mut resources = ResourceSet::new();
+        for (name, units) in &self.resources {
+            // The size of the object store is given like a resource, but no task can demand it.
+            if name != "object_store_memory" {
+                resources = resources.with(name, *units);
+            }
         }
+        NodeKind { min: self.min, max: self.max, resources, labels: self.labels.clone() }
     }
 
     /// The options of `actinic start` that give a node its resources and labels.
     pub(super) fn options(&self, instance: &Instance) -> Vec<String> {
         let resources = self.resources.iter().map(|(name, units)| format!("--resource={name}={units}"));
         let labels = self.labels.iter().map(|(key, value)| (key.as_str(), value.as_str())).chain(instance.labels());
-        resources.chain(labels.map(|(key, value)| format!("--label={key}={value}"))).collect()
+        let labels = labels.map(|(key, value)| format!("--label={key}={value}"));
+        resources.chain(labels).collect()
     }
 }

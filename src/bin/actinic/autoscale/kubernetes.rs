@@ -61,9 +61,17 @@ fn roots(path: &Path) -> Result<RootCerts, String> {
         _ => None,
     });
     let certificates: Vec<_> = certificates.collect();
-    match certificates.is_empty() {
-        true => Err(format!("{} has no certificate in PEM format", path.display())),
-        false => Ok(certificates.into()),
+    if certificates.is_empty() {
+        return Err(format!("{} has no certificate in PEM format", path.display()));
+    }
+    Ok(certificates.into())
+}
+
+/// The `given` file, or the file `name` of this pod's service account.
+fn account_file(given: Option<&Path>, name: &str) -> PathBuf {
+    match given {
+        Some(path) => path.to_owned(),
+        None => Path::new(SERVICE_ACCOUNT).join(name),
     }
 }
 
@@ -72,16 +80,14 @@ impl Kubernetes {
         let server = config.server.clone().or_else(server_of_this_pod);
         let server =
             server.ok_or("this is no pod, since KUBERNETES_SERVICE_HOST is unset; set provider.kubernetes.server")?;
-        let file =
-            |given: &Option<PathBuf>, name| given.clone().unwrap_or_else(|| Path::new(SERVICE_ACCOUNT).join(name));
         let roots = match server.split_once("://") {
-            Some(("https", _)) => roots(&file(&config.ca_file, "ca.crt"))?,
+            Some(("https", _)) => roots(&account_file(config.ca_file.as_deref(), "ca.crt"))?,
             Some(("http", _)) => RootCerts::new_with_certs(&[]),
             _ => return Err(format!("provider.kubernetes.server: '{server}' does not begin with https:// or http://")),
         };
         let namespace = match &config.namespace {
             Some(namespace) => namespace.clone(),
-            None => read(&file(&None, "namespace"), "namespace")?,
+            None => read(&account_file(None, "namespace"), "namespace")?,
         };
         if !is_dns_label(&namespace) {
             return Err(format!("provider.kubernetes.namespace: '{namespace}' is no valid name"));
@@ -92,15 +98,21 @@ impl Kubernetes {
             .root_certs(roots);
         // A proxy or a redirect would take the token to another host.
         let agent = Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
+        let mut templates = BTreeMap::new();
+        for (name, kind) in kinds {
+            if let Some(template) = &kind.template {
+                templates.insert(name.clone(), template.clone());
+            }
+        }
         Ok(Self {
             agent: agent.timeout_global(Some(TIMEOUT)).tls_config(tls.build()).build().into(),
             base: format!("{}/api/v1/namespaces/{namespace}", server.trim_end_matches('/')),
-            token_file: file(&config.token_file, "token"),
-            templates: kinds.iter().filter_map(|(name, kind)| Some((name.clone(), kind.template.clone()?))).collect(),
+            token_file: account_file(config.token_file.as_deref(), "token"),
+            templates,
         })
     }
 
-    /// Returns the body of a successful answer. What is not there counts as deleted.
+    /// Returns the body of a successful answer. The deletion of a missing object succeeds.
     fn request(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<Value, String> {
         let url = format!("{}/{path}", self.base);
         let failed = |why: &dyn std::fmt::Display| format!("{method} {url}: {why}");
@@ -109,18 +121,31 @@ impl Kubernetes {
         let request = Request::builder().method(method).uri(&url).header("Authorization", format!("Bearer {token}"));
         let sent = match body {
             Some(body) => {
-                request.header("Content-Type", "application/json").body(body.to_string()).map(|all| self.agent.run(all))
+                let request = request.header("Content-Type", "application/json");
+                let request = request.body(body.to_string()).map_err(|error| failed(&error))?;
+                self.agent.run(request)
             }
-            None => request.body(()).map(|all| self.agent.run(all)),
+            None => {
+                let request = request.body(()).map_err(|error| failed(&error))?;
+                self.agent.run(request)
+            }
         };
-        let mut response = sent.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
+        let mut response = sent.map_err(|error| failed(&error))?;
         let status = response.status();
         let bytes = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
-        let answer = serde_json::from_slice::<Value>(&bytes.map_err(|error| failed(&error))?);
+        let bytes = bytes.map_err(|error| failed(&error))?;
+        if method == Method::DELETE && status == StatusCode::NOT_FOUND {
+            return Ok(Value::Null);
+        }
+        let answer = serde_json::from_slice::<Value>(&bytes);
+        if status.is_success() {
+            return answer.map_err(|error| failed(&error));
+        }
         match answer {
-            _ if method == Method::DELETE && status == StatusCode::NOT_FOUND => Ok(Value::Null),
-            answer if status.is_success() => answer.map_err(|error| failed(&error)),
-            Ok(answer) => Err(failed(&format!("{status}: {}", answer["message"].as_str().unwrap_or_default()))),
+            Ok(answer) => {
+                let message = answer["message"].as_str().unwrap_or_default();
+                Err(failed(&format!("{status}: {message}")))
+            }
             Err(_) => Err(failed(&status)),
         }
     }
@@ -142,33 +167,47 @@ impl Kubernetes {
     pub(super) fn list(&self) -> Result<Vec<ListedPod>, String> {
         let path = format!("pods?labelSelector={}", INSTANCE_LABEL.replace('/', "%2F"));
         let list = self.request(&Method::GET, &path, None)?;
-        Ok(list["items"].as_array().into_iter().flatten().filter_map(|pod| self.listed(pod)).collect())
+        let Some(pods) = list["items"].as_array() else { return Ok(Vec::new()) };
+        Ok(pods.iter().filter_map(|pod| self.listed(pod)).collect())
     }
 
     fn listed(&self, pod: &Value) -> Option<ListedPod> {
         let metadata = &pod["metadata"];
-        let instance = Instance::of_labels(&serde_json::from_value(metadata["labels"].clone()).ok()?)?;
+        let labels = serde_json::from_value(metadata["labels"].clone()).ok()?;
+        let instance = Instance::of_labels(&labels)?;
         let template = self.templates.get(&instance.kind)?;
         let mut owners = metadata["ownerReferences"].as_array().into_iter().flatten();
         let is_own = metadata["name"] == instance.name && owners.all(|owner| owner["name"] == *template);
-        let end =
-            pod["status"]["phase"].as_str().filter(|phase| ["Succeeded", "Failed"].contains(phase)).map(|phase| {
-                let ended = &pod["status"]["containerStatuses"][0]["state"]["terminated"];
-                match (ended["exitCode"].as_i64(), ended["reason"].as_str()) {
-                    (Some(code), Some(reason)) => format!("its pod has ended with the exit code {code} ({reason})"),
-                    _ => format!("its pod is in the phase {phase}"),
-                }
-            });
-        (is_own && metadata["deletionTimestamp"].is_null()).then_some((instance, end))
+        let is_being_deleted = !metadata["deletionTimestamp"].is_null();
+        if !is_own || is_being_deleted {
+            return None;
+        }
+        Some((instance, end_of(pod)))
     }
+}
+
+/// Why the pod has ended, if it has.
+fn end_of(pod: &Value) -> Option<String> {
+    let phase = pod["status"]["phase"].as_str()?;
+    if !["Succeeded", "Failed"].contains(&phase) {
+        return None;
+    }
+    let ended = &pod["status"]["containerStatuses"][0]["state"]["terminated"];
+    if let Some(code) = ended["exitCode"].as_i64()
+        && let Some(reason) = ended["reason"].as_str()
+    {
+        return Some(format!("its pod has ended with the exit code {code} ({reason})"));
+    }
+    Some(format!("its pod is in the phase {phase}"))
 }
 
 fn pod_of(template: &Value, instance: &Instance, args: &[String]) -> Option<Value> {
     let mut spec = template["template"]["spec"].as_object()?.clone();
-    let container = spec.get_mut("containers")?.get_mut(0)?.as_object_mut()?;
-    let mut all = container.get("args").and_then(Value::as_array).cloned().unwrap_or_default();
-    all.extend(args.iter().map(|arg| json!(arg)));
-    container.insert("args".to_owned(), all.into());
+    let containers = spec.get_mut("containers")?;
+    let container = containers.get_mut(0)?.as_object_mut()?;
+    let mut all_args = container.get("args").and_then(Value::as_array).cloned().unwrap_or_default();
+    all_args.extend(args.iter().map(|arg| json!(arg)));
+    container.insert("args".to_owned(), all_args.into());
     spec.insert("restartPolicy".to_owned(), "Never".into());
     let given = &template["template"]["metadata"];
     let mut labels = given["labels"].as_object().cloned().unwrap_or_default();

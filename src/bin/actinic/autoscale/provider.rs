@@ -46,7 +46,8 @@ impl Provider {
                 ProviderBackend::Command { start: start.clone(), stop: stop.clone() }
             }
             ProviderConfig::Kubernetes(api) => {
-                ProviderBackend::Kubernetes(Arc::new(Kubernetes::new(api, &config.kinds)?))
+                let api = Kubernetes::new(api, &config.kinds)?;
+                ProviderBackend::Kubernetes(Arc::new(api))
             }
         };
         Ok(Self { config, backend })
@@ -73,8 +74,11 @@ impl Provider {
                 // An upgrade may have replaced the file.
                 let exe = std::env::current_exe().ok().filter(|exe| exe.exists());
                 let mut command = Command::new(exe.unwrap_or_else(|| "/proc/self/exe".into()));
+                command.arg("start");
                 // Each node would detect all GPUs of the machine.
-                command.arg("start").args((!kind.resources.contains_key(GPU)).then_some("--resource=GPU=0"));
+                if !kind.resources.contains_key(GPU) {
+                    command.arg("--resource=GPU=0");
+                }
                 command.stdout(Stdio::null());
                 command
             }
@@ -92,7 +96,8 @@ impl Provider {
                 return blocking(move || api.create(&instance, &args)).await;
             }
         };
-        command.arg("--join").arg(self.config.join.as_ref().unwrap_or(&access.join)).args(options).args(&kind.args);
+        let join = self.config.join.as_ref().unwrap_or(&access.join);
+        command.arg("--join").arg(join).args(options).args(&kind.args);
         run(command, instance, access, abandoned).await.map_err(|why| format!("its start command {why}"))
     }
 
@@ -155,7 +160,8 @@ async fn run(
 }
 
 fn pid(number: u32) -> Option<Pid> {
-    Pid::from_raw(number.try_into().ok()?)
+    let raw = i32::try_from(number).ok()?;
+    Pid::from_raw(raw)
 }
 
 /// Waits for the end of a node of this machine, and kills one that hangs.

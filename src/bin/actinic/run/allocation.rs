@@ -32,12 +32,18 @@ pub(super) struct Allocation {
 struct Environment<F>(F);
 
 impl<F: Fn(&str) -> Option<String>> Environment<F> {
+    fn text(&self, name: &str) -> Option<String> {
+        let Self(variable) = self;
+        variable(name)
+    }
+
     fn get<T: FromStr>(&self, name: &str) -> Option<T> {
-        self.0(name)?.parse().ok()
+        self.text(name)?.parse().ok()
     }
 
     fn list(&self, name: &str) -> Vec<String> {
-        self.0(name).unwrap_or_default().split(',').filter(|one| !one.is_empty()).map(str::to_owned).collect()
+        let text = self.text(name).unwrap_or_default();
+        text.split(',').filter(|one| !one.is_empty()).map(str::to_owned).collect()
     }
 
     /// Divides the GPUs among the tasks that see them. Unless Slurm binds GPUs to tasks, those are all tasks of the machine.
@@ -55,13 +61,20 @@ impl Allocation {
     /// since it then sets no variable for memory.
     pub(super) fn of(variable: impl Fn(&str) -> Option<String>, describe: impl FnOnce(u64) -> String) -> Option<Self> {
         let env = Environment(variable);
-        let step = env.get::<u32>("SLURM_STEP_ID").filter(|step| *step < SPECIAL_STEPS)?;
+        let step: u32 = env.get("SLURM_STEP_ID")?;
+        if step >= SPECIAL_STEPS {
+            return None;
+        }
         let job: u64 = env.get("SLURM_JOB_ID")?;
         let restarts: u32 = env.get("SLURM_RESTART_COUNT").unwrap_or(0);
         let local_task: usize = env.get("SLURM_LOCALID")?;
         let local_tasks = env.list("SLURM_GTIDS").len().max(local_task + 1);
-        let share = |all: u64| (all + (local_tasks - 1 - local_task) as u64) / local_tasks as u64;
-        let cpus = env.get("SLURM_CPUS_PER_TASK").or(env.get("SLURM_CPUS_ON_NODE").map(share)).unwrap_or(1).max(1);
+        // The first tasks of the machine get the remainder.
+        let later_tasks = local_tasks - 1 - local_task;
+        let share = |all: u64| (all + later_tasks as u64) / local_tasks as u64;
+        let cpus_of_task = env.get("SLURM_CPUS_PER_TASK");
+        let share_of_cpus = env.get("SLURM_CPUS_ON_NODE").map(share);
+        let cpus = cpus_of_task.or(share_of_cpus).unwrap_or(1).max(1);
         let gpus = env.gpus(local_task, local_tasks);
         let given = MEMORY.map(|(name, _)| env.get(name));
         let [per_node, per_gpu, per_cpu] = if given == [None; 3] { memory_in(&describe(job)) } else { given };
@@ -70,14 +83,17 @@ impl Allocation {
             per_gpu.map(|mib| mib.saturating_mul(gpus.len() as u64)),
             per_cpu.map(|mib| mib.saturating_mul(cpus)),
         ];
+        let memory_mib = memory.into_iter().flatten().find(|mib| *mib > 0);
+        let task = env.get("SLURM_PROCID")?;
+        let tasks = env.get("SLURM_STEP_NUM_TASKS")?;
         Some(Self {
             step: format!("{job}-{restarts}-{step}"),
-            task: env.get("SLURM_PROCID")?,
-            tasks: env.get("SLURM_STEP_NUM_TASKS")?,
+            task,
+            tasks,
             local_tasks,
             hosts: ["SLURMD_NODENAME", "SLURM_LAUNCH_NODE_IPADDR"].iter().filter_map(|name| env.get(name)).collect(),
             cpus,
-            memory_bytes: memory.into_iter().flatten().find(|mib| *mib > 0).map(|mib| mib.saturating_mul(MIB)),
+            memory_bytes: memory_mib.map(|mib| mib.saturating_mul(MIB)),
             gpus,
         })
     }
@@ -92,11 +108,21 @@ pub(super) fn describe_job(job: u64) -> String {
 /// The [`MEMORY`] in the description of a job, in MiB.
 fn memory_in(description: &str) -> [Option<u64>; 3] {
     MEMORY.map(|(_, field)| {
-        let size = description.split_whitespace().find_map(|word| word.strip_prefix(field))?.rsplit(':').next()?;
-        let units = [("M", 0), ("G", 10), ("T", 20), ("", 0)];
-        let (number, shift) = units.into_iter().find_map(|(unit, shift)| Some((size.strip_suffix(unit)?, shift)))?;
-        Some((number.parse::<f64>().ok()? * f64::from(1 << shift)) as u64)
+        let value = description.split_whitespace().find_map(|word| word.strip_prefix(field))?;
+        let size = value.rsplit(':').next()?;
+        parse_mib(size)
     })
+}
+
+/// Parses a size such as `1.5G`. A size without a unit is in MiB.
+fn parse_mib(size: &str) -> Option<u64> {
+    for (unit, mib_per_unit) in [("M", 1), ("G", 1 << 10), ("T", 1 << 20), ("", 1)] {
+        if let Some(number) = size.strip_suffix(unit) {
+            let number: f64 = number.parse().ok()?;
+            return Some((number * f64::from(mib_per_unit)) as u64);
+        }
+    }
+    None
 }
 
 #[cfg(test)]

@@ -34,7 +34,8 @@ impl Invitation {
         let draft = path.with_extension("draft");
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
         let draft = Published(draft);
-        file.write_all(&serde_json::to_vec(self)?)?;
+        let contents = serde_json::to_vec(self)?;
+        file.write_all(&contents)?;
         // NFS sends the contents at the close.
         drop(file);
         fs::rename(&draft.0, path)?;
@@ -44,19 +45,24 @@ impl Invitation {
     /// `None` while the file does not exist.
     pub(super) fn read(path: &Path) -> io::Result<Option<Self>> {
         // NFS caches the absence of a file until its folder is opened.
-        let _ = path.parent().map(fs::read_dir);
+        if let Some(folder) = path.parent() {
+            let _ = fs::read_dir(folder);
+        }
         let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
         let mut file = match File::options().read(true).custom_flags(flags.bits() as i32).open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened?,
         };
         let meta = file.metadata()?;
-        if meta.uid() != rustix::process::geteuid().as_raw() || meta.mode() & 0o077 != 0 {
+        let is_own = meta.uid() == rustix::process::geteuid().as_raw();
+        let is_open_to_others = meta.mode() & 0o077 != 0;
+        if !is_own || is_open_to_others {
             return Err(io::Error::other("it is not private to this user"));
         }
         let mut text = String::new();
         file.read_to_string(&mut text)?;
-        Ok(Some(serde_json::from_str(&text)?))
+        let invitation = serde_json::from_str(&text)?;
+        Ok(Some(invitation))
     }
 }
 

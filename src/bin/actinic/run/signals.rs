@@ -25,9 +25,10 @@ impl Signals {
     pub(super) fn catch() -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let entered = runtime.enter();
-        let streams = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
+        let terminated = signal(SignalKind::terminate())?;
+        let interrupted = signal(SignalKind::interrupt())?;
         drop(entered);
-        Ok(Self { streams, runtime })
+        Ok(Self { streams: [terminated, interrupted], runtime })
     }
 
     /// Waits for a signal.
@@ -44,7 +45,11 @@ impl Signals {
                     ended = child.wait() => return ended,
                     signal = next(&mut self.streams) => signal,
                 };
-                let _ = child.id().and_then(|pid| Pid::from_raw(pid as i32)).map(|pid| kill_process(pid, signal));
+                if let Some(id) = child.id()
+                    && let Some(pid) = Pid::from_raw(id as i32)
+                {
+                    let _ = kill_process(pid, signal);
+                }
             }
         })
     }

@@ -5,7 +5,7 @@
 
 use std::{
     collections::BTreeSet,
-    net::{Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     thread,
     time::{Duration, Instant},
@@ -51,8 +51,12 @@ pub(super) fn run(run: &Run, allocation: &Allocation) -> Outcome {
 
 fn with_resources(node: NodeBuilder, run: &Run, allocation: &Allocation) -> NodeBuilder {
     let local_tasks = allocation.local_tasks as f64;
-    let memory = allocation.memory_bytes.map_or(machine_memory() as f64 / local_tasks, |bytes| bytes as f64);
-    let store = (store_config(None).capacity_bytes as f64 / local_tasks).min(0.3 * memory);
+    let memory = match allocation.memory_bytes {
+        Some(bytes) => bytes as f64,
+        None => machine_memory() as f64 / local_tasks,
+    };
+    let share_of_store = store_config(None).capacity_bytes as f64 / local_tasks;
+    let store = share_of_store.min(0.3 * memory);
     node.resource("CPU", run.num_cpus.unwrap_or(allocation.cpus as f64))
         .resource("GPU", allocation.gpus.len() as f64)
         .resource("memory", memory.floor())
@@ -62,10 +66,21 @@ fn with_resources(node: NodeBuilder, run: &Run, allocation: &Allocation) -> Node
 
 /// A free port that the other tasks can reach.
 fn address_to_listen(allocation: &Allocation) -> SocketAddr {
-    let towards = |host: &String| NodeSettings::listen_by_default(Some(&format!("{host}:0"))).ok().map(|at| at.ip());
-    let beyond = || allocation.hosts.iter().filter_map(towards).find(|ip| !ip.is_loopback()).or_else(own_address);
-    let ip = if allocation.tasks > allocation.local_tasks { beyond() } else { None };
+    let has_other_machines = allocation.tasks > allocation.local_tasks;
+    let ip = if has_other_machines { ip_towards(&allocation.hosts) } else { None };
     SocketAddr::new(ip.unwrap_or(Ipv4Addr::LOCALHOST.into()), 0)
+}
+
+/// This machine's address on the route to the first of `hosts` beyond loopback, or else on the default route.
+fn ip_towards(hosts: &[String]) -> Option<IpAddr> {
+    for host in hosts {
+        if let Ok(address) = NodeSettings::listen_by_default(Some(&format!("{host}:0")))
+            && !address.ip().is_loopback()
+        {
+            return Some(address.ip());
+        }
+    }
+    own_address()
 }
 
 fn lead(run: &Run, allocation: &Allocation, file: &Path) -> Outcome {
@@ -73,8 +88,8 @@ fn lead(run: &Run, allocation: &Allocation, file: &Path) -> Outcome {
     let node = NodeBuilder::head().gcs_replicas(1).grace(GRACE).tls(NodeTls { always: true, files: None });
     let node = with_resources(node, run, allocation).listen(address_to_listen(allocation)).spawn()?;
     let first = node_of(&node.card.address)?;
-    let ended = gather(run, allocation, &first, file, &mut signals);
-    let ended = ended.and_then(|()| run.program_on(&node.card.address, &mut signals));
+    let gathered = gather(run, allocation, &first, file, &mut signals);
+    let ended = gathered.and_then(|()| run.program_on(&node.card.address, &mut signals));
     stop_others(&first);
     let _ = ask(&first, Caller::Stop);
     ended
@@ -95,8 +110,13 @@ fn gather(run: &Run, allocation: &Allocation, first: &Found, file: &Path, signal
         if let Some(signal) = signals.wait(POLL) {
             return Err(Exit(128 + signal.as_raw() as u8).into());
         }
-        for node in ask(first, Caller::Status)?.nodes {
-            node.spec.labels.get(TASK_LABEL).and_then(|task| task.parse().ok()).map(|task| missing.remove(&task));
+        let status = ask(first, Caller::Status)?;
+        for node in status.nodes {
+            if let Some(label) = node.spec.labels.get(TASK_LABEL)
+                && let Ok(task) = label.parse::<usize>()
+            {
+                missing.remove(&task);
+            }
         }
         if missing.is_empty() {
             return Ok(());
@@ -113,14 +133,16 @@ fn gather(run: &Run, allocation: &Allocation, first: &Found, file: &Path, signal
     .into())
 }
 
+/// The ids of all nodes except the first. Empty if that does not answer.
+fn other_nodes(first: &Found) -> Vec<String> {
+    let Ok(status) = ask(first, Caller::Status) else { return Vec::new() };
+    status.nodes.iter().map(|node| node.spec.id.to_string()).filter(|node| *node != first.card.node).collect()
+}
+
 /// A node that misses this request ends when it has not reached the control store for a minute.
 fn stop_others(first: &Found) {
-    let others = || -> Vec<String> {
-        let nodes = ask(first, Caller::Status).map(|status| status.nodes).unwrap_or_default();
-        nodes.iter().map(|node| node.spec.id.to_string()).filter(|node| *node != first.card.node).collect()
-    };
     let state = &State::of_node(first);
-    for nodes in others().chunks(STOPS_AT_ONCE) {
+    for nodes in other_nodes(first).chunks(STOPS_AT_ONCE) {
         thread::scope(|scope| {
             for node in nodes {
                 scope.spawn(move || state.stop_node(node));
@@ -128,7 +150,7 @@ fn stop_others(first: &Found) {
         });
     }
     let began = Instant::now();
-    while !others().is_empty() && began.elapsed() < END_WAIT_MAX {
+    while !other_nodes(first).is_empty() && began.elapsed() < END_WAIT_MAX {
         thread::sleep(POLL);
     }
 }
@@ -149,7 +171,8 @@ fn await_invitation(file: &Path, seconds: u64) -> Fallible<Invitation> {
     let began = Instant::now();
     let name = file.display();
     loop {
-        if let Some(invitation) = Invitation::read(file).map_err(|error| format!("cannot use {name}: {error}"))? {
+        let invitation = Invitation::read(file).map_err(|error| format!("cannot use {name}: {error}"))?;
+        if let Some(invitation) = invitation {
             return Ok(invitation);
         }
         if began.elapsed().as_secs() >= seconds {

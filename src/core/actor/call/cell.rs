@@ -59,10 +59,9 @@ impl Draft for &'static MethodEntry {
     }
 
     fn create(&mut self, ids: &NewCall, actor: ActorId, route: Route) -> Arc<dyn AnyCall> {
-        (self.signature.create)(
-            head_of(self, ids, actor),
-            Envelope { method: self, caller: ids.caller, link: ids.link, route },
-        )
+        let head = head_of(self, ids, actor);
+        let envelope = Envelope { method: self, caller: ids.caller, link: ids.link, route };
+        (self.signature.create)(head, envelope)
     }
 }
 
@@ -97,7 +96,8 @@ impl<A: ArgSet, O: Output> Draft for TypedDraft<A, O> {
     }
 
     fn take_back(&mut self, args: &dyn AnyArgs) {
-        self.args = (args as &dyn Any).downcast_ref::<ArgSlot<A>>().expect(OWN_TYPE).take();
+        let slot = (args as &dyn Any).downcast_ref::<ArgSlot<A>>().expect(OWN_TYPE);
+        self.args = slot.take();
     }
 }
 

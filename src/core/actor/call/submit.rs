@@ -68,7 +68,8 @@ pub(crate) fn create(
     if is_essential {
         call.head().mark_essential();
     }
-    (call, ids.link != ParentLink::AtOnce && !has_refs && !is_essential)
+    let may_stay_unlisted = ids.link != ParentLink::AtOnce && !has_refs && !is_essential;
+    (call, may_stay_unlisted)
 }
 
 /// Calls an actor of this process.
@@ -90,12 +91,11 @@ pub(crate) fn post(
     draft: &mut dyn Draft,
 ) -> Result<(), Arc<dyn AnyCall>> {
     let method = draft.method();
-    match create(thread, actor.id(), Route::to_mailbox(actor.clone()), draft) {
-        (call, true) => {
-            actor.post(call, method.info, method.is_inline, thread).map_err(|call| (method.signature.downcast)(call))
-        }
-        (call, false) => Err(call),
+    let (call, may_stay_unlisted) = create(thread, actor.id(), Route::to_mailbox(actor.clone()), draft);
+    if !may_stay_unlisted {
+        return Err(call);
     }
+    actor.post(call, method.info, method.is_inline, thread).map_err(|call| (method.signature.downcast)(call))
 }
 
 /// Registers a new call. Returns `false` if a drain has refused it.
@@ -113,20 +113,23 @@ pub(crate) fn register(thread: &ThreadState, engine: &Engine, call: &Arc<dyn Any
 /// Registers a new call, and adds it to the mailbox of its actor.
 #[inline(never)]
 pub(crate) fn offer(thread: &ThreadState, actor: &Arc<ActorCell>, call: Arc<dyn AnyCall>) {
-    if !register(thread, actor.engine(), &call) {
+    let is_accepted = register(thread, actor.engine(), &call);
+    if !is_accepted {
         return;
     }
     let Envelope { method, route, .. } = call.envelope();
     if method.is_inline && matches!(route, Route::Mailbox { .. }) && call.head().dependencies().is_none() {
-        return actor.offer_inline(call, thread);
+        actor.offer_inline(call, thread);
+        return;
     }
     enqueue(call, |call, is_ready| actor.offer(call, is_ready, Some(thread)));
 }
 
 /// Queues the call by `add`, and only then watches its arguments. So the call is already queued when an argument becomes ready.
 fn enqueue(call: Arc<dyn AnyCall>, add: impl FnOnce(Arc<dyn AnyCall>, bool)) {
-    let waiting = call.head().dependencies().map(|_| call.clone());
-    add(call, waiting.is_none());
+    let is_ready = call.head().dependencies().is_none();
+    let waiting = if is_ready { None } else { Some(call.clone()) };
+    add(call, is_ready);
     if let Some(call) = &waiting {
         arm(call);
     }
@@ -151,7 +154,8 @@ pub(crate) fn arm(call: &Arc<dyn AnyCall>) {
     let edge = Arc::new(Edge { call: call.clone(), missing: MissingArgs::default() });
     call.each_dependency(&mut |object| {
         edge.missing.add_one();
-        if object.register(Waiter::Dependent(edge.clone())).is_none() {
+        let is_ready = object.register(Waiter::Dependent(edge.clone())).is_none();
+        if is_ready {
             let _ = edge.missing.one_ready();
         }
     });
@@ -167,7 +171,11 @@ pub(crate) fn to_process(thread: &ThreadState, actor: &Arc<RemoteActor>, draft: 
         // Its answer is always an error. An embedded runtime has no such call, so the state API omits it.
         let _ = call.head().mark_counted();
     }
-    if register(thread, actor.engine_other_than(thread.engine()).as_ref().unwrap_or(thread.engine()), &call) {
+    let is_accepted = match actor.engine_other_than(thread.engine()) {
+        Some(engine) => register(thread, &engine, &call),
+        None => register(thread, thread.engine(), &call),
+    };
+    if is_accepted {
         let caller = call.caller();
         enqueue(call, |call, is_ready| actor.call(call, caller, is_ready));
     }
@@ -193,13 +201,15 @@ pub(crate) fn import(
 
 /// Allocates a call from another process, without its arguments.
 pub(crate) fn receive(method: &'static MethodEntry, run: &RunTask, actor: ActorId, route: Route) -> Arc<dyn AnyCall> {
-    let several = || TaskOptions { num_returns: Some(run.num_returns as usize), ..TaskOptions::default() };
-    let head = imported_head(run, &method.info.name, TaskKind::Method(actor), (run.num_returns != 1).then(several));
+    let options = if run.num_returns == 1 {
+        None
+    } else {
+        Some(TaskOptions { num_returns: Some(run.num_returns as usize), ..TaskOptions::default() })
+    };
+    let head = imported_head(run, &method.info.name, TaskKind::Method(actor), options);
     head.keep_here();
-    (method.signature.create)(
-        head,
-        Envelope { method, caller: run.caller.unwrap_or(run.parent), link: ParentLink::AtOnce, route },
-    )
+    let caller = run.caller.unwrap_or(run.parent);
+    (method.signature.create)(head, Envelope { method, caller, link: ParentLink::AtOnce, route })
 }
 
 /// Adds a received call to its mailbox. Its large arguments may still be on their way to this node.

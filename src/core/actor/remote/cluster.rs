@@ -14,7 +14,7 @@ use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     gcs::client::{GcsError, GcsPort},
     options::{ActorOptions, GroupContext, Lifetime, OverflowPolicy, RestartOptions, SchedulingStrategy},
-    panics::{self, Contained, Panic},
+    panics::{self, Contained},
     protocol::{HostActor, NewActor, ProcessId, WireActor, WireArg},
     runtime::{
         actor::{cell::ActorParts, is_dropping_here, ActorCell, AnyActor, Extras, Factory},
@@ -58,7 +58,8 @@ pub fn registered_ids() -> Vec<FunctionId> {
 /// All classes of this executable.
 pub(crate) fn classes() -> Classes {
     let mut classes = Classes::default();
-    for class in inventory::iter::<RegisteredClass>.into_iter().chain(built_in().map(|(class, _)| class)) {
+    let built_in_classes = built_in().map(|(class, _)| class);
+    for class in inventory::iter::<RegisteredClass>.into_iter().chain(built_in_classes) {
         classes.actors.insert((class.id)(), class.import);
     }
     let methods = all_methods().flat_map(|block| block.methods);
@@ -110,9 +111,8 @@ pub(in crate::actor) fn create(
         }
     }
     let wire = wire_of(class, &spec);
-    let actor = core
-        .actors
-        .declare(NewActor { spec, owner, parent, options, is_movable: (class.checkpoints)(0).is_some() }, wire);
+    let is_movable = (class.checkpoints)(0).is_some();
+    let actor = core.actors.declare(NewActor { spec, owner, parent, options, is_movable }, wire);
     thread.counters.add(Count::ActorsCreated, 1);
     // The arguments of a detached actor are sent with the request, because it outlives this process.
     if !actor.wire().detached {
@@ -145,8 +145,11 @@ fn register(
         let holder = match gcs.write(ActorWrite::Register { spec: Box::new(spec.clone()), if_exists }) {
             Ok(Reply::Registered { actor, created: false }) if actor != spec.id => {
                 let info = if core.actors.has_ended(actor) { None } else { gcs.actor(actor)? };
-                if let Some(there) = info.map(|info| found(class, core, info)).transpose()?.flatten() {
-                    return Ok(Some(there));
+                if let Some(info) = info {
+                    let there = found(class, core, info)?;
+                    if there.is_some() {
+                        return Ok(there);
+                    }
                 }
                 actor
             }
@@ -155,7 +158,8 @@ fn register(
             Err(error) => return Err(Error::Gcs(error)),
         };
         // The limit applies to each holder, because a new one shows that the name was free in between.
-        if share && last_holder.replace(holder) != Some(holder) {
+        if share && last_holder != Some(holder) {
+            last_holder = Some(holder);
             began = Instant::now();
             until = began + patience;
         }
@@ -167,9 +171,12 @@ fn register(
             let is_over = Instant::now() >= until;
             // A `Drop` may save what the next actor loads. As in an embedded runtime, the wait for it is limited.
             let waits_for_drop = began.elapsed() < ENDING_PATIENCE && !is_dropping_here(holder);
-            if is_over && waits_for_drop && patience > BRIEF && is_dropping(core, gcs, holder)? {
+            let may_wait_longer = is_over && waits_for_drop && patience > BRIEF;
+            let must_wait_longer = if may_wait_longer { is_dropping(core, gcs, holder)? } else { false };
+            let has_freed_name = if waits_for_drop { false } else { core.host.free_name_during_drop(gcs, holder)? };
+            if must_wait_longer {
                 until = began + ENDING_PATIENCE;
-            } else if !waits_for_drop && core.host.free_name_during_drop(gcs, holder)? {
+            } else if has_freed_name {
                 continue;
             } else if is_over {
                 core.actors.check_actor(gcs, holder)?;
@@ -184,7 +191,8 @@ fn register(
 }
 
 fn is_dropping(core: &Arc<CoreWorker>, gcs: &GcsPort, actor: ActorId) -> Result<bool> {
-    Ok(gcs.actor(actor)?.is_some_and(|info| core.host.has_ended_in_host(&info)))
+    let info = gcs.actor(actor)?;
+    Ok(info.is_some_and(|info| core.host.has_ended_in_host(&info)))
 }
 
 /// Finds an actor by its name. `None` if there is none, or it is ending.
@@ -197,9 +205,11 @@ pub(in crate::actor) fn find(
 ) -> Result<Option<AnyHandle>> {
     let until = Instant::now() + NAME_PATIENCE;
     loop {
+        let Some(info) = gcs.find_actor(namespace, name)? else { return Ok(None) };
         // Its managing node may not have recorded the death yet.
-        let info = gcs.find_actor(namespace, name)?.filter(|info| !core.actors.has_ended(info.spec.id));
-        let Some(info) = info else { return Ok(None) };
+        if core.actors.has_ended(info.spec.id) {
+            return Ok(None);
+        }
         let handle = found(class, core, info)?;
         if handle.is_some() || Instant::now() >= until {
             return Ok(handle);
@@ -210,23 +220,24 @@ pub(in crate::actor) fn find(
 }
 
 fn wire_of(class: &'static ClassEntry, spec: &spec::ActorSpec) -> WireActor {
-    let limit = |limit: spec::Limit, none: u32| match limit {
+    let as_number = |limit: spec::Limit| match limit {
         spec::Limit::AtMost(max) => max,
-        spec::Limit::Unlimited => none,
+        spec::Limit::Unlimited => u32::MAX,
+    };
+    let label = match &spec.name {
+        Some(name) => format!("{} '{name}'", spec.class_name),
+        None => spec.class_name.to_string(),
     };
     WireActor {
         id: spec.id,
         type_name: class.type_name().to_owned(),
-        label: spec
-            .name
-            .as_ref()
-            .map_or_else(|| spec.class_name.to_string(), |name| format!("{} '{name}'", spec.class_name)),
+        label,
         is_named: spec.name.is_some(),
         detached: spec.lifetime == spec::Lifetime::Detached,
-        max_pending_calls: limit(spec.max_pending_calls, u32::MAX) as usize,
+        max_pending_calls: as_number(spec.max_pending_calls) as usize,
         max_concurrency: spec.max_concurrency as usize,
         overflow: spec.overflow,
-        max_task_retries: limit(spec.max_task_retries, u32::MAX),
+        max_task_retries: as_number(spec.max_task_retries),
     }
 }
 
@@ -258,15 +269,17 @@ struct Constructor {
 
 impl Dependent for Constructor {
     fn dependency_ready(self: Arc<Self>) {
-        if self.missing.fetch_sub(1, Ordering::AcqRel) != 1 {
+        let missing_before = self.missing.fetch_sub(1, Ordering::AcqRel);
+        if missing_before != 1 {
             return;
         }
         let Some(args) = self.args.lock().take() else { return };
         let args = Arc::new(Contained::new(args));
-        let failed = |panic: Panic| Err(TaskErrorKind::codec("an argument", panic.message));
         // Encoding runs user code.
-        let export = |exporter: &dyn TaskEncoder| {
-            panics::catch(|| args.export(exporter).ok_or_else(dropped)?).unwrap_or_else(failed)
+        let export = |exporter: &dyn TaskEncoder| match panics::catch(|| args.export(exporter)) {
+            Ok(Some(exported)) => exported,
+            Ok(None) => Err(dropped()),
+            Err(panic) => Err(TaskErrorKind::codec("an argument", panic.message)),
         };
         self.core.actors.construct(&self.actor, export, args.clone());
     }
@@ -281,7 +294,8 @@ fn construct_when_ready(core: &Arc<CoreWorker>, actor: &Arc<RemoteActor>, args: 
     let args = Mutex::new(Some(args));
     let constructor = Arc::new(Constructor { core, actor, args, missing });
     for object in dependencies {
-        if object.register(Waiter::Dependent(constructor.clone())).is_none() {
+        let is_ready = object.register(Waiter::Dependent(constructor.clone())).is_none();
+        if is_ready {
             constructor.clone().dependency_ready();
         }
     }
@@ -325,10 +339,16 @@ fn import_as(
     }
     let checkpoints = spec.checkpoint_every.map(u64::from).and_then(class.checkpoints);
     let options = hosted(&spec, options, restarts_left);
-    let mut checkpoint = checkpoint.map(|bytes| core.host.import_checkpoint(managing_node, &bytes)).transpose()?;
+    let mut checkpoint = match checkpoint {
+        Some(bytes) => Some(core.host.import_checkpoint(managing_node, &bytes)?),
+        None => None,
+    };
     let mut factory = factory(class, args, is_built_once(&options));
-    if let Some(moved) = checkpoint.take_if(|_| checkpoints.is_none()) {
-        factory = continuing(class, moved, factory);
+    if checkpoints.is_none() {
+        let moved = checkpoint.take();
+        if let Some(moved) = moved {
+            factory = continuing(class, moved, factory);
+        }
     }
     let parts = ActorParts {
         head,
@@ -354,14 +374,15 @@ fn import_as(
 
 fn save_for_move(class: &'static ClassEntry, actor: Arc<dyn AnyActor>) -> Result<Parts, String> {
     let fns = (class.checkpoints)(0).ok_or("it cannot be encoded")?;
-    let state = match noting_timers(|| actor.into_cell().save_for_move(&*fns)) {
-        (_, true) => return Err("it has set timers for an entity, which end with its handle".to_owned()),
-        (state, false) => state?,
-    };
+    let (saved, has_timers) = noting_timers(|| actor.into_cell().save_for_move(&*fns));
+    if has_timers {
+        return Err("it has set timers for an entity, which end with its handle".to_owned());
+    }
+    let state = saved?;
     // The next host has no other copy of the state.
-    let loaded =
-        actinic_actors::panics::catch(|| fns.load(&state).map(drop)).unwrap_or_else(|panic| Err(panic.message));
-    loaded.map(|()| state).map_err(|error| format!("its encoded state cannot be decoded: {error}"))
+    let loaded = panics::catch(|| fns.load(&state).map(drop)).unwrap_or_else(|panic| Err(panic.message));
+    loaded.map_err(|error| format!("its encoded state cannot be decoded: {error}"))?;
+    Ok(state)
 }
 
 /// The first life of an actor without checkpoints continues with the state that it had before a move.
@@ -369,10 +390,12 @@ fn continuing(class: &'static ClassEntry, moved: Parts, later: Factory) -> Facto
     let moved = Mutex::new(Some(moved));
     Box::new(move || {
         let moved = moved.lock().take();
-        match moved.zip((class.checkpoints)(0)) {
-            Some((state, fns)) => fns.load(&state).map_err(|message| TaskErrorKind::codec(class.name, message)),
-            None => later(),
+        if let Some(state) = moved
+            && let Some(fns) = (class.checkpoints)(0)
+        {
+            return fns.load(&state).map_err(|message| TaskErrorKind::codec(class.name, message));
         }
+        later()
     })
 }
 
