@@ -97,7 +97,7 @@ pub fn from_candle<T: Element + WithDType>(tensor: &candle_core::Tensor) -> Resu
     Ok(Tensor::from_vec(tensor.dims(), elements).map_err(candle_core::Error::wrap)?)
 }
 
-/// The order of a `VarMap` differs between ranks.
+/// The variables in the order of their names, since the order of a `VarMap` differs between ranks.
 fn sorted(vars: &VarMap) -> BTreeMap<String, Var> {
     vars.data().lock().unwrap_or_else(PoisonError::into_inner).clone().into_iter().collect()
 }
@@ -134,7 +134,8 @@ pub fn to_weights(vars: &VarMap) -> Result<Weights> {
 /// # Errors
 /// If a tensor is missing, or has another shape. No variable has changed then.
 pub fn load_weights(vars: &VarMap, weights: &Weights) -> Result<()> {
-    load_safetensors(vars, &weights.to_bytes()?)
+    let bytes = weights.to_bytes()?;
+    load_safetensors(vars, &bytes)
 }
 
 fn load_safetensors(vars: &VarMap, bytes: &[u8]) -> Result<()> {
@@ -145,10 +146,12 @@ fn load_safetensors(vars: &VarMap, bytes: &[u8]) -> Result<()> {
         if tensor.dims() != var.dims() {
             return Err(mismatch(&name, format!("has the shape {:?}, not {:?}", tensor.dims(), var.dims())));
         }
-        values.push((tensor.to_dtype(var.dtype())?, var));
+        let value = tensor.to_dtype(var.dtype())?;
+        values.push((value, var));
     }
     for (value, var) in values {
-        var.set(&value.to_device(var.device())?)?;
+        let value = value.to_device(var.device())?;
+        var.set(&value)?;
     }
     Ok(())
 }
@@ -158,7 +161,10 @@ fn load_safetensors(vars: &VarMap, bytes: &[u8]) -> Result<()> {
 /// # Errors
 /// If the group is broken, or the ranks have different models.
 pub fn broadcast_weights(worker: &mut Worker, vars: &VarMap) -> Result<()> {
-    let mut bytes = Tensor::from(to_weights(vars)?.to_bytes()?.to_vec());
+    let mut bytes = {
+        let safetensors = to_weights(vars)?.to_bytes()?;
+        Tensor::from(safetensors.to_vec())
+    };
     worker.broadcast(&mut bytes, 0)?;
     load_safetensors(vars, bytes.as_slice())
 }
@@ -188,23 +194,38 @@ fn average_in<T: Element + WithDType>(
 ) -> Result<()> {
     let dtype = <T as WithDType>::DTYPE;
     // One flag for each variable tells whether it has a gradient. The gradients follow.
-    let flags: Vec<T> = vars.iter().map(|var| T::from_f64(u8::from(gradients.get(var).is_some()).into())).collect();
-    let mut parts = vec![candle_core::Tensor::from_vec(flags, vars.len(), &Device::Cpu)?];
+    let mut flags = Vec::with_capacity(vars.len());
     for var in vars {
-        parts.push(match gradients.remove(var) {
-            Some(gradient) => gradient.detach().to_device(&Device::Cpu)?.to_dtype(dtype)?.flatten_all()?,
-            None => candle_core::Tensor::zeros(var.elem_count(), dtype, &Device::Cpu)?,
-        });
+        let flag = if gradients.get(var).is_some() { 1.0 } else { 0.0 };
+        flags.push(T::from_f64(flag));
     }
-    let mut sum = from_candle::<T>(&(candle_core::Tensor::cat(&parts, 0)? * weight)?)?;
+    let flags = candle_core::Tensor::from_vec(flags, vars.len(), &Device::Cpu)?;
+    let mut parts = vec![flags];
+    for var in vars {
+        let part = match gradients.remove(var) {
+            Some(gradient) => {
+                let on_cpu = gradient.detach().to_device(&Device::Cpu)?;
+                on_cpu.to_dtype(dtype)?.flatten_all()?
+            }
+            None => candle_core::Tensor::zeros(var.elem_count(), dtype, &Device::Cpu)?,
+        };
+        parts.push(part);
+    }
+    let mut sum = {
+        let joined = candle_core::Tensor::cat(&parts, 0)?;
+        let weighted = (joined * weight)?;
+        from_candle::<T>(&weighted)?
+    };
     worker.allreduce(&mut sum, ReduceOp::Sum)?;
     let (flags, mut rest) = sum.as_slice().split_at(vars.len());
     for (var, flag) in vars.iter().zip(flags) {
-        let own;
-        (own, rest) = rest.split_at(var.elem_count());
-        if WithDType::to_f64(*flag) > 0.0 {
-            let gradient = candle_core::Tensor::from_slice(own, var.shape(), &Device::Cpu)?;
-            gradients.insert(var, gradient.to_dtype(var.dtype())?.to_device(var.device())?);
+        let (elements, later) = rest.split_at(var.elem_count());
+        rest = later;
+        let has_gradient = WithDType::to_f64(*flag) > 0.0;
+        if has_gradient {
+            let mean = candle_core::Tensor::from_slice(elements, var.shape(), &Device::Cpu)?;
+            let gradient = mean.to_dtype(var.dtype())?.to_device(var.device())?;
+            gradients.insert(var, gradient);
         }
     }
     Ok(())

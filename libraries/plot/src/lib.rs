@@ -1,6 +1,6 @@
 //! Line plots as SVG, with labelled axes and a legend.
 
-use std::error::Error;
+use std::{error::Error, ops::Range};
 
 use plotters::prelude::*;
 
@@ -48,6 +48,13 @@ fn label(value: &f64) -> String {
     }
 }
 
+/// The range of a linear axis: it includes zero, and leaves a margin around the values.
+fn from_zero(least: f64, most: f64) -> Range<f64> {
+    let start = least.min(0.0) * 1.05;
+    let end = (most * 1.08).max(1e-9);
+    start..end
+}
+
 /// Longer lines have no marks at their points.
 const MARKED_POINTS_MAX: usize = 30;
 
@@ -83,24 +90,23 @@ impl Plot<'_> {
         {
             let area = SVGBackend::with_string(&mut text, (900, 420)).into_drawing_area();
             area.fill(&WHITE)?;
-            let (left, right) = self.range(|point| point.0);
-            let (bottom, top) = self.range(|point| point.1);
+            let (left, right) = self.range(|(x, _)| x);
+            let (bottom, top) = self.range(|(_, y)| y);
             let mut builder = ChartBuilder::on(&area);
             builder.caption(self.title, ("sans-serif", 18)).margin(14).x_label_area_size(42).y_label_area_size(84);
-            let from_zero = |least: f64, most: f64| least.min(0.0) * 1.05..(most * 1.08).max(1e-9);
             if self.log {
                 let x = (left / 1.2..right * 1.2).log_scale();
                 let y = (bottom / 1.5..top * 1.5).log_scale();
-                lines(builder.build_cartesian_2d(x, y)?, self, SeriesLabelPosition::UpperLeft)?;
+                let chart = builder.build_cartesian_2d(x, y)?;
+                lines(chart, self, SeriesLabelPosition::UpperLeft)?;
             } else if is_log_x {
-                let x = (left / 1.2..right * 1.2 * (right / left).powf(0.35)).log_scale();
-                lines(builder.build_cartesian_2d(x, from_zero(bottom, top))?, self, SeriesLabelPosition::LowerRight)?;
+                let room_for_legend = (right / left).powf(0.35);
+                let x = (left / 1.2..right * 1.2 * room_for_legend).log_scale();
+                let chart = builder.build_cartesian_2d(x, from_zero(bottom, top))?;
+                lines(chart, self, SeriesLabelPosition::LowerRight)?;
             } else {
-                lines(
-                    builder.build_cartesian_2d(from_zero(left, right), from_zero(bottom, top))?,
-                    self,
-                    SeriesLabelPosition::UpperLeft,
-                )?;
+                let chart = builder.build_cartesian_2d(from_zero(left, right), from_zero(bottom, top))?;
+                lines(chart, self, SeriesLabelPosition::UpperLeft)?;
             }
             area.present()?;
         }
@@ -116,7 +122,9 @@ impl Plot<'_> {
     /// The smallest and the largest value on one axis.
     fn range(&self, axis: fn((f64, f64)) -> f64) -> (f64, f64) {
         let values = || self.lines.iter().flat_map(|line| self.points(line)).map(axis);
-        (values().reduce(f64::min).unwrap_or(1.0), values().reduce(f64::max).unwrap_or(1.0))
+        let least = values().reduce(f64::min).unwrap_or(1.0);
+        let most = values().reduce(f64::max).unwrap_or(1.0);
+        (least, most)
     }
 }
 

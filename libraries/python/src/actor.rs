@@ -27,11 +27,12 @@ impl PythonActor {
     /// # Errors
     /// As [`PythonProcess::start`]. Calls get only the first KiB of its text, so a traceback also goes to the error output.
     pub fn new(python: Python) -> Result<Self, Error> {
-        let process = PythonProcess::start(&python);
-        if let Err(Error::Exception { traceback, .. }) = &process {
+        let started = PythonProcess::start(&python);
+        if let Err(Error::Exception { traceback, .. }) = &started {
             let _ = writeln!(std::io::stderr(), "{traceback}");
         }
-        Ok(Self { process: process? })
+        let process = started?;
+        Ok(Self { process })
     }
 
     /// As [`PythonActorHandle::call`]. The arguments can be a reference, so the call can wait for a task that computes them.

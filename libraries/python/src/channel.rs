@@ -34,12 +34,24 @@ const WAIT_MAX: Duration = Duration::from_millis(50);
 
 #[cfg(target_os = "linux")]
 fn anonymous_file() -> io::Result<File> {
-    Ok(rustix::fs::memfd_create("actinic-python", rustix::fs::MemfdFlags::CLOEXEC)?.into())
+    let descriptor = rustix::fs::memfd_create("actinic-python", rustix::fs::MemfdFlags::CLOEXEC)?;
+    Ok(File::from(descriptor))
 }
 
 #[cfg(not(target_os = "linux"))]
 fn anonymous_file() -> io::Result<File> {
     tempfile::tempfile()
+}
+
+fn damaged() -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, "the answer in shared memory is damaged")
+}
+
+/// Removes a number from the front of `bytes`.
+fn take_number(bytes: &mut &[u8]) -> io::Result<u64> {
+    let (number, rest) = bytes.split_first_chunk().ok_or_else(damaged)?;
+    *bytes = rest;
+    Ok(u64::from_ne_bytes(*number))
 }
 
 pub(crate) struct Channel {
@@ -64,7 +76,9 @@ impl Channel {
     /// Returns a function that ends each wait for an answer. A process that Python has started may keep the other socket open.
     pub(crate) fn closer(&self) -> io::Result<impl FnOnce() + Send + 'static + use<>> {
         let socket = self.socket.try_clone()?;
-        Ok(move || drop(socket.shutdown(Shutdown::Both)))
+        Ok(move || {
+            let _ = socket.shutdown(Shutdown::Both);
+        })
     }
 
     /// Python exits when it reads the end of its socket.
@@ -107,28 +121,26 @@ impl Channel {
 
     /// Copies the answer out of the file.
     pub(crate) fn load(&self, head_bytes: u64) -> io::Result<Parts> {
-        let damaged = || io::Error::new(ErrorKind::InvalidData, "the answer in shared memory is damaged");
         let file_bytes = self.memory.metadata()?.len();
         let mut offset = 0;
-        let mut take = |size: u64| -> io::Result<Vec<u8>> {
+        let mut read_next = |size: u64| -> io::Result<Vec<u8>> {
             if size > file_bytes - offset {
                 return Err(damaged());
             }
-            let mut bytes = vec![0; usize::try_from(size).map_err(|_| damaged())?];
+            let length = usize::try_from(size).map_err(|_| damaged())?;
+            let mut bytes = vec![0; length];
             self.memory.read_exact_at(&mut bytes, offset)?;
             offset += size;
             Ok(bytes)
         };
-        let head = take(head_bytes)?;
+        let head = read_next(head_bytes)?;
         let mut meta = &head[..];
-        let mut number = || {
-            let (number, rest) = meta.split_first_chunk().ok_or_else(damaged)?;
-            meta = rest;
-            io::Result::Ok(u64::from_ne_bytes(*number))
-        };
+        let buffer_count = take_number(&mut meta)?;
         let mut buffers = Vec::new();
-        for _ in 0..number()? {
-            buffers.push(take(number()?)?.into());
+        for _ in 0..buffer_count {
+            let size = take_number(&mut meta)?;
+            let buffer = read_next(size)?;
+            buffers.push(buffer.into());
         }
         if file_bytes > KEPT_BYTES_MAX {
             self.memory.set_len(0)?;

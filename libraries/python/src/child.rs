@@ -48,11 +48,12 @@ const THREAD_COUNTS: [&str; 6] = [
 /// variable only while its own is unset.
 fn thread_counts(python: &Python) -> Vec<(&'static str, String)> {
     let is_set = |name: &str| python.variables.contains_key(name) || std::env::var_os(name).is_some();
-    let Some(threads) =
-        python.threads.or_else(num_cpus).or(python.default_threads).filter(|_| !is_set(THREAD_COUNTS[0]))
-    else {
+    let Some(threads) = python.threads.or_else(num_cpus).or(python.default_threads) else {
         return Vec::new();
     };
+    if is_set("OMP_NUM_THREADS") {
+        return Vec::new();
+    }
     THREAD_COUNTS.into_iter().filter(|name| !is_set(name)).map(|name| (name, threads.to_string())).collect()
 }
 
@@ -75,25 +76,29 @@ impl Child {
         let (reader, lifeline) = io::pipe()?;
         let (channel, socket) = Channel::open(reader.as_fd())?;
         let close_channel = channel.closer()?;
-        let mut process = Command::new(python.chosen_interpreter())
-            .args(["-u", "-X", "faulthandler", "-c", BOOTSTRAP])
-            .envs(visible_gpus().map(|devices| ("CUDA_VISIBLE_DEVICES", devices)))
-            .envs(thread_counts(python))
-            .envs(&python.variables)
-            .envs(MODULES)
-            .stdin(OwnedFd::from(socket))
-            .process_group(0)
-            .spawn()?;
+        let mut command = Command::new(python.chosen_interpreter());
+        command.args(["-u", "-X", "faulthandler", "-c", BOOTSTRAP]);
+        if let Some(devices) = visible_gpus() {
+            command.env("CUDA_VISIBLE_DEVICES", devices);
+        }
+        command.envs(thread_counts(python)).envs(&python.variables).envs(MODULES);
+        let mut process = command.stdin(OwnedFd::from(socket)).process_group(0).spawn()?;
+        // The command owns this program's copy of the child's socket.
+        drop(command);
         let child = Self { pid: Pid::from_child(&process), life: Arc::default(), _lifeline: lifeline };
         let pid = child.pid;
         let life = child.life.clone();
         std::thread::Builder::new().name("python-child".to_owned()).spawn(move || {
-            let status = process.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
+            let status = match process.wait() {
+                Ok(status) => status.to_string(),
+                Err(error) => error.to_string(),
+            };
             // The id of a group with members is not reused.
             let _ = kill_process_group(pid, Signal::KILL);
+            let (life, end_signal) = &*life;
             let ended = Life { status: Some(status.clone()), owner: None };
-            let owner = std::mem::replace(&mut *life.0.lock(), ended).owner;
-            life.1.notify_all();
+            let Life { owner, .. } = std::mem::replace(&mut *life.lock(), ended);
+            end_signal.notify_all();
             close_channel();
             if let Some((actor, call)) = owner {
                 actor.crash(&Error::Ended { call, status }.to_string());
@@ -108,12 +113,14 @@ impl Child {
 
     /// How the process has ended, if it has.
     pub(crate) fn status(&self) -> Option<String> {
-        self.life.0.lock().status.clone()
+        let (life, _) = &*self.life;
+        life.lock().status.clone()
     }
 
     /// Sets the actor that crashes if the process ends before [`Child::end`] has begun.
     pub(crate) fn set_owner(&self, owner: Option<(ActorLife, String)>) {
-        self.life.0.lock().owner = owner;
+        let (life, _) = &*self.life;
+        life.lock().owner = owner;
     }
 
     /// Raises `KeyboardInterrupt` in the running call.
@@ -125,13 +132,14 @@ impl Child {
 
     /// Waits for the end of the process, and kills it after `grace`. Returns how it has ended.
     pub(crate) fn end(&self, grace: Duration) -> String {
-        let mut life = self.life.0.lock();
+        let (life, end_signal) = &*self.life;
+        let mut life = life.lock();
         life.owner = None;
-        self.life.1.wait_while_for(&mut life, |life| life.status.is_none(), grace);
+        end_signal.wait_while_for(&mut life, |life| life.status.is_none(), grace);
         if life.status.is_none() {
             // The process may have left its group.
             let _ = kill_process(self.pid, Signal::KILL);
-            self.life.1.wait_while(&mut life, |life| life.status.is_none());
+            end_signal.wait_while(&mut life, |life| life.status.is_none());
         }
         life.status.clone().unwrap_or_default()
     }

@@ -79,10 +79,12 @@ impl Turn<'_> {
     fn error(&self, Raised { class, message, traceback, missing }: Raised) -> Error {
         let call = self.call.to_owned();
         let traceback = Traceback(traceback);
-        match (self.interrupted, missing) {
-            (Some((cause, _)), _) => cause.error(&call, Some(traceback)),
-            (None, Some((module, interpreter))) => Error::MissingModule { call, module, interpreter, traceback },
-            (None, None) => Error::Exception { call, class, message, traceback },
+        if let Some((cause, _)) = self.interrupted {
+            return cause.error(&call, Some(traceback));
+        }
+        match missing {
+            Some((module, interpreter)) => Error::MissingModule { call, module, interpreter, traceback },
+            None => Error::Exception { call, class, message, traceback },
         }
     }
 }
@@ -95,14 +97,12 @@ impl Link {
         let (child, channel) = Child::start(python).map_err(|error| cannot_start(error.to_string()))?;
         let link = Self { child, channel, time_limit: None, exit_time: GRACE };
         // The runner's first message shows that the program is a suitable Python.
-        match link.wait(&mut Turn {
-            call: python.code.name(),
-            began: Instant::now(),
-            interrupted: None,
-            has_runner: false,
-        }) {
+        let mut greeting =
+            Turn { call: python.code.name(), began: Instant::now(), interrupted: None, has_runner: false };
+        match link.wait(&mut greeting) {
+            Ok(_) => Ok(link),
             Err(Error::Ended { status, .. }) => Err(cannot_start(format!("it has ended at once ({status})"))),
-            greeted => greeted.map(|_| link),
+            Err(error) => Err(error),
         }
     }
 
@@ -123,15 +123,21 @@ impl Link {
                 Ok(Message::Err(raised)) => return Err(turn.error(raised)),
                 Ok(Message::Ask(question)) => question,
                 Err(error) => {
-                    return match codec::decode::<Message<Value>>(&received) {
-                        Ok(Message::Ok(value)) => convert(what, value, &error),
-                        _ => Err(Error::value(what(), &error)),
-                    }
+                    let Ok(Message::Ok(value)) = codec::decode::<Message<Value>>(&received) else {
+                        return Err(Error::value(what(), &error));
+                    };
+                    return convert(what, value, &error);
                 }
             };
             // Python waits for an answer. If the answer cannot be encoded, Python gets that error instead.
-            sent = encode(&answer(question), String::new)
-                .or_else(|error| encode(&Err::<(), _>(error.to_string()), String::new))?;
+            let reply = answer(question);
+            sent = match encode(&reply, String::new) {
+                Ok(encoded) => encoded,
+                Err(error) => {
+                    let failure: Result<(), String> = Err(error.to_string());
+                    encode(&failure, String::new)?
+                }
+            };
         }
     }
 
@@ -140,23 +146,28 @@ impl Link {
         let failed = |part, error| Error::value(format!("the {part} of `{call}`"), &error);
         let sent_bytes = self.channel.store(message).map_err(|error| failed("arguments", error))?;
         self.channel.notify(sent_bytes).map_err(|_| self.lost(call))?;
-        self.channel.load(self.wait(turn)?).map_err(|error| failed("result", error))
+        let received_bytes = self.wait(turn)?;
+        self.channel.load(received_bytes).map_err(|error| failed("result", error))
     }
 
     /// Waits for a message, and returns the size of its head.
     fn wait(&self, turn: &mut Turn<'_>) -> Result<u64> {
         loop {
-            match (self.channel.wait(), turn.interrupted) {
-                (Ok(Some(head_bytes)), _) => return Ok(head_bytes),
-                (Err(_), None) => return Err(self.lost(turn.call)),
-                (Ok(None), None) => {
-                    turn.interrupted = self.interruption(turn.began).map(|cause| (cause, Instant::now()))
-                }
-                (Ok(None), Some((_, since))) if turn.has_runner && since.elapsed() < GRACE => {}
-                (_, Some((cause, _))) => {
+            let is_open = match self.channel.wait() {
+                Ok(Some(head_bytes)) => return Ok(head_bytes),
+                Ok(None) => true,
+                Err(_) => false,
+            };
+            if let Some((cause, since)) = turn.interrupted {
+                let may_still_answer = is_open && turn.has_runner && since.elapsed() < GRACE;
+                if !may_still_answer {
                     self.child.end(Duration::ZERO);
                     return Err(cause.error(turn.call, None));
                 }
+            } else if !is_open {
+                return Err(self.lost(turn.call));
+            } else if let Some(cause) = self.interruption(turn.began) {
+                turn.interrupted = Some((cause, Instant::now()));
             }
             // The signal is repeated, since the runner ignores it before the call has begun. The runner raises one exception at most.
             if turn.has_runner && turn.interrupted.is_some() {
@@ -169,7 +180,10 @@ impl Link {
         let exceeded = self.time_limit.filter(|limit| began.elapsed() >= *limit);
         // The end of the process can be the cause of the interruption.
         let is_cancelled = must_end() && self.child.status().is_none();
-        is_cancelled.then_some(Interruption::Cancel).or(exceeded.map(Interruption::TimeLimit))
+        if is_cancelled {
+            return Some(Interruption::Cancel);
+        }
+        exceeded.map(Interruption::TimeLimit)
     }
 
     /// The socket is closed, so the process has ended or is of no use.

@@ -41,9 +41,11 @@ impl PythonProcess {
     /// # Errors
     /// [`Error::Start`], or those of [`PythonProcess::try_call`].
     pub fn start(python: &Python) -> Result<Self> {
-        let request = ("create", python.code.clone(), python.args.clone()?);
+        let args = python.args.clone()?;
+        let request = ("create", python.code.clone(), args);
         let class = python.code.name().to_owned();
-        let mut process = Self { class, link: Link::start(python)?, is_checked: false.into() };
+        let link = Link::start(python)?;
+        let mut process = Self { class, link, is_checked: false.into() };
         process.request::<()>(None, &request)?;
         process.link.time_limit = python.time_limit;
         process.join_actor();
@@ -127,12 +129,14 @@ impl PythonProcess {
     /// Lets the end of the process crash the current actor.
     fn join_actor(&self) {
         if !self.is_checked.load(Ordering::Relaxed) {
-            self.link.child.set_owner(ActorLife::current().map(|actor| (actor, self.class.clone())));
+            let owner = ActorLife::current().map(|actor| (actor, self.class.clone()));
+            self.link.child.set_owner(owner);
         }
     }
 
     fn leave_actor(&self) {
-        if !self.is_checked.swap(true, Ordering::Relaxed) {
+        let was_checked = self.is_checked.swap(true, Ordering::Relaxed);
+        if !was_checked {
             self.link.child.set_owner(None);
         }
     }
@@ -142,7 +146,10 @@ impl PythonProcess {
         method: Option<&str>,
         request: &(impl Serialize + 'static),
     ) -> Result<R> {
-        let call = method.map_or_else(|| self.class.clone(), |method| format!("{}.{method}", self.class));
+        let call = match method {
+            Some(method) => format!("{}.{method}", self.class),
+            None => self.class.clone(),
+        };
         self.link.request(&call, request, &mut |_| Err("only a `PythonProgram` gives answers".to_owned()))
     }
 
@@ -191,7 +198,8 @@ pub struct Items<'a, T> {
 
 impl<T> Items<'_, T> {
     fn close(&mut self) {
-        if std::mem::take(&mut self.is_open) && !self.process.has_ended() {
+        let was_open = std::mem::take(&mut self.is_open);
+        if was_open && !self.process.has_ended() {
             // No caller could get an error of the generator's `finally`.
             if let Err(error) = self.process.request::<()>(Some(&self.method), &("close",)) {
                 actinic::library::warn(&format!("{error:?}"));
@@ -207,12 +215,20 @@ impl<T: DeserializeOwned + 'static> Iterator for Items<'_, T> {
         if !self.is_open {
             return self.error.take().map(Err);
         }
-        let next =
-            self.process.request_or_lose::<Vec<T>>(&self.method, &("next",)).map(|mut one| one.pop()).transpose();
-        if !matches!(next, Some(Ok(_))) {
-            self.close();
+        // Python answers with a list of one item, or with an empty list at the end.
+        match self.process.request_or_lose::<Vec<T>>(&self.method, &("next",)) {
+            Ok(mut items) => {
+                let item = items.pop();
+                if item.is_none() {
+                    self.close();
+                }
+                item.map(Ok)
+            }
+            Err(error) => {
+                self.close();
+                Some(Err(error))
+            }
         }
-        next
     }
 }
 

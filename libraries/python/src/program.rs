@@ -32,7 +32,8 @@ impl PythonProgram {
     /// # Errors
     /// [`Error::Start`](crate::Error::Start).
     pub fn start(python: &Python) -> Result<Self> {
-        Ok(Self { python: python.clone(), link: Link::start(python)? })
+        let link = Link::start(python)?;
+        Ok(Self { python: python.clone(), link })
     }
 
     /// Runs the script or function, and returns its result. `answer` gives the result of each `ask`; its error becomes a
@@ -46,7 +47,9 @@ impl PythonProgram {
     ) -> Result<R> {
         let Python { code, args, time_limit, .. } = &self.python;
         self.link.time_limit = *time_limit;
-        let result = self.link.request(code.name(), &("run", code.clone(), args.clone()?), &mut answer)?;
+        let args = args.clone()?;
+        let request = ("run", code.clone(), args);
+        let result = self.link.request(code.name(), &request, &mut answer)?;
         self.link.exit_time = EXIT_TIME;
         Ok(result)
     }

@@ -151,7 +151,12 @@ impl Python {
     }
 
     pub(crate) fn chosen_interpreter(&self) -> PathBuf {
-        let variable = || actinic::library::variable("ACTINIC_PYTHON").filter(|path| !path.is_empty());
-        self.interpreter.clone().or_else(|| variable().map(PathBuf::from)).unwrap_or_else(|| "python3".into())
+        if let Some(interpreter) = &self.interpreter {
+            return interpreter.clone();
+        }
+        match actinic::library::variable("ACTINIC_PYTHON") {
+            Some(path) if !path.is_empty() => PathBuf::from(path),
+            _ => PathBuf::from("python3"),
+        }
     }
 }

@@ -40,14 +40,17 @@ impl Form {
         matches!(self, Self::ArraysAsLists | Self::Json | Self::Numbers)
     }
 
-    /// `None` if two keys could become one: the map has integers and texts.
+    /// The key of a map in this form. `None` if two keys could become one: the map has integers and texts.
     fn key(self, key: &Value, has_texts: bool) -> Option<Value> {
         let text = match key.0 {
             Tree::Unsigned(number) if self == Self::Json => number.to_string(),
             Tree::Signed(number) if self == Self::Json => number.to_string(),
             _ => return Some(key.clone()),
         };
-        (!has_texts).then_some(Value(Tree::Text(text)))
+        if has_texts {
+            return None;
+        }
+        Some(Value(Tree::Text(text)))
     }
 }
 
@@ -87,8 +90,10 @@ impl Value {
     pub fn of<T: Serialize + 'static>(value: T) -> Result<Self> {
         let what = || format!("a value of the type {}", type_name::<T>());
         // In a tuple, since the codec has another form for a single text or vector.
-        let parts = Parts::from(encode(&(value,), what)?);
-        codec::decode(&parts).map(|(value,)| value).map_err(|error| Error::value(what(), &error))
+        let encoded = encode(&(value,), what)?;
+        let parts = Parts::from(encoded);
+        let (value,) = codec::decode(&parts).map_err(|error| Error::value(what(), &error))?;
+        Ok(value)
     }
 
     /// Converts it into a Rust value.
@@ -96,9 +101,16 @@ impl Value {
     /// # Errors
     /// [`Error::Value`] if it does not fit `T`.
     pub fn decode<T: DeserializeOwned + 'static>(self) -> Result<T> {
+        let what = || "a value".to_owned();
+        // In a tuple, as in `Value::of`.
         let tuple = (self,);
-        let parts = Parts::from(encode(&tuple, || "a value".to_owned())?);
-        codec::decode(&parts).map(|(value,)| value).or_else(|error| convert(|| "a value".to_owned(), tuple.0, &error))
+        let encoded = encode(&tuple, what)?;
+        let parts = Parts::from(encoded);
+        let (untyped,) = tuple;
+        match codec::decode(&parts) {
+            Ok((value,)) => Ok(value),
+            Err(error) => convert(what, untyped, &error),
+        }
     }
 
     /// A data frame for Python: a `pandas.DataFrame`, or a `pyarrow.Table` without pandas. It needs the feature `arrow`.
@@ -120,54 +132,83 @@ impl Value {
         let Tree::Map(entries) = &self.0 else { return None };
         let [(Self(Tree::Text(key)), Self(Tree::List(forms)))] = &entries[..] else { return None };
         let [stream, array] = &forms[..] else { return None };
-        (key == FRAME).then_some((stream, array))
+        if key == FRAME {
+            Some((stream, array))
+        } else {
+            None
+        }
     }
 
     /// The bytes of an array of truth values, as an array.
     fn as_booleans(&self) -> Option<&Self> {
         let Tree::Map(entries) = &self.0 else { return None };
         let [(Self(Tree::Text(key)), array)] = &entries[..] else { return None };
-        (key == BOOLEANS).then_some(array)
+        if key == BOOLEANS {
+            Some(array)
+        } else {
+            None
+        }
     }
 
     /// The type code, the shape and the bytes of an array.
     fn as_array(&self) -> Option<(usize, Vec<usize>, &[u8])> {
         let Tree::List(items) = &self.0 else { return None };
-        let [Self(Tree::Unsigned(code @ 0..12)), Self(Tree::List(shape)), Self(Tree::Bytes(bytes))] = &items[..] else {
-            return None;
-        };
-        let extent =
-            |extent: &Self| if let Tree::Unsigned(extent) = extent.0 { usize::try_from(extent).ok() } else { None };
-        Some((*code as usize, shape.iter().map(extent).collect::<Option<_>>()?, bytes))
+        let [code, shape, bytes] = &items[..] else { return None };
+        let Tree::Unsigned(code @ 0..12) = code.0 else { return None };
+        let Tree::List(shape) = &shape.0 else { return None };
+        let Tree::Bytes(bytes) = &bytes.0 else { return None };
+        let extents = shape.iter().map(Self::as_extent).collect::<Option<_>>()?;
+        Some((code as usize, extents, bytes))
     }
 
-    /// `None` if a part of it lacks that form.
+    /// The length of one axis of an array.
+    fn as_extent(&self) -> Option<usize> {
+        let Tree::Unsigned(extent) = self.0 else { return None };
+        usize::try_from(extent).ok()
+    }
+
+    /// A copy of the value in another form. `None` if a part of it lacks that form.
     fn in_form(&self, form: Form) -> Option<Self> {
         if let Some((stream, array)) = self.as_frame() {
             // Lists would lose the names of its columns.
+            if form.has_lists() {
+                return None;
+            }
             let chosen = if form == Form::FramesAsArrays { array } else { stream };
-            return if chosen.0 == Tree::None || form.has_lists() { None } else { chosen.in_form(form) };
+            if chosen.0 == Tree::None {
+                return None;
+            }
+            return chosen.in_form(form);
         }
         if let Some(array) = self.as_booleans() {
             let numbers = array.in_form(form)?;
-            return Some(if matches!(form, Form::ArraysAsLists | Form::Json) {
-                numbers.into_booleans()
-            } else {
-                numbers
-            });
+            if matches!(form, Form::ArraysAsLists | Form::Json) {
+                return Some(numbers.into_booleans());
+            }
+            return Some(numbers);
         }
-        if let Some((code, shape, bytes)) = self.as_array().filter(|_| form.has_lists()) {
+        if let Some((code, shape, bytes)) = self.as_array()
+            && form.has_lists()
+        {
             return lists(code, &shape, bytes);
         }
-        Some(Self(match &self.0 {
-            Tree::List(items) => Tree::List(items.iter().map(|item| item.in_form(form)).collect::<Option<_>>()?),
+        match &self.0 {
+            Tree::List(items) => {
+                let converted = items.iter().map(|item| item.in_form(form)).collect::<Option<_>>()?;
+                Some(Self(Tree::List(converted)))
+            }
             Tree::Map(entries) => {
                 let has_texts = entries.iter().any(|(key, _)| matches!(key.0, Tree::Text(_)));
-                let convert = |(key, item): &(Self, Self)| Some((form.key(key, has_texts)?, item.in_form(form)?));
-                Tree::Map(entries.iter().map(convert).collect::<Option<_>>()?)
+                let mut converted = Vec::with_capacity(entries.len());
+                for (key, item) in entries {
+                    let key = form.key(key, has_texts)?;
+                    let item = item.in_form(form)?;
+                    converted.push((key, item));
+                }
+                Some(Self(Tree::Map(converted)))
             }
-            other => other.clone(),
-        }))
+            other => Some(Self(other.clone())),
+        }
     }
 
     fn into_booleans(self) -> Self {
@@ -186,7 +227,8 @@ impl Value {
                 if stream.0 == Tree::None { "the package pyarrow and a `RecordBatch`" } else { "a `RecordBatch`" };
             return format!("a data frame, which needs {needs}, or `.to_dict()`");
         }
-        if let Some((code, shape, _)) = self.as_booleans().unwrap_or(self).as_array() {
+        let array = self.as_booleans().unwrap_or(self);
+        if let Some((code, shape, _)) = array.as_array() {
             return format!(
                 "an array of the shape {shape:?}, which needs a `Tensor<{}>` or `.tolist()`",
                 ELEMENTS[code]
@@ -214,24 +256,33 @@ fn lists(code: usize, shape: &[usize], bytes: &[u8]) -> Option<Value> {
         let number = number.into();
         u64::try_from(number).map_or(Tree::Signed(number), Tree::Unsigned)
     }
+    fn exact<const N: usize>(bytes: &[u8]) -> Option<[u8; N]> {
+        bytes.try_into().ok()
+    }
     if let [rows, inner @ ..] = shape {
         let row_bytes = bytes.len().checked_div(*rows).unwrap_or(0);
-        let row = |at: usize| lists(code, inner, &bytes[at * row_bytes..][..row_bytes]);
-        return (0..*rows).map(row).collect::<Option<_>>().map(|rows| Value(Tree::List(rows)));
+        let mut converted = Vec::new();
+        for at in 0..*rows {
+            let start = at * row_bytes;
+            let row = lists(code, inner, &bytes[start..start + row_bytes])?;
+            converted.push(row);
+        }
+        return Some(Value(Tree::List(converted)));
     }
-    Some(Value(match code {
-        0 => Tree::Float(f32::from_ne_bytes(bytes.try_into().ok()?).into()),
-        1 => Tree::Float(f64::from_ne_bytes(bytes.try_into().ok()?)),
-        2 => signed(i8::from_ne_bytes(bytes.try_into().ok()?)),
-        3 => signed(i16::from_ne_bytes(bytes.try_into().ok()?)),
-        4 => signed(i32::from_ne_bytes(bytes.try_into().ok()?)),
-        5 => signed(i64::from_ne_bytes(bytes.try_into().ok()?)),
-        6 => signed(u8::from_ne_bytes(bytes.try_into().ok()?)),
-        7 => signed(u16::from_ne_bytes(bytes.try_into().ok()?)),
-        8 => signed(u32::from_ne_bytes(bytes.try_into().ok()?)),
-        9 => Tree::Unsigned(u64::from_ne_bytes(bytes.try_into().ok()?)),
-        _ => return None,
-    }))
+    let number = match code {
+        0 => exact(bytes).map(f32::from_ne_bytes).map(f64::from).map(Tree::Float),
+        1 => exact(bytes).map(f64::from_ne_bytes).map(Tree::Float),
+        2 => exact(bytes).map(i8::from_ne_bytes).map(signed),
+        3 => exact(bytes).map(i16::from_ne_bytes).map(signed),
+        4 => exact(bytes).map(i32::from_ne_bytes).map(signed),
+        5 => exact(bytes).map(i64::from_ne_bytes).map(signed),
+        6 => exact(bytes).map(u8::from_ne_bytes).map(signed),
+        7 => exact(bytes).map(u16::from_ne_bytes).map(signed),
+        8 => exact(bytes).map(u32::from_ne_bytes).map(signed),
+        9 => exact(bytes).map(u64::from_ne_bytes).map(Tree::Unsigned),
+        _ => None,
+    };
+    number.map(Value)
 }
 
 /// Decodes another form of a value that has failed with `error`.
@@ -240,18 +291,19 @@ pub(crate) fn convert<T: DeserializeOwned + 'static>(
     value: Value,
     error: &CodecError,
 ) -> Result<T> {
-    let decode = |form| {
-        let other = value.in_form(form).filter(|other| *other != value)?;
-        codec::decode::<(T,)>(&codec::encode(&(other,)).ok()?.into()).ok()
-    };
-    let decoded = [Form::FramesAsArrays, Form::FramesAsArrow, Form::ArraysAsLists, Form::Json, Form::Numbers]
-        .into_iter()
-        .find_map(decode);
-    decoded.map(|(value,)| value).ok_or_else(|| {
-        let reason =
-            format!("Rust expects {}, and Python gave {} ({})", type_name::<T>(), value.describe(), sentence(error));
-        Error::Value { what: what(), reason }
-    })
+    for form in [Form::FramesAsArrays, Form::FramesAsArrow, Form::ArraysAsLists, Form::Json, Form::Numbers] {
+        let Some(other) = value.in_form(form) else { continue };
+        if other == value {
+            continue;
+        }
+        let Ok(encoded) = codec::encode(&(other,)) else { continue };
+        if let Ok((decoded,)) = codec::decode::<(T,)>(&encoded.into()) {
+            return Ok(decoded);
+        }
+    }
+    let reason =
+        format!("Rust expects {}, and Python gave {} ({})", type_name::<T>(), value.describe(), sentence(error));
+    Err(Error::Value { what: what(), reason })
 }
 
 pub(crate) fn encode<T: Serialize + 'static>(value: &T, what: impl Fn() -> String) -> Result<Encoded> {
@@ -340,7 +392,11 @@ impl<'de> de::Visitor<'de> for TreeVisitor {
     }
 
     fn visit_map<A: de::MapAccess<'de>>(self, mut map: A) -> Result<Tree, A::Error> {
-        std::iter::from_fn(|| map.next_entry().transpose()).collect::<Result<_, _>>().map(Tree::Map)
+        let mut entries = Vec::new();
+        while let Some(entry) = map.next_entry()? {
+            entries.push(entry);
+        }
+        Ok(Tree::Map(entries))
     }
 }
 

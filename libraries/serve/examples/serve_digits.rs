@@ -33,8 +33,12 @@ impl Recogniser {
     }
 
     fn recognise(&self, images: Vec<Image>) -> Result<Vec<usize>, Failure> {
-        let pixels = Tensor::from_vec([images.len(), 64], images.into_iter().flat_map(|image| image.pixels).collect())?;
-        let scores = self.0.network.forward(self.0.parameters.as_slice(), pixels.view().into_dimensionality()?);
+        let count = images.len();
+        let pixels = images.into_iter().flat_map(|image| image.pixels).collect();
+        let pixels = Tensor::from_vec([count, 64], pixels)?;
+        let matrix = pixels.view().into_dimensionality()?;
+        let Self(model) = self;
+        let scores = model.network.forward(model.parameters.as_slice(), matrix);
         Ok(scores.output().rows().into_iter().map(actinic_train::nn::argmax).collect())
     }
 }
@@ -45,8 +49,11 @@ fn accuracy(url: &str, test: &Dataset) -> Outcome<f64> {
     let mut right = 0;
     for (pixels, label) in test.features().rows().into_iter().zip(test.labels()) {
         let body = serde_json::to_string(&Image { pixels: pixels.to_vec() })?;
-        let answer = client.post(url).content_type("application/json").send(body)?.body_mut().read_to_string()?;
-        right += usize::from(answer == label.to_string());
+        let mut response = client.post(url).content_type("application/json").send(body)?;
+        let answer = response.body_mut().read_to_string()?;
+        if answer == label.to_string() {
+            right += 1;
+        }
     }
     Ok(right as f64 / test.len() as f64)
 }
@@ -56,29 +63,36 @@ fn main() -> Outcome {
     let (train, test) = Dataset::digits().split(360);
     let train = rt.put(train)?;
     let version = |epochs| -> Outcome<_> {
-        let model = rt.put(Sgd { epochs, ..Sgd::default() }.train(&train)?)?;
+        let trained = Sgd { epochs, ..Sgd::default() }.train(&train)?;
+        let model = rt.put(trained)?;
         Ok(Version::batched(
             32,
             move || Recogniser::remote(&model),
             |replica, images: Vec<Image>| replica.recognise(images),
         ))
     };
-    let digits = Deployment::builder("digits", version(1)?).autoscaling(Autoscaling::between(2, 4)).start()?;
+    let first = version(1)?;
+    let digits = Deployment::builder("digits", first).autoscaling(Autoscaling::between(2, 4)).start()?;
 
     let listener = TcpListener::bind("127.0.0.1:0")?;
-    let url = format!("http://{}/digits", listener.local_addr()?);
+    let address = listener.local_addr()?;
+    let url = format!("http://{address}/digits");
     let server = Api::new("Digits", "1").post("/digits", &digits).server(&rt, listener)?;
     let service = server.handle();
     std::thread::spawn(|| actix_web::rt::System::new().block_on(server));
-    println!("{url} after 1 epoch: {:.0} % right", 100.0 * accuracy(&url, &test)?);
+    let before = accuracy(&url, &test)?;
+    println!("{url} after 1 epoch: {:.0} % right", 100.0 * before);
 
     let better = version(20)?;
-    std::thread::scope(|scope| {
+    std::thread::scope(|scope| -> Outcome {
         let update = scope.spawn(|| digits.update(better));
-        println!("during the update, without a failed request: {:.0} % right", 100.0 * accuracy(&url, &test)?);
-        Outcome::Ok(update.join().map_err(|_| "the update has panicked")??)
+        let during = accuracy(&url, &test)?;
+        println!("during the update, without a failed request: {:.0} % right", 100.0 * during);
+        let updated = update.join().map_err(|_| "the update has panicked")?;
+        Ok(updated?)
     })?;
-    println!("after 20 epochs: {:.0} % right", 100.0 * accuracy(&url, &test)?);
+    let after = accuracy(&url, &test)?;
+    println!("after 20 epochs: {:.0} % right", 100.0 * after);
     actix_web::rt::System::new().block_on(service.stop(false));
     Ok(())
 }

@@ -44,10 +44,20 @@ impl<M> ModelCache<M> {
     /// Those of `load`. The next call tries again.
     pub fn get_or_load<E>(&self, name: &str, load: impl FnOnce() -> Result<M, E>) -> Result<Arc<M>, E> {
         let slot = self.slot(name);
-        let mut model = slot.model.lock();
-        match &*model {
-            Some(model) => Ok(model.clone()),
-            None => Ok(model.insert(Arc::new(load().inspect_err(|_| self.forget(&slot))?)).clone()),
+        let mut place = slot.model.lock();
+        if let Some(model) = &*place {
+            return Ok(model.clone());
+        }
+        match load() {
+            Ok(model) => {
+                let model = Arc::new(model);
+                *place = Some(model.clone());
+                Ok(model)
+            }
+            Err(error) => {
+                self.forget(&slot);
+                Err(error)
+            }
         }
     }
 
@@ -72,23 +82,32 @@ impl<M> ModelCache<M> {
         if let Some(model) = slot.model.lock().clone() {
             return Ok(model);
         }
-        let own = slot.clone();
+        let slot_of_thread = slot.clone();
         let (sender, loaded) = oneshot::channel();
         let rt = Runtime::current();
         let executor = tokio::runtime::Handle::try_current();
         let gpus = gpu_ids();
         std::thread::spawn(move || {
-            let _entered = (rt.as_ref().map(Runtime::enter), executor.as_ref().map(tokio::runtime::Handle::enter));
-            let load = || with_gpus(gpus, || wait_for(load)).map(Arc::new);
-            let result = catch_unwind(AssertUnwindSafe(load));
+            let entered_runtime = rt.as_ref().map(Runtime::enter);
+            let entered_executor = executor.as_ref().map(tokio::runtime::Handle::enter);
+            let _entered = (entered_runtime, entered_executor);
+            let result = catch_unwind(AssertUnwindSafe(|| {
+                let loaded = with_gpus(gpus, || wait_for(load));
+                loaded.map(Arc::new)
+            }));
             if let Ok(Ok(model)) = &result {
-                *own.model.lock() = Some(model.clone());
+                *slot_of_thread.model.lock() = Some(model.clone());
             }
-            drop((own, loading));
-            drop(sender.send(result));
+            drop(slot_of_thread);
+            drop(loading);
+            let _ = sender.send(result);
         });
-        let result = loaded.await.expect("invariant: the thread sends a result");
-        result.unwrap_or_else(|panic| resume_unwind(panic)).inspect_err(|_| self.forget(&slot))
+        let outcome = loaded.await.expect("invariant: the thread sends a result");
+        let result = outcome.unwrap_or_else(|panic| resume_unwind(panic));
+        if result.is_err() {
+            self.forget(&slot);
+        }
+        result
     }
 
     /// As [`ModelCache::get_or_spawn`], for a `load` that borrows. It is a part of its call: it must not block, and ends if that call is
@@ -106,29 +125,51 @@ impl<M> ModelCache<M> {
         if let Some(model) = slot.model.lock().clone() {
             return Ok(model);
         }
-        let model = Arc::new(load.await.inspect_err(|_| self.forget(&slot))?);
+        let model = match load.await {
+            Ok(model) => Arc::new(model),
+            Err(error) => {
+                self.forget(&slot);
+                return Err(error);
+            }
+        };
         *slot.model.lock() = Some(model.clone());
         Ok(model)
     }
 
     /// Frees the place of a failed load, unless another call waits to try again.
     fn forget(&self, slot: &Arc<Slot<M>>) {
-        self.slots.lock().retain(|(_, other)| !Arc::ptr_eq(other, slot) || Arc::strong_count(slot) > 2);
+        self.slots.lock().retain(|(_, other)| {
+            if !Arc::ptr_eq(other, slot) {
+                return true;
+            }
+            // The list and the failed call have one reference each.
+            Arc::strong_count(slot) > 2
+        });
     }
 
     /// Marks a model as the latest, and evicts others for it.
     fn slot(&self, name: &str) -> Arc<Slot<M>> {
-        let empty = || Arc::new(Slot { model: Mutex::default(), async_load: Arc::default() });
         let mut slots = self.slots.lock();
-        let known = slots.iter().position(|(other, _)| other == name).and_then(|at| slots.remove(at));
-        let (name, slot) = known.unwrap_or_else(|| (name.to_owned(), empty()));
+        let place = slots.iter().position(|(other, _)| other == name);
+        let (name, slot) = if let Some(at) = place
+            && let Some(known) = slots.remove(at)
+        {
+            known
+        } else {
+            let empty = Slot { model: Mutex::default(), async_load: Arc::default() };
+            (name.to_owned(), Arc::new(empty))
+        };
         slots.push_front((name, slot.clone()));
         let mut evicted = Vec::new();
         while slots.len() > self.capacity {
-            let Some(at) = slots.iter().rposition(|(_, other)| Arc::strong_count(other) == 1) else { break };
-            evicted.push(slots.remove(at));
+            let oldest_unused = slots.iter().rposition(|(_, other)| Arc::strong_count(other) == 1);
+            let Some(at) = oldest_unused else { break };
+            let removed = slots.remove(at);
+            evicted.push(removed);
         }
-        drop((slots, evicted));
+        // The models are dropped outside the lock.
+        drop(slots);
+        drop(evicted);
         slot
     }
 }

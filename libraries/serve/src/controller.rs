@@ -61,32 +61,11 @@ pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>, mut command
                     stops.insert(id, stop);
                     tokio::spawn(attend(router.clone(), id, factory, stopped));
                 }
-                Command::Stop(id) => drop(stops.remove(&id)),
+                Command::Stop(id) => {
+                    stops.remove(&id);
+                }
             },
-            _ = ticks.tick() => {
-                let neglected = router.neglected_requests();
-                if !neglected.is_empty() {
-                    spawn_blocking(move || neglected.iter().filter_map(Weak::upgrade).for_each(|request| request.poll_for_caller()));
-                }
-                let has_ended = router.rt.has_ended();
-                let (status, ended, unused) = router.decide(|state, now, effects| {
-                    match has_ended {
-                        true => state.core.on_runtime_ended(now, effects),
-                        false => state.core.on_time(now, effects),
-                    }
-                    let all = std::mem::take(&mut state.factories).into_iter();
-                    let (needed, unused): (BTreeMap<_, _>, _) = all.partition(|(version, _)| state.core.needs(*version));
-                    state.factories = needed;
-                    (state.core.status(), state.ended.take(), unused)
-                });
-                if !unused.is_empty() {
-                    spawn_blocking(move || drop(unused));
-                }
-                metrics.on_requests(ended);
-                if !has_ended {
-                    metrics.on_status(&status);
-                }
-            }
+            _ = ticks.tick() => tick(&router, &metrics),
         }
     }
     let ended = router.state.lock().ended.take();
@@ -94,21 +73,65 @@ pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>, mut command
     metrics.on_end();
 }
 
+/// Polls neglected requests, tells the core the time, drops the factories of former versions, and records the metrics.
+fn tick<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, metrics: &DeploymentMetrics) {
+    let neglected = router.neglected_requests();
+    if !neglected.is_empty() {
+        spawn_blocking(move || {
+            for request in neglected.iter().filter_map(Weak::upgrade) {
+                request.poll_for_caller();
+            }
+        });
+    }
+    let has_ended = router.rt.has_ended();
+    let (status, ended, unused) = router.decide(|state, now, effects| {
+        if has_ended {
+            state.core.on_runtime_ended(now, effects);
+        } else {
+            state.core.on_time(now, effects);
+        }
+        let factories = std::mem::take(&mut state.factories);
+        let (needed, unused): (BTreeMap<_, _>, _) =
+            factories.into_iter().partition(|(version, _)| state.core.needs(*version));
+        state.factories = needed;
+        let status = state.core.status();
+        let ended = state.ended.take();
+        (status, ended, unused)
+    });
+    if !unused.is_empty() {
+        spawn_blocking(move || drop(unused));
+    }
+    metrics.on_requests(ended);
+    if !has_ended {
+        metrics.on_status(&status);
+    }
+}
+
 /// Polls the calls that are older than a tick.
 async fn poll_calls<Q: Data, R: Data>(router: Arc<Router<Q, R>>) {
     let mut calls: Vec<WeakCall<R>> = Vec::new();
     loop {
-        sleep(if calls.is_empty() { TICK } else { POLL_TICK }).await;
+        let pause = if calls.is_empty() { TICK } else { POLL_TICK };
+        sleep(pause).await;
         calls.retain(|call| call.upgrade().is_some());
         if !calls.is_empty() {
-            let poll = move || {
-                calls.retain(|call| call.upgrade().is_some_and(|call| call.now_or_never().is_none()));
-                calls
-            };
-            calls = spawn_blocking(poll).await.unwrap_or_default();
+            calls = spawn_blocking(move || poll_once(calls)).await.unwrap_or_default();
         }
-        calls.extend(router.calls.lock().iter_mut().filter_map(|(_, call)| call.take()));
+        for (_, unseen) in router.calls.lock().iter_mut() {
+            if let Some(call) = unseen.take() {
+                calls.push(call);
+            }
+        }
     }
+}
+
+/// Polls each call, and returns those that still run.
+fn poll_once<R: Data>(mut calls: Vec<WeakCall<R>>) -> Vec<WeakCall<R>> {
+    calls.retain(|call| {
+        let Some(call) = call.upgrade() else { return false };
+        call.now_or_never().is_none()
+    });
+    calls
 }
 
 /// The life of one replica. It ends when the sender of `stopped` is dropped.
@@ -119,14 +142,17 @@ async fn attend<Q: Data, R: Data>(
     stopped: oneshot::Receiver<()>,
 ) {
     if router.is_drained() {
-        return router.decide(|state, now, effects| state.core.on_ended(now, id, RUNTIME_ENDS, effects));
+        router.decide(|state, now, effects| state.core.on_ended(now, id, RUNTIME_ENDS, effects));
+        return;
     }
     let own = router.clone();
-    let replica = match spawn_blocking(move || own.entered(|| factory())).await {
+    let creation = spawn_blocking(move || own.entered(|| factory()));
+    let replica = match creation.await {
         Ok(replica) => replica,
         Err(panic) => {
             let reason = format!("the closure that creates a replica has panicked: {panic}");
-            return router.decide(|state, now, effects| state.core.on_ended(now, id, &reason, effects));
+            router.decide(|state, now, effects| state.core.on_ended(now, id, &reason, effects));
+            return;
         }
     };
     router.state.lock().replicas.insert(id, replica.clone());
@@ -134,18 +160,21 @@ async fn attend<Q: Data, R: Data>(
     let mut has_failed_itself = false;
     let failure = tokio::select! {
         biased;
-        _ = stopped => router.state.lock().core.is_hung(id).then(|| "a call without a caller does not return".to_owned()),
-        exit = replica.watch() => Some(match exit {
+        _ = stopped => {
+            let is_hung = router.state.lock().core.is_hung(id);
+            if is_hung { Some("a call without a caller does not return".to_owned()) } else { None }
+        }
+        exit = replica.watch() => match exit {
             Ok(Exit::Failed(reason)) => {
                 has_failed_itself = true;
-                reason
+                Some(reason)
             }
-            Ok(_) => "a replica was stopped, killed or lost".to_owned(),
+            Ok(_) => Some("a replica was stopped, killed or lost".to_owned()),
             Err(error) => {
                 is_left_to_runtime = router.rt.is_draining();
-                error.to_string()
+                Some(error.to_string())
             }
-        }),
+        },
         reason = serve(&router, id, &replica) => Some(reason),
     };
     if let Some(reason) = &failure {
@@ -159,7 +188,8 @@ async fn attend<Q: Data, R: Data>(
     }
     // A runtime that ends waits for the drops of its actors, but not of killed ones.
     if !is_left_to_runtime {
-        end(&replica, failure.is_some() || replica.is_dead()).await;
+        let has_failed = failure.is_some() || replica.is_dead();
+        end(&replica, has_failed).await;
     }
     router.decide(|state, now, effects| {
         state.core.on_ended(now, id, "", effects);
@@ -170,21 +200,23 @@ async fn attend<Q: Data, R: Data>(
 
 /// Ends a replica. Unless it has failed, this waits for the drop of its state, which may follow a running constructor.
 async fn end<Q: Data, R: Data>(replica: &Arc<dyn Replica<Q, R>>, has_failed: bool) {
-    let kill = || {
-        let killed = replica.clone();
-        spawn_blocking(move || killed.kill()).map(drop)
-    };
     if has_failed {
-        return kill().await;
+        kill(replica).await;
+        return;
     }
     let is_starting = !replica.is_alive();
     let dropped = replica.stop();
     if is_starting {
-        kill().await;
+        kill(replica).await;
     }
     if timeout(STOP_TIMEOUT, dropped).await.is_err() {
-        kill().await;
+        kill(replica).await;
     }
+}
+
+async fn kill<Q: Data, R: Data>(replica: &Arc<dyn Replica<Q, R>>) {
+    let replica = replica.clone();
+    let _ = spawn_blocking(move || replica.kill()).await;
 }
 
 /// Checks the health of a replica, and reports its start after the first check. Returns why it must be replaced.
@@ -235,18 +267,22 @@ async fn check<Q: Data, R: Data>(
     }
     let own = router.clone();
     let checked = replica.clone();
-    let Ok(check) = spawn_blocking(move || own.entered(|| checked.check())).await else {
+    let submission = spawn_blocking(move || own.entered(|| checked.check()));
+    let Ok(check) = submission.await else {
         return Some("the closure of the health check has panicked".to_owned());
     };
-    let answer = check?.cancel_on_drop();
+    let check = check?;
+    let answer = check.cancel_on_drop();
     // A full mailbox and a move are no faults. The watch reports a death.
     tokio::select! {
         biased;
-        answer = answer => {
-            let error = answer.err().filter(|error| !error.is_safe_to_retry())?;
-            Some(format!("a replica has failed its health check: {error}"))
+        answer = answer => match answer {
+            Err(error) if !error.is_safe_to_retry() => Some(format!("a replica has failed its health check: {error}")),
+            _ => None,
+        },
+        failure = silence(router, id, &**replica) => {
+            if replica.is_alive() { Some(failure) } else { None }
         }
-        failure = silence(router, id, &**replica) => replica.is_alive().then_some(failure),
     }
 }
 
@@ -255,10 +291,12 @@ async fn silence<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, id: ReplicaId, re
     let limit = router.settings.check_timeout;
     let vigil = router.decide(|state, now, _| state.core.vigil(now, id, limit));
     loop {
-        sleep((limit / 4).clamp(POLL_TICK, PULSE_TICK)).await;
+        let pause = (limit / 4).clamp(POLL_TICK, PULSE_TICK);
+        sleep(pause).await;
         let silences = join_all(replica.pulses().into_iter().map(|pulse| Pulse::silence(pulse, limit))).await;
-        let silence = silences.into_iter().flatten().min();
-        if let Some(failure) = router.decide(|state, now, _| state.core.on_check_waits(now, &vigil, silence)) {
+        let shortest = silences.into_iter().flatten().min();
+        let failure = router.decide(|state, now, _| state.core.on_check_waits(now, &vigil, shortest));
+        if let Some(failure) = failure {
             return failure;
         }
     }
@@ -272,13 +310,15 @@ async fn follow_moves<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, id: ReplicaI
         let placement = replica.placement();
         let has_calls = router.decide(|state, now, effects| {
             state.core.on_placement(now, id, placement);
-            match is_moving {
-                true => state.core.on_moving(now, id, effects),
-                false => state.core.on_running(now, id, effects),
+            if is_moving {
+                state.core.on_moving(now, id, effects);
+            } else {
+                state.core.on_running(now, id, effects);
             }
             state.core.has_calls(id)
         });
-        waited_ticks = if is_moving && has_calls && !replica.is_busy() { waited_ticks + 1 } else { 0 };
+        let is_call_waiting = is_moving && has_calls && !replica.is_busy();
+        waited_ticks = if is_call_waiting { waited_ticks + 1 } else { 0 };
         sleep(TICK).await;
     }
 }

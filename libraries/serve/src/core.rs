@@ -31,7 +31,7 @@ use self::{
     autoscaler::Autoscaler,
     hangs::{Health, Patience},
     pace::Pace,
-    queue::{Head, Queue},
+    queue::{Head, Queue, ALL_LANES, CANARY_LANES, MAIN_LANES},
 };
 pub(crate) use self::{
     queue::{Lane, Queued, Ticket},
@@ -40,6 +40,9 @@ pub(crate) use self::{
 };
 use crate::{Autoscaling, Status};
 
+/// The pool of all replicas but those of the canary. A pool is an index, as into [`RouterCore::open`].
+const MAIN_POOL: usize = 0;
+const CANARY_POOL: usize = 1;
 /// The number of lanes that one dispatch skips because their requests must wait.
 const SKIPPED_MAX: usize = 64;
 /// How long a request waits for a busy replica that has its model, before another replica loads the model.
@@ -155,13 +158,32 @@ struct Replica {
 type Rank = (usize, u64, ReplicaId);
 
 impl Replica {
+    fn is_running(&self) -> bool {
+        self.phase == Phase::Running
+    }
+
+    fn is_starting(&self) -> bool {
+        matches!(self.phase, Phase::Starting { .. })
+    }
+
+    /// For how long it has been starting. `None` in all other phases.
+    fn start_duration(&self, now: Duration) -> Option<Duration> {
+        let Phase::Starting { since } = self.phase else { return None };
+        Some(now.saturating_sub(since))
+    }
     fn has_model(&self, model: &Arc<str>) -> bool {
         self.models.iter().any(|other| other.name == *model)
     }
 
     fn calls_max(&self, overload: &overload::Overload) -> usize {
         let Intake { ongoing_max, is_fixed, concurrency, .. } = self.intake;
-        overload.calls_max(ongoing_max).min(if is_fixed || self.pace.is_quick() { usize::MAX } else { concurrency })
+        let limit = overload.calls_max(ongoing_max);
+        let gets_calls_ahead = is_fixed || self.pace.is_quick();
+        if gets_calls_ahead {
+            limit
+        } else {
+            limit.min(concurrency)
+        }
     }
 
     /// Whether stragglers, the calls without a caller, use all of the replica's concurrency, so that no other call can start.
@@ -170,7 +192,7 @@ impl Replica {
     }
 
     fn has_room(&self, overload: &overload::Overload) -> bool {
-        self.phase == Phase::Running && self.calls < self.calls_max(overload) && !self.is_blocked()
+        self.is_running() && self.calls < self.calls_max(overload) && !self.is_blocked()
     }
 
     /// Calls that wait for the load of a model leave half of the places to the other models.
@@ -230,10 +252,11 @@ impl<T> RouterCore<T> {
     /// Whether a new request is accepted. It is not if the queue is full, or the deployment has ended.
     pub(crate) fn admits(&mut self, now: Duration) -> bool {
         if self.is_refusing() {
-            let is_main =
-                |replica: &&Replica| replica.phase == Phase::Running && self.rollout.pool_of(replica.version) == 0;
             self.overload.on_unanswered(now);
-            self.autoscaler.on_refused(now, || self.replicas.values().filter(is_main).count());
+            self.autoscaler.on_refused(now, || {
+                let running = self.replicas.values().filter(|replica| replica.is_running());
+                running.filter(|replica| self.rollout.pool_of(replica.version) == MAIN_POOL).count()
+            });
         }
         !self.is_refusing()
     }
@@ -245,9 +268,11 @@ impl<T> RouterCore<T> {
         }
         self.canary_credit += self.rollout.canary_share();
         let is_canary = self.canary_credit >= 1.0;
-        self.canary_credit -= f64::from(u8::from(is_canary));
+        if is_canary {
+            self.canary_credit -= 1.0;
+        }
         // A slow canary must not fill the queue while other replicas have room.
-        let is_behind = self.is_half_full() && self.open[1].is_empty() && !self.open[0].is_empty();
+        let is_behind = self.is_half_full() && !self.has_room_in(CANARY_POOL) && self.has_room_in(MAIN_POOL);
         Some(self.queue.ticket(Lane { is_canary: is_canary && !is_behind, model }))
     }
 
@@ -255,10 +280,17 @@ impl<T> RouterCore<T> {
         self.is_closed || self.queue.len() >= self.limits.queued_max
     }
 
+    /// Whether a replica of this pool has room for a call.
+    fn has_room_in(&self, pool: usize) -> bool {
+        !self.open[pool].is_empty()
+    }
+
     /// How much longer a request may wait for its batch or its model. [`RouterCore::dispatch`] is due then, since the ticks are too rare.
     pub(crate) fn patience(&self, ticket: &Ticket, waited: Duration) -> Option<Duration> {
-        let waits = self.rollout.batch_waits().chain(ticket.lane.model.as_ref().map(|_| MODEL_PATIENCE));
-        waits.filter(|wait| *wait > waited).min().map(|wait| wait - waited)
+        let model_wait = if ticket.lane.model.is_some() { MODEL_PATIENCE } else { Duration::ZERO };
+        let waits = self.rollout.batch_waits().chain([model_wait]);
+        let next = waits.filter(|wait| *wait > waited).min()?;
+        Some(next - waited)
     }
 
     fn is_half_full(&self) -> bool {
@@ -274,12 +306,13 @@ impl<T> RouterCore<T> {
         effects: &mut Vec<Effect<T>>,
     ) {
         // Usually no other request waits, and this one need not pass through the queue.
-        let chosen = (self.queue.len() == 0).then(|| self.choose(now, &ticket.lane, now)).flatten();
-        match chosen.filter(|id| self.replicas[id].intake.batch_wait.is_zero()) {
+        let chosen = if self.queue.len() == 0 { self.choose_at_once(now, &ticket.lane) } else { None };
+        match chosen {
             Some(id) => self.call(now, id, &ticket.lane, vec![request.request], effects),
             None => self.queue.insert(ticket, request),
         }
-        if self.autoscaler.on_request() || self.is_closed {
+        let is_first = self.autoscaler.on_request();
+        if is_first || self.is_closed {
             self.reconcile(now, effects);
         }
         self.dispatch(now, effects);
@@ -295,15 +328,25 @@ impl<T> RouterCore<T> {
         if self.is_refusing() || self.queue.len() > 0 || self.rollout.canary.is_some() {
             return None;
         }
-        let id = self.choose(now, &Lane { is_canary: false, model: None }, now);
-        let id = id.filter(|id| self.replicas[id].intake.batch_wait.is_zero())?;
+        let id = self.choose_at_once(now, &Lane { is_canary: false, model: None })?;
         let ticket = self.ticket(now, None)?;
         self.occupy(now, id, 1, effects);
-        if self.autoscaler.on_request() {
+        let is_first = self.autoscaler.on_request();
+        if is_first {
             self.reconcile(now, effects);
         }
         self.autoscaler.on_load(now, self.ongoing);
         Some((ticket, id))
+    }
+
+    /// The replica for a request that has just arrived, unless that replica waits for batches.
+    fn choose_at_once(&self, now: Duration, lane: &Lane) -> Option<ReplicaId> {
+        let id = self.choose(now, lane, now)?;
+        let waits_for_batches = !self.replicas[&id].intake.batch_wait.is_zero();
+        if waits_for_batches {
+            return None;
+        }
+        Some(id)
     }
 
     /// The caller no longer waits. Returns the request if it is in the queue.
@@ -330,7 +373,8 @@ impl<T> RouterCore<T> {
         self.overload.on_ended(requests);
         if let Some(replica) = self.replicas.get_mut(&id) {
             replica.calls -= 1;
-            replica.pace.on_call_ended(now, replica.calls + self.queue.len() > 0);
+            let has_others = replica.calls + self.queue.len() > 0;
+            replica.pace.on_call_ended(now, has_others);
             if has_answer {
                 replica.health.alive_at = now;
             }
@@ -350,16 +394,29 @@ impl<T> RouterCore<T> {
         loaded.load = None;
         let name = loaded.name.clone();
         let began = loaded.loaded_at;
-        let has_waited = |other: &LoadedModel| {
-            let head = self.queue.head_of(&Lane { is_canary: false, model: Some(other.name.clone()) });
-            other.name != name && head.is_some_and(|head| now >= head.since.max(began) + MODEL_LEAD_MAX)
-        };
-        replica.intake.concurrency == 1 && replica.models.iter().any(has_waited)
+        if replica.intake.concurrency != 1 {
+            return false;
+        }
+        for other in &replica.models {
+            let lane = Lane { is_canary: false, model: Some(other.name.clone()) };
+            if other.name != name
+                && let Some(head) = self.queue.head_of(&lane)
+            {
+                let waits_since = head.since.max(began);
+                if now >= waits_since + MODEL_LEAD_MAX {
+                    return true;
+                }
+            }
+        }
+        false
     }
 
     /// A running call shows that the replicas of its version run so many at a time.
     pub(crate) fn on_concurrency(&mut self, now: Duration, id: ReplicaId, calls: usize, effects: &mut Vec<Effect<T>>) {
-        let Some(replica) = self.replicas.get(&id).filter(|replica| calls > replica.intake.concurrency) else { return };
+        let Some(replica) = self.replicas.get(&id) else { return };
+        if calls <= replica.intake.concurrency {
+            return;
+        }
         let version = replica.version;
         let intake = Intake { concurrency: calls, ..replica.intake };
         self.rollout.set_intake(version, intake);
@@ -378,8 +435,12 @@ impl<T> RouterCore<T> {
 
     /// The caller of a request in a call has left.
     pub(crate) fn on_abandoned(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
-        let waited = self.queue.head_from(0, [true; 2]).map_or(Duration::ZERO, |head| now.saturating_sub(head.since));
-        if self.overload.on_abandoned(now, self.ongoing, waited) {
+        let waited = match self.queue.head_from(0, ALL_LANES) {
+            Some(head) => now.saturating_sub(head.since),
+            None => Duration::ZERO,
+        };
+        let has_changed = self.overload.on_abandoned(now, self.ongoing, waited);
+        if has_changed {
             self.update_all(effects);
         }
     }
@@ -399,12 +460,19 @@ impl<T> RouterCore<T> {
 
     /// A periodic tick.
     pub(crate) fn on_time(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
-        if self.overload.on_time(now) {
+        let is_relaxed = self.overload.on_time(now);
+        if is_relaxed {
             self.queue.restore_order();
             self.update_all(effects);
         }
-        let slowed = self.replicas.iter_mut().filter_map(|(id, replica)| replica.pace.on_time(now).then_some(*id));
-        for id in slowed.collect::<Vec<_>>() {
+        let mut slowed = Vec::new();
+        for (id, replica) in &mut self.replicas {
+            let has_slowed = replica.pace.on_time(now);
+            if has_slowed {
+                slowed.push(*id);
+            }
+        }
+        for id in slowed {
             self.update(id, effects);
         }
         self.autoscaler.on_time(now, self.is_cold_start());
@@ -421,7 +489,8 @@ impl<T> RouterCore<T> {
 
     /// The runtime has ended, so no replica can run any more.
     pub(crate) fn on_runtime_ended(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
-        effects.push(Effect::Refuse(self.queue.take_all()));
+        let waiting = self.queue.take_all();
+        effects.push(Effect::Refuse(waiting));
         self.on_close(now, effects);
     }
 
@@ -432,15 +501,10 @@ impl<T> RouterCore<T> {
         }
         let mut from = 0;
         let mut skipped = 0;
-        while skipped < SKIPPED_MAX && self.queue.len() > 0 && self.open.iter().any(|open| !open.is_empty()) {
-            let canary_since = self.queue.head_from(from, [false, true]).map_or(now, |head| head.since);
-            let pools = [false, true].map(|is_canary| self.pool_for(is_canary, now.saturating_sub(canary_since)));
-            let has_room = pools.map(|pool| !self.open[pool].is_empty());
-            let Some(head) = self.queue.head_from(from, has_room) else { break };
-            let next = head.ticket.number + 1;
-            let chosen = self.choose(now, &head.ticket.lane, head.since);
-            let chosen = chosen.map(|id| (id, self.replicas[&id].intake, self.own_head(id, &head).unwrap_or(head)));
-            let Some((id, intake, head)) = chosen.filter(|(_, intake, head)| self.is_due(now, intake, head)) else {
+        while skipped < SKIPPED_MAX && self.queue.len() > 0 {
+            let Some(oldest) = self.oldest_head_with_room(now, from) else { break };
+            let next = oldest.ticket.number + 1;
+            let Some((id, intake, head)) = self.due_call(now, oldest) else {
                 from = next;
                 skipped += 1;
                 continue;
@@ -449,6 +513,31 @@ impl<T> RouterCore<T> {
             self.call(now, id, &head.ticket.lane, requests, effects);
         }
         self.autoscaler.on_load(now, self.ongoing + self.queue.len());
+    }
+
+    /// The oldest head with the number `from` or a greater one, among the lanes whose pool has room.
+    fn oldest_head_with_room(&self, now: Duration, from: u64) -> Option<Head> {
+        if !self.has_room_in(MAIN_POOL) && !self.has_room_in(CANARY_POOL) {
+            return None;
+        }
+        let canary_waited = match self.queue.head_from(from, CANARY_LANES) {
+            Some(head) => now.saturating_sub(head.since),
+            None => Duration::ZERO,
+        };
+        let main_has_room = self.has_room_in(self.pool_for(false, canary_waited));
+        let canary_has_room = self.has_room_in(self.pool_for(true, canary_waited));
+        self.queue.head_from(from, [main_has_room, canary_has_room])
+    }
+
+    /// The replica for `oldest`, and the head that it serves next. `None` if that request must still wait.
+    fn due_call(&self, now: Duration, oldest: Head) -> Option<(ReplicaId, Intake, Head)> {
+        let id = self.choose(now, &oldest.ticket.lane, oldest.since)?;
+        let intake = self.replicas[&id].intake;
+        let head = self.own_head(id, &oldest).unwrap_or(oldest);
+        if !self.is_due(now, &intake, &head) {
+            return None;
+        }
+        Some((id, intake, head))
     }
 
     /// Whether a lane waits no longer for further requests.
@@ -463,22 +552,37 @@ impl<T> RouterCore<T> {
     fn own_head(&self, id: ReplicaId, head: &Head) -> Option<Head> {
         let Lane { is_canary, model } = &head.ticket.lane;
         let replica = &self.replicas[&id];
-        let model = model.as_ref().filter(|model| !replica.has_model(model))?;
-        let has_holder = self.holders(self.rollout.pool_of(replica.version), model).next().is_some();
+        let model = model.as_ref()?;
+        if replica.has_model(model) {
+            return None;
+        }
+        let pool = self.rollout.pool_of(replica.version);
+        let has_holder = self.holders(pool, model).next().is_some();
         let own_models = replica.models.iter().filter(|model| replica.has_room_for(&model.name, &self.overload));
         let heads = own_models.filter_map(|model| {
-            let own = self.queue.head_of(&Lane { is_canary: *is_canary, model: Some(model.name.clone()) })?;
-            (has_holder || own.since <= model.loaded_at).then_some(own)
+            let lane = Lane { is_canary: *is_canary, model: Some(model.name.clone()) };
+            let own = self.queue.head_of(&lane)?;
+            let may_go_first = has_holder || own.since <= model.loaded_at;
+            if may_go_first {
+                Some(own)
+            } else {
+                None
+            }
         });
-        let own = heads.min_by_key(|own| own.ticket.number);
-        own.filter(|own| own.since < head.since + MODEL_LEAD_MAX)
+        let own = heads.min_by_key(|own| own.ticket.number)?;
+        if own.since >= head.since + MODEL_LEAD_MAX {
+            return None;
+        }
+        Some(own)
     }
 
     /// The running replicas of a pool that have a model.
     fn holders<'a>(&'a self, pool: usize, model: &'a Arc<str>) -> impl Iterator<Item = (&'a ReplicaId, &'a Replica)> {
-        let runs =
-            move |replica: &Replica| replica.phase == Phase::Running && self.rollout.pool_of(replica.version) == pool;
-        self.replicas.iter().filter(move |(_, replica)| runs(replica) && replica.has_model(model))
+        self.replicas.iter().filter(move |(_, replica)| self.runs_in(replica, pool) && replica.has_model(model))
+    }
+
+    fn runs_in(&self, replica: &Replica, pool: usize) -> bool {
+        replica.is_running() && self.rollout.pool_of(replica.version) == pool
     }
 
     fn call(&mut self, now: Duration, id: ReplicaId, lane: &Lane, requests: Vec<T>, effects: &mut Vec<Effect<T>>) {
@@ -486,12 +590,16 @@ impl<T> RouterCore<T> {
         let mut load = None;
         if let Some(name) = &lane.model {
             let place = replica.models.iter().position(|other| other.name == *name);
-            let model = place.and_then(|at| replica.models.remove(at)).unwrap_or_else(|| {
+            let model = if let Some(at) = place
+                && let Some(known) = replica.models.remove(at)
+            {
+                known
+            } else {
                 self.loads += 1;
                 replica.last_load = self.loads;
                 load = Some(Load(self.loads));
                 LoadedModel { name: name.clone(), loaded_at: now, used_at: now, load }
-            });
+            };
             replica.models.push_front(LoadedModel { used_at: now, ..model });
             replica.models.truncate(self.limits.models_max);
         }
@@ -514,44 +622,64 @@ impl<T> RouterCore<T> {
     fn choose(&self, now: Duration, lane: &Lane, since: Duration) -> Option<ReplicaId> {
         let waited = now.saturating_sub(since);
         let pool = self.pool_for(lane.is_canary, waited);
-        let least_busy = self.open[pool].first()?.2;
-        let replicas = &self.replicas;
+        let &(_, _, least_busy) = self.open[pool].first()?;
         let Some(model) = &lane.model else { return Some(least_busy) };
-        let holders = || self.holders(pool, model);
-        let with_room = holders().filter(|(_, replica)| replica.has_room_for(model, &self.overload));
+        let with_room = self.holders(pool, model).filter(|(_, replica)| replica.has_room_for(model, &self.overload));
         if let Some((id, _)) = with_room.min_by_key(|(_, replica)| replica.calls) {
             return Some(*id);
         }
-        let must_load = holders().next().is_none() || self.is_half_full();
-        let may_load = |id: &ReplicaId| {
-            let evicted = replicas[id].models.get(self.limits.models_max - 1);
-            let is_in_use = evicted.is_some_and(|evicted| now < evicted.used_at + MODEL_IN_USE);
-            let patience = if is_in_use { EVICTION_PATIENCE.min(self.limits.patience_max()) } else { MODEL_PATIENCE };
-            !replicas[id].has_model(model) && (must_load || waited >= patience)
-        };
-        let open = self.open[pool].iter().map(|(_, _, id)| *id);
-        open.filter(may_load)
-            .min_by_key(|id| (replicas[id].models.len(), replicas[id].calls, replicas[id].last_load, *id))
+        let has_holder = self.holders(pool, model).next().is_some();
+        let must_load = !has_holder || self.is_half_full();
+        let open = self.open[pool].iter().map(|(_, _, id)| (*id, &self.replicas[id]));
+        let loaders = open.filter(|(_, replica)| {
+            let is_due = must_load || waited >= self.load_patience(now, replica);
+            is_due && !replica.has_model(model)
+        });
+        let (id, _) =
+            loaders.min_by_key(|(id, replica)| (replica.models.len(), replica.calls, replica.last_load, *id))?;
+        Some(id)
     }
 
-    /// The pool for a request that has waited so long: 0 for the main replicas, 1 for those of the canary.
-    fn pool_for(&self, is_canary: bool, waited: Duration) -> usize {
-        let is_main_idle = || !self.open[0].is_empty() && self.queue.head_from(0, [true, false]).is_none();
-        if self.open[1].is_empty() && waited >= CANARY_PATIENCE.min(self.limits.patience_max()) && is_main_idle() {
-            return 0;
+    /// How long a request waits for a busy holder of its model, before this replica loads the model.
+    fn load_patience(&self, now: Duration, replica: &Replica) -> Duration {
+        let evicted = replica.models.get(self.limits.models_max - 1);
+        let evicts_model_in_use = evicted.is_some_and(|evicted| now < evicted.used_at + MODEL_IN_USE);
+        if evicts_model_in_use {
+            EVICTION_PATIENCE.min(self.limits.patience_max())
+        } else {
+            MODEL_PATIENCE
         }
-        let is_for_canary = is_canary || (self.rollout.is_main_lost && self.rollout.canary_share() > 0.0);
-        usize::from(is_for_canary && self.has_canary() && self.has_running(1))
     }
 
-    /// Whether a main replica runs (pool 0), or one of the canary (pool 1).
+    /// The pool for a request that has waited so long.
+    fn pool_for(&self, is_canary: bool, waited: Duration) -> usize {
+        let is_canary_late =
+            !self.has_room_in(CANARY_POOL) && waited >= CANARY_PATIENCE.min(self.limits.patience_max());
+        if is_canary_late && self.is_main_idle() {
+            return MAIN_POOL;
+        }
+        let canary_stands_in = self.rollout.is_main_lost && self.rollout.canary_share() > 0.0;
+        let is_for_canary = is_canary || canary_stands_in;
+        if is_for_canary && self.has_canary() && self.has_running(CANARY_POOL) {
+            CANARY_POOL
+        } else {
+            MAIN_POOL
+        }
+    }
+
+    /// Whether a main replica has room, and no request waits for one.
+    fn is_main_idle(&self) -> bool {
+        self.has_room_in(MAIN_POOL) && self.queue.head_from(0, MAIN_LANES).is_none()
+    }
+
+    /// Whether a replica of this pool runs.
     fn has_running(&self, pool: usize) -> bool {
-        let runs = |replica: &Replica| replica.phase == Phase::Running && self.rollout.pool_of(replica.version) == pool;
-        !self.open[pool].is_empty() || self.replicas.values().any(runs)
+        self.has_room_in(pool) || self.replicas.values().any(|replica| self.runs_in(replica, pool))
     }
 
     fn update_all(&mut self, effects: &mut Vec<Effect<T>>) {
-        for id in self.replicas.keys().copied().collect::<Vec<_>>() {
+        let ids: Vec<_> = self.replicas.keys().copied().collect();
+        for id in ids {
             self.update(id, effects);
         }
     }
@@ -563,17 +691,22 @@ impl<T> RouterCore<T> {
             replica.phase = Phase::Stopping;
             effects.push(Effect::Stop(id));
         }
-        let pool = replica.has_room(&self.overload).then(|| self.rollout.pool_of(replica.version));
-        if replica.open_at.map(|(pool, (calls, ..))| (pool, calls)) == pool.map(|pool| (pool, replica.calls)) {
+        let pool = if replica.has_room(&self.overload) { Some(self.rollout.pool_of(replica.version)) } else { None };
+        let is_up_to_date = match replica.open_at {
+            Some((listed_pool, (listed_calls, ..))) => pool == Some(listed_pool) && listed_calls == replica.calls,
+            None => pool.is_none(),
+        };
+        if is_up_to_date {
             return;
         }
         self.turns += 1;
-        let next = pool.map(|pool| (pool, (replica.calls, self.turns, id)));
-        if let Some((pool, rank)) = std::mem::replace(&mut replica.open_at, next) {
-            self.open[pool].remove(&rank);
+        if let Some((listed_pool, rank)) = replica.open_at.take() {
+            self.open[listed_pool].remove(&rank);
         }
-        if let Some((pool, rank)) = next {
+        if let Some(pool) = pool {
+            let rank = (replica.calls, self.turns, id);
             self.open[pool].insert(rank);
+            replica.open_at = Some((pool, rank));
         }
     }
 
@@ -596,18 +729,27 @@ impl<T> RouterCore<T> {
     }
 
     pub(crate) fn status(&self) -> Status {
-        let count = |is: fn(Phase) -> bool| self.replicas.values().filter(|replica| is(replica.phase)).count();
+        let mut running_replicas = 0;
+        let mut starting_replicas = 0;
+        let mut stopping_replicas = 0;
+        for replica in self.replicas.values() {
+            match replica.phase {
+                Phase::Running => running_replicas += 1,
+                Phase::Starting { .. } => starting_replicas += 1,
+                Phase::Draining | Phase::Stopping => stopping_replicas += 1,
+            }
+        }
         Status {
             target_replicas: self.autoscaler.target(),
-            running_replicas: count(|phase| phase == Phase::Running),
-            canary_replicas: self.pool(1).filter(|(_, replica)| replica.phase == Phase::Running).count(),
-            starting_replicas: count(|phase| matches!(phase, Phase::Starting { .. })),
-            stopping_replicas: count(|phase| matches!(phase, Phase::Draining | Phase::Stopping)),
+            running_replicas,
+            canary_replicas: self.pool(CANARY_POOL).filter(|(_, replica)| replica.is_running()).count(),
+            starting_replicas,
+            stopping_replicas,
             ongoing_requests: self.ongoing,
             queued_requests: self.queue.len(),
             canary_share: self.rollout.canary.map(|(_, share)| share),
             last_failure: self.rollout.last_failure.clone(),
-            is_down: self.rollout.is_stuck && count(|phase| phase == Phase::Running) == 0,
+            is_down: self.rollout.is_stuck && running_replicas == 0,
         }
     }
 }

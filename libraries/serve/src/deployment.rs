@@ -51,13 +51,18 @@ pub(crate) async fn outcome(settled: Settled) -> Result<(), String> {
 }
 
 fn require(holds: bool, rule: &str) -> Result<()> {
-    holds.then_some(()).ok_or_else(|| Error::Invalid(rule.to_owned()))
+    if holds {
+        Ok(())
+    } else {
+        Err(Error::Invalid(rule.to_owned()))
+    }
 }
 
 fn check_intake(intake: Intake) -> Result<(VersionId, Intake)> {
     require(intake.ongoing_max > 0, "max_ongoing_calls must be 1 or more")?;
     require(intake.batch_max > 0, "max_batch_size must be 1 or more")?;
-    Ok((VersionId(NEXT_VERSION.fetch_add(1, Ordering::Relaxed)), intake))
+    let number = NEXT_VERSION.fetch_add(1, Ordering::Relaxed);
+    Ok((VersionId(number), intake))
 }
 
 fn check_scaling(scaling: &Autoscaling) -> Result<()> {
@@ -198,22 +203,23 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
         check_scaling(&self.limits.scaling)?;
         require(self.limits.queued_max > 0, "max_queued_requests must be 1 or more")?;
         require(self.limits.models_max > 0, "models_per_replica must be 1 or more")?;
-        check_intake(self.first.0)
+        let (intake, _) = self.first;
+        check_intake(intake)
     }
 
     /// Starts the deployment without waiting for its replicas.
     pub(crate) fn spawn(self) -> Result<(Deployment<Q, R>, Settled)> {
-        let first = self.check()?;
+        let (version, intake) = self.check()?;
         let rt = Runtime::current()?;
         let (on_settled, settled) = oneshot::channel();
         let Self { mut settings, limits, model_of, check_timeout, first: (_, factory), .. } = self;
         // A check can wait behind a call that takes the whole timeout.
-        settings.check_timeout =
-            check_timeout.unwrap_or(limits.timeout.min(limits.start_timeout).max(CHECK_TIMEOUT_MIN));
+        let default_check_timeout = limits.timeout.min(limits.start_timeout).max(CHECK_TIMEOUT_MIN);
+        settings.check_timeout = check_timeout.unwrap_or(default_check_timeout);
         let state = Mutex::new(State {
-            core: RouterCore::new(limits, first),
+            core: RouterCore::new(limits, (version, intake)),
             replicas: BTreeMap::new(),
-            factories: BTreeMap::from([(first.0, factory)]),
+            factories: BTreeMap::from([(version, factory)]),
             on_settled: Some(on_settled),
             ended: Default::default(),
         });
@@ -241,7 +247,8 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
             executor.shutdown_background();
             drop::<oneshot::Sender<()>>(on_end);
         })?;
-        Ok((Deployment { owner: Arc::new(Owner { router, ended: ended.shared() }) }, settled))
+        let owner = Arc::new(Owner { router, ended: ended.shared() });
+        Ok((Deployment { owner }, settled))
     }
 }
 
@@ -321,15 +328,14 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     ///
     /// The name appears in errors, metrics and the OpenAPI description.
     pub fn builder<H: Handle>(name: &str, version: Version<H, Q, R>) -> DeploymentBuilder<Q, R> {
-        let seconds = Duration::from_secs;
         let queued_max = 10_000;
         DeploymentBuilder {
             settings: Settings {
                 name: name.to_owned(),
-                timeout: seconds(60),
+                timeout: Duration::from_secs(60),
                 retries_max: 3,
                 queued_max,
-                check_period: seconds(10),
+                check_period: Duration::from_secs(10),
                 check_timeout: CHECK_TIMEOUT_MIN,
             },
             limits: Limits {
@@ -337,8 +343,8 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
                 queued_max,
                 surge_max: 1,
                 models_max: 1,
-                start_timeout: seconds(600),
-                timeout: seconds(60),
+                start_timeout: Duration::from_secs(600),
+                timeout: Duration::from_secs(60),
             },
             model_of: None,
             check_timeout: None,
@@ -405,7 +411,8 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     /// deployment then returns to the former version. If there is a canary or another change.
     pub fn update<H: Handle>(&self, version: Version<H, Q, R>) -> Result<()> {
         let new = check_intake(version.intake)?;
-        self.change(Some((new, version.into_factory())), |core, now, effects| core.on_update(now, Some(new), effects))
+        let factory = version.into_factory();
+        self.change(Some((new, factory)), |core, now, effects| core.on_update(now, Some(new), effects))
     }
 
     /// Sends a share of the requests, from 0 to 1, to another version. That gets the same share of replicas in addition, one at least. It
@@ -421,9 +428,8 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     pub fn canary<H: Handle>(&self, version: Version<H, Q, R>, share: f64) -> Result<()> {
         require((0.0..=1.0).contains(&share), "the share of a canary must be from 0 to 1")?;
         let new = check_intake(version.intake)?;
-        self.change(Some((new, version.into_factory())), |core, now, effects| {
-            core.on_canary(now, Some(new), share, effects)
-        })
+        let factory = version.into_factory();
+        self.change(Some((new, factory)), |core, now, effects| core.on_canary(now, Some(new), share, effects))
     }
 
     /// Changes the share of the canary, and blocks until it has its replicas, or those for which there are resources.
@@ -463,13 +469,17 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         let (on_settled, settled) = oneshot::channel();
         let total = self.router().rt.cluster_resources();
         self.router().decide(|state, now, effects| {
-            let conflict = |reason| Err(Error::Conflict { deployment: self.name().to_owned(), reason });
-            match (new.is_some(), state.core.has_canary()) {
-                _ if state.core.is_closed() => return conflict("it was shut down"),
-                _ if state.core.is_changing() => return conflict("another change has not ended; wait for it"),
-                (true, true) => return conflict("it has a canary; promote or remove that first"),
-                (false, false) => return conflict("it has no canary"),
-                _ => {}
+            if state.core.is_closed() {
+                return Err(self.conflict("it was shut down"));
+            }
+            if state.core.is_changing() {
+                return Err(self.conflict("another change has not ended; wait for it"));
+            }
+            if new.is_some() && state.core.has_canary() {
+                return Err(self.conflict("it has a canary; promote or remove that first"));
+            }
+            if new.is_none() && !state.core.has_canary() {
+                return Err(self.conflict("it has no canary"));
             }
             if let Some(((version, _), factory)) = new.take() {
                 state.factories.insert(version, factory);
@@ -482,6 +492,10 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         self.wait_until_settled(settled)
     }
 
+    fn conflict(&self, reason: &'static str) -> Error {
+        Error::Conflict { deployment: self.name().to_owned(), reason }
+    }
+
     fn wait_until_settled(&self, settled: Settled) -> Result<()> {
         wait_for(outcome(settled)).map_err(|reason| Error::Start { deployment: self.name().to_owned(), reason })
     }
@@ -492,10 +506,13 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     /// If the numbers are invalid, or the deployment was shut down.
     pub fn scale(&self, scaling: Autoscaling) -> Result<()> {
         check_scaling(&scaling)?;
-        let scaled = self.router().decide(|State { core, .. }, now, effects| {
-            (!core.is_closed()).then(|| core.on_scaling(now, scaling, effects))
-        });
-        scaled.ok_or_else(|| Error::Conflict { deployment: self.name().to_owned(), reason: "it was shut down" })
+        self.router().decide(|state, now, effects| {
+            if state.core.is_closed() {
+                return Err(self.conflict("it was shut down"));
+            }
+            state.core.on_scaling(now, scaling, effects);
+            Ok(())
+        })
     }
 
     /// The numbers of replicas and requests at this moment.

@@ -48,9 +48,14 @@ fn is_dead(error: &TaskError) -> bool {
     matches!(error.kind(), TaskErrorKind::ActorDied { .. })
 }
 
+fn no_runtime(error: &dyn std::error::Error) -> TaskError {
+    TaskErrorKind::NoRuntime { hint: error.to_string() }.into()
+}
+
 impl Link {
     fn new(name: &str) -> Result<Arc<Self>> {
-        Ok(Arc::new(Self { name: name.to_owned(), rt: Runtime::current()?, latest: tokio::sync::Mutex::default() }))
+        let rt = Runtime::current()?;
+        Ok(Arc::new(Self { name: name.to_owned(), rt, latest: tokio::sync::Mutex::default() }))
     }
 
     fn host_name(&self, slot: usize) -> String {
@@ -75,11 +80,13 @@ impl Link {
             if hosts.iter().any(|found: &Found| found.slot == slot) {
                 continue;
             }
-            let Some(host) = host::named(&self.rt, &self.host_name(slot)).map_err(cluster)? else { continue };
-            let (role, timeout) = match self.rt.continue_work(|| host.role().get_timeout(ANSWER_TIMEOUT)) {
+            let named = host::named(&self.rt, &self.host_name(slot)).map_err(cluster)?;
+            let Some(host) = named else { continue };
+            let answer = self.rt.continue_work(|| host.role().get_timeout(ANSWER_TIMEOUT));
+            let (role, timeout) = match answer {
                 Ok(answer) => answer,
                 Err(error) if is_dead(&error) => continue,
-                // It can still be deleted.
+                // A host that does not answer is listed, so that it can be deleted.
                 Err(error) if error.is_timeout() => (Role::Starting, ANSWER_TIMEOUT),
                 Err(error) => return Err(error.into()),
             };
@@ -90,26 +97,36 @@ impl Link {
     }
 
     fn serving(&self) -> Result<Found> {
-        self.hosts()?.pop().ok_or_else(|| Error::NotFound(self.name.clone()))
+        let mut hosts = self.hosts()?;
+        hosts.pop().ok_or_else(|| Error::NotFound(self.name.clone()))
     }
 
     /// The host for a request, other than `refuser`, which has refused it. Concurrent requests share one lookup.
     async fn host(self: &Arc<Self>, refuser: Option<&HostHandle>) -> Result<Found, TaskError> {
-        let is_new = |found: &Found| refuser.is_none_or(|refuser| refuser.raw() != found.host.raw());
+        let has_refused = |found: &Found| match refuser {
+            Some(refuser) => refuser.raw() == found.host.raw(),
+            None => false,
+        };
         let mut latest = self.latest.lock().await;
-        if let Some(found) = latest.clone().filter(is_new) {
-            return Ok(found);
+        if let Some(found) = &*latest
+            && !has_refused(found)
+        {
+            return Ok(found.clone());
         }
-        let unreachable =
-            |error: &dyn std::error::Error| TaskError::from(TaskErrorKind::NoRuntime { hint: error.to_string() });
         let link = self.clone();
-        let (sender, hosts) = oneshot::channel();
+        let (sender, lookup) = oneshot::channel();
         // The lookup blocks.
-        std::thread::Builder::new()
-            .spawn(move || drop(sender.send(link.hosts())))
-            .map_err(|error| unreachable(&error))?;
-        *latest = hosts.await.map_err(|error| unreachable(&error))?.map_err(|error| unreachable(&error))?.pop();
-        latest.clone().filter(is_new).ok_or_else(|| self.ended())
+        let spawned = std::thread::Builder::new().spawn(move || {
+            let _ = sender.send(link.hosts());
+        });
+        spawned.map_err(|error| no_runtime(&error))?;
+        let result = lookup.await.map_err(|error| no_runtime(&error))?;
+        let mut hosts = result.map_err(|error| no_runtime(&error))?;
+        *latest = hosts.pop();
+        match &*latest {
+            Some(found) if !has_refused(found) => Ok(found.clone()),
+            _ => Err(self.ended()),
+        }
     }
 
     /// Sends a request to one host after the other, until one takes it.
@@ -133,15 +150,21 @@ impl Link {
     fn create(&self, mut order: Order, predecessor: Option<&Found>) -> Result<()> {
         let _entered = self.rt.enter();
         if let Some(Found { host, slot, .. }) = predecessor {
-            order.predecessor = Some((self.host_name(*slot), host.raw().id()?));
+            let id = host.raw().id()?;
+            order.predecessor = Some((self.host_name(*slot), id));
         }
-        let name = self.host_name(predecessor.map_or(0, |found| 1 - found.slot));
+        let free_slot = match predecessor {
+            Some(found) => 1 - found.slot,
+            None => 0,
+        };
+        let name = self.host_name(free_slot);
         let options = host::Host::options().name(name).namespace(NAMESPACE).lifetime(Lifetime::Detached);
         let host = options.try_remote(order).map_err(|error| match error {
             actinic::Error::NameTaken { .. } => self.conflict("another program starts or updates it"),
             error => cluster(error),
         })?;
-        let Some(reason) = host.take_over().get()? else { return Ok(()) };
+        let failure = host.take_over().get()?;
+        let Some(reason) = failure else { return Ok(()) };
         host.raw().watch().get()?;
         Err(Error::Start { deployment: self.name.clone(), reason })
     }
@@ -158,7 +181,8 @@ where
             "`{name}` is no recipe; pass a function that `actinic_serve::recipe!` names"
         )));
     }
-    let order = Order { recipe: name.to_owned(), settings: encode(&settings)?, predecessor: None };
+    let encoded_settings = encode(&settings)?;
+    let order = Order { recipe: name.to_owned(), settings: encoded_settings, predecessor: None };
     let builder = recipe(settings);
     builder.check()?;
     Ok((builder.name().to_owned(), order))
@@ -228,7 +252,8 @@ impl<Q: Data, R: Data> Detached<Q, R> {
     pub fn start<S: Data>(recipe: impl Fn(S) -> DeploymentBuilder<Q, R>, settings: S) -> Result<Self> {
         let (name, order) = order(recipe, settings)?;
         let link = Link::new(&name)?;
-        if !link.hosts()?.is_empty() {
+        let hosts = link.hosts()?;
+        if !hosts.is_empty() {
             return Err(link.conflict("it exists; find it, and update or delete it"));
         }
         link.create(order, None)?;
@@ -285,7 +310,9 @@ impl<Q: Data, R: Data> Detached<Q, R> {
             let timeout = timeout.unwrap_or(found.timeout);
             found.host.call(request.clone(), timeout).timeout(timeout)
         };
-        decode(&link.send(call).await??)
+        let outcome = link.send(call).await?;
+        let answer = outcome?;
+        decode(&answer)
     }
 
     /// Replaces the deployment by that of `recipe(settings)`, with the code of this program. No request fails, and all handles follow.
@@ -300,7 +327,8 @@ impl<Q: Data, R: Data> Detached<Q, R> {
         if name != self.name() {
             return Err(Error::Invalid(format!("the recipe describes `{name}`, and not `{}`", self.name())));
         }
-        match &self.link.hosts()?[..] {
+        let hosts = self.link.hosts()?;
+        match &hosts[..] {
             [] => Err(Error::NotFound(name)),
             [only] if only.role != Role::Retiring => self.link.create(order, Some(only)),
             _ => Err(self.link.conflict("another change has not ended; wait for it")),
@@ -327,7 +355,11 @@ impl<Q: Data, R: Data> Detached<Q, R> {
     /// If the cluster does not answer.
     pub fn delete(&self) -> Result<()> {
         let _entered = self.link.rt.enter();
-        self.link.hosts()?.iter().try_for_each(|found| Ok(wait_for(found.host.retire_and_wait())?))
+        let hosts = self.link.hosts()?;
+        for found in &hosts {
+            wait_for(found.host.retire_and_wait())?;
+        }
+        Ok(())
     }
 }
 
@@ -340,6 +372,22 @@ async fn next_item(items: &mut ObjectRefStream<Hosted>, timeout: Duration) -> Re
     }
 }
 
+/// An item after the first, with the rest of the stream. `None` at its end.
+async fn later_item(
+    mut items: ObjectRefStream<Hosted>,
+    timeout: Duration,
+) -> Result<Option<(Bytes, ObjectRefStream<Hosted>)>, TaskError> {
+    let next = match next_item(&mut items, timeout).await {
+        Ok(next) => next,
+        // The request has run, since it has an item already.
+        Err(error) if error.is_safe_to_retry() => return Err(host::interrupted("its stream was cut off")),
+        Err(error) => return Err(error),
+    };
+    let Some(result) = next.flatten() else { return Ok(None) };
+    let item = result?;
+    Ok(Some((item, items)))
+}
+
 impl<Q: Data, T: Data> StreamingDetached<Q, T> {
     /// As [`StreamingDeployment::stream`](crate::StreamingDeployment::stream). The method can be about 100 items ahead of the reader.
     pub fn stream(&self, request: Q) -> BoxStream<'static, Result<T, TaskError>> {
@@ -350,20 +398,17 @@ impl<Q: Data, T: Data> StreamingDetached<Q, T> {
                 let mut items = found.host.stream(request.clone());
                 let timeout = found.timeout;
                 async move {
-                    Ok(match next_item(&mut items, timeout).await? {
-                        Some(None) => None,
-                        first => Some((first.flatten(), items, timeout)),
-                    })
+                    let next = next_item(&mut items, timeout).await?;
+                    let is_refused = matches!(next, Some(None));
+                    if is_refused {
+                        return Ok(None);
+                    }
+                    let first = next.flatten();
+                    Ok(Some((first, items, timeout)))
                 }
             };
             let (first, items, timeout) = link.send(open).await?;
-            let rest = stream::try_unfold(items, move |mut items| async move {
-                let item = next_item(&mut items, timeout).await.map_err(|error| match error.is_safe_to_retry() {
-                    true => host::interrupted("its stream was cut off"),
-                    false => error,
-                })?;
-                Ok(item.flatten().transpose()?.map(|item| (item, items)))
-            });
+            let rest = stream::try_unfold(items, move |items| later_item(items, timeout));
             Ok::<_, TaskError>(stream::iter(first).chain(rest))
         };
         decoded(stream::once(opened).try_flatten().boxed())

@@ -21,7 +21,7 @@ use futures::{
 use schemars::{generate::SchemaSettings, JsonSchema, Schema, SchemaGenerator};
 use serde_json::{json, Map, Value};
 
-use crate::{Deployment, Detached, StreamingDeployment, StreamingDetached};
+use crate::{Deployment, Detached, Status, StreamingDeployment, StreamingDetached};
 
 const SCHEMAS: &str = "#/components/schemas/";
 const DESCRIPTION_PATH: &str = "/openapi.json";
@@ -52,17 +52,27 @@ struct Endpoint {
     is_down: Probe,
 }
 
-/// Finds out whether a deployment [is down](crate::Status::is_down).
+/// Finds out whether a deployment [is down](Status::is_down).
 type Probe = Arc<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
 
 fn probe<Q: Data, R: Data>(deployment: &Deployment<Q, R>) -> Probe {
     let own = deployment.clone();
-    Arc::new(move || std::future::ready(own.status().is_down).boxed())
+    Arc::new(move || {
+        let is_down = own.status().is_down;
+        std::future::ready(is_down).boxed()
+    })
 }
 
 fn probe_detached<Q: Data, R: Data>(deployment: &Detached<Q, R>) -> Probe {
     let own = deployment.clone();
-    Arc::new(move || own.status_async().map(|status| status.map_or(true, |status| status.is_down)).boxed())
+    Arc::new(move || own.status_async().map(is_down_or_unreachable).boxed())
+}
+
+fn is_down_or_unreachable(status: Result<Status, TaskError>) -> bool {
+    match status {
+        Ok(status) => status.is_down,
+        Err(_) => true,
+    }
 }
 
 /// Serves deployments over HTTP, as routes that take a request as JSON by `POST`.
@@ -114,6 +124,39 @@ fn prefix_references(schema: &mut Value, prefix: &str) {
         }
         _ => {}
     }
+}
+
+/// A response in the OpenAPI description.
+fn response(text: &str, media_type: &str, schema: Value) -> Value {
+    json!({ "description": text, "content": { media_type: { "schema": schema } } })
+}
+
+/// The responses for [`ERRORS`], by their statuses.
+fn error_responses() -> Map<String, Value> {
+    let error = json!({ "type": "object", "required": ["error"], "properties": { "error": { "type": "string" } } });
+    let mut responses = Map::new();
+    for (status, text) in ERRORS {
+        responses.insert(status.to_string(), response(text, "application/json", error.clone()));
+    }
+    responses
+}
+
+/// The error for a body that is not accepted as JSON.
+fn refuse_body(error: JsonPayloadError, _: &HttpRequest) -> actix_web::Error {
+    let status = match error {
+        JsonPayloadError::ContentType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+        _ => error.status_code(),
+    };
+    let response = HttpResponse::build(status).json(json!({ "error": error.to_string() }));
+    InternalError::from_response(error, response).into()
+}
+
+async fn wrong_method() -> HttpResponse {
+    HttpResponse::MethodNotAllowed().insert_header((ALLOW, "POST")).json(json!({ "error": "use POST" }))
+}
+
+async fn not_found() -> HttpResponse {
+    HttpResponse::NotFound().json(json!({ "error": "not found" }))
 }
 
 impl Api {
@@ -199,8 +242,11 @@ impl Api {
         let handler = move |Json(request): Json<Q>| {
             let mut items = open(request);
             async move {
-                let first = items.next().await.transpose()?;
-                Ok::<_, Error>(events(stream::iter(first.map(Ok)).chain(items)))
+                let first = match items.next().await {
+                    Some(Err(error)) => return Err(Error::from(error)),
+                    first => first,
+                };
+                Ok(events(stream::iter(first).chain(items)))
             }
         };
         let route = Arc::new(move || post().to(handler.clone()));
@@ -221,31 +267,35 @@ impl Api {
         let mut settings = SchemaSettings::draft2020_12();
         settings.definitions_path = "/components/schemas".into();
         let mut generators = [settings.clone(), settings.for_serialize()].map(SchemaSettings::into_generator);
-        let endpoints: Vec<_> =
-            self.endpoints.iter().map(|endpoint| (endpoint, (endpoint.schemas)(&mut generators))).collect();
+        let mut endpoints = Vec::with_capacity(self.endpoints.len());
+        for endpoint in &self.endpoints {
+            let schemas = (endpoint.schemas)(&mut generators);
+            endpoints.push((endpoint, schemas));
+        }
         let [mut schemas, of_answers] = generators.map(|mut generator| generator.take_definitions(true));
         // A type can have other required fields in an answer than in a request.
-        let have_conflict =
-            of_answers.iter().any(|(name, schema)| schemas.get(name).is_some_and(|other| other != schema));
+        let have_conflict = of_answers.iter().any(|(name, of_answer)| match schemas.get(name) {
+            Some(of_request) => of_request != of_answer,
+            None => false,
+        });
         let prefix = if have_conflict { "Answer." } else { "" };
-        let of_answer = |mut schema| {
+        for (name, mut schema) in of_answers {
             prefix_references(&mut schema, prefix);
-            schema
-        };
-        schemas.extend(of_answers.into_iter().map(|(name, schema)| (format!("{prefix}{name}"), of_answer(schema))));
-        let error = json!({ "type": "object", "required": ["error"], "properties": { "error": { "type": "string" } } });
+            schemas.insert(format!("{prefix}{name}"), schema);
+        }
         let mut paths = Map::new();
-        for (Endpoint { path, deployment, is_stream, .. }, [request, answer]) in endpoints.into_iter().rev() {
-            let response = |text: &str, kind: &str, schema: Value| json!({ "description": text, "content": { kind: { "schema": schema } } });
-            let mut responses: Map<_, _> = ERRORS
-                .iter()
-                .map(|(status, text)| (status.to_string(), response(text, "application/json", error.clone())))
-                .collect();
-            let (text, kind) = match is_stream {
-                true => ("Events, each with one item as its data.", "text/event-stream"),
-                false => ("The answer.", "application/json"),
+        // In reverse, so that the first of two routes with one path counts.
+        for (endpoint, [request, answer]) in endpoints.into_iter().rev() {
+            let Endpoint { path, deployment, is_stream, .. } = endpoint;
+            let mut answer = answer.to_value();
+            prefix_references(&mut answer, prefix);
+            let success = if *is_stream {
+                response("Events, each with one item as its data.", "text/event-stream", answer)
+            } else {
+                response("The answer.", "application/json", answer)
             };
-            responses.insert("200".to_owned(), response(text, kind, of_answer(answer.to_value())));
+            let mut responses = error_responses();
+            responses.insert("200".to_owned(), success);
             let body = json!({ "required": true, "content": { "application/json": { "schema": request } } });
             let id = format!("post{}", path.replace('/', "."));
             let post = json!({ "operationId": id, "summary": deployment, "requestBody": body, "responses": responses });
@@ -257,18 +307,7 @@ impl Api {
     /// Adds the routes to an `App` or a scope. Wrap that in [`Requests`], and build the server with `h1_allow_half_closed(false)`, so that a
     /// request is cancelled when its client leaves.
     pub fn configure(&self, config: &mut ServiceConfig) {
-        let refuse = |error: JsonPayloadError, _: &_| {
-            let status = match error {
-                JsonPayloadError::ContentType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                _ => error.status_code(),
-            };
-            let response = HttpResponse::build(status).json(json!({ "error": error.to_string() }));
-            InternalError::from_response(error, response).into()
-        };
-        let json = JsonConfig::default().limit(self.body_bytes_max).error_handler(refuse);
-        let wrong_method = || async {
-            HttpResponse::MethodNotAllowed().insert_header((ALLOW, "POST")).json(json!({ "error": "use POST" }))
-        };
+        let json = JsonConfig::default().limit(self.body_bytes_max).error_handler(refuse_body);
         for endpoint in &self.endpoints {
             let route = resource(&endpoint.path).app_data(json.clone()).route((endpoint.route)());
             config.service(route.default_service(to(wrong_method)));
@@ -276,7 +315,9 @@ impl Api {
         let description = self.openapi();
         let describe = move |request: HttpRequest| {
             let mut description = description.clone();
-            if let Some(scope) = request.path().strip_suffix(DESCRIPTION_PATH).filter(|scope| !scope.is_empty()) {
+            if let Some(scope) = request.path().strip_suffix(DESCRIPTION_PATH)
+                && !scope.is_empty()
+            {
                 description["servers"] = json!([{ "url": scope }]);
             }
             std::future::ready(Json(description))
@@ -285,22 +326,26 @@ impl Api {
     }
 
     /// The route of a readiness probe. It answers as [`actinic::web::ready`], and with status 503 while a deployment of this API
-    /// [is down](crate::Status::is_down).
+    /// [is down](Status::is_down).
     pub fn readiness(&self) -> Route {
         let endpoints = self.endpoints.clone();
         get().to(move |rt: Runtime| {
-            let probes = endpoints.iter().map(|endpoint| {
+            let mut probes = Vec::with_capacity(endpoints.len());
+            for endpoint in &endpoints {
                 let name = endpoint.deployment.clone();
-                (endpoint.is_down)().map(|is_down| is_down.then_some(name))
-            });
+                let probe = (endpoint.is_down)();
+                probes.push(probe.map(|is_down| (name, is_down)));
+            }
             let probes = join_all(probes);
             async move {
                 let ready = actinic::web::ready(rt).await?;
-                Ok::<_, Error>(match probes.await.into_iter().flatten().next() {
-                    Some(name) => HttpResponse::ServiceUnavailable()
-                        .json(json!({ "error": format!("the deployment `{name}` has no replica that runs") })),
-                    None => HttpResponse::Ok().content_type("text/plain; charset=utf-8").body(ready),
-                })
+                for (name, is_down) in probes.await {
+                    if is_down {
+                        let error = format!("the deployment `{name}` has no replica that runs");
+                        return Ok(HttpResponse::ServiceUnavailable().json(json!({ "error": error })));
+                    }
+                }
+                Ok::<_, Error>(HttpResponse::Ok().content_type("text/plain; charset=utf-8").body(ready))
             }
         })
     }
@@ -324,8 +369,10 @@ impl Api {
                 .wrap(requests.clone())
                 .configure(|config| self.configure(config))
                 .route("/ready", self.readiness())
-                .default_service(to(|| async { HttpResponse::NotFound().json(json!({ "error": "not found" })) }))
+                .default_service(to(not_found))
         };
-        Ok(HttpServer::new(app).h1_allow_half_closed(false).tcp_nodelay(true).disable_signals().listen(listener)?.run())
+        let server = HttpServer::new(app).h1_allow_half_closed(false).tcp_nodelay(true).disable_signals();
+        let listening = server.listen(listener)?;
+        Ok(listening.run())
     }
 }

@@ -27,7 +27,8 @@ impl Drop for Listing {
 
 impl Listing {
     fn of_runtime<'a>(&self, all: &'a Usages) -> impl Iterator<Item = (&'a Key, &'a Usage)> + use<'a> {
-        all.range((self.0 .0, 0)..=(self.0 .0, usize::MAX))
+        let Self((node, _)) = *self;
+        all.range((node, 0)..=(node, usize::MAX))
     }
 
     fn has_claims(&self, all: &Usages) -> bool {
@@ -41,21 +42,24 @@ impl Listing {
 
 /// Runs as long as the controller. It queries the cluster only while a claim waits.
 pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>) {
-    let listing = Listing((router.rt.node_id(), Arc::as_ptr(&router) as usize));
-    let query = || {
-        let rt = router.rt.clone();
-        spawn_blocking(move || (rt.cluster_resources(), rt.available_resources_per_node()))
-    };
+    let key = (router.rt.node_id(), Arc::as_ptr(&router) as usize);
+    let listing = Listing(key);
     loop {
         sleep(TICK).await;
         let has_claims = listing.has_claims(&USAGES.lock());
-        let (total, room) = if has_claims { query().await.unwrap_or_default() } else { Default::default() };
+        let (total, room) = if has_claims {
+            let rt = router.rt.clone();
+            let query = spawn_blocking(move || (rt.cluster_resources(), rt.available_resources_per_node()));
+            query.await.unwrap_or_default()
+        } else {
+            Default::default()
+        };
         router.decide(|state, now, effects| {
             // One lock for decision and report, so that only one deployment gives way.
             let mut all = USAGES.lock();
             state.core.on_neighbours(now, &listing.others(&all), &room, effects);
             state.core.on_shortage(now, total, &room, effects);
-            all.insert(listing.0, state.core.usage(now));
+            all.insert(key, state.core.usage(now));
         });
     }
 }

@@ -11,6 +11,7 @@ mod request;
 mod straggler;
 
 use std::{
+    any::Any,
     collections::BTreeMap,
     future::{poll_fn, Future},
     panic::AssertUnwindSafe,
@@ -132,7 +133,10 @@ impl<Q: Data, R: Data> Drop for Ongoing<Q, R> {
     fn drop(&mut self) {
         self.router.calls.lock().remove(self.key);
         let has_blocked_others = self.router.decide(|state, now, effects| {
-            let has_blocked_others = self.load.is_some_and(|load| state.core.on_load_ended(now, self.replica, load));
+            let has_blocked_others = match self.load {
+                Some(load) => state.core.on_load_ended(now, self.replica, load),
+                None => false,
+            };
             state.core.on_call_ended(now, self.replica, self.requests, self.has_answer, effects);
             has_blocked_others
         });
@@ -151,13 +155,24 @@ struct Unhandled<Q: Data, R: Data>(Arc<Router<Q, R>>);
 
 impl<Q: Data, R: Data> Drop for Unhandled<Q, R> {
     fn drop(&mut self) {
-        self.0.decide(|state, now, effects| state.core.on_failure_handled(now, effects));
+        let Self(router) = self;
+        router.decide(|state, now, effects| state.core.on_failure_handled(now, effects));
     }
 }
 
 /// Whether the method of a call has returned.
 fn has_returned<V>(result: &Result<V, TaskError>) -> bool {
-    result.as_ref().err().is_none_or(|error| error.is_exception() && !error.is_cancelled())
+    match result {
+        Ok(_) => true,
+        Err(error) => error.is_exception() && !error.is_cancelled(),
+    }
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    if let Some(message) = panic.downcast_ref::<String>() {
+        return message;
+    }
+    panic.downcast_ref::<&str>().copied().unwrap_or("no message")
 }
 
 /// A request in the queue. Its drop removes it.
@@ -165,7 +180,8 @@ struct Waiting<'a, Q: Data, R: Data>(&'a Arc<Router<Q, R>>, &'a Ticket);
 
 impl<Q: Data, R: Data> Drop for Waiting<'_, Q, R> {
     fn drop(&mut self) {
-        self.0.decide(|state, now, effects| state.core.on_withdrawn(now, self.1, effects));
+        let Self(router, ticket) = *self;
+        router.decide(|state, now, effects| state.core.on_withdrawn(now, ticket, effects));
     }
 }
 
@@ -174,7 +190,8 @@ struct Seated<'a, Q: Data, R: Data>(&'a Arc<Router<Q, R>>);
 
 impl<Q: Data, R: Data> Drop for Seated<'_, Q, R> {
     fn drop(&mut self) {
-        self.0.decide(|state, now, effects| state.core.on_abandoned(now, effects));
+        let Self(router) = *self;
+        router.decide(|state, now, effects| state.core.on_abandoned(now, effects));
     }
 }
 
@@ -191,17 +208,21 @@ impl<Q: Data, R: Data> Router<Q, R> {
         let value = event(&mut state, self.began.elapsed(), &mut effects);
         for effect in effects {
             match effect {
-                Effect::Call(id, requests, load) => calls.push((id, state.replicas.get(&id).cloned(), requests, load)),
+                Effect::Call(id, requests, load) => {
+                    let replica = state.replicas.get(&id).cloned();
+                    calls.push((id, replica, requests, load));
+                }
                 Effect::Start(id, version) => {
-                    let start = state.factories.get(&version).map(|factory| Command::Start(id, factory.clone()));
-                    if let Some(start) = start {
-                        drop(self.controller.send(start));
+                    if let Some(factory) = state.factories.get(&version) {
+                        let _ = self.controller.send(Command::Start(id, factory.clone()));
                     }
                 }
-                Effect::Stop(id) => drop(self.controller.send(Command::Stop(id))),
+                Effect::Stop(id) => {
+                    let _ = self.controller.send(Command::Stop(id));
+                }
                 Effect::Settled(result) => {
                     if let Some(sender) = state.on_settled.take() {
-                        drop(sender.send(result.clone()));
+                        let _ = sender.send(result.clone());
                     }
                 }
                 Effect::Refuse(requests) => refused.push(requests),
@@ -225,10 +246,12 @@ impl<Q: Data, R: Data> Router<Q, R> {
         let call = self.share(id, requests.len(), load, |ongoing| async move {
             let (replica, answer) = ongoing.router.submit(id, replica, requests)?;
             let examined_at = Instant::now() + EXAMINED_AGE;
-            ongoing.router.clone().complete(replica, Unanswered(Some((answer, ongoing))), examined_at).await
+            let router = ongoing.router.clone();
+            let unanswered = Unanswered(Some((answer, ongoing)));
+            router.complete(replica, unanswered, examined_at).await
         });
         for (index, sender) in senders.into_iter().enumerate() {
-            drop(sender.send(Seat { call: call.clone(), index }));
+            let _ = sender.send(Seat { call: call.clone(), index });
         }
     }
 
@@ -241,8 +264,8 @@ impl<Q: Data, R: Data> Router<Q, R> {
         call: impl FnOnce(Ongoing<Q, R>) -> F,
     ) -> SharedCall<R> {
         let key = self.calls.lock().insert(None);
-        let call =
-            call(Ongoing { router: self.clone(), replica, requests, load, has_answer: false, key }).boxed().shared();
+        let ongoing = Ongoing { router: self.clone(), replica, requests, load, has_answer: false, key };
+        let call = call(ongoing).boxed().shared();
         self.calls.lock()[key] = call.downgrade();
         call
     }
@@ -260,8 +283,11 @@ impl<Q: Data, R: Data> Router<Q, R> {
             self.decide(|state, now, effects| state.core.on_moving(now, id, effects));
             return Err(self.failure(id, count, self.ended(), true));
         };
-        let answer = self.guarded("the closure of its version", || self.rt.continue_work(|| replica.call(requests)));
-        Ok((replica, answer.map_err(|error| self.failure(id, count, error, false))?))
+        let called = self.guarded("the closure of its version", || self.rt.continue_work(|| replica.call(requests)));
+        match called {
+            Ok(answer) => Ok((replica, answer)),
+            Err(error) => Err(self.failure(id, count, error, false)),
+        }
     }
 
     /// Records a failed call. It must precede the end of that call in the core.
@@ -274,7 +300,9 @@ impl<Q: Data, R: Data> Router<Q, R> {
 
     /// Tells the core how many calls the replica runs at a time, if this call shows it.
     fn examine(self: &Arc<Self>, id: ReplicaId, replica: &dyn Replica<Q, R>, call: &dyn Answer<R>) {
-        if let Some(calls) = replica.concurrency(call).filter(|calls| *calls > 1) {
+        if let Some(calls) = replica.concurrency(call)
+            && calls > 1
+        {
             self.decide(|state, now, effects| state.core.on_concurrency(now, id, calls, effects));
         }
     }
@@ -290,29 +318,32 @@ impl<Q: Data, R: Data> Router<Q, R> {
         let mut answers = answer.get();
         let id = ongoing.replica;
         let count = ongoing.requests;
-        // A killed replica that hangs, or is on a silent node, does not answer. The polls of the controller notice that.
-        let answers = poll_fn(|cx| match answers.poll_unpin(cx) {
-            Poll::Pending if replica.killed_at().is_some_and(|at| at.elapsed() > KILLED_WAIT_MAX) => {
-                Poll::Ready(Err(self.interrupted("its replica was killed, and does not answer")))
+        let answers = poll_fn(|cx| {
+            if let Poll::Ready(result) = answers.poll_unpin(cx) {
+                return Poll::Ready(result);
             }
-            Poll::Pending if Instant::now() >= examined_at => {
+            // A killed replica that hangs, or is on a silent node, does not answer. The polls of the controller notice that.
+            if replica.killed_at().is_some_and(|at| at.elapsed() > KILLED_WAIT_MAX) {
+                return Poll::Ready(Err(self.interrupted("its replica was killed, and does not answer")));
+            }
+            if Instant::now() >= examined_at {
                 self.examine(id, &*replica, &**answer);
-                Poll::Pending
             }
-            polled => polled,
+            Poll::Pending
         });
-        let answers = AssertUnwindSafe(answers).catch_unwind().await;
+        let outcome = AssertUnwindSafe(answers).catch_unwind().await;
         let mut ended = unanswered.0.take();
         if let Some((_, ongoing)) = &mut ended {
-            ongoing.has_answer = answers.as_ref().is_ok_and(has_returned);
+            ongoing.has_answer = outcome.as_ref().is_ok_and(has_returned);
         }
-        let error = match answers {
-            Ok(Ok(answers)) if answers.len() == count => {
-                return Ok(Arc::new(Mutex::new(answers.into_iter().map(Some).collect())))
+        let result = outcome.unwrap_or_else(|_| Err(self.fault("the clone of its answer has panicked".to_owned())));
+        let error = match result {
+            Ok(answers) if answers.len() == count => {
+                let untaken = answers.into_iter().map(Some).collect();
+                return Ok(Arc::new(Mutex::new(untaken)));
             }
-            Ok(Ok(answers)) => self.fault(format!("a batch of {count} requests got {} answers", answers.len())),
-            Ok(Err(error)) => error,
-            Err(_) => self.fault("the clone of its answer has panicked".to_owned()),
+            Ok(answers) => self.fault(format!("a batch of {count} requests got {} answers", answers.len())),
+            Err(error) => error,
         };
         // The core must learn of a dead replica before the requests are sent again, and before this call frees its place there.
         if self.is_lost(&*replica, &error).boxed().await {
@@ -329,12 +360,15 @@ impl<Q: Data, R: Data> Router<Q, R> {
     /// Whether the replica is dead after this error. The error may also come from another actor, by way of an argument.
     async fn is_lost(&self, replica: &dyn Replica<Q, R>, error: &TaskError) -> bool {
         use TaskErrorKind::{ActorDied, ActorUnavailable};
+        if replica.is_dead() {
+            return true;
+        }
         let is_of_class = |actor: &str| actor.split(" '").next() == Some(replica.class());
         match error.kind() {
-            _ if replica.is_dead() => true,
             ActorUnavailable { actor, .. } => is_of_class(actor),
             ActorDied { actor, .. } if is_of_class(actor) => {
-                self.within(DEATH_WAIT_MAX, replica.watch()).await.is_some() || replica.is_dead()
+                let has_exited = self.within(DEATH_WAIT_MAX, replica.watch()).await.is_some();
+                has_exited || replica.is_dead()
             }
             _ => false,
         }
@@ -343,15 +377,15 @@ impl<Q: Data, R: Data> Router<Q, R> {
     /// Runs `f` in the runtime of the deployment.
     pub(crate) fn entered<V>(&self, f: impl FnOnce() -> V) -> V {
         let is_current = Runtime::current().is_ok_and(|current| current.node_id() == self.rt.node_id());
-        let _entered = (!is_current).then(|| self.rt.enter());
+        let _entered = if is_current { None } else { Some(self.rt.enter()) };
         f()
     }
 
     /// Runs user code. Its panic fails only the request.
     pub(crate) fn guarded<V>(&self, what: &str, code: impl FnOnce() -> V) -> Result<V, TaskError> {
         std::panic::catch_unwind(AssertUnwindSafe(code)).map_err(|panic| {
-            let message = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
-            self.fault(format!("{what} has panicked: {}", message.unwrap_or("no message")))
+            let message = panic_message(&*panic);
+            self.fault(format!("{what} has panicked: {message}"))
         })
     }
 
@@ -402,18 +436,29 @@ impl<Q: Data, R: Data> Router<Q, R> {
 
     /// Fails if a drain of the runtime refuses a new request.
     pub(crate) fn admit(&self) -> Result<Admission, TaskError> {
-        Ok(Admission { _work: self.rt.accept_work()?, _open: self.open.clone(), ticket: None, last_failure: None })
+        let work = self.rt.accept_work()?;
+        Ok(Admission { _work: work, _open: self.open.clone(), ticket: None, last_failure: None })
     }
 
     /// Fails if the queue would refuse a new request now.
     pub(crate) fn check_room(self: &Arc<Self>) -> Result<(), TaskError> {
-        let room = self.decide(|State { core, .. }, now, _| core.admits(now).then_some(()).ok_or(core.is_closed()));
-        room.map_err(|is_closed| self.refusal(is_closed))
+        let (has_room, is_closed) = self.decide(|state, now, _| {
+            let has_room = state.core.admits(now);
+            (has_room, state.core.is_closed())
+        });
+        if has_room {
+            Ok(())
+        } else {
+            Err(self.refusal(is_closed))
+        }
     }
 
     /// Waits for [`Router::suspects`], if the request needs it.
     pub(crate) async fn turn(&self, retries: &Retries) -> Option<tokio::sync::MutexGuard<'_, ()>> {
-        self.within(SUSPECT_WAIT_MAX, retries.is_suspect().then(|| self.suspects.lock().boxed())?).await
+        if !retries.is_suspect() {
+            return None;
+        }
+        self.within(SUSPECT_WAIT_MAX, self.suspects.lock().boxed()).await
     }
 
     /// Answers a request. `first` is its seat if its call has begun. `retries` decides whether it is sent again.
@@ -435,7 +480,10 @@ impl<Q: Data, R: Data> Router<Q, R> {
             let answers = (&mut seat.call).await;
             std::mem::forget(seated);
             let (call, unhandled) = match answers {
-                Ok(answers) => return answers.lock()[seat.index].take().ok_or_else(|| self.ended()),
+                Ok(answers) => {
+                    let answer = answers.lock()[seat.index].take();
+                    return answer.ok_or_else(|| self.ended());
+                }
                 Err(failure) => failure,
             };
             admission.last_failure = Some(unhandled);
@@ -450,20 +498,33 @@ impl<Q: Data, R: Data> Router<Q, R> {
         request: &Q,
         part: Option<usize>,
     ) -> Result<Seat<R>, TaskError> {
-        let model_of = self.model_of.as_ref().filter(|_| ticket.is_none());
-        let model = self.guarded("the closure of `multiplex`", || model_of.map(|model_of| model_of(request).into()))?;
+        let model = if ticket.is_none()
+            && let Some(model_of) = &self.model_of
+        {
+            let name = self.guarded("the closure of `multiplex`", || model_of(request))?;
+            Some(Arc::from(name))
+        } else {
+            None
+        };
         let (sender, mut seat) = oneshot::channel();
-        let waiter = (self.guarded("the clone of its request", || request.clone())?, sender);
+        let copy = self.guarded("the clone of its request", || request.clone())?;
+        let waiter = (copy, sender);
         let admitted = self.decide(|State { core, .. }, now, effects| {
-            // A refused request is dropped outside of the lock.
-            let Some(ticket) = ticket.take().or_else(|| core.ticket(now, model)) else {
+            let issued = match ticket.take() {
+                Some(former) => Some(former),
+                None => core.ticket(now, model),
+            };
+            let Some(ticket) = issued else {
+                // A refused request is dropped outside of the lock.
                 return Err((core.is_closed(), waiter));
             };
             core.on_request(now, &ticket, Queued { request: waiter, since: now, part }, effects);
-            Ok((core.patience(&ticket, Duration::ZERO), ticket, now))
+            let patience = core.patience(&ticket, Duration::ZERO);
+            Ok((patience, ticket, now))
         });
         let (mut patience, issued, since) = admitted.map_err(|(is_closed, _)| self.refusal(is_closed))?;
-        let waiting = Waiting(self, ticket.insert(issued));
+        let ticket: &Ticket = ticket.insert(issued);
+        let waiting = Waiting(self, ticket);
         let seat = loop {
             let Some(wait) = patience else { break seat.await };
             if let Some(seat) = self.within(wait, &mut seat).await {
@@ -471,7 +532,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
             }
             patience = self.decide(|state, now, effects| {
                 state.core.dispatch(now, effects);
-                state.core.patience(waiting.1, now - since)
+                state.core.patience(ticket, now - since)
             });
         };
         std::mem::forget(waiting);

@@ -61,7 +61,7 @@ impl Pipe {
 
     fn take_one(&mut self) -> Option<Bytes> {
         self.read_at = Instant::now();
-        let item = (!self.items.is_empty()).then(|| self.items.remove(0));
+        let item = if self.items.is_empty() { None } else { Some(self.items.remove(0)) };
         self.pass_on();
         item
     }
@@ -72,10 +72,10 @@ impl Pipe {
 
     /// The time since the last item. A method that waits for the reader is not silent.
     fn silence(&self) -> Option<Duration> {
-        match self.senders.is_empty() {
-            true => self.sent_at.map(|at| at.elapsed()),
-            false => Some(Duration::ZERO),
+        if !self.senders.is_empty() {
+            return Some(Duration::ZERO);
         }
+        self.sent_at.map(|at| at.elapsed())
     }
 
     /// Never answers. So a drain of the runtime waits until the reader has all items, or has left.
@@ -90,8 +90,10 @@ impl Pipe {
 
     #[local]
     fn pass_on(&mut self) {
-        if let Some(reader) = self.reader.take_if(|_| self.is_closed || !self.items.is_empty()) {
-            reader.send(std::mem::take(&mut self.items));
+        let has_news = self.is_closed || !self.items.is_empty();
+        if has_news && let Some(reader) = self.reader.take() {
+            let items = std::mem::take(&mut self.items);
+            reader.send(items);
         }
         if self.items.len() < BUFFERED_MAX && !self.senders.is_empty() {
             self.sent_at = Some(Instant::now());
@@ -113,7 +115,8 @@ impl Pulse {
 
     /// The time since its last item. `None` without an item, or without an answer within `timeout`.
     pub(crate) async fn silence(self, timeout: Duration) -> Option<Duration> {
-        self.0.silence().timeout(timeout).await.ok()?
+        let answer = self.0.silence().timeout(timeout).await;
+        answer.unwrap_or(None)
     }
 }
 
@@ -140,7 +143,8 @@ impl<Q: Data, T: Data> Streaming<Streamed<Q, T>> {
         let open = |deployment: &dyn Any, request: &[u8]| {
             let deployment: &StreamingDeployment<Q, T> =
                 deployment.downcast_ref().expect("invariant: a deployment has the types of its version");
-            Ok(deployment.items(decode(request)?))
+            let request = decode(request)?;
+            Ok(deployment.items(request))
         };
         Self { pulse: |streamed| Pulse(streamed.sink.pipe.clone()), open }
     }
@@ -178,8 +182,9 @@ pub(crate) fn decode<T: Data>(bytes: &[u8]) -> Result<T, TaskError> {
 pub(crate) fn decoded<T: Data>(items: Items) -> BoxStream<'static, Result<T, TaskError>> {
     let next = |items: Option<Items>| async move {
         let mut items = items?;
-        let item = items.next().await?.and_then(|item| decode(&item));
-        let rest = item.is_ok().then_some(items);
+        let encoded = items.next().await?;
+        let item = encoded.and_then(|bytes| decode(&bytes));
+        let rest = if item.is_ok() { Some(items) } else { None };
         Some((item, rest))
     };
     stream::unfold(Some(items), next).fuse().boxed()
@@ -187,16 +192,18 @@ pub(crate) fn decoded<T: Data>(items: Items) -> BoxStream<'static, Result<T, Tas
 
 impl<T: Data> Sink<T> {
     fn push(&self, item: &T) -> Result<ObjectRef<()>, TaskError> {
-        Ok(self.pipe.push(encode(item)?))
+        let encoded = encode(item)?;
+        Ok(self.pipe.push(encoded))
     }
 
     /// A wait for room has ended after the reader was silent for this time. Returns the next wait: other sends may have got the room.
     fn next_wait(&self, unread_for: Duration) -> Result<Duration, TaskError> {
-        self.timeout.checked_sub(unread_for).ok_or_else(|| {
-            // A late reader must get an error, even if the method ignores it.
-            self.pipe.raw().kill();
-            TaskErrorKind::TimedOut { waited: self.timeout }.into()
-        })
+        if let Some(wait) = self.timeout.checked_sub(unread_for) {
+            return Ok(wait);
+        }
+        // A late reader must get an error, even if the method ignores it.
+        self.pipe.raw().kill();
+        Err(TaskErrorKind::TimedOut { waited: self.timeout }.into())
     }
 
     /// Sends an item. It blocks while the reader is 16 to 32 items behind.
@@ -210,7 +217,8 @@ impl<T: Data> Sink<T> {
         loop {
             match pushed.get_timeout(wait) {
                 Err(error) if error.is_timeout() => {
-                    wait = self.next_wait(self.pipe.unread_for().get_timeout(self.timeout).unwrap_or(Duration::MAX))?
+                    let unread_for = self.pipe.unread_for().get_timeout(self.timeout).unwrap_or(Duration::MAX);
+                    wait = self.next_wait(unread_for)?;
                 }
                 result => return result,
             }
@@ -235,8 +243,8 @@ impl<T: Data> Sink<T> {
         loop {
             match pushed.clone().timeout(wait).await {
                 Err(error) if error.is_timeout() => {
-                    wait =
-                        self.next_wait(self.pipe.unread_for().timeout(self.timeout).await.unwrap_or(Duration::MAX))?
+                    let unread_for = self.pipe.unread_for().timeout(self.timeout).await.unwrap_or(Duration::MAX);
+                    wait = self.next_wait(unread_for)?;
                 }
                 result => return result,
             }
@@ -323,7 +331,9 @@ impl<H: Handle, Q: Data, T: Data> Version<H, Streamed<Q, T>, ()> {
         let mut version = Self::of(Some(max_batch_size), create, move |replica, requests| {
             let count = requests.len();
             let pairs = requests.into_iter().map(|Streamed { request, sink }| (request, sink));
-            Box::new((call(replica, pairs.collect()), move |()| vec![(); count]))
+            let result = call(replica, pairs.collect());
+            let into_answers = move |()| vec![(); count];
+            Box::new((result, into_answers))
         });
         version.streaming = Some(Streaming::new());
         version
@@ -341,6 +351,15 @@ struct Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         self.pipe.raw().kill();
+    }
+}
+
+/// The reason for the reader whose pipe does not answer.
+fn why_pipe_is_lost(rt: &Runtime) -> &'static str {
+    if rt.is_draining() {
+        "its stream was cut off during the end of the runtime"
+    } else {
+        "the reader of its stream has paused for longer than the timeout, or the buffer was lost"
     }
 }
 
@@ -365,7 +384,8 @@ impl<Q: Data, T: Data> Reader<Q, T> {
         let sink = Sink { pipe: pipe.clone(), timeout: router.settings.timeout, item: PhantomData };
         let _open = router.open.clone();
         let call = async move {
-            router.request(&mut *admission.lock().await, Streamed { request, sink }, Retries::of_stream(), None).await
+            let mut admission = admission.lock().await;
+            router.request(&mut admission, Streamed { request, sink }, Retries::of_stream(), None).await
         };
         self.attempt = Some(Attempt { _open, pipe, call: Either::Left(call.boxed()) });
         Ok(())
@@ -378,7 +398,8 @@ impl<Q: Data, T: Data> Reader<Q, T> {
             Some(_accepted) => router.rt.continue_work(|| router.admit()),
             None => router.admit(),
         };
-        let admission = Arc::new(tokio::sync::Mutex::new(admitted?));
+        let admission = admitted?;
+        let admission = Arc::new(tokio::sync::Mutex::new(admission));
         // A refused request must not cost a pipe.
         router.check_room()?;
         let mut retries = Retries::new(router.settings.retries_max);
@@ -402,38 +423,45 @@ impl<Q: Data, T: Data> Reader<Q, T> {
         let attempt = self.attempt.as_mut().ok_or_else(|| router.ended())?;
         // A drain would refuse these calls on the reader's thread.
         let pipe = attempt.pipe.clone();
-        let closed = attempt.pipe.clone();
-        // The error of the pipe would say that nothing has run.
-        let lost = || {
-            router.interrupted(match router.rt.is_draining() {
-                true => "its stream was cut off during the end of the runtime",
-                false => "the reader of its stream has paused for longer than the timeout, or the buffer was lost",
-            })
-        };
+        let pipe_to_close = attempt.pipe.clone();
         let pulled = router.timers.spawn(async move { pipe.pull().await.ok() });
-        let mut pulled = pulled.map(|joined| joined.ok().flatten().ok_or_else(lost));
+        let mut pulled = pulled.map(|joined| match joined {
+            Ok(Some(items)) => Ok(items),
+            // The error of the pipe would say that nothing has run.
+            _ => Err(router.interrupted(why_pipe_is_lost(&router.rt))),
+        });
         if let Either::Left(call) = &mut attempt.call {
             match select(call, &mut pulled).await {
                 Either::Left((result, _)) => attempt.call = Either::Right(result),
                 Either::Right((items, _)) => return items,
             }
-            router.timers.spawn(async move { drop(closed.close().await) });
+            router.timers.spawn(async move {
+                let _ = pipe_to_close.close().await;
+            });
         }
-        match (pulled.await?, &attempt.call) {
-            (items, Either::Right(Err(error))) if items.is_empty() => Err(error.clone()),
-            (items, _) => Ok(items),
+        let items = pulled.await?;
+        if items.is_empty()
+            && let Either::Right(Err(error)) = &attempt.call
+        {
+            return Err(error.clone());
         }
+        Ok(items)
     }
 
     /// A slow reader makes room for one item each time. Otherwise the method would time out while the reader still has items.
     async fn make_room(&mut self) {
         let router = self.deployment.router();
-        let is_slow =
-            !self.items.is_empty() && self.pulled_at.elapsed() > router.settings.timeout / BUFFERED_MAX as u32;
-        let Some(attempt) = self.attempt.as_ref().filter(|_| is_slow) else { return };
+        let Some(attempt) = &self.attempt else { return };
+        let pause_max = router.settings.timeout / BUFFERED_MAX as u32;
+        let is_slow = !self.items.is_empty() && self.pulled_at.elapsed() > pause_max;
+        if !is_slow {
+            return;
+        }
+        let taken = router.rt.continue_work(|| attempt.pipe.take_one()).await;
         // The next pull reports a lost pipe.
-        let item = router.rt.continue_work(|| attempt.pipe.take_one()).await.ok().flatten();
-        self.items.extend(item);
+        if let Ok(Some(item)) = taken {
+            self.items.push_back(item);
+        }
         self.pulled_at = Instant::now();
     }
 
@@ -449,16 +477,17 @@ impl<Q: Data, T: Data> Reader<Q, T> {
                     error
                 }
             };
-            let began = self.attempt.is_none().then(|| router.began.elapsed());
-            let pull = match began {
-                Some(_) => self.pull_first().boxed(),
-                None => self.pull().map_err(after_items).boxed(),
+            let pulled = if self.attempt.is_none() {
+                let began = router.began.elapsed();
+                let pulled = router.within(waited, self.pull_first().boxed()).await;
+                let has_answer = pulled.as_ref().is_some_and(Result::is_ok);
+                router.count(began, has_answer);
+                pulled
+            } else {
+                router.within(waited, self.pull().map_err(after_items).boxed()).await
             };
-            let items = router.within(waited, pull).await;
-            if let Some(began) = began {
-                router.count(began, matches!(items, Some(Ok(_))));
-            }
-            let items = items.ok_or(TaskErrorKind::TimedOut { waited })??;
+            let result = pulled.ok_or(TaskErrorKind::TimedOut { waited })?;
+            let items = result?;
             self.items = items.into();
             self.pulled_at = Instant::now();
         }
@@ -487,9 +516,12 @@ impl<Q: Data, T: Data> StreamingDeployment<Q, T> {
         let items = stream::unfold(Some(reader), |reader| match reader {
             None => future::ready(None).left_future(),
             Some(mut reader) => async move {
-                let item = reader.next().await.transpose()?;
-                let reader = item.is_ok().then_some(reader);
-                Some((item, reader))
+                let next = reader.next().await;
+                match next {
+                    Ok(Some(item)) => Some((Ok(item), Some(reader))),
+                    Ok(None) => None,
+                    Err(error) => Some((Err(error), None)),
+                }
             }
             .right_future(),
         });

@@ -25,19 +25,22 @@ pub(crate) trait Answer<R>: Send + Sync {
 /// The result, and its conversion into the answers of the requests.
 impl<T: Data, R: Data, F: FnOnce(T) -> Vec<R> + Copy + Send + Sync + 'static> Answer<R> for (ObjectRef<T>, F) {
     fn get(&self) -> BoxFuture<'static, Result<Vec<R>, TaskError>> {
-        let convert = self.1;
-        self.0.clone().map(move |result| result.map(convert)).boxed()
+        let (result, convert) = self;
+        let convert = *convert;
+        result.clone().map(move |result| result.map(convert)).boxed()
     }
 
     fn cancel(&self, rt: &Runtime) {
         if let Some(call) = &self.call() {
             call.mark_caller_left();
         }
-        rt.cancel(&self.0);
+        let (result, _) = self;
+        rt.cancel(result);
     }
 
     fn call(&self) -> Option<library::Call> {
-        library::call_of(&self.0)
+        let (result, _) = self;
+        library::call_of(result)
     }
 }
 
@@ -92,11 +95,12 @@ impl<H: Handle, Q, R> Replica<Q, R> for Typed<H, Q, R> {
 
     fn concurrency(&self, call: &dyn Answer<R>) -> Option<usize> {
         let call = call.call()?;
-        match call.actor() == Some(self.handle.raw().id().ok()?) {
-            true => call.concurrency(),
+        let replica = self.handle.raw().id().ok()?;
+        if call.actor() != Some(replica) {
             // The answer comes from other work, of which nothing is known.
-            false => Some(usize::MAX),
+            return Some(usize::MAX);
         }
+        call.concurrency()
     }
 
     fn pulses(&self) -> Vec<Pulse> {
@@ -198,7 +202,10 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
         call: impl Fn(&H, Q) -> ObjectRef<R> + Send + Sync + 'static,
     ) -> Self {
         Self::of(None, create, move |replica, mut requests| {
-            Box::new((call(replica, requests.swap_remove(0)), |answer: R| vec![answer]))
+            let request = requests.swap_remove(0);
+            let result = call(replica, request);
+            let into_answers = |answer: R| vec![answer];
+            Box::new((result, into_answers))
         })
     }
 
@@ -213,7 +220,9 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
         call: impl Fn(&H, Vec<Q>) -> ObjectRef<Vec<R>> + Send + Sync + 'static,
     ) -> Self {
         Self::of(Some(max_batch_size), create, move |replica, requests| {
-            Box::new((call(replica, requests), |answers: Vec<R>| answers))
+            let result = call(replica, requests);
+            let into_answers = |answers: Vec<R>| answers;
+            Box::new((result, into_answers))
         })
     }
 

@@ -55,42 +55,65 @@ impl Autoscaler {
 
     /// A short queue bounds the load, so a refusal counts as the need for one more replica.
     pub(super) fn on_refused(&mut self, now: Duration, running: impl FnOnce() -> usize) {
-        if self.refusal.is_none_or(|(at, _)| now.saturating_sub(at) >= WINDOW) {
+        let is_remembered = self.refusal.is_some_and(|(at, _)| now.saturating_sub(at) < WINDOW);
+        if !is_remembered {
             self.refusal = Some((now, running()));
         }
     }
 
     pub(super) fn on_load(&mut self, now: Duration, requests: usize) {
-        self.window.1 += self.load.0 as f64 * now.saturating_sub(self.load.1).as_secs_f64();
-        self.load = (requests, now.max(self.load.1));
+        let (former_requests, changed_at) = self.load;
+        let (_, integral) = &mut self.window;
+        *integral += former_requests as f64 * now.saturating_sub(changed_at).as_secs_f64();
+        self.load = (requests, now.max(changed_at));
     }
 
     /// A cold start continues after its requests have timed out. Otherwise rare requests might never get a replica.
     pub(super) fn on_time(&mut self, now: Duration, is_cold_start: bool) {
-        self.on_load(now, self.load.0);
-        let length = now.saturating_sub(self.window.0);
+        let (requests, _) = self.load;
+        self.on_load(now, requests);
+        let (start, integral) = self.window;
+        let length = now.saturating_sub(start);
         if length < WINDOW {
             return;
         }
-        let mean = std::mem::replace(&mut self.window, (now, 0.0)).1 / length.as_secs_f64();
+        self.window = (now, 0.0);
+        let mean = integral / length.as_secs_f64();
         let Autoscaling { min_replicas, max_replicas, target_requests, upscale_delay, downscale_delay } = self.settings;
-        // One burst must not outlast the delay.
+        // The refusal of one burst must not count for the whole `upscale_delay`.
         let remembered = (upscale_delay / 2).max(WINDOW + length);
-        self.refusal.take_if(|(at, _)| now.saturating_sub(*at) > remembered);
+        if let Some((at, _)) = self.refusal
+            && now.saturating_sub(at) > remembered
+        {
+            self.refusal = None;
+        }
+
         // The factor absorbs the rounding of the integral.
-        let need = ((mean / target_requests * (1.0 - 1e-9)).ceil() as usize)
-            .max(usize::from(is_cold_start || self.load.0 > 0))
-            .max(self.refusal.map_or(0, |(_, running)| running + 1))
-            .clamp(min_replicas, max_replicas);
-        let (since, closest) = match self.trend.take() {
-            _ if need == self.target => return,
-            Some((since, closest)) if need > self.target && closest > self.target => (since, closest.min(need)),
-            Some((since, closest)) if need < self.target && closest < self.target => (since, closest.max(need)),
+        let mut need = (mean / target_requests * (1.0 - 1e-9)).ceil() as usize;
+        if is_cold_start || requests > 0 {
+            need = need.max(1);
+        }
+        if let Some((_, running)) = self.refusal {
+            need = need.max(running + 1);
+        }
+        let need = need.clamp(min_replicas, max_replicas);
+        if need == self.target {
+            self.trend = None;
+            return;
+        }
+
+        let is_rising = need > self.target;
+        let (since, closest) = match self.trend {
+            Some((since, closest)) if is_rising && closest > self.target => (since, closest.min(need)),
+            Some((since, closest)) if !is_rising && closest < self.target => (since, closest.max(need)),
             _ => (now, need),
         };
-        match now - since >= if need > self.target { upscale_delay } else { downscale_delay } {
-            true => self.target = closest,
-            false => self.trend = Some((since, closest)),
+        let delay = if is_rising { upscale_delay } else { downscale_delay };
+        if now - since >= delay {
+            self.target = closest;
+            self.trend = None;
+        } else {
+            self.trend = Some((since, closest));
         }
     }
 }

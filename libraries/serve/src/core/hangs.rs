@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use super::{Effect, Phase, ReplicaId, RouterCore};
+use super::{Effect, ReplicaId, RouterCore};
 
 /// The least time that a straggler gets to end. On a busy machine, even a cancel can take longer than a short timeout.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
@@ -108,7 +108,7 @@ impl<T> RouterCore<T> {
             return false;
         }
         let waited = now.saturating_sub(since);
-        let stays = self.replicas[&id].phase == Phase::Running && !self.is_closed;
+        let stays = self.replicas[&id].is_running() && !self.is_closed;
         if straggler.is_spared {
             if !stays || waited >= self.limits.start_timeout {
                 *straggler = Straggler { vigil: self.straggler_vigil(now, id), is_spared: false };
@@ -132,7 +132,8 @@ impl<T> RouterCore<T> {
     /// The straggler has ended, or has lost its place. `has_answer`: its method has run to its end, as a synchronous one does.
     pub(crate) fn on_straggler_ended(&mut self, now: Duration, straggler: &Straggler, has_answer: bool) {
         let Vigil { replica: id, since, .. } = straggler.vigil;
-        if !straggler.is_spared && !self.is_gone(id) && !self.is_hung(id) {
+        let is_replica_sound = !self.is_gone(id) && !self.is_hung(id);
+        if !straggler.is_spared && is_replica_sound {
             self.allow_for(now, now.saturating_sub(since));
         }
         if has_answer && !straggler.is_spared {
@@ -146,9 +147,12 @@ impl<T> RouterCore<T> {
     /// A health check still has no answer. `silence` is the time since the last item of the replica's streams. Returns why it has failed.
     pub(crate) fn on_check_waits(&mut self, now: Duration, check: &Vigil, silence: Option<Duration>) -> Option<String> {
         let replica = self.replicas.get_mut(&check.replica)?;
-        let item_at = silence.map_or(Duration::ZERO, |silence| now.saturating_sub(silence));
-        replica.health.alive_at = replica.health.alive_at.max(item_at);
-        if now.saturating_sub(replica.health.alive_at.max(check.since)) < check.limit {
+        if let Some(silence) = silence {
+            let item_at = now.saturating_sub(silence);
+            replica.health.alive_at = replica.health.alive_at.max(item_at);
+        }
+        let silent_since = replica.health.alive_at.max(check.since);
+        if now.saturating_sub(silent_since) < check.limit {
             return None;
         }
         if replica.calls > 0 {
@@ -166,7 +170,8 @@ impl<T> RouterCore<T> {
         let Some(replica) = self.replicas.get_mut(&id) else { return };
         replica.health.is_hung = true;
         if replica.is_blocked() {
-            return self.on_broken(now, id, reason, effects);
+            self.on_broken(now, id, reason, effects);
+            return;
         }
         self.rollout.last_failure = Some(reason.to_owned());
         self.drain(id, effects);

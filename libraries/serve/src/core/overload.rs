@@ -72,37 +72,56 @@ impl Overload {
             end,
             calm: (now, CALM + waited),
         });
-        relief.wait_max = relief.wait_max.or((!waited.is_zero()).then_some(waited)).map(|wait| wait / 4);
-        relief.throttle = THROTTLE_MAX.min(relief.throttle + u32::from(std::mem::take(&mut relief.has_late_answer)));
+        if relief.wait_max.is_none() && !waited.is_zero() {
+            relief.wait_max = Some(waited);
+        }
+        if let Some(wait_max) = &mut relief.wait_max {
+            *wait_max /= 4;
+        }
+        if relief.has_late_answer {
+            relief.has_late_answer = false;
+            relief.throttle = THROTTLE_MAX.min(relief.throttle + 1);
+        }
         true
     }
 
     /// Returns whether the measures have just ended, or were relaxed.
     pub(super) fn on_time(&mut self, now: Duration) -> bool {
-        if let Some(relief) =
-            self.relief.as_mut().filter(|relief| relief.throttle > 0 && relief.answered >= ANSWERED_MAX)
-        {
+        let Some(relief) = &mut self.relief else { return false };
+        if relief.throttle > 0 && relief.answered >= ANSWERED_MAX {
             relief.throttle -= 1;
             relief.answered = 0;
             return true;
         }
-        self.relief.take_if(|relief| now >= relief.end.min(relief.calm.0 + relief.calm.1)).is_some()
+        let (unanswered_at, calm_time) = relief.calm;
+        let end = relief.end.min(unanswered_at + calm_time);
+        if now < end {
+            return false;
+        }
+        self.relief = None;
+        true
     }
 
     /// A request was refused, or its caller has left.
     pub(super) fn on_unanswered(&mut self, now: Duration) {
         if let Some(relief) = &mut self.relief {
-            relief.calm.0 = now;
+            let (unanswered_at, _) = &mut relief.calm;
+            *unanswered_at = now;
         }
     }
 
     /// Requests from before this time go behind the others.
     pub(super) fn late_before(&self, now: Duration) -> Option<Duration> {
-        now.checked_sub(self.relief.as_ref()?.wait_max?)
+        let relief = self.relief.as_ref()?;
+        let wait_max = relief.wait_max?;
+        now.checked_sub(wait_max)
     }
 
     /// The present limit of calls at a replica.
     pub(super) fn calls_max(&self, configured: usize) -> usize {
-        self.relief.as_ref().map_or(configured, |relief| (configured >> relief.throttle).max(1))
+        match &self.relief {
+            Some(relief) => (configured >> relief.throttle).max(1),
+            None => configured,
+        }
     }
 }

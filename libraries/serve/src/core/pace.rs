@@ -40,7 +40,8 @@ impl Pace {
 
     /// `has_others`: whether further requests wait or run.
     pub(super) fn on_call_ended(&mut self, now: Duration, has_others: bool) {
-        let took = now.saturating_sub(std::mem::replace(&mut self.since, now)).min(DEBT_MAX);
+        let took = now.saturating_sub(self.since).min(DEBT_MAX);
+        self.since = now;
         let cost = took.mul_f64(1.0 + took.div_duration_f64(LONG));
         let repaid = if has_others { QUICK } else { QUICK.min(cost) };
         self.debt = (self.debt + cost).saturating_sub(repaid).min(DEBT_MAX);

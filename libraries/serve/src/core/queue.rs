@@ -2,8 +2,15 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use super::{CANARY_POOL, MAIN_POOL};
+
 /// A postponed request has the complement of its number, so this value or more. The youngest of them comes first.
 const POSTPONED: u64 = 1 << 63;
+
+/// Selections of lanes for [`Queue::head_from`].
+pub(super) const ALL_LANES: [bool; 2] = [true, true];
+pub(super) const MAIN_LANES: [bool; 2] = [true, false];
+pub(super) const CANARY_LANES: [bool; 2] = [false, true];
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Lane {
@@ -61,17 +68,22 @@ impl<T> Queue<T> {
 
     fn change<R>(&mut self, lane: &Lane, change: impl FnOnce(&mut BTreeMap<u64, Queued<T>>) -> R) -> R {
         let requests = self.lanes.entry(lane.clone()).or_default();
-        let len = requests.len();
-        let head = requests.keys().next().copied();
+        let former_len = requests.len();
+        let former_head = requests.keys().next().copied();
         let result = change(requests);
-        self.len = self.len + requests.len() - len;
-        let next = requests.keys().next().copied();
-        if next != head {
-            let heads = &mut self.heads[usize::from(lane.is_canary)];
-            head.and_then(|head| heads.remove(&head));
-            heads.extend(next.map(|next| (next, lane.clone())));
+        self.len = self.len + requests.len() - former_len;
+        let head = requests.keys().next().copied();
+        if head != former_head {
+            let pool = if lane.is_canary { CANARY_POOL } else { MAIN_POOL };
+            let heads = &mut self.heads[pool];
+            if let Some(number) = former_head {
+                heads.remove(&number);
+            }
+            if let Some(number) = head {
+                heads.insert(number, lane.clone());
+            }
         }
-        if next.is_none() {
+        if head.is_none() {
             self.lanes.remove(lane);
         }
         result
@@ -82,29 +94,40 @@ impl<T> Queue<T> {
     }
 
     pub(super) fn remove(&mut self, ticket: &Ticket) -> Option<T> {
-        self.change(&ticket.lane, |requests| {
-            requests.remove(&ticket.number).or_else(|| requests.remove(&!ticket.number))
-        })
-        .map(|queued| queued.request)
+        let queued = self.change(&ticket.lane, |requests| {
+            if let Some(queued) = requests.remove(&ticket.number) {
+                return Some(queued);
+            }
+            let postponed_number = !ticket.number;
+            requests.remove(&postponed_number)
+        })?;
+        Some(queued.request)
     }
 
     /// Moves the requests from before this time behind all others.
     pub(super) fn postpone(&mut self, before: Duration) {
-        let is_late = |head: &Head| head.ticket.number < POSTPONED && head.since < before;
-        while let Some(Head { ticket, .. }) = self.head_from(0, [true; 2]).filter(is_late) {
-            self.change(&ticket.lane, |requests| {
-                let first = requests.pop_first();
-                requests.extend(first.map(|(number, request)| (!number, request)));
+        while let Some(head) = self.head_from(0, ALL_LANES) {
+            let is_late = head.ticket.number < POSTPONED && head.since < before;
+            if !is_late {
+                break;
+            }
+            self.change(&head.ticket.lane, |requests| {
+                if let Some((number, request)) = requests.pop_first() {
+                    requests.insert(!number, request);
+                }
             });
         }
     }
 
     /// Returns the postponed requests to their places.
     pub(super) fn restore_order(&mut self) {
-        for lane in self.lanes.keys().cloned().collect::<Vec<_>>() {
+        let lanes: Vec<_> = self.lanes.keys().cloned().collect();
+        for lane in lanes {
             self.change(&lane, |requests| {
                 let postponed = requests.split_off(&POSTPONED);
-                requests.extend(postponed.into_iter().map(|(number, request)| (!number, request)));
+                for (number, request) in postponed {
+                    requests.insert(!number, request);
+                }
             });
         }
     }
@@ -112,7 +135,9 @@ impl<T> Queue<T> {
     /// The oldest head with this number or a greater one. `is_meant` selects the main lanes, and those of the canary.
     pub(super) fn head_from(&self, number: u64, is_meant: [bool; 2]) -> Option<Head> {
         let meant = self.heads.iter().zip(is_meant).filter(|(_, is_meant)| *is_meant);
-        self.head_of(meant.filter_map(|(heads, _)| heads.range(number..).next()).min()?.1)
+        let firsts = meant.filter_map(|(heads, _)| heads.range(number..).next());
+        let (_, lane) = firsts.min()?;
+        self.head_of(lane)
     }
 
     pub(super) fn head_of(&self, lane: &Lane) -> Option<Head> {
@@ -124,15 +149,27 @@ impl<T> Queue<T> {
     /// Removes the requests for one call.
     pub(super) fn take(&mut self, lane: &Lane, most: usize) -> Vec<T> {
         self.change(lane, |requests| {
-            let part = requests.values().next().and_then(|first| first.part);
-            let together =
-                requests.values().take(most.min(part.unwrap_or(most))).take_while(|queued| queued.part == part).count();
-            (0..together).filter_map(|_| requests.pop_first()).map(|(_, queued)| queued.request).collect()
+            let Some(first) = requests.values().next() else { return Vec::new() };
+            let part = first.part;
+            let size_max = match part {
+                Some(part) => most.min(part),
+                None => most,
+            };
+            let mut batch = Vec::new();
+            while batch.len() < size_max
+                && let Some(next) = requests.first_entry()
+                && next.get().part == part
+            {
+                let queued = next.remove();
+                batch.push(queued.request);
+            }
+            batch
         })
     }
 
     pub(super) fn take_all(&mut self) -> Vec<T> {
-        (self.len, self.heads) = Default::default();
+        self.len = 0;
+        self.heads = Default::default();
         let lanes = std::mem::take(&mut self.lanes).into_values();
         lanes.flat_map(BTreeMap::into_values).map(|queued| queued.request).collect()
     }

@@ -53,34 +53,53 @@ impl Retries {
     /// `Ok` if the request is sent again.
     pub(crate) fn on_failed(&mut self, call: FailedCall) -> Result<(), TaskError> {
         let FailedCall { error, requests, is_replica_gone } = call;
-        match error.kind() {
-            Kind::ActorDied { .. } if is_replica_gone && self.refusals < REFUSALS_MAX => self.refusals += 1,
-            _ if is_loss(&error) && self.losses < self.losses_max => {
-                self.may_have_run = Some(error);
-                self.losses += 1;
-                // Most losses have another cause than a request, and single calls are slow.
-                self.part = (self.is_suspect() || self.losses + 1 >= self.losses_max).then_some(1).or(self.part);
-            }
-            _ if is_loss(&error) || requests == 1 || self.shares_errors => return Err(self.final_error(error)),
-            // Another request of the batch may be the cause.
-            _ if error.is_safe_to_retry() => self.part = Some(1),
-            // Halving the batch finds the bad request in fewer calls. It is not used after a panic, since each failing half would end a
-            // replica.
-            Kind::Failed { .. } => {
-                self.may_have_run = Some(error);
-                self.part = Some(requests.div_ceil(2));
-            }
-            _ => {
-                self.may_have_run = Some(error);
-                self.part = Some(1);
-            }
+        let is_refusal = matches!(error.kind(), Kind::ActorDied { .. }) && is_replica_gone;
+        if is_refusal && self.refusals < REFUSALS_MAX {
+            self.refusals += 1;
+            return Ok(());
+        }
+        if is_loss(&error) {
+            return self.on_loss(error);
+        }
+        if requests == 1 || self.shares_errors {
+            return Err(self.final_error(error));
+        }
+        // Another request of the batch may be the cause.
+        if error.is_safe_to_retry() {
+            self.part = Some(1);
+            return Ok(());
+        }
+        // Halving the batch finds the bad request in fewer calls. It is not used after a panic, since each failing half would end a
+        // replica.
+        self.part = match error.kind() {
+            Kind::Failed { .. } => Some(requests.div_ceil(2)),
+            _ => Some(1),
+        };
+        self.may_have_run = Some(error);
+        Ok(())
+    }
+
+    /// The replica of the call was lost. `Ok` if the request is sent again.
+    fn on_loss(&mut self, error: TaskError) -> Result<(), TaskError> {
+        if self.losses >= self.losses_max {
+            return Err(self.final_error(error));
+        }
+        self.may_have_run = Some(error);
+        self.losses += 1;
+        // Most losses have another cause than a request, and single calls are slow. So the request goes alone only late.
+        let is_near_limit = self.losses + 1 >= self.losses_max;
+        if self.is_suspect() || is_near_limit {
+            self.part = Some(1);
         }
         Ok(())
     }
 
     /// The error for the caller. If `last` is safe to retry but an earlier call may have run, it is the error of that earlier call.
     pub(crate) fn final_error(&mut self, last: TaskError) -> TaskError {
-        self.may_have_run.take().filter(|_| last.is_safe_to_retry()).unwrap_or(last)
+        match self.may_have_run.take() {
+            Some(earlier) if last.is_safe_to_retry() => earlier,
+            _ => last,
+        }
     }
 }
 

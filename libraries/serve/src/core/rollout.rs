@@ -7,7 +7,10 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use actinic::ResourceSet;
 
-use super::{sharing::fits, Effect, Health, Intake, Pace, Phase, Replica, ReplicaId, Room, RouterCore, VersionId};
+use super::{
+    sharing::fits, Effect, Health, Intake, Pace, Phase, Replica, ReplicaId, Room, RouterCore, VersionId, CANARY_POOL,
+    MAIN_POOL,
+};
 use crate::Autoscaling;
 
 const FAILURES_MAX: u32 = 3;
@@ -50,6 +53,21 @@ struct Version {
     next_start: Duration,
 }
 
+impl Version {
+    /// Delays the next start, and counts the failure unless that of its attempt is counted already. `newest` is the latest replica.
+    fn on_failed_start(&mut self, now: Duration, failed: ReplicaId, newest: ReplicaId) {
+        let (first_wait, longest_wait) = BACK_OFF;
+        if failed <= self.counted {
+            self.next_start = self.next_start.max(now + first_wait);
+            return;
+        }
+        let factor = 2_u32.pow(self.failures.min(16));
+        self.next_start = now + first_wait.saturating_mul(factor).min(longest_wait);
+        self.counted = newest;
+        self.failures += 1;
+    }
+}
+
 pub(super) struct Rollout {
     versions: BTreeMap<VersionId, Version>,
     pub(super) main: VersionId,
@@ -73,9 +91,10 @@ impl Rollout {
     pub(super) fn new(first: (VersionId, Intake)) -> Self {
         let versions = BTreeMap::new();
         let change = Some(Change::Start);
+        let (main, _) = first;
         let mut rollout = Self {
             versions,
-            main: first.0,
+            main,
             canary: None,
             change,
             last_failure: None,
@@ -117,10 +136,13 @@ impl Rollout {
 
     /// The version that the present change starts.
     pub(super) fn tried(&self) -> Option<VersionId> {
-        Some(match (self.change?, self.canary) {
-            (Change::Canary { .. }, Some((canary, _))) => canary,
-            _ => self.main,
-        })
+        let change = self.change?;
+        if matches!(change, Change::Canary { .. })
+            && let Some((canary, _)) = self.canary
+        {
+            return Some(canary);
+        }
+        Some(self.main)
     }
 
     fn failure(&self) -> Result<(), String> {
@@ -140,9 +162,11 @@ impl Rollout {
         self.canary.map_or(0.0, |(_, share)| share)
     }
 
-    /// 1 for the canary, 0 for all others.
     pub(super) fn pool_of(&self, version: VersionId) -> usize {
-        usize::from(self.canary.is_some_and(|(canary, _)| canary == version))
+        match self.canary {
+            Some((canary, _)) if canary == version => CANARY_POOL,
+            _ => MAIN_POOL,
+        }
     }
 }
 
@@ -155,14 +179,17 @@ impl<T> RouterCore<T> {
     /// Whether the first main replica starts, and none has failed to.
     pub(super) fn is_cold_start(&self) -> bool {
         let has_failed = self.rollout.versions.get(&self.rollout.main).is_none_or(|version| version.failures > 0);
-        self.autoscaler.target() > 0 && !has_failed && !self.has_running(0)
+        self.autoscaler.target() > 0 && !has_failed && !self.has_running(MAIN_POOL)
     }
 
     /// Whether replicas are needed, and the start of one has failed or takes longer than a request may wait.
     pub(super) fn is_unable_to_start(&self, now: Duration) -> bool {
+        if self.autoscaler.target() == 0 {
+            return false;
+        }
         let has_failed = self.rollout.versions.get(&self.rollout.main).is_some_and(|version| version.failures > 0);
-        let is_late = |replica: &Replica| matches!(replica.phase, Phase::Starting { since } if now.saturating_sub(since) >= self.limits.timeout);
-        self.autoscaler.target() > 0 && (has_failed || self.replicas.values().any(is_late))
+        let mut start_durations = self.replicas.values().filter_map(|replica| replica.start_duration(now));
+        has_failed || start_durations.any(|duration| duration >= self.limits.timeout)
     }
 
     pub(crate) fn is_changing(&self) -> bool {
@@ -192,9 +219,13 @@ impl<T> RouterCore<T> {
 
     /// The number of main replicas during a change. There may be no resources for the target of the autoscaler.
     fn size_in_change(&self) -> usize {
-        let running = self.running(&self.live(|version| self.rollout.pool_of(version) == 0));
+        let running = self.running(&self.live_in(MAIN_POOL));
+        let mut least = self.autoscaler.least();
         // Without a surge, two suffice so that one always runs.
-        running.max(self.autoscaler.least().min(if self.limits.surge_max == 0 { 2 } else { usize::MAX }))
+        if self.limits.surge_max == 0 {
+            least = least.min(2);
+        }
+        running.max(least)
     }
 
     /// Replaces all main replicas: by a new version, or with `None` by the canary.
@@ -208,11 +239,15 @@ impl<T> RouterCore<T> {
             self.rollout.add(version);
         }
         let replicas_max = self.size_in_change();
-        let Some(main) = version.map(|(id, _)| id).or_else(|| self.rollout.canary.take().map(|(id, _)| id)) else {
-            return;
+        let main = match version {
+            Some((id, _)) => id,
+            None => {
+                let Some((canary, _)) = self.rollout.canary.take() else { return };
+                canary
+            }
         };
-        self.rollout.change =
-            Some(Change::Update { replicas_max, former: std::mem::replace(&mut self.rollout.main, main) });
+        let former = std::mem::replace(&mut self.rollout.main, main);
+        self.rollout.change = Some(Change::Update { replicas_max, former });
         self.on_pools_changed(now, effects);
     }
 
@@ -224,44 +259,52 @@ impl<T> RouterCore<T> {
 
     /// The present change goes on with at most so many main replicas. Returns whether they are fewer than before.
     pub(super) fn limit_change(&mut self, size: usize) -> bool {
-        match &mut self.rollout.change {
-            None | Some(Change::Start) => false,
-            Some(
-                Change::Update { replicas_max, .. }
-                | Change::Rollback { replicas_max, .. }
-                | Change::Canary { replicas_max },
-            ) => std::mem::replace(replicas_max, size.min(*replicas_max)) > size,
+        let replicas_max = match &mut self.rollout.change {
+            None | Some(Change::Start) => return false,
+            Some(Change::Update { replicas_max, .. }) => replicas_max,
+            Some(Change::Rollback { replicas_max, .. }) => replicas_max,
+            Some(Change::Canary { replicas_max }) => replicas_max,
+        };
+        if size >= *replicas_max {
+            return false;
         }
+        *replicas_max = size;
+        true
     }
 
     /// A change waits for resources. If no spare replica can make room, it may go on with fewer replicas.
     pub(crate) fn on_shortage(&mut self, now: Duration, total: ResourceSet, room: &Room, effects: &mut Vec<Effect<T>>) {
         let is_known = !total.is_empty() && !room.is_empty();
-        let Some(claim) = self.claim_of_change(now).filter(|claim| is_known && !fits(&claim.demand, room)) else {
+        let Some(claim) = self.claim_of_change(now) else { return };
+        if !is_known || fits(&claim.demand, room) {
             return;
-        };
-        let is_stuck = !self.is_conceding() && claim.waited >= SHRINK_DELAY * (1 << self.rollout.shrinks.min(16));
+        }
+        let delay = SHRINK_DELAY * 2_u32.pow(self.rollout.shrinks.min(16));
+        let is_stuck = !self.is_conceding() && claim.waited >= delay;
         let has_lost_node = claim.demand.iter().any(|(name, _)| total.of(name) < self.rollout.cluster.of(name));
-        let can_make_room = self.placed(0).any(|replica| replica.demand.covers(&claim.demand))
-            && (!self.has_surge() || self.placed(0).count() > self.guaranteed(0));
+        let has_large_replica = self.placed(MAIN_POOL).any(|replica| replica.demand.covers(&claim.demand));
+        let may_end_one = !self.has_surge() || self.placed(MAIN_POOL).count() > self.guaranteed(MAIN_POOL);
+        let can_make_room = has_large_replica && may_end_one;
+        let must_shrink = has_lost_node || (is_stuck && can_make_room);
         match self.rollout.change {
             // A canary that runs gets less than its share, as it would after a loss.
-            Some(Change::Canary { .. }) if is_stuck && self.has_running(1) => {
+            Some(Change::Canary { .. }) if is_stuck && self.has_running(CANARY_POOL) => {
                 self.rollout.change = None;
                 effects.push(Effect::Settled(Ok(())));
             }
-            Some(Change::Update { .. }) if has_lost_node || (is_stuck && can_make_room) => {
-                self.shrink_update(now, total, effects)
-            }
+            Some(Change::Update { .. }) if must_shrink => self.shrink_update(now, total, effects),
             _ => {}
         }
     }
 
     /// Limits an update to the replicas that have resources, less one for its surge.
     fn shrink_update(&mut self, now: Duration, total: ResourceSet, effects: &mut Vec<Effect<T>>) {
-        let keeps_old = !self.has_surge() && self.placed(0).all(|replica| replica.version != self.rollout.main);
-        let least = if keeps_old { self.guaranteed(0).min(2) } else { 1 };
-        if !self.limit_change(self.placed(0).count().saturating_sub(usize::from(self.has_surge())).max(least)) {
+        let keeps_old = !self.has_surge() && self.placed(MAIN_POOL).all(|replica| replica.version != self.rollout.main);
+        let least = if keeps_old { self.guaranteed(MAIN_POOL).min(2) } else { 1 };
+        let surge = if self.has_surge() { 1 } else { 0 };
+        let size = self.placed(MAIN_POOL).count().saturating_sub(surge).max(least);
+        let has_shrunk = self.limit_change(size);
+        if !has_shrunk {
             return;
         }
         self.rollout.cluster = total;
@@ -286,10 +329,15 @@ impl<T> RouterCore<T> {
         if let Some(version) = version {
             self.rollout.add(version);
         }
-        let canary = version.map(|(id, _)| id).or(self.rollout.canary.map(|(id, _)| id));
-        match version.is_none() && share <= self.rollout.canary_share() {
-            true => effects.push(Effect::Settled(Ok(()))),
-            false => self.rollout.change = Some(Change::Canary { replicas_max: self.size_in_change() }),
+        let canary = match version {
+            Some((id, _)) => Some(id),
+            None => self.rollout.canary.map(|(id, _)| id),
+        };
+        let needs_no_start = version.is_none() && share <= self.rollout.canary_share();
+        if needs_no_start {
+            effects.push(Effect::Settled(Ok(())));
+        } else {
+            self.rollout.change = Some(Change::Canary { replicas_max: self.size_in_change() });
         }
         self.rollout.canary = canary.map(|id| (id, share));
         self.on_pools_changed(now, effects);
@@ -314,7 +362,9 @@ impl<T> RouterCore<T> {
             replica.is_leaving = false;
         }
         self.rollout.forget_failures();
-        self.rollout.is_main_lost &= !self.has_running(0);
+        if self.has_running(MAIN_POOL) {
+            self.rollout.is_main_lost = false;
+        }
         self.update_all(effects);
         self.reconcile(now, effects);
         self.dispatch(now, effects);
@@ -322,12 +372,16 @@ impl<T> RouterCore<T> {
 
     /// The constructor of a replica has succeeded.
     pub(crate) fn on_running(&mut self, now: Duration, id: ReplicaId, effects: &mut Vec<Effect<T>>) {
-        let is_starting = |replica: &&mut Replica| matches!(replica.phase, Phase::Starting { .. });
-        let Some(replica) = self.replicas.get_mut(&id).filter(is_starting) else { return };
+        let Some(replica) = self.replicas.get_mut(&id) else { return };
+        if !replica.is_starting() {
+            return;
+        }
         replica.phase = Phase::Running;
         replica.waits_since = None;
         self.rollout.shrinks = 0;
-        self.rollout.is_main_lost &= self.rollout.pool_of(replica.version) != 0;
+        if self.rollout.pool_of(replica.version) == MAIN_POOL {
+            self.rollout.is_main_lost = false;
+        }
         if let Some(version) = self.rollout.versions.get_mut(&replica.version) {
             version.failures = 0;
         }
@@ -338,13 +392,16 @@ impl<T> RouterCore<T> {
 
     /// A replica moves to another node, or restarts. It counts as starting until [`RouterCore::on_running`].
     pub(crate) fn on_moving(&mut self, now: Duration, id: ReplicaId, effects: &mut Vec<Effect<T>>) {
-        let Some(replica) = self.replicas.get_mut(&id).filter(|replica| replica.phase == Phase::Running) else {
+        let Some(replica) = self.replicas.get_mut(&id) else { return };
+        if !replica.is_running() {
             return;
-        };
+        }
         replica.phase = Phase::Starting { since: now };
-        let is_main = self.rollout.pool_of(replica.version) == 0;
+        let is_main = self.rollout.pool_of(replica.version) == MAIN_POOL;
         self.update(id, effects);
-        self.rollout.is_main_lost |= is_main && !self.has_running(0);
+        if is_main && !self.has_running(MAIN_POOL) {
+            self.rollout.is_main_lost = true;
+        }
     }
 
     /// A replica is dead, or has failed its health check. It gets no further call.
@@ -362,50 +419,52 @@ impl<T> RouterCore<T> {
     }
 
     fn fail(&mut self, now: Duration, id: ReplicaId, reason: &str, effects: &mut Vec<Effect<T>>) {
-        let Some(replica) = self.replicas.get_mut(&id).filter(|replica| replica.phase != Phase::Stopping) else {
+        let Some(replica) = self.replicas.get_mut(&id) else { return };
+        if replica.phase == Phase::Stopping {
             return;
-        };
-        let was_starting = matches!(std::mem::replace(&mut replica.phase, Phase::Stopping), Phase::Starting { .. });
-        match self.rollout.versions.get_mut(&replica.version) {
-            Some(version) if was_starting && id <= version.counted => {
-                version.next_start = version.next_start.max(now + BACK_OFF.0);
-            }
-            Some(version) if was_starting => {
-                version.counted = ReplicaId(self.rollout.next_replica);
-                version.next_start = now + BACK_OFF.0.saturating_mul(1 << version.failures.min(16)).min(BACK_OFF.1);
-                version.failures += 1;
-            }
-            // Earlier starts may have lacked the resources that are free now.
-            Some(version) if self.rollout.change.is_none() => {
+        }
+        let was_starting = replica.is_starting();
+        replica.phase = Phase::Stopping;
+        if let Some(version) = self.rollout.versions.get_mut(&replica.version) {
+            if was_starting {
+                version.on_failed_start(now, id, ReplicaId(self.rollout.next_replica));
+            } else if self.rollout.change.is_some() {
+                version.losses += 1;
+            } else {
+                // Earlier starts may have lacked the resources that are free now.
                 version.failures = 0;
                 version.next_start = now;
             }
-            Some(version) => version.losses += 1,
-            None => {}
         }
-        let is_main = self.rollout.pool_of(replica.version) == 0;
+        let is_main = self.rollout.pool_of(replica.version) == MAIN_POOL;
         self.rollout.last_failure = Some(reason.to_owned());
         effects.push(Effect::Stop(id));
         self.update(id, effects);
-        self.rollout.is_main_lost |= is_main && !self.has_running(0);
+        if is_main && !self.has_running(MAIN_POOL) {
+            self.rollout.is_main_lost = true;
+        }
     }
 
     /// The replicas of these versions that start or run, the most dispensable first.
     fn live(&self, is_meant: impl Fn(VersionId) -> bool) -> Vec<ReplicaId> {
-        let is_live = |replica: &Replica| matches!(replica.phase, Phase::Starting { .. } | Phase::Running);
-        let mut live: Vec<_> =
-            self.replicas.iter().filter(|(_, replica)| is_live(replica) && is_meant(replica.version)).collect();
+        let live = self.replicas.iter().filter(|(_, replica)| replica.is_starting() || replica.is_running());
+        let mut live: Vec<_> = live.filter(|(_, replica)| is_meant(replica.version)).collect();
         live.sort_by_key(|(id, replica)| {
             // The newest starting replica has made the least progress.
-            let start = Reverse((replica.phase != Phase::Running).then_some(**id));
+            let start_order = if replica.is_running() { None } else { Some(Reverse(**id)) };
+            let is_placed = replica.waits_since.is_none();
             let is_sound = replica.health.stragglers == 0;
-            (replica.phase == Phase::Running, replica.waits_since.is_none(), is_sound, replica.calls, start)
+            (replica.is_running(), is_placed, is_sound, replica.calls, start_order)
         });
         live.into_iter().map(|(id, _)| *id).collect()
     }
 
+    fn live_in(&self, pool: usize) -> Vec<ReplicaId> {
+        self.live(|version| self.rollout.pool_of(version) == pool)
+    }
+
     fn running(&self, of: &[ReplicaId]) -> usize {
-        of.iter().filter(|id| self.replicas[id].phase == Phase::Running).count()
+        of.iter().filter(|id| self.replicas[id].is_running()).count()
     }
 
     pub(super) fn drain(&mut self, id: ReplicaId, effects: &mut Vec<Effect<T>>) {
@@ -417,26 +476,32 @@ impl<T> RouterCore<T> {
 
     /// Gives calls to draining replicas again until `count` of their version run. New ones might have to wait for the same resources.
     fn revive(&mut self, version: VersionId, count: usize, effects: &mut Vec<Effect<T>>) {
-        let in_phase = |phase| {
-            self.replicas
-                .iter()
-                .filter(move |(_, replica)| (replica.version, replica.phase) == (version, phase))
-                .filter(|(_, replica)| !replica.is_leaving && !replica.health.is_hung)
-        };
         // A replica that gives way does not stand in for one in its constructor.
         let pool = self.rollout.pool_of(version);
-        let serving = || self.placed(pool).filter(|replica| replica.phase == Phase::Running).count();
-        if self.is_conceding() && serving() >= self.guaranteed(pool) {
+        if self.is_conceding() && self.serving(pool) >= self.guaranteed(pool) {
             return;
         }
-        let missing = count.saturating_sub(in_phase(Phase::Running).count());
-        for id in in_phase(Phase::Draining).map(|(id, _)| *id).take(missing).collect::<Vec<_>>() {
+        let running = self.lasting(version, Phase::Running).count();
+        let missing = count.saturating_sub(running);
+        let revived: Vec<_> = self.lasting(version, Phase::Draining).take(missing).collect();
+        for id in revived {
             if let Some(replica) = self.replicas.get_mut(&id) {
                 replica.phase = Phase::Running;
             }
-            self.rollout.is_main_lost &= self.rollout.pool_of(version) != 0;
+            if pool == MAIN_POOL {
+                self.rollout.is_main_lost = false;
+            }
             self.update(id, effects);
         }
+    }
+
+    /// The replicas of a version in this phase that neither leave their node nor hang.
+    fn lasting(&self, version: VersionId, phase: Phase) -> impl Iterator<Item = ReplicaId> {
+        self.replicas
+            .iter()
+            .filter(move |(_, replica)| replica.version == version && replica.phase == phase)
+            .filter(|(_, replica)| !replica.is_leaving && !replica.health.is_hung)
+            .map(|(id, _)| *id)
     }
 
     /// Starts or drains replicas of a version until it has `count`.
@@ -447,18 +512,26 @@ impl<T> RouterCore<T> {
         // A spare replica does not delay the drain while its replacement lacks resources.
         let placed = live
             .iter()
-            .filter(|replica| self.replicas[replica].waits_since.is_none_or(|since| now < since + SHRINK_DELAY))
+            .filter(|replica| match self.replicas[replica].waits_since {
+                Some(since) => now < since + SHRINK_DELAY,
+                None => true,
+            })
             .count();
-        let needed =
-            count.min(placed.max(self.guaranteed(self.rollout.pool_of(id)))).saturating_sub(self.running(&live));
+        let guaranteed = self.guaranteed(self.rollout.pool_of(id));
+        let must_run = count.min(placed.max(guaranteed));
+        let needed = must_run.saturating_sub(self.running(&live));
         let ends = if live.len() < count { 0 } else { leaving.len().saturating_sub(needed) };
         for replica in leaving.iter().take(ends) {
             self.drain(*replica, effects);
         }
-        for replica in live.iter().take(live.len().saturating_sub(count)) {
+        let excess = live.len().saturating_sub(count);
+        for replica in live.iter().take(excess) {
             self.drain(*replica, effects);
         }
-        let Some(version) = self.rollout.versions.get(&id).filter(|version| now >= version.next_start) else { return };
+        let Some(version) = self.rollout.versions.get(&id) else { return };
+        if now < version.next_start {
+            return;
+        }
         for _ in live.len()..count {
             self.rollout.next_replica += 1;
             let replica = ReplicaId(self.rollout.next_replica);
@@ -487,24 +560,23 @@ impl<T> RouterCore<T> {
 
     /// The time for a start begins anew while another replica completes its calls, since that may have the resources.
     fn fail_late_starts(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
-        if self
-            .replicas
-            .values()
-            .any(|replica| replica.calls > 0 && matches!(replica.phase, Phase::Draining | Phase::Starting { .. }))
-        {
-            let starting = self.replicas.values_mut().filter(|replica| matches!(replica.phase, Phase::Starting { .. }));
+        let is_ending_calls = self.replicas.values().any(|replica| {
+            let gets_no_calls = matches!(replica.phase, Phase::Draining | Phase::Starting { .. });
+            gets_no_calls && replica.calls > 0
+        });
+        if is_ending_calls {
+            let starting = self.replicas.values_mut().filter(|replica| replica.is_starting());
             for replica in starting {
                 replica.phase = Phase::Starting { since: now };
             }
         }
         let timeout = self.limits.start_timeout;
-        let is_late = |replica: &Replica| matches!(replica.phase, Phase::Starting { since } if now.saturating_sub(since) > timeout);
-        let late: Vec<_> = self
-            .replicas
-            .iter()
-            .filter(|(_, replica)| is_late(replica))
-            .map(|(id, replica)| (*id, replica.version))
-            .collect();
+        let mut late = Vec::new();
+        for (id, replica) in &self.replicas {
+            if replica.start_duration(now).is_some_and(|duration| duration > timeout) {
+                late.push((*id, replica.version));
+            }
+        }
         for (id, version) in late {
             let hint = if self.is_replacing() && self.limits.surge_max > 0 { " (see `max_surge`)" } else { "" };
             let reason = format!("a replica has not started within {timeout:?}; check that a node has its resources beside the other replicas{hint}");
@@ -520,36 +592,47 @@ impl<T> RouterCore<T> {
         self.fail_late_starts(now, effects);
         self.give_up_if_failing(effects);
         // Accepted requests may need the end of an update, or its rollback.
-        if self.is_closed && !(self.is_replacing() && self.has_requests()) {
-            return self.wind_down(now, effects);
+        let must_replace = self.is_replacing() && self.has_requests();
+        if self.is_closed && !must_replace {
+            self.wind_down(now, effects);
+            return;
         }
         let main = self.rollout.main;
         let canary = self.rollout.canary;
+        let wanted = self.autoscaler.target();
         let target = match self.rollout.change {
-            None => self.autoscaler.target().min(self.ceiling(0)),
+            None => wanted.min(self.ceiling(MAIN_POOL)),
+            Some(Change::Start) => wanted.max(1),
             Some(
                 Change::Update { replicas_max, .. }
                 | Change::Rollback { replicas_max, .. }
                 | Change::Canary { replicas_max },
-            ) => self.autoscaler.target().min(replicas_max).max(1),
-            Some(_) => self.autoscaler.target().max(1),
+            ) => wanted.min(replicas_max).max(1),
         };
         let is_main_ready = self.roll(now, target, effects);
-        let is_canary_ready = canary.is_none_or(|canary| self.scale_canary(now, canary, target, effects));
-        let result = self.rollout.change.and_then(|change| match change {
-            Change::Start | Change::Update { .. } => is_main_ready.then_some(Ok(())),
-            Change::Canary { .. } => is_canary_ready.then_some(Ok(())),
-            Change::Rollback { failed, .. } => {
-                self.live(|version| version == failed).is_empty().then(|| self.rollout.failure())
-            }
-        });
+        let is_canary_ready = match canary {
+            Some(canary) => self.scale_canary(now, canary, target, effects),
+            None => true,
+        };
+        let result = match self.rollout.change {
+            Some(Change::Start | Change::Update { .. }) if is_main_ready => Some(Ok(())),
+            Some(Change::Canary { .. }) if is_canary_ready => Some(Ok(())),
+            Some(Change::Rollback { failed, .. }) if !self.has_live(failed) => Some(self.rollout.failure()),
+            _ => None,
+        };
         if let Some(result) = result {
             self.rollout.change = None;
             effects.push(Effect::Settled(result));
         }
         if !self.is_changing() {
-            self.rollout.versions.retain(|id, _| *id == main || canary.is_some_and(|(canary, _)| canary == *id));
+            let canary_version = canary.map(|(id, _)| id);
+            self.rollout.versions.retain(|id, _| *id == main || Some(*id) == canary_version);
         }
+    }
+
+    /// Whether a replica of this version starts or runs.
+    fn has_live(&self, version: VersionId) -> bool {
+        !self.live(|other| other == version).is_empty()
     }
 
     /// Returns whether the canary has its replicas. It has one also without load, since a canary that starts gets no requests.
@@ -560,12 +643,14 @@ impl<T> RouterCore<T> {
         target: usize,
         effects: &mut Vec<Effect<T>>,
     ) -> bool {
-        let share_of = |count: usize| ((count as f64 * canary.1).ceil() as usize).max(1);
-        let [main, running] =
-            [0, 1].map(|pool| self.running(&self.live(|version| self.rollout.pool_of(version) == pool)));
+        let (version, share) = canary;
+        let share_of = |count: usize| ((count as f64 * share).ceil() as usize).max(1);
+        let running_main = self.running(&self.live_in(MAIN_POOL));
+        let running = self.running(&self.live_in(CANARY_POOL));
         // It grows only after the main version, which can take its requests if resources are scarce.
-        let count = share_of(target).min(share_of(main).max(running)).min(self.ceiling(1));
-        self.scale(now, canary.0, count, effects);
+        let allowed = share_of(running_main).max(running);
+        let count = share_of(target).min(allowed).min(self.ceiling(CANARY_POOL));
+        self.scale(now, version, count, effects);
         running >= count
     }
 
@@ -574,20 +659,29 @@ impl<T> RouterCore<T> {
         let main = self.rollout.main;
         self.revive(main, target, effects);
         let new = self.live(|version| version == main);
-        let old = self.live(|version| version != main && self.rollout.pool_of(version) == 0);
+        let old = self.live(|version| version != main && self.rollout.pool_of(version) == MAIN_POOL);
         let ending =
             self.replicas.values().filter(|replica| matches!(replica.phase, Phase::Draining | Phase::Stopping)).count();
         let running = self.running(&new);
-        let (surge, kept_max) = match (self.rollout.change, self.running(&old)) {
-            (Some(Change::Update { .. }), _) => (self.limits.surge_max, old.len()),
-            // A rollback does not end the last replica that runs.
-            (Some(Change::Rollback { .. }), serving) => (usize::from((running, serving) == (0, 1)), serving),
-            // After a failed rollback, the other version stands in until a main replica runs.
-            _ => (usize::MAX, if running == 0 { old.len() } else { 0 }),
+        let running_old = self.running(&old);
+        let (surge, kept_max) = match self.rollout.change {
+            Some(Change::Update { .. }) => (self.limits.surge_max, old.len()),
+            Some(Change::Rollback { .. }) => {
+                // A rollback does not end the last replica that runs.
+                let is_last = running == 0 && running_old == 1;
+                let surge = if is_last { 1 } else { 0 };
+                (surge, running_old)
+            }
+            _ => {
+                // After a failed rollback, the other version stands in until a main replica runs.
+                let kept_max = if running == 0 { old.len() } else { 0 };
+                (usize::MAX, kept_max)
+            }
         };
         // Without a surge, an old replica makes room for each new one.
         let makes_room = surge == 0 && running == new.len() && ending == 0;
-        let kept = target.saturating_sub(running + usize::from(makes_room)).min(kept_max);
+        let replaced = if makes_room { running + 1 } else { running };
+        let kept = target.saturating_sub(replaced).min(kept_max);
         for id in old.iter().take(old.len() - kept) {
             self.drain(*id, effects);
         }
@@ -598,7 +692,8 @@ impl<T> RouterCore<T> {
         self.scale(now, main, target.min(room), effects);
         if let Some(Change::Update { former, .. }) = self.rollout.change {
             // Requests must not depend on a version that has not started yet.
-            if surge > 0 && running + old.len() == 0 && self.queue.len() > 0 {
+            let has_no_replica = running == 0 && old.is_empty();
+            if surge > 0 && has_no_replica && self.queue.len() > 0 {
                 self.scale(now, former, 1, effects);
             }
         }
@@ -610,10 +705,9 @@ impl<T> RouterCore<T> {
         let rollout = &mut self.rollout;
         let Some(tried) = rollout.tried() else { return };
         let losses_max = LOSSES_MAX + self.autoscaler.target();
-        if rollout
-            .versions
-            .get(&tried)
-            .is_some_and(|version| version.failures < FAILURES_MAX && version.losses < losses_max)
+        if let Some(version) = rollout.versions.get(&tried)
+            && version.failures < FAILURES_MAX
+            && version.losses < losses_max
         {
             return;
         }
@@ -637,7 +731,8 @@ impl<T> RouterCore<T> {
     }
 
     fn wind_down(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
-        if self.rollout.change.take().is_some() {
+        if self.is_changing() {
+            self.rollout.change = None;
             effects.push(Effect::Settled(Err("the deployment was shut down".to_owned())));
         }
         // The request of a lost replica needs another one.
@@ -645,14 +740,25 @@ impl<T> RouterCore<T> {
             for id in self.live(|_| true) {
                 self.drain(id, effects);
             }
-        } else if self.live(|version| self.rollout.pool_of(version) == 0).is_empty() {
-            match self.rollout.can_start() {
-                true => self.scale(now, self.rollout.main, 1, effects),
-                false if self.pool_for(false, Duration::ZERO) == 1 => {}
-                // The canary takes no requests here, but may hold the resources that a main replica needs.
-                false if self.has_canary() => self.on_canary_removed(now, effects),
-                false => effects.push(Effect::Refuse(self.queue.take_all())),
-            }
+            return;
+        }
+        if !self.live_in(MAIN_POOL).is_empty() {
+            return;
+        }
+        if self.rollout.can_start() {
+            self.scale(now, self.rollout.main, 1, effects);
+            return;
+        }
+        let canary_stands_in = self.pool_for(false, Duration::ZERO) == CANARY_POOL;
+        if canary_stands_in {
+            return;
+        }
+        if self.has_canary() {
+            // The canary takes no requests here, but may hold the resources that a main replica needs.
+            self.on_canary_removed(now, effects);
+        } else {
+            let waiting = self.queue.take_all();
+            effects.push(Effect::Refuse(waiting));
         }
     }
 }

@@ -16,7 +16,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use actinic::{FreeResources, NodeId, ResourceSet};
 
-use super::{rollout::SHRINK_DELAY, Effect, Phase, Replica, ReplicaId, RouterCore, VersionId};
+use super::{rollout::SHRINK_DELAY, Effect, Phase, Replica, ReplicaId, RouterCore, VersionId, CANARY_POOL, MAIN_POOL};
 
 /// A replica claims its resources after this wait. A worker usually starts in less.
 const CLAIM_DELAY: Duration = Duration::from_secs(1);
@@ -115,6 +115,19 @@ impl Replica {
     fn is_ending(&self) -> bool {
         matches!(self.phase, Phase::Draining | Phase::Stopping)
     }
+
+    fn uses_any_of(&self, resources: &ResourceSet) -> bool {
+        resources.iter().any(|(name, _)| !self.demand.of(name).is_zero())
+    }
+}
+
+/// Since when a condition holds. `former` is the result at the last report.
+fn holds_since(holds: bool, former: Option<Duration>, now: Duration) -> Option<Duration> {
+    if holds {
+        Some(former.unwrap_or(now))
+    } else {
+        None
+    }
 }
 
 impl<T> RouterCore<T> {
@@ -122,9 +135,9 @@ impl<T> RouterCore<T> {
     pub(crate) fn on_placement(&mut self, now: Duration, id: ReplicaId, placement: Placement) {
         let is_steady = !self.is_changing();
         let Some(replica) = self.replicas.get_mut(&id) else { return };
-        let since = |former: Option<Duration>, holds: bool| former.or(Some(now)).filter(|_| holds);
-        replica.waits_since = since(replica.waits_since, placement.is_waiting);
-        replica.delays_drain_since = since(replica.delays_drain_since, placement.delays_drain && is_steady);
+        let delays_drain = placement.delays_drain && is_steady;
+        replica.waits_since = holds_since(placement.is_waiting, replica.waits_since, now);
+        replica.delays_drain_since = holds_since(delays_drain, replica.delays_drain_since, now);
         replica.is_leaving = replica.delays_drain_since.is_some_and(|since| now >= since + LEAVE_DELAY);
         replica.demand = placement.demand;
         replica.node = placement.node;
@@ -146,8 +159,13 @@ impl<T> RouterCore<T> {
         self.placed(pool).filter(|replica| !replica.is_ending()).count()
     }
 
+    /// The number of placed replicas of a pool that get calls.
+    pub(super) fn serving(&self, pool: usize) -> usize {
+        self.placed(pool).filter(|replica| replica.is_running()).count()
+    }
+
     pub(super) fn guaranteed(&self, pool: usize) -> usize {
-        if pool == 0 {
+        if pool == MAIN_POOL {
             self.autoscaler.least().max(1)
         } else {
             1
@@ -166,35 +184,50 @@ impl<T> RouterCore<T> {
     fn claim(&self, now: Duration, pool: usize) -> Option<Claim> {
         let is_for_minimum = self.placed(pool).count() < self.guaranteed(pool);
         let is_entitled = is_for_minimum || self.changing_pool() == Some(pool);
-        self.pool(pool).filter(|(_, replica)| is_entitled && !replica.is_ending()).find_map(|(id, replica)| {
-            let waited = Some(now.saturating_sub(replica.waits_since?)).filter(|waited| *waited >= CLAIM_DELAY)?;
+        if !is_entitled {
+            return None;
+        }
+        for (id, replica) in self.pool(pool) {
+            let Some(since) = replica.waits_since else { continue };
+            let waited = now.saturating_sub(since);
+            if replica.is_ending() || waited < CLAIM_DELAY {
+                continue;
+            }
             let siblings =
                 self.replicas.values().filter(|other| other.version == replica.version && other.waits_since.is_none());
-            Some(Claim {
+            return Some(Claim {
                 id: (replica.version, *id, siblings.count()),
                 demand: replica.demand.clone(),
                 waited,
                 is_for_minimum,
-            })
-        })
+            });
+        }
+        None
     }
 
     /// `None` while a replica ends, since that is about to free resources.
     pub(super) fn claim_of_change(&self, now: Duration) -> Option<Claim> {
-        self.claim(now, self.changing_pool()?).filter(|_| !self.placed(0).any(Replica::is_ending))
+        let pool = self.changing_pool()?;
+        let claim = self.claim(now, pool)?;
+        if self.placed(MAIN_POOL).any(Replica::is_ending) {
+            return None;
+        }
+        Some(claim)
     }
 
     fn tenure(&self, now: Duration, id: ReplicaId) -> Tenure {
         let replica = &self.replicas[&id];
-        let is_overdue = self.concessions.ending_since.get(&id).is_some_and(|since| now >= *since + END_PATIENCE);
+        if replica.is_ending() {
+            let is_overdue = self.concessions.ending_since.get(&id).is_some_and(|since| now >= *since + END_PATIENCE);
+            return if is_overdue { Tenure::Overdue } else { Tenure::Ending };
+        }
+        let is_of_change = self.rollout.tried() == Some(replica.version);
         // The change would start it again at once.
-        let is_new =
-            self.rollout.tried() == Some(replica.version) && (replica.phase != Phase::Running || self.has_canary());
-        match replica.is_ending() {
-            true if is_overdue => Tenure::Overdue,
-            true => Tenure::Ending,
-            false if replica.is_leaving || is_new => Tenure::Kept,
-            false => Tenure::Running,
+        let is_new = is_of_change && (!replica.is_running() || self.has_canary());
+        if replica.is_leaving || is_new {
+            Tenure::Kept
+        } else {
+            Tenure::Running
         }
     }
 
@@ -203,43 +236,51 @@ impl<T> RouterCore<T> {
     }
 
     fn note_endings(&mut self, now: Duration) {
-        let ending = self.replicas.iter().filter(|(_, replica)| replica.is_ending());
-        let since = |id| self.concessions.ending_since.get(id).copied().unwrap_or(now);
-        self.concessions.ending_since = ending.map(|(id, _)| (*id, since(id))).collect();
+        let mut ending_since = BTreeMap::new();
+        for (id, replica) in &self.replicas {
+            if replica.is_ending() {
+                let since = self.concessions.ending_since.get(id).copied().unwrap_or(now);
+                ending_since.insert(*id, since);
+            }
+        }
+        self.concessions.ending_since = ending_since;
     }
 
     pub(crate) fn usage(&self, now: Duration) -> Usage {
         // A change needs its replicas while it makes progress, or others are about to give way to it.
         let may_shrink =
             !self.is_changing() || self.claim_of_change(now).is_some_and(|claim| claim.waited >= SHRINK_DELAY);
-        let has_spare = self.overdue(now) < OVERDUE_MAX;
-        let holding = |(id, replica): (&ReplicaId, &Replica)| {
-            let Replica { version, gpus, demand, calls, .. } = replica;
-            let id = *id;
-            let tenure = self.tenure(now, id);
-            let calls = *calls;
-            let is_needed_by_change = !may_shrink || self.rollout.tried() == Some(*version);
-            let pool = self.rollout.pool_of(*version);
-            let node = replica.node.filter(|_| replica.waits_since.is_none())?;
-            Some(Holding {
-                id,
-                pool,
-                tenure,
-                is_needed_by_change,
-                node,
-                gpus: gpus.clone(),
-                demand: demand.clone(),
-                calls,
-            })
+        let mut holdings = Vec::new();
+        for (&id, replica) in &self.replicas {
+            if let Some(node) = replica.node
+                && replica.waits_since.is_none()
+            {
+                holdings.push(Holding {
+                    id,
+                    pool: self.rollout.pool_of(replica.version),
+                    tenure: self.tenure(now, id),
+                    is_needed_by_change: !may_shrink || self.rollout.tried() == Some(replica.version),
+                    node,
+                    gpus: replica.gpus.clone(),
+                    demand: replica.demand.clone(),
+                    calls: replica.calls,
+                });
+            }
+        }
+        let pools = [MAIN_POOL, CANARY_POOL];
+        let offers_spare = self.overdue(now) < OVERDUE_MAX;
+        let spare = if offers_spare {
+            pools.map(|pool| self.serving(pool).saturating_sub(self.guaranteed(pool)))
+        } else {
+            [0, 0]
         };
-        let running = |pool| self.placed(pool).filter(|replica| replica.phase == Phase::Running).count();
         let is_handing_over = now < self.concessions.handover_until;
         let given_up =
             self.concessions.attempts.iter().filter(|(_, (count, _))| *count >= ATTEMPTS_MAX && !is_handing_over);
         Usage {
-            claims: (0..2).filter_map(|pool| self.claim(now, pool)).collect(),
-            holdings: self.replicas.iter().filter_map(holding).collect(),
-            spare: [0, 1].map(|pool| running(pool).saturating_sub(self.guaranteed(pool)) * usize::from(has_spare)),
+            claims: pools.into_iter().filter_map(|pool| self.claim(now, pool)).collect(),
+            holdings,
+            spare,
             is_handing_over,
             given_up: given_up.map(|(id, _)| *id).collect(),
         }
@@ -258,26 +299,39 @@ impl<T> RouterCore<T> {
         let all: Vec<_> = [&own].into_iter().chain(others.iter().copied()).collect();
         let mut claims: Vec<_> = all.iter().flat_map(|usage| &usage.claims).collect();
         claims.sort_by_key(|claim| claim.id);
-        self.concessions.ceiling_until.take_if(|until| now >= *until);
-        self.concessions.attempts.retain(|id, (_, due)| now < *due && claims.iter().any(|claim| claim.id == *id));
-        claims.retain(|claim| self.competes_with(claim) && all.iter().all(|usage| !usage.given_up.contains(&claim.id)));
-        let plans = claims.iter().filter_map(|claim| Some((claim, plan::own_part(claim, room, &all)?)));
-        let Some((claim, plan::Part { replicas: part, .. })) = plans.min_by_key(|(_, part)| part.is_delayed) else {
-            return;
-        };
+        if self.concessions.ceiling_until.is_some_and(|until| now >= until) {
+            self.concessions.ceiling_until = None;
+        }
+        self.concessions.attempts.retain(|id, (_, due)| {
+            let still_waits = claims.iter().any(|claim| claim.id == *id);
+            still_waits && now < *due
+        });
+        claims.retain(|claim| {
+            let is_given_up = all.iter().any(|usage| usage.given_up.contains(&claim.id));
+            !is_given_up && self.competes_with(claim)
+        });
+        let plans = claims.iter().filter_map(|claim| {
+            let part = plan::own_part(claim, room, &all)?;
+            Some((claim, part))
+        });
+        let Some((claim, part)) = plans.min_by_key(|(_, part)| part.is_delayed) else { return };
         // The first step only withdraws the spare replicas that wait, since they would take what others free.
         let is_due = self.is_conceding() && all.iter().all(|usage| !usage.is_handing_over);
-        if is_due && part.iter().any(|id| !self.replicas[id].is_ending()) {
-            let is_new = self.overdue(now) == 0;
+        if is_due && part.replicas.iter().any(|id| !self.replicas[id].is_ending()) {
+            let is_new_attempt = self.overdue(now) == 0;
             let (attempts, due) = self.concessions.attempts.entry(claim.id).or_default();
-            *attempts += u32::from(is_new);
+            if is_new_attempt {
+                *attempts += 1;
+            }
             *due = now + claim.waited * RETRY_FACTOR;
-            for id in &part {
+            for id in &part.replicas {
                 self.drain(*id, effects);
             }
-            self.limit_change(self.size_after_concession(own.claims.iter().any(|own| own.id == claim.id)));
+            let is_own_claim = own.claims.iter().any(|own| own.id == claim.id);
+            let size = self.size_after_concession(is_own_claim);
+            self.limit_change(size);
         }
-        if part.iter().any(|id| self.tenure(now, *id) == Tenure::Ending) {
+        if part.replicas.iter().any(|id| self.tenure(now, *id) == Tenure::Ending) {
             self.concessions.handover_until = now + HANDOVER;
         }
         self.concessions.ceiling_until = Some(now + HANDOVER);
@@ -286,16 +340,20 @@ impl<T> RouterCore<T> {
 
     /// The size with which a change starts no further replica, except for that of its own claim.
     fn size_after_concession(&self, is_own_claim: bool) -> usize {
-        let running = self.placed(0).filter(|replica| replica.phase == Phase::Running).count();
-        match (is_own_claim, self.has_surge()) {
-            (true, has_surge) => self.staying(0) + usize::from(!has_surge),
-            (false, true) => running,
-            (false, false) => self.staying(0),
+        let staying = self.staying(MAIN_POOL);
+        if is_own_claim {
+            // Without a surge, the claimed replica needs a place within the size.
+            return if self.has_surge() { staying } else { staying + 1 };
+        }
+        if self.has_surge() {
+            self.serving(MAIN_POOL)
+        } else {
+            staying
         }
     }
 
     fn competes_with(&self, claim: &Claim) -> bool {
-        self.replicas.values().any(|replica| claim.demand.iter().any(|(name, _)| !replica.demand.of(name).is_zero()))
+        self.replicas.values().any(|replica| replica.uses_any_of(&claim.demand))
     }
 
     /// Whether a plan is being carried out.

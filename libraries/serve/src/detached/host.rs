@@ -50,8 +50,9 @@ pub(super) type Hosted = Option<Result<Bytes, TaskError>>;
 /// The living host with this name.
 pub(super) fn named(rt: &Runtime, name: &str) -> actinic::Result<Option<HostHandle>> {
     match rt.get_actor_in(NAMESPACE, name) {
+        Ok(host) => Ok(Some(host)),
         Err(actinic::Error::NoSuchActor { .. }) => Ok(None),
-        found => found.map(Some),
+        Err(error) => Err(error),
     }
 }
 
@@ -59,6 +60,12 @@ pub(super) fn interrupted(reason: &str) -> TaskError {
     let actor = "the host of a deployment".to_owned();
     let method = "a request".to_owned();
     TaskErrorKind::ActorUnavailable { actor, method, reason: reason.to_owned() }.into()
+}
+
+/// Starts the deployment of an order. The error is the reason why it has not started.
+fn start_deployment(order: &Order) -> Result<Started, String> {
+    let recipe = recipe::find(&order.recipe).ok_or("its recipe is missing in the worker")?;
+    (recipe.start)(&order.settings).map_err(|error| error.to_string())
 }
 
 // The queue of the deployment bounds the requests.
@@ -79,22 +86,27 @@ pub(super) struct Host {
 impl Host {
     pub(super) fn new(order: Order) -> actinic::Result<Self> {
         let predecessor = match &order.predecessor {
-            Some((name, id)) => named(&Runtime::current()?, name)?.filter(|host| host.raw().id() == Ok(*id)),
+            Some((name, id)) => {
+                let rt = Runtime::current()?;
+                let host = named(&rt, name)?;
+                host.filter(|host| host.raw().id() == Ok(*id))
+            }
             None => None,
         };
-        let start = || {
-            let recipe = recipe::find(&order.recipe).ok_or("its recipe is missing in the worker")?;
-            (recipe.start)(&order.settings).map_err(|error| error.to_string())
+        let started = match catch_unwind(AssertUnwindSafe(|| start_deployment(&order))) {
+            Ok(started) => started,
+            Err(_) => Err("its recipe has panicked".to_owned()),
         };
-        let started = catch_unwind(AssertUnwindSafe(start));
-        let (deployment, settled, ended, timeout) = match started.unwrap_or(Err("its recipe has panicked".to_owned())) {
+        let (deployment, settled, ended, timeout) = match started {
             Ok(Started { deployment, settled, ended, timeout }) => {
                 (Some(deployment), outcome(settled).boxed(), Some(ended), timeout)
             }
             Err(reason) => (None, ready(Err(reason)).boxed(), None, super::ANSWER_TIMEOUT),
         };
         // After a restart, the host calls `take_over` itself. At the first start, the creating program calls it.
-        if let Some(me) = HostHandle::current().filter(|_| actinic::attempt() > 0) {
+        if let Some(me) = HostHandle::current()
+            && actinic::attempt() > 0
+        {
             me.take_over();
         }
         Ok(Self {
@@ -113,9 +125,10 @@ impl Host {
         let me = HostHandle::current();
         if let Err(reason) = self.settled.clone().await {
             let tries_again = self.is_restart && *self.role.lock() != Role::Retiring;
-            match me.filter(|_| tries_again) {
-                Some(me) => me.raw().restart(),
-                None => self.retire().await,
+            if tries_again && let Some(me) = me {
+                me.raw().restart();
+            } else {
+                self.retire().await;
             }
             return Some(reason);
         }
@@ -154,7 +167,7 @@ impl Host {
         });
     }
 
-    /// With the timeout of the deployment.
+    /// The role of the host, and the timeout of its deployment.
     #[remote(num_returns = 1, max_task_retries = 10)]
     pub(super) fn role(&self) -> (Role, Duration) {
         (*self.role.lock(), self.timeout)
@@ -167,13 +180,20 @@ impl Host {
 
     pub(super) async fn call(&self, request: Bytes, timeout: Duration) -> Hosted {
         let deployment = self.current()?;
-        Some(async move { deployment.call(&request, timeout)?.await }.await)
+        let answer = match deployment.call(&request, timeout) {
+            Ok(call) => call.await,
+            Err(error) => Err(error),
+        };
+        Some(answer)
     }
 
     pub(super) fn stream(&self, request: Bytes) -> impl Stream<Item = Hosted> + use<> {
         let Some(deployment) = self.current() else { return stream::iter([None]).boxed() };
-        let refused = || Err(TaskErrorKind::codec("a stream", "the deployment does not stream".to_owned()));
-        match deployment.stream(&request).unwrap_or_else(refused) {
+        let opened = match deployment.stream(&request) {
+            Some(opened) => opened,
+            None => Err(TaskErrorKind::codec("a stream", "the deployment does not stream".to_owned())),
+        };
+        match opened {
             Ok(items) => relayed(items, self.timeout).map(Some).boxed(),
             Err(error) => stream::iter([Some(Err(error))]).boxed(),
         }
@@ -188,10 +208,13 @@ impl Host {
 impl HostHandle {
     /// Retires the host, and waits for its end.
     pub(super) async fn retire_and_wait(&self) -> Result<(), TaskError> {
-        match self.retire().await {
-            Err(error) if !matches!(error.kind(), TaskErrorKind::ActorDied { .. }) => Err(error),
-            _ => self.raw().watch().await.map(drop),
+        if let Err(error) = self.retire().await
+            && !super::is_dead(&error)
+        {
+            return Err(error);
         }
+        self.raw().watch().await?;
+        Ok(())
     }
 }
 
@@ -205,14 +228,19 @@ fn relayed(mut items: Items, timeout: Duration) -> Items {
                 () = sender.closed() => None,
             };
             let Some(item) = item else { return true };
-            if sender.send_timeout(item, timeout).await.is_err() {
+            let sent = sender.send_timeout(item, timeout).await;
+            if sent.is_err() {
                 return false;
             }
         }
     });
-    let failure = stream::once(relay).filter_map(|is_complete| {
-        let error = || Err(interrupted("the reader of its stream has paused for longer than the timeout"));
-        ready((!is_complete.unwrap_or(false)).then(error))
+    let failure = stream::once(relay).filter_map(|joined| {
+        let is_complete = joined.unwrap_or(false);
+        if is_complete {
+            return ready(None);
+        }
+        let error = interrupted("the reader of its stream has paused for longer than the timeout");
+        ready(Some(Err(error)))
     });
     stream::poll_fn(move |cx| receiver.poll_recv(cx)).chain(failure).boxed()
 }

@@ -62,15 +62,24 @@ impl<Q: Data, R: Data> Encoded for (Deployment<Q, R>, Option<Streaming<Q>>) {
         request: &[u8],
         timeout: Duration,
     ) -> Result<BoxFuture<'static, Result<Bytes, TaskError>>, TaskError> {
-        Ok(self.0.call_within(decode(request)?, timeout).map(|answer| encode(&answer?)).boxed())
+        let (deployment, _) = self;
+        let request = decode(request)?;
+        let call = deployment.call_within(request, timeout);
+        let encoded = call.map(|result| {
+            let answer = result?;
+            encode(&answer)
+        });
+        Ok(encoded.boxed())
     }
 
     fn stream(&self, request: &[u8]) -> Option<Result<Items, TaskError>> {
-        self.1.map(|streaming| (streaming.open)(&self.0, request))
+        let (deployment, streaming) = self;
+        streaming.map(|streaming| (streaming.open)(deployment, request))
     }
 
     fn status(&self) -> Status {
-        self.0.status()
+        let (deployment, _) = self;
+        deployment.status()
     }
 }
 
@@ -90,7 +99,8 @@ pub fn start<S: Data, Q: Data, R: Data>(
     recipe: impl Fn(S) -> DeploymentBuilder<Q, R>,
     settings: &[u8],
 ) -> Result<Started> {
-    let builder = recipe(decode(settings)?);
+    let settings = decode(settings)?;
+    let builder = recipe(settings);
     let streaming = builder.streaming;
     let (deployment, settled) = builder.spawn()?;
     let ended = deployment.ended();

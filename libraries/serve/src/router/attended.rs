@@ -49,13 +49,18 @@ impl<T> Attended<T> {
         self.signal.caller.register(cx.waker());
         let Some(mut state) = self.state.try_lock() else { return Poll::Pending };
         self.advance(&mut state);
-        state.1.take().map_or(Poll::Pending, Poll::Ready)
+        let (_, output) = &mut *state;
+        match output.take() {
+            Some(value) => Poll::Ready(value),
+            None => Poll::Pending,
+        }
     }
 
     /// A tick of the controller. Returns whether the caller has ignored a wake-up for a whole tick.
     pub(super) fn is_neglected(&self) -> bool {
-        let count = |ticks| (ticks > 0).then_some(2);
-        self.signal.ticks.try_update(Ordering::AcqRel, Ordering::Acquire, count) == Ok(2)
+        let raise = |ticks| if ticks > 0 { Some(2) } else { None };
+        let former_ticks = self.signal.ticks.try_update(Ordering::AcqRel, Ordering::Acquire, raise);
+        former_ticks == Ok(2)
     }
 
     /// A poll for the controller, on a thread that may block. Runs user code.
@@ -71,9 +76,8 @@ impl<T> Attended<T> {
     fn advance(&self, (future, output): &mut (Option<BoxFuture<'static, T>>, Option<T>)) {
         self.signal.ticks.swap(0, Ordering::AcqRel);
         let waker = Waker::from(self.signal.clone());
-        if let Some(Poll::Ready(value)) =
-            future.as_mut().map(|future| future.poll_unpin(&mut Context::from_waker(&waker)))
-        {
+        let Some(running) = future else { return };
+        if let Poll::Ready(value) = running.poll_unpin(&mut Context::from_waker(&waker)) {
             *future = None;
             *output = Some(value);
         }

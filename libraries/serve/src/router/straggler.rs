@@ -23,7 +23,9 @@ impl<Q: Data, R: Data> Drop for Unanswered<Q, R> {
         let id = ongoing.replica;
         let is_load = ongoing.load.is_some();
         let (mut straggler, replica) = router.decide(|state, now, effects| {
-            (state.core.on_straggler(now, id, is_load, effects), state.replicas.get(&id).cloned())
+            let straggler = state.core.on_straggler(now, id, is_load, effects);
+            let replica = state.replicas.get(&id).cloned();
+            (straggler, replica)
         });
         if !straggler.is_spared() {
             router.entered(|| answer.cancel(&router.rt));
@@ -38,7 +40,9 @@ impl<Q: Data, R: Data> Drop for Unanswered<Q, R> {
                     router.examine(id, &**replica, &*answer);
                 }
                 let was_spared = straggler.is_spared();
-                if !router.decide(|state, now, effects| state.core.on_straggler_runs(now, &mut straggler, effects)) {
+                let keeps_place =
+                    router.decide(|state, now, effects| state.core.on_straggler_runs(now, &mut straggler, effects));
+                if !keeps_place {
                     break false;
                 }
                 if was_spared && !straggler.is_spared() {

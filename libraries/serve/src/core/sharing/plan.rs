@@ -26,16 +26,26 @@ struct Plan<'a> {
 }
 
 impl Holding {
+    /// The part of this GPU that the replica has, in fractions of [`Quantity::UNIT`].
     fn share_of(&self, gpu: u32) -> u64 {
-        self.demand.of(GPU).0.min(Quantity::UNIT) * u64::from(self.gpus.contains(&gpu))
+        if !self.gpus.contains(&gpu) {
+            return 0;
+        }
+        let Quantity(demanded) = self.demand.of(GPU);
+        demanded.min(Quantity::UNIT)
     }
+}
+
+/// The part of a GPU that these replicas have together.
+fn total_share(holders: &[Holder<'_>], gpu: u32) -> u64 {
+    holders.iter().map(|(_, holding)| holding.share_of(gpu)).sum()
 }
 
 impl Plan<'_> {
     /// The number of further replicas that may end in the pool of this one.
-    fn spare(&self, (of, holding): Holder<'_>) -> usize {
-        let taken = self.evicted().filter(|(other, taken)| (*other, taken.pool) == (of, holding.pool));
-        self.all[of].spare[holding.pool] - taken.count()
+    fn spare(&self, (deployment, holding): Holder<'_>) -> usize {
+        let taken = self.evicted().filter(|(other, taken)| *other == deployment && taken.pool == holding.pool);
+        self.all[deployment].spare[holding.pool] - taken.count()
     }
 
     fn evicted(&self) -> impl Iterator<Item = Holder<'_>> {
@@ -54,26 +64,37 @@ impl Plan<'_> {
         (self.has_overdue(), self.evicted().count(), Reverse(spare), calls)
     }
 
+    fn may_end(&self, holder: Holder<'_>) -> bool {
+        let (_, holding) = holder;
+        match holding.tenure {
+            Tenure::Ending | Tenure::Overdue => true,
+            Tenure::Running => {
+                let gives_way = self.is_for_minimum || !holding.is_needed_by_change;
+                self.spare(holder) > 0 && gives_way
+            }
+            Tenure::Kept => false,
+        }
+    }
     /// Adds the replica with the most `gain`.
     fn end_one(&mut self, gain: impl Fn(&Holding) -> u64) -> Option<()> {
-        let candidates = self.staying.iter().enumerate().filter_map(|(at, &holder @ (_, holding))| {
-            let may_end = if holding.tenure == Tenure::Running {
-                self.spare(holder) > 0 && (self.is_for_minimum || !holding.is_needed_by_change)
-            } else {
-                holding.tenure != Tenure::Kept
-            };
-            let order = (holding.tenure, Reverse((gain(holding), self.spare(holder))), holding.calls);
-            (may_end && gain(holding) > 0).then_some((order, at))
+        let candidates = self.staying.iter().enumerate().filter_map(|(at, &holder)| {
+            let (_, holding) = holder;
+            let gain = gain(holding);
+            if gain == 0 || !self.may_end(holder) {
+                return None;
+            }
+            let order = (holding.tenure, Reverse(gain), Reverse(self.spare(holder)), holding.calls);
+            Some((order, at))
         });
         let (_, at) = candidates.min()?;
-        self.ending.push(self.staying.remove(at));
+        let chosen = self.staying.remove(at);
+        self.ending.push(chosen);
         Some(())
     }
 
     /// Whether the plan frees a part of this GPU, and leaves room for `share` on it.
     fn clears(&self, gpu: u32, share: u64) -> bool {
-        let used = |holders: &[Holder<'_>]| holders.iter().map(|(_, holding)| holding.share_of(gpu)).sum::<u64>();
-        used(&self.ending) > 0 && used(&self.staying) + share <= Quantity::UNIT
+        total_share(&self.ending, gpu) > 0 && total_share(&self.staying, gpu) + share <= Quantity::UNIT
     }
 
     fn clear(mut self, gpu: u32, share: u64) -> Option<Self> {
@@ -85,21 +106,31 @@ impl Plan<'_> {
 
     fn complete(mut self, demand: &ResourceSet, free: &FreeResources) -> Option<Self> {
         let gpus: BTreeSet<u32> = self.staying.iter().flat_map(|(_, holding)| &holding.gpus).copied().collect();
-        let share = demand.of(GPU).0.min(Quantity::UNIT);
-        let missing = demand.of(GPU).0.saturating_sub(free.largest_demand.of(GPU).0).div_ceil(Quantity::UNIT);
-        while (gpus.iter().filter(|gpu| self.clears(**gpu, share)).count() as u64) < missing {
+        let Quantity(demanded) = demand.of(GPU);
+        let Quantity(available) = free.largest_demand.of(GPU);
+        let share = demanded.min(Quantity::UNIT);
+        let missing_gpus = demanded.saturating_sub(available).div_ceil(Quantity::UNIT);
+        loop {
+            let cleared_gpus = gpus.iter().filter(|gpu| self.clears(**gpu, share)).count() as u64;
+            if cleared_gpus >= missing_gpus {
+                break;
+            }
             let others = gpus.iter().filter(|gpu| !self.clears(**gpu, share));
-            self = others.filter_map(|gpu| self.clone().clear(*gpu, share)).min_by_key(Self::cost)?;
+            let extended_plans = others.filter_map(|gpu| self.clone().clear(*gpu, share));
+            self = extended_plans.min_by_key(Self::cost)?;
         }
         loop {
             let mut sum = free.sum.clone();
             for (_, holding) in &self.ending {
                 sum.add(&holding.demand);
             }
-            let Some((name, needed)) = demand.iter().find(|(name, needed)| sum.of(name) < *needed) else {
-                return Some(self);
-            };
-            self.end_one(|holding| holding.demand.of(name).0.min(needed.0 - sum.of(name).0))?;
+            let lacking = demand.iter().find(|(name, needed)| sum.of(name) < *needed);
+            let Some((name, Quantity(needed))) = lacking else { return Some(self) };
+            let Quantity(present) = sum.of(name);
+            self.end_one(|holding| {
+                let Quantity(freed) = holding.demand.of(name);
+                freed.min(needed - present)
+            })?;
         }
     }
 }
@@ -113,17 +144,22 @@ pub(super) struct Part {
 /// The part of the first deployment in the cheapest plan. `None` if the demand fits already, or no plan makes it fit.
 pub(super) fn own_part(claim: &Claim, room: &Room, all: &[&Usage]) -> Option<Part> {
     let demand = &claim.demand;
+    if super::fits(demand, room) {
+        return None;
+    }
     let is_for_minimum = claim.is_for_minimum;
     let mut by_node = BTreeMap::<NodeId, Vec<_>>::new();
-    for (of, usage) in all.iter().enumerate().filter(|_| !super::fits(demand, room)) {
+    for (deployment, usage) in all.iter().enumerate() {
         for holding in &usage.holdings {
-            by_node.entry(holding.node).or_default().push((of, holding));
+            by_node.entry(holding.node).or_default().push((deployment, holding));
         }
     }
     let plans = by_node.into_iter().filter_map(|(node, staying)| {
-        Plan { all, is_for_minimum, staying, ending: Vec::new() }.complete(demand, room.get(&node)?)
+        let free = room.get(&node)?;
+        let empty = Plan { all, is_for_minimum, staying, ending: Vec::new() };
+        empty.complete(demand, free)
     });
     let plan = plans.min_by_key(Plan::cost)?;
-    let own = plan.ending.iter().filter(|(of, _)| *of == 0).map(|(_, holding)| holding.id);
+    let own = plan.ending.iter().filter(|(deployment, _)| *deployment == 0).map(|(_, holding)| holding.id);
     Some(Part { replicas: own.collect(), is_delayed: plan.has_overdue() })
 }
