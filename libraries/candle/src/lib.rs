@@ -19,18 +19,24 @@
 //!         let vars = VarMap::new();
 //!         let model = candle_nn::linear_no_bias(1, 1, VarBuilder::from_varmap(&vars, DType::F32, &Device::Cpu))?;
 //!         broadcast_weights(worker, &vars)?;
-//!         let (done, weights) = worker.restore()?.unwrap_or((0_u64, to_weights(&vars)?));
-//!         load_weights(&vars, &weights)?;
+//!         let mut done = 0_u64;
+//!         if let Some((epoch, weights)) = worker.restore::<(u64, Weights)>()? {
+//!             load_weights(&vars, &weights)?;
+//!             done = epoch;
+//!         }
 //!         let mut optimizer = SGD::new(vars.all_vars(), 0.05)?;
 //!         for epoch in done + 1..=20 {
 //!             for batch in worker.batches(self.0.len(), 4, epoch) {
 //!                 let x: Tensor<f32> = batch.samples.iter().map(|at| self.0.as_slice()[*at]).collect();
 //!                 let x = to_candle(&x, &Device::Cpu)?.unsqueeze(1)?;
-//!                 let mut gradients = mse(&model.forward(&x)?, &(&x * 2.0)?)?.backward()?;
+//!                 let target = (&x * 2.0)?;
+//!                 let prediction = model.forward(&x)?;
+//!                 let mut gradients = mse(&prediction, &target)?.backward()?;
 //!                 average_gradients(worker, &vars, &mut gradients, batch.weight)?;
 //!                 optimizer.step(&gradients)?;
 //!             }
-//!             worker.save(epoch, &[], &(epoch, to_weights(&vars)?))?;
+//!             let weights = to_weights(&vars)?;
+//!             worker.save(epoch, &[], &(epoch, weights))?;
 //!         }
 //!         Ok(to_weights(&vars)?)
 //!     }
@@ -38,8 +44,11 @@
 //! actinic_train::register!(Line);
 //!
 //! let _rt = Runtime::init()?;
-//! let weights = Trainer::new(2).run(&Line(vec![1.0, 2.0, 3.0, 4.0].into()))?.output.ok_or("stopped")?;
-//! assert!((weights.get::<f32>("weight")?.as_slice()[0] - 2.0).abs() < 1e-3);
+//! let line = Line(vec![1.0, 2.0, 3.0, 4.0].into());
+//! let finished = Trainer::new(2).run(&line)?;
+//! let weights = finished.output.ok_or("stopped")?;
+//! let slope = weights.get::<f32>("weight")?;
+//! assert!((slope.as_slice()[0] - 2.0).abs() < 1e-3);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
@@ -79,8 +88,21 @@ impl fmt::Debug for Error {
 /// The result type of this crate's functions.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Copies a tensor to a device. Both libraries have `f16`, `bf16`, `f32`, `f64`, `u8`, `u32`, `i16`, `i32` and `i64`. Convert other
-/// integers with `Tensor::map` first.
+/// Copies a tensor of Actinic into one of candle, on a device.
+///
+/// ```
+/// use actinic::Tensor;
+/// use actinic_candle::to_candle;
+/// use candle_core::Device;
+///
+/// let matrix = Tensor::from_vec([2, 2], vec![1.0_f32, 2.0, 3.0, 4.0])?;
+/// let on_device = to_candle(&matrix, &Device::Cpu)?;
+/// let rows = on_device.to_vec2::<f32>()?;
+/// assert_eq!(rows, [[1.0, 2.0], [3.0, 4.0]]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// Both libraries have `f16`, `bf16`, `f32`, `f64`, `u8`, `u32`, `i16`, `i32` and `i64`. Convert other integers with `Tensor::map` first.
 ///
 /// # Errors
 /// If the device refuses the tensor.
@@ -88,7 +110,19 @@ pub fn to_candle<T: Element + WithDType>(tensor: &Tensor<T>, device: &Device) ->
     Ok(candle_core::Tensor::from_slice(tensor.as_slice(), tensor.shape(), device)?)
 }
 
-/// Copies a tensor from its device, in row-major order.
+/// Copies a tensor of candle from its device into one of Actinic, in row-major order.
+///
+/// ```
+/// use actinic_candle::from_candle;
+/// use candle_core::Device;
+///
+/// let matrix = candle_core::Tensor::new(&[[1.0_f32, 2.0, 3.0], [4.0, 5.0, 6.0]], &Device::Cpu)?;
+/// let transposed = matrix.t()?;
+/// let copy = from_candle::<f32>(&transposed)?;
+/// assert_eq!(copy.shape(), [3, 2]);
+/// assert_eq!(copy.as_slice(), [1.0, 4.0, 2.0, 5.0, 3.0, 6.0]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 ///
 /// # Errors
 /// If its elements have another type than `T`; convert them with `to_dtype` first.
@@ -107,6 +141,20 @@ fn mismatch(name: &str, reason: String) -> Error {
 }
 
 /// A copy of the variables under their names, for a checkpoint or a safetensors file.
+///
+/// ```
+/// use actinic_candle::to_weights;
+/// use candle_core::{DType, Device};
+/// use candle_nn::{VarBuilder, VarMap};
+///
+/// let vars = VarMap::new();
+/// let _layer = candle_nn::linear(3, 2, VarBuilder::from_varmap(&vars, DType::F32, &Device::Cpu))?;
+///
+/// let weights = to_weights(&vars)?;
+/// let names: Vec<&str> = weights.names().collect();
+/// assert_eq!(names, ["bias", "weight"]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 ///
 /// # Errors
 /// If a variable has an element type that [`from_candle`] lacks.
@@ -130,6 +178,26 @@ pub fn to_weights(vars: &VarMap) -> Result<Weights> {
 }
 
 /// Sets each variable to the tensor of its name, converted to its element type. Further tensors are ignored.
+///
+/// ```
+/// use actinic::Tensor;
+/// use actinic_candle::load_weights;
+/// use actinic_train::Weights;
+/// use candle_core::{DType, Device};
+/// use candle_nn::{VarBuilder, VarMap};
+///
+/// let vars = VarMap::new();
+/// let layer = candle_nn::linear_no_bias(2, 1, VarBuilder::from_varmap(&vars, DType::F32, &Device::Cpu))?;
+///
+/// let matrix = Tensor::from_vec([1, 2], vec![3.0_f32, 4.0])?;
+/// let mut weights = Weights::new();
+/// weights.insert("weight", &matrix);
+/// load_weights(&vars, &weights)?;
+///
+/// let loaded = layer.weight().to_vec2::<f32>()?;
+/// assert_eq!(loaded, [[3.0, 4.0]]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 ///
 /// # Errors
 /// If a tensor is missing, or has another shape. No variable has changed then.
@@ -158,6 +226,8 @@ fn load_safetensors(vars: &VarMap, bytes: &[u8]) -> Result<()> {
 
 /// Gives all ranks the variables of rank 0. candle initialises them at random, and has no seed on the CPU.
 ///
+/// Each rank calls it once after it has built its model, as on the [crate's page](crate).
+///
 /// # Errors
 /// If the group is broken, or the ranks have different models.
 pub fn broadcast_weights(worker: &mut Worker, vars: &VarMap) -> Result<()> {
@@ -171,6 +241,8 @@ pub fn broadcast_weights(worker: &mut Worker, vars: &VarMap) -> Result<()> {
 
 /// Replaces the gradients of the variables by their weighted mean over all ranks, in one allreduce. `weight` is this rank's share of the
 /// samples: [`Batch::weight`](actinic_train::Batch::weight), or `1 / size` for equal batches.
+///
+/// Each rank calls it between `backward` and the step of its optimiser, as on the [crate's page](crate).
 ///
 /// A missing gradient counts as zero. If no rank has one for a variable, it stays missing, so an optimiser skips that variable. The sum
 /// is in `f32`, or in `f64` if a variable has that type.

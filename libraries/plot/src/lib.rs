@@ -1,4 +1,18 @@
 //! Line plots as SVG, with labelled axes and a legend.
+//!
+//! Actinic draws its learning curves and the figures of its benchmarks with it. Fill in a [`Plot`], and call [`Plot::svg`]:
+//!
+//! ```
+//! use actinic_plot::{Line, Plot};
+//!
+//! let loss = Line { name: "training".to_owned(), points: vec![(1.0, 0.9), (2.0, 0.4), (3.0, 0.25)] };
+//! let plot = Plot { title: "Learning curve", x: "epoch", y: "loss", lines: vec![loss], log: false };
+//!
+//! let svg = plot.svg()?; // write it to a file, or put it into a web page
+//! assert!(svg.starts_with("<svg"));
+//! assert!(svg.contains("Learning curve"));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 use std::{error::Error, ops::Range};
 
@@ -12,7 +26,7 @@ pub struct Line {
     pub points: Vec<(f64, f64)>,
 }
 
-/// A plot.
+/// A line plot: its texts, its lines and the scale of its axes. The [crate's page](crate) has an example.
 pub struct Plot<'a> {
     /// The title.
     pub title: &'a str,
@@ -26,7 +40,16 @@ pub struct Plot<'a> {
     pub log: bool,
 }
 
-/// A number with three significant digits and separated thousands.
+/// Writes a number briefly, for an axis or a table. From 10,000 on, it has the suffix `k`, `M` or `G`.
+///
+/// ```
+/// use actinic_plot::short;
+///
+/// assert_eq!(short(0.12345), "0.123");
+/// assert_eq!(short(1_234.0), "1234");
+/// assert_eq!(short(12_345.0), "12.3 k");
+/// assert_eq!(short(2_500_000.0), "2.50 M");
+/// ```
 #[must_use]
 pub fn short(value: f64) -> String {
     match value.abs() {
@@ -69,7 +92,10 @@ const COLOURS: [RGBColor; 7] = [
 ];
 
 impl Plot<'_> {
-    /// Draws the plot. Points that are not finite are left out.
+    /// Draws the plot, and returns the text of an SVG image of 900 by 420 pixels.
+    ///
+    /// Points that are not finite are left out. With [`Plot::log`], so are those with a coordinate of zero or less. A linear axis
+    /// includes zero.
     ///
     /// # Errors
     /// The error of the plotter.

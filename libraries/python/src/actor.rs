@@ -9,6 +9,31 @@ use crate::{Error, Python, PythonProcess, Value};
 
 /// An actor that runs a Python object in a child process.
 ///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_python::{Python, PythonActor};
+///
+/// const SOURCE: &str = "
+/// class Account:
+///     def __init__(self, balance):
+///         self.balance = balance
+///
+///     def deposit(self, amount):
+///         self.balance += amount
+///         return self.balance
+/// ";
+///
+/// let rt = Runtime::init()?;
+/// let account = PythonActor::remote(Python::source(SOURCE, "Account").args((100,)));
+///
+/// // A call returns a reference at once. The object keeps its state between calls.
+/// account.call("deposit", (20,));
+/// let value = rt.get(account.call("deposit", (3,)))?;
+/// let balance: u32 = value.decode()?;
+/// assert_eq!(balance, 123);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
 /// It has the options of every actor; the default of `max_restarts` is 3.
 ///
 /// An exception is the error of its call. If the process ends, the actor crashes, and a restart creates the object again. The process

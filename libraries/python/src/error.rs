@@ -7,6 +7,19 @@ use serde::{Deserialize, Serialize};
 
 /// An error of a Python object. `TaskError::downcast_ref` finds it in the error of a call, also on a cluster.
 ///
+/// ```
+/// use actinic_python::{Error, Python, PythonProcess};
+///
+/// let mut queue = PythonProcess::start(&Python::module("collections", "deque"))?;
+/// let Err(Error::Exception { call, class, message, .. }) = queue.call::<String>("pop", ()) else {
+///     panic!("an empty queue has no item");
+/// };
+/// assert_eq!(call, "deque.pop");
+/// assert_eq!(class, "IndexError");
+/// assert_eq!(message, "pop from an empty deque");
+/// # Ok::<(), actinic_python::Error>(())
+/// ```
+///
 /// A web client gets status 422 with the text of an exception, such as a `ValueError`. A fault of the server gives status 500, and
 /// its traceback is logged: an `OSError` of a built-in class, a failed import, a missing name or attribute, or a lack of memory.
 ///

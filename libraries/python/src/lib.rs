@@ -13,7 +13,9 @@
 //!
 //! let rt = Runtime::init()?;
 //! let normal = PythonActor::remote(Python::module("statistics", "NormalDist").args((100, 15)));
-//! assert_eq!(rt.get(normal.call("cdf", (100,)))?.decode::<f64>()?, 0.5);
+//! let value = rt.get(normal.call("cdf", (100,)))?;
+//! let probability: f64 = value.decode()?;
+//! assert_eq!(probability, 0.5);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!

@@ -25,7 +25,8 @@ use crate::{link::Link, Error, Python, Result};
 ///
 /// let mut words = PythonProcess::start(&Python::module("collections", "Counter"))?;
 /// words.call::<()>("update", (["to", "be", "or", "not", "to"],))?;
-/// assert_eq!(words.call::<Vec<(String, u32)>>("most_common", (1,))?, [("to".to_owned(), 2)]);
+/// let most_common: Vec<(String, u32)> = words.call("most_common", (1,))?;
+/// assert_eq!(most_common, [("to".to_owned(), 2)]);
 /// # Ok::<(), actinic_python::Error>(())
 /// ```
 pub struct PythonProcess {
@@ -54,6 +55,17 @@ impl PythonProcess {
 
     /// Calls a method with these [arguments](crate#values), and blocks until it returns. The method can be `async`.
     ///
+    /// ```
+    /// use actinic_python::{Python, PythonProcess};
+    ///
+    /// let mut queue = PythonProcess::start(&Python::module("collections", "deque"))?;
+    /// queue.call::<()>("append", ("first",))?; // one argument is a tuple of one
+    /// queue.call::<()>("insert", (0, "zeroth"))?;
+    /// let last: String = queue.call("pop", ())?;
+    /// assert_eq!(last, "first");
+    /// # Ok::<(), actinic_python::Error>(())
+    /// ```
+    ///
     /// At the [time limit](Python::time_limit), at a cancel, and at the end of the current actor, the method gets a `KeyboardInterrupt`.
     /// If it has not returned two seconds later, the process is killed. If the caller has only left or timed out, as a web client
     /// does, the method runs to its end.
@@ -69,6 +81,29 @@ impl PythonProcess {
     }
 
     /// As [`PythonProcess::call`], for a caller that replaces an ended process itself.
+    ///
+    /// ```
+    /// use actinic_python::{Error, Python, PythonProcess};
+    ///
+    /// const SOURCE: &str = "
+    /// import os
+    ///
+    /// class Fragile:
+    ///     def crash(self):
+    ///         os._exit(1)
+    /// ";
+    ///
+    /// let python = Python::source(SOURCE, "Fragile");
+    /// let mut process = PythonProcess::start(&python)?;
+    /// let result = process.try_call::<()>("crash", ());
+    /// assert!(matches!(result, Err(Error::Ended { .. })));
+    ///
+    /// if !process.is_running() {
+    ///     process = PythonProcess::start(&python)?;
+    /// }
+    /// assert!(process.is_running());
+    /// # Ok::<(), actinic_python::Error>(())
+    /// ```
     ///
     /// # Errors
     /// Any [`Error`] but `Start`. The object continues if it [is running](Self::is_running) afterwards.
@@ -88,7 +123,8 @@ impl PythonProcess {
     /// use actinic_python::{Python, PythonProcess};
     ///
     /// let mut words = PythonProcess::start(&Python::module("collections", "Counter").args((["a", "b", "a"],)))?;
-    /// assert_eq!(words.stream("elements", ()).collect::<Result<Vec<String>, _>>()?, ["a", "a", "b"]);
+    /// let elements: Vec<String> = words.stream("elements", ()).collect::<Result<_, _>>()?;
+    /// assert_eq!(elements, ["a", "a", "b"]);
     /// # Ok::<(), actinic_python::Error>(())
     /// ```
     ///

@@ -17,8 +17,11 @@ const EXIT_TIME: Duration = Duration::from_secs(60);
 ///
 /// let source = "from actinic_runner import ask\ndef main(): return ask(20) + 2";
 /// let mut program = PythonProgram::start(&Python::source(source, "main"))?;
-/// let double = |number: Value| number.decode::<u32>().and_then(|number| Value::of(2 * number));
-/// assert_eq!(program.run::<u32>(|question| double(question).map_err(|error| error.to_string()))?, 42);
+/// let result: u32 = program.run(|question| {
+///     let number: u32 = question.decode().map_err(|error| error.to_string())?;
+///     Value::of(2 * number).map_err(|error| error.to_string())
+/// })?;
+/// assert_eq!(result, 42);
 /// # Ok::<(), actinic_python::Error>(())
 /// ```
 pub struct PythonProgram {

@@ -9,6 +9,33 @@ use crate::{Result, Value};
 /// Says which Python code to run: its class, its arguments and its interpreter.
 ///
 /// It starts nothing by itself. Pass it to a [`PythonActor`](crate::PythonActor) or a [`PythonProcess`](crate::PythonProcess).
+///
+/// ```
+/// use actinic_python::{Python, PythonProcess};
+///
+/// const SOURCE: &str = "
+/// class Line:
+///     def __init__(self, slope, offset):
+///         self.slope = slope
+///         self.offset = offset
+///
+///     def at(self, x):
+///         return self.slope * x + self.offset
+/// ";
+///
+/// /// The fields of a struct become keyword arguments.
+/// #[derive(serde::Serialize)]
+/// struct Settings {
+///     slope: f64,
+///     offset: f64,
+/// }
+///
+/// let python = Python::source(SOURCE, "Line").args(Settings { slope: 2.0, offset: 1.0 });
+/// let mut line = PythonProcess::start(&python)?;
+/// let y: f64 = line.call("at", (3.0,))?;
+/// assert_eq!(y, 7.0);
+/// # Ok::<(), actinic_python::Error>(())
+/// ```
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[must_use]
 pub struct Python {
@@ -55,6 +82,16 @@ const MAIN: &str = "__main__";
 impl Python {
     /// Describes an object of a class in a module that the interpreter can import. On a cluster, the module must be installed on the node.
     ///
+    /// ```
+    /// use actinic_python::{Python, PythonProcess};
+    ///
+    /// // In Python: `statistics.NormalDist(100, 15).cdf(100)`
+    /// let mut normal = PythonProcess::start(&Python::module("statistics", "NormalDist").args((100, 15)))?;
+    /// let probability: f64 = normal.call("cdf", (100,))?;
+    /// assert_eq!(probability, 0.5);
+    /// # Ok::<(), actinic_python::Error>(())
+    /// ```
+    ///
     /// Instead of a class, `class` can name a function that returns the object, or a class method: `AutoModel.from_pretrained`.
     pub fn module(module: impl Into<String>, class: impl Into<String>) -> Self {
         Self {
@@ -85,6 +122,32 @@ impl Python {
     }
 
     /// Describes a script that runs as `__main__`, for a [`PythonProgram`](crate::PythonProgram).
+    ///
+    /// ```
+    /// use actinic_python::{Python, PythonProgram, Value};
+    ///
+    /// const SCRIPT: &str = "
+    /// import sys
+    /// from actinic_runner import ask
+    /// ask(sys.argv[1:])
+    /// ";
+    ///
+    /// #[derive(serde::Serialize)]
+    /// struct Options {
+    ///     rate: f64,
+    ///     fast: bool,
+    /// }
+    ///
+    /// let python = Python::script(SCRIPT).args(Options { rate: 0.1, fast: true });
+    /// let mut program = PythonProgram::start(&python)?;
+    /// let mut command_line: Vec<String> = Vec::new();
+    /// program.run::<()>(|question| {
+    ///     command_line = question.decode().map_err(|error| error.to_string())?;
+    ///     Ok(Value::default())
+    /// })?;
+    /// assert_eq!(command_line, ["--rate=0.1", "--fast"]);
+    /// # Ok::<(), actinic_python::Error>(())
+    /// ```
     ///
     /// A list of [`Python::args`] is its command line. A struct or a map gives options: `--rate=0.1`, `--hidden 64 32`, `--fast` for
     /// `true`, and nothing for `false` or `None`. If `argparse` knows the option `--no-fast`, `false` gives that. For an installed module,
@@ -146,6 +209,25 @@ impl Python {
     }
 
     /// [Interrupts](crate::PythonProcess::call) each call of a method that runs longer. The constructor has no limit.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use actinic_python::{Error, Python, PythonProcess};
+    ///
+    /// const SOURCE: &str = "
+    /// class Spinner:
+    ///     def spin(self):
+    ///         while True:
+    ///             pass
+    /// ";
+    ///
+    /// let python = Python::source(SOURCE, "Spinner").time_limit(Duration::from_millis(100));
+    /// let mut spinner = PythonProcess::start(&python)?;
+    /// let result = spinner.try_call::<()>("spin", ());
+    /// assert!(matches!(result, Err(Error::TimedOut { .. })));
+    /// # Ok::<(), actinic_python::Error>(())
+    /// ```
     pub fn time_limit(self, limit: Duration) -> Self {
         Self { time_limit: Some(limit), ..self }
     }

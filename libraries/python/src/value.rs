@@ -56,6 +56,17 @@ impl Form {
 
 /// Any [value](crate#values) that passes between Rust and Python. It can be a part of the arguments of another call.
 ///
+/// ```
+/// use actinic_python::Value;
+///
+/// let value = Value::of(("cat", 0.9))?;
+/// let (label, score): (String, f64) = value.clone().decode()?;
+/// assert_eq!(label, "cat");
+/// assert_eq!(score, 0.9);
+/// assert!(value.decode::<u32>().is_err());
+/// # Ok::<(), actinic_python::Error>(())
+/// ```
+///
 /// Its maps keep the order of their keys, unlike those of `serde_json::Value`. So use it for a request in JSON that has the features of
 /// a model. With the feature `schemars`, it can be the request of a route of `actinic-serve`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]

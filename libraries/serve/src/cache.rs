@@ -21,6 +21,23 @@ struct Slot<M> {
 }
 
 /// Keeps the most recently used models of one replica. Give it the capacity of [`multiplex`](crate::DeploymentBuilder::multiplex).
+///
+/// ```
+/// use actinic_serve::ModelCache;
+///
+/// let cache = ModelCache::new(2);
+/// let mut loads = Vec::new();
+/// for name in ["en", "fr", "en", "de", "en", "fr"] {
+///     let model = cache.get_or_load(name, || {
+///         loads.push(name);
+///         Ok::<_, std::io::Error>(format!("the weights for {name}"))
+///     })?;
+///     assert!(model.ends_with(name));
+/// }
+/// // "de" has evicted "fr", which was the least recently used model.
+/// assert_eq!(loads, ["en", "fr", "de", "fr"]);
+/// # Ok::<(), std::io::Error>(())
+/// ```
 pub struct ModelCache<M> {
     capacity: usize,
     /// The latest first.

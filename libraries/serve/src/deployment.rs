@@ -32,6 +32,31 @@ const CHECK_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 static NEXT_VERSION: AtomicU64 = AtomicU64::new(0);
 
 /// The settings of a deployment, from [`Deployment::builder`].
+///
+/// Each setting has a default. Here `times` makes a [`Version`], as in the example of [`Deployment`].
+///
+/// ```
+/// # use actinic::prelude::*;
+/// # use actinic_serve::{Deployment, Version};
+/// # #[remote]
+/// # struct Scaler(f64);
+/// # #[remote]
+/// # impl Scaler {
+/// #     fn new(factor: f64) -> Self { Self(factor) }
+/// #     fn scale(&self, x: f64) -> f64 { self.0 * x }
+/// # }
+/// # fn times(factor: f64) -> Version<ScalerHandle, f64, f64> {
+/// #     Version::new(move || Scaler::remote(factor), |replica, x: f64| replica.scale(x))
+/// # }
+/// # let _rt = Runtime::init()?;
+/// let scaler = Deployment::builder("scaler", times(2.0))
+///     .replicas(3)
+///     .timeout(Duration::from_secs(5))
+///     .max_queued_requests(100)
+///     .start()?;
+/// assert_eq!(scaler.status().running_replicas, 3);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[must_use]
 pub struct DeploymentBuilder<Q, R> {
     settings: Settings,
@@ -166,6 +191,49 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     ///
     /// Each request names one of many models, and a replica keeps `models_per_replica` of them in a [`ModelCache`](crate::ModelCache).
     ///
+    /// ```
+    /// use actinic::prelude::*;
+    /// use actinic_serve::{Deployment, ModelCache, Version};
+    ///
+    /// #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    /// struct Request {
+    ///     language: String,
+    ///     name: String,
+    /// }
+    ///
+    /// /// Stands for the load of a large model.
+    /// fn load(language: &str) -> Result<String, String> {
+    ///     match language {
+    ///         "en" => Ok("Hello".to_owned()),
+    ///         "fr" => Ok("Bonjour".to_owned()),
+    ///         other => Err(format!("there is no model for `{other}`")),
+    ///     }
+    /// }
+    ///
+    /// #[remote]
+    /// struct Greeter(ModelCache<String>);
+    ///
+    /// #[remote]
+    /// impl Greeter {
+    ///     fn new() -> Self {
+    ///         Self(ModelCache::new(2))
+    ///     }
+    ///
+    ///     fn greet(&self, request: Request) -> Result<String, String> {
+    ///         let greeting = self.0.get_or_load(&request.language, || load(&request.language))?;
+    ///         Ok(format!("{greeting}, {}", request.name))
+    ///     }
+    /// }
+    ///
+    /// let _rt = Runtime::init()?;
+    /// let version = Version::new(|| Greeter::remote(), |replica, request: Request| replica.greet(request));
+    /// let greeter = Deployment::builder("greeter", version).replicas(2).multiplex(2, |request| request.language.clone()).start()?;
+    ///
+    /// let request = Request { language: "fr".to_owned(), name: "Ada".to_owned() };
+    /// assert_eq!(greeter.call_blocking(request)?, "Bonjour, Ada");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// A request goes to a replica that has its model. If those have no room for 20 ms, it goes to the one with the fewest
     /// models. While that would evict a model that was used in the last second, it waits up to 5 s, or a quarter of the `timeout`.
     /// It does not wait if the queue is half full, or no replica has the model.
@@ -266,8 +334,37 @@ impl<Q: Data, R: Data> Drop for Owner<Q, R> {
 
 /// A group of equal actors, the *replicas*, behind one handle. It answers a request `Q` with an `R`.
 ///
-/// Each request goes to the least busy replica, and lost or hung replicas are replaced. Start one with [`Deployment::builder`]; the
-/// [crate's page](crate) has an example. Clones of the handle share one queue.
+/// Each request goes to the least busy replica, and lost or hung replicas are replaced. Start one with [`Deployment::builder`].
+/// Clones of the handle share one queue.
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_serve::{Deployment, Version};
+///
+/// #[remote]
+/// struct Scaler(f64);
+///
+/// #[remote]
+/// impl Scaler {
+///     fn new(factor: f64) -> Self {
+///         Self(factor)
+///     }
+///
+///     fn scale(&self, x: f64) -> f64 {
+///         self.0 * x
+///     }
+/// }
+///
+/// /// A version that multiplies by `factor`. The examples of the methods use it, too.
+/// fn times(factor: f64) -> Version<ScalerHandle, f64, f64> {
+///     Version::new(move || Scaler::remote(factor), |replica, x: f64| replica.scale(x))
+/// }
+///
+/// let _rt = Runtime::init()?;
+/// let scaler = Deployment::builder("scaler", times(2.0)).replicas(2).start()?;
+/// assert_eq!(scaler.call_blocking(4.0)?, 8.0);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 ///
 /// The deployment belongs to the process that has started it, and ends with its last handle. Its replicas run on any node. A
 /// [`Detached`](crate::Detached) one outlives that process. The handle cannot be sent to another process. To chain models, call one
@@ -372,6 +469,34 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     ///
     /// The future works in any executor. It starts at its first poll, and dropping it cancels the request.
     ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// # use actinic_serve::{Deployment, Version};
+    /// # #[remote]
+    /// # struct Scaler(f64);
+    /// # #[remote]
+    /// # impl Scaler {
+    /// #     fn new(factor: f64) -> Self { Self(factor) }
+    /// #     fn scale(&self, x: f64) -> f64 { self.0 * x }
+    /// # }
+    /// # fn times(factor: f64) -> Version<ScalerHandle, f64, f64> {
+    /// #     Version::new(move || Scaler::remote(factor), |replica, x: f64| replica.scale(x))
+    /// # }
+    /// use futures::future::try_join_all;
+    ///
+    /// #[actix_web::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let _rt = Runtime::init()?;
+    ///     let scaler = Deployment::builder("scaler", times(2.0)).replicas(2).start()?;
+    ///
+    ///     // The replicas share these three requests.
+    ///     let calls = [scaler.call(1.0), scaler.call(2.0), scaler.call(3.0)];
+    ///     let answers = try_join_all(calls).await?;
+    ///     assert_eq!(answers, [2.0, 4.0, 6.0]);
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
     /// # Errors
     /// Those of the method. `PendingCallsLimitExceeded` if the queue is full, `TimedOut`, `ActorDied` after the end of the deployment,
     /// and `ActorUnavailable` if replicas were lost more often than `max_retries` allows.
@@ -400,8 +525,30 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         wait_for(self.call(request))
     }
 
-    /// Replaces the replicas by those of another version, one after the other. An old replica completes its requests. It blocks until as
-    /// many new ones run as old ones did, or fewer if a lost node or other work took their resources. The deployment does not grow meanwhile.
+    /// Replaces the replicas by those of another version, one after the other, while requests continue.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// # use actinic_serve::{Deployment, Version};
+    /// # #[remote]
+    /// # struct Scaler(f64);
+    /// # #[remote]
+    /// # impl Scaler {
+    /// #     fn new(factor: f64) -> Self { Self(factor) }
+    /// #     fn scale(&self, x: f64) -> f64 { self.0 * x }
+    /// # }
+    /// # fn times(factor: f64) -> Version<ScalerHandle, f64, f64> {
+    /// #     Version::new(move || Scaler::remote(factor), |replica, x: f64| replica.scale(x))
+    /// # }
+    /// # let _rt = Runtime::init()?;
+    /// let scaler = Deployment::builder("scaler", times(2.0)).replicas(2).start()?;
+    /// scaler.update(times(3.0))?;
+    /// assert_eq!(scaler.call_blocking(4.0)?, 12.0);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// An old replica completes its requests. The update blocks until as many new replicas run as old ones did, or fewer if a lost node or
+    /// other work took their resources. The deployment does not grow meanwhile.
     ///
     /// If the new replica lacks resources, a spare replica makes room after five seconds. A rollback does not end the last running
     /// replica: if the former version cannot start beside it, the new one serves until it can.
@@ -415,8 +562,39 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         self.change(Some((new, factory)), |core, now, effects| core.on_update(now, Some(new), effects))
     }
 
-    /// Sends a share of the requests, from 0 to 1, to another version. That gets the same share of replicas in addition, one at least. It
-    /// blocks until they run. The deployment does not grow meanwhile.
+    /// Tries another version, the *canary*, on a share of the requests, from 0 to 1.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// # use actinic_serve::{Deployment, Version};
+    /// # #[remote]
+    /// # struct Scaler(f64);
+    /// # #[remote]
+    /// # impl Scaler {
+    /// #     fn new(factor: f64) -> Self { Self(factor) }
+    /// #     fn scale(&self, x: f64) -> f64 { self.0 * x }
+    /// # }
+    /// # fn times(factor: f64) -> Version<ScalerHandle, f64, f64> {
+    /// #     Version::new(move || Scaler::remote(factor), |replica, x: f64| replica.scale(x))
+    /// # }
+    /// # let _rt = Runtime::init()?;
+    /// let scaler = Deployment::builder("scaler", times(2.0)).start()?;
+    /// scaler.canary(times(3.0), 0.25)?;
+    ///
+    /// let mut answers = Vec::new();
+    /// for _ in 0..4 {
+    ///     let answer = scaler.call_blocking(1.0)?;
+    ///     answers.push(answer);
+    /// }
+    /// assert_eq!(answers, [2.0, 2.0, 2.0, 3.0]);
+    ///
+    /// scaler.promote_canary()?; // or `remove_canary`
+    /// assert_eq!(scaler.call_blocking(1.0)?, 3.0);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// The canary gets the same share of replicas in addition, one at least. This method blocks until they run. The deployment does not
+    /// grow meanwhile.
     ///
     /// A canary needs resources beside `min_replicas` main replicas. It keeps one replica while the deployment is scaled to zero. It
     /// gets less than its share if it is slow or lacks resources: an idle main replica takes a request that has waited for a second or
@@ -502,6 +680,26 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
 
     /// Changes the number of replicas, and returns at once. A replica that is no longer needed completes its requests.
     ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// # use actinic_serve::{Autoscaling, Deployment, Version};
+    /// # #[remote]
+    /// # struct Scaler(f64);
+    /// # #[remote]
+    /// # impl Scaler {
+    /// #     fn new(factor: f64) -> Self { Self(factor) }
+    /// #     fn scale(&self, x: f64) -> f64 { self.0 * x }
+    /// # }
+    /// # fn times(factor: f64) -> Version<ScalerHandle, f64, f64> {
+    /// #     Version::new(move || Scaler::remote(factor), |replica, x: f64| replica.scale(x))
+    /// # }
+    /// # let _rt = Runtime::init()?;
+    /// let scaler = Deployment::builder("scaler", times(2.0)).start()?;
+    /// scaler.scale(Autoscaling::fixed(3))?;
+    /// assert_eq!(scaler.status().target_replicas, 3); // the new ones may still be starting
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     /// If the numbers are invalid, or the deployment was shut down.
     pub fn scale(&self, scaling: Autoscaling) -> Result<()> {
@@ -523,6 +721,27 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
 
     /// Refuses further requests of all handles, completes the accepted ones, and blocks until the replicas have ended. Open streams
     /// must be polled or dropped meanwhile.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// # use actinic_serve::{Deployment, Version};
+    /// # #[remote]
+    /// # struct Scaler(f64);
+    /// # #[remote]
+    /// # impl Scaler {
+    /// #     fn new(factor: f64) -> Self { Self(factor) }
+    /// #     fn scale(&self, x: f64) -> f64 { self.0 * x }
+    /// # }
+    /// # fn times(factor: f64) -> Version<ScalerHandle, f64, f64> {
+    /// #     Version::new(move || Scaler::remote(factor), |replica, x: f64| replica.scale(x))
+    /// # }
+    /// # let _rt = Runtime::init()?;
+    /// let scaler = Deployment::builder("scaler", times(2.0)).start()?;
+    /// scaler.shutdown();
+    /// assert_eq!(scaler.status().running_replicas, 0);
+    /// assert!(scaler.call_blocking(4.0).is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     ///
     /// A synchronous call without a caller gets the `timeout` of the deployment to end. Ten seconds later, its replica is killed.
     /// The wait for a constructor or a `Drop` also ends after ten seconds. A cluster frees the resources a moment later.

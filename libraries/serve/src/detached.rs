@@ -317,6 +317,34 @@ impl<Q: Data, R: Data> Detached<Q, R> {
 
     /// Replaces the deployment by that of `recipe(settings)`, with the code of this program. No request fails, and all handles follow.
     ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// # use actinic_serve::{Deployment, DeploymentBuilder, Detached, Version};
+    /// # #[remote]
+    /// # struct Scaler(f64);
+    /// # #[remote]
+    /// # impl Scaler {
+    /// #     fn new(factor: f64) -> Self { Self(factor) }
+    /// #     fn scale(&self, x: f64) -> f64 { self.0 * x }
+    /// # }
+    /// # fn times(factor: f64) -> Version<ScalerHandle, f64, f64> {
+    /// #     Version::new(move || Scaler::remote(factor), |replica, x: f64| replica.scale(x))
+    /// # }
+    /// fn scaler(factor: f64) -> DeploymentBuilder<f64, f64> {
+    ///     Deployment::builder("scaler", times(factor))
+    /// }
+    /// actinic_serve::recipe!(scaler);
+    ///
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let _rt = Runtime::init()?;
+    /// let deployment = Detached::start(scaler, 2.0)?;
+    /// deployment.update(scaler, 3.0)?;
+    /// assert_eq!(deployment.call_blocking(4.0)?, 12.0);
+    /// # deployment.delete()?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
     /// The new replicas start beside the old ones, so both need resources. It blocks until the old ones have completed their requests.
     ///
     /// # Errors

@@ -77,6 +77,39 @@ fn is_down_or_unreachable(status: Result<Status, TaskError>) -> bool {
 
 /// Serves deployments over HTTP, as routes that take a request as JSON by `POST`.
 ///
+/// This example tests a route without a socket; [`Api::server`] makes a whole server. `times` makes a [`Version`](crate::Version), as in
+/// the example of [`Deployment`].
+///
+/// ```
+/// # use actinic::prelude::*;
+/// # use actinic_serve::{Api, Deployment, Version};
+/// # #[remote]
+/// # struct Scaler(f64);
+/// # #[remote]
+/// # impl Scaler {
+/// #     fn new(factor: f64) -> Self { Self(factor) }
+/// #     fn scale(&self, x: f64) -> f64 { self.0 * x }
+/// # }
+/// # fn times(factor: f64) -> Version<ScalerHandle, f64, f64> {
+/// #     Version::new(move || Scaler::remote(factor), |replica, x: f64| replica.scale(x))
+/// # }
+/// use actinic::web::Requests;
+/// use actix_web::{test::{self, TestRequest}, App};
+///
+/// #[actix_web::main]
+/// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+///     let rt = Runtime::init()?;
+///     let scaler = Deployment::builder("scaler", times(2.0)).start()?;
+///     let api = Api::new("Arithmetic", "1").post("/double", &scaler);
+///
+///     let app = App::new().wrap(Requests::new(&rt)).configure(|config| api.configure(config));
+///     let service = test::init_service(app).await;
+///     let response = TestRequest::post().uri("/double").set_json(4.0).send_request(&service).await;
+///     assert_eq!(test::read_body(response).await, "8.0");
+///     Ok(())
+/// }
+/// ```
+///
 /// `GET /openapi.json` describes the routes. A path has no parameters. Of two routes with one path, the first counts.
 ///
 /// Errors of a route have the body `{"error": TEXT}` and the statuses of [`actinic::web::Error`]. The routes have no authentication: add a
@@ -212,6 +245,38 @@ impl Api {
 
     /// Adds a route that responds with the items of a stream as server-sent events.
     ///
+    /// With the `Counter` from the example of [`Sink`](crate::Sink):
+    ///
+    /// ```
+    /// # use actinic::{prelude::*, web::Requests};
+    /// # use actinic_serve::{Api, Deployment, Sink, Version};
+    /// # use actix_web::{test::{self, TestRequest}, App};
+    /// # #[remote]
+    /// # struct Counter;
+    /// # #[remote]
+    /// # impl Counter {
+    /// #     fn new() -> Self { Self }
+    /// #     fn count(&self, last: u32, sink: Sink<u32>) -> Result<(), TaskError> {
+    /// #         for number in 1..=last { sink.send(number)?; }
+    /// #         Ok(())
+    /// #     }
+    /// # }
+    /// # #[actix_web::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let rt = Runtime::init()?;
+    /// let version = Version::streaming(|| Counter::remote(), |replica, last: u32, sink| replica.count(last, sink));
+    /// let counter = Deployment::builder("counter", version).start()?;
+    /// let api = Api::new("Numbers", "1").stream("/count", &counter);
+    ///
+    /// let app = App::new().wrap(Requests::new(&rt)).configure(|config| api.configure(config));
+    /// let service = test::init_service(app).await;
+    /// let response = TestRequest::post().uri("/count").set_json(2).send_request(&service).await;
+    /// let events = test::read_body(response).await;
+    /// assert!(events.ends_with(b"data: 1\n\ndata: 2\n\nevent: end\ndata:{}\n\n"));
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
     /// The response begins with the first item, so an error before that has its status. A later one is an event of the type `failure`.
     pub fn stream<Q: Data + JsonSchema, T: Data + JsonSchema>(
         self,
@@ -262,6 +327,28 @@ impl Api {
     }
 
     /// The OpenAPI 3.1 description. The doc comments of the types are its texts.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// # use actinic_serve::{Api, Deployment, Version};
+    /// # #[remote]
+    /// # struct Scaler(f64);
+    /// # #[remote]
+    /// # impl Scaler {
+    /// #     fn new(factor: f64) -> Self { Self(factor) }
+    /// #     fn scale(&self, x: f64) -> f64 { self.0 * x }
+    /// # }
+    /// # fn times(factor: f64) -> Version<ScalerHandle, f64, f64> {
+    /// #     Version::new(move || Scaler::remote(factor), |replica, x: f64| replica.scale(x))
+    /// # }
+    /// # let _rt = Runtime::init()?;
+    /// let scaler = Deployment::builder("scaler", times(2.0)).start()?;
+    /// let description = Api::new("Arithmetic", "1").post("/double", &scaler).openapi();
+    ///
+    /// let body = &description["paths"]["/double"]["post"]["requestBody"];
+    /// assert_eq!(body["content"]["application/json"]["schema"]["type"], "number");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     #[must_use]
     pub fn openapi(&self) -> Value {
         let mut settings = SchemaSettings::draft2020_12();
@@ -351,6 +438,37 @@ impl Api {
     }
 
     /// Creates a server with these routes, and with [`Api::readiness`] as `GET /ready`. Run it with [`actinic::web::serve`].
+    ///
+    /// ```no_run
+    /// # use actinic::prelude::*;
+    /// # use actinic_serve::{Api, Deployment, Version};
+    /// # #[remote]
+    /// # struct Scaler(f64);
+    /// # #[remote]
+    /// # impl Scaler {
+    /// #     fn new(factor: f64) -> Self { Self(factor) }
+    /// #     fn scale(&self, x: f64) -> f64 { self.0 * x }
+    /// # }
+    /// # fn times(factor: f64) -> Version<ScalerHandle, f64, f64> {
+    /// #     Version::new(move || Scaler::remote(factor), |replica, x: f64| replica.scale(x))
+    /// # }
+    /// use std::net::TcpListener;
+    ///
+    /// #[actix_web::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let rt = Runtime::init()?;
+    ///     let scaler = Deployment::builder("scaler", times(2.0)).start()?;
+    ///
+    ///     let listener = TcpListener::bind("127.0.0.1:0")?;
+    ///     let address = listener.local_addr()?;
+    ///     println!("curl --json 4.0 http://{address}/double");
+    ///     let server = Api::new("Arithmetic", "1").post("/double", &scaler).server(&rt, listener)?;
+    ///
+    ///     // Serves until Ctrl-C. Open requests then get 30 seconds to complete.
+    ///     actinic::web::serve(server, rt, actinic::web::termination(), Duration::from_secs(30)).await?;
+    ///     Ok(())
+    /// }
+    /// ```
     ///
     /// Socket buffers hide the progress of a client. If they are full, it must read up to 2 MB within the `timeout`, or its stream
     /// fails. This server limits its own buffer with `TCP_NOTSENT_LOWAT`. In a server of your own, set that option on the listener, and

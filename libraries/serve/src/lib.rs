@@ -30,6 +30,18 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
+//! # Where to go on
+//!
+//! | you want to | use |
+//! |---|---|
+//! | answer many requests in one call, as a GPU needs it | [`Version::batched`] |
+//! | let the number of replicas follow the load | [`Autoscaling`] |
+//! | replace a model while requests continue | [`Deployment::update`], [`Deployment::canary`] |
+//! | stream an answer, as a language model does | [`Version::streaming`], [`Api::stream`] |
+//! | serve many models from few replicas | [`DeploymentBuilder::multiplex`], [`ModelCache`] |
+//! | answer over HTTP | [`Api`] |
+//! | keep a deployment after its program ends | [`Detached`] |
+//!
 //! # Metrics
 //!
 //! These appear at `/metrics` of the dashboard. A gauge also has the label `worker`, and a counter or histogram `node`.
@@ -125,11 +137,28 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 ///
 /// The intended number is that of the requests that wait or run, divided by `target_requests`, within the bounds. While a full queue
 /// refuses requests, one more replica is needed.
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use actinic_serve::Autoscaling;
+///
+/// // One replica for every 32 requests. The last replica ends after five idle minutes.
+/// let scaling = Autoscaling {
+///     target_requests: 32.0,
+///     downscale_delay: Duration::from_secs(300),
+///     ..Autoscaling::between(0, 8)
+/// };
+/// assert_eq!(scaling.upscale_delay, Duration::from_secs(1));
+/// ```
+///
+/// Pass it to [`DeploymentBuilder::autoscaling`], or to [`Deployment::scale`] for a deployment that runs.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Autoscaling {
-    /// With 0, an idle deployment has no replica, and the next request waits for the start of one. `start` runs one all the same.
+    /// The fewest replicas. With 0, an idle deployment has no replica, and the next request waits for the start of one.
+    /// [`DeploymentBuilder::start`] starts one all the same.
     pub min_replicas: usize,
-    /// Updates and canaries can add to it.
+    /// The most replicas. An update or a canary can add further ones.
     pub max_replicas: usize,
     /// The intended mean number of requests for each replica. With batches, set it to their size or more. With long requests, keep it
     /// within `max_ongoing_calls`.
@@ -156,25 +185,25 @@ impl Autoscaling {
     }
 }
 
-/// The state of a deployment at one moment.
+/// The numbers of replicas and requests of a deployment at one moment, from [`Deployment::status`].
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct Status {
-    /// The intended number, without the canary.
+    /// The intended number of replicas, without those of the canary.
     pub target_replicas: usize,
-    /// Those that get requests, of any version.
+    /// The replicas that get requests, of any version.
     pub running_replicas: usize,
-    /// The running ones of the canary.
+    /// The running replicas of the canary.
     pub canary_replicas: usize,
-    /// Those that wait for resources, or run their constructor.
+    /// The replicas that wait for resources, or run their constructor.
     pub starting_replicas: usize,
-    /// Those that get no further request.
+    /// The replicas that get no further request, and are about to end.
     pub stopping_replicas: usize,
     /// Requests at replicas.
     pub ongoing_requests: usize,
     /// Requests that wait for a replica.
     pub queued_requests: usize,
-    /// `None` without a canary.
+    /// The share of the requests for the canary, from 0 to 1. `None` without a canary.
     pub canary_share: Option<f64>,
     /// Why a replica has failed last.
     pub last_failure: Option<String>,

@@ -151,6 +151,37 @@ impl<Q: Data, T: Data> Streaming<Streamed<Q, T>> {
 }
 
 /// Sends the items of a stream from a method of a replica to the reader. The stream ends when the method returns.
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_serve::{Deployment, Sink, Version};
+/// use futures::{executor::block_on, TryStreamExt};
+///
+/// #[remote]
+/// struct Counter;
+///
+/// #[remote]
+/// impl Counter {
+///     fn new() -> Self {
+///         Self
+///     }
+///
+///     fn count(&self, last: u32, sink: Sink<u32>) -> Result<(), TaskError> {
+///         for number in 1..=last {
+///             sink.send(number)?; // fails when the reader has left
+///         }
+///         Ok(())
+///     }
+/// }
+///
+/// let _rt = Runtime::init()?;
+/// let version = Version::streaming(|| Counter::remote(), |replica, last: u32, sink| replica.count(last, sink));
+/// let counter = Deployment::builder("counter", version).start()?;
+///
+/// let numbers: Vec<u32> = block_on(counter.stream(3).try_collect())?;
+/// assert_eq!(numbers, [1, 2, 3]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
 pub struct Sink<T> {
@@ -319,6 +350,8 @@ impl<H: Handle, Q: Data, T: Data> Version<H, Streamed<Q, T>, ()> {
         version
     }
 
+    /// Creates a version that streams the answers of several requests from one call.
+    ///
     /// A call takes up to `max_batch_size` of the requests that wait, each with its [`Sink`]. Later requests do not join a running call.
     ///
     /// If a send fails, the reader of that sink has left: go on with the others. [`Sink::finish`] ends one stream early. If the
@@ -496,7 +529,9 @@ impl<Q: Data, T: Data> Reader<Q, T> {
 }
 
 impl<Q: Data, T: Data> StreamingDeployment<Q, T> {
-    /// The items of a request. An error, as of [`Deployment::call`], is the last item. Dropping the stream cancels the request.
+    /// Sends a request, and returns the items of its answer.
+    ///
+    /// An error, as of [`Deployment::call`], is the last item. Dropping the stream cancels the request. [`Sink`] has an example.
     ///
     /// After the loss of its replica, a request is sent again only if no item has arrived.
     /// The request starts at the first poll, but a drain of the runtime waits for it from now on.

@@ -163,6 +163,34 @@ pub(crate) type Factory<Q, R> = Arc<dyn Fn() -> Arc<dyn Replica<Q, R>> + Send + 
 ///
 /// `H` is the handle of the actor class, `Q` the request and `R` the answer.
 ///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_serve::{Deployment, Version};
+///
+/// #[remote]
+/// struct Splitter(char);
+///
+/// #[remote]
+/// impl Splitter {
+///     fn new(separator: char) -> Self {
+///         Self(separator)
+///     }
+///
+///     fn count(&self, text: String) -> usize {
+///         text.split(self.0).count()
+///     }
+/// }
+///
+/// let _rt = Runtime::init()?;
+/// let version: Version<SplitterHandle, String, usize> = Version::new(
+///     || Splitter::remote(','),            // creates a replica
+///     |replica, text| replica.count(text), // passes a request to it
+/// );
+/// let fields = Deployment::builder("fields", version).start()?;
+/// assert_eq!(fields.call_blocking("a,b,c".to_owned())?, 3);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
 /// Its closures run in this process. Resources, labels and concurrency are options of the class. Leave `max_restarts` at zero, since the
 /// deployment replaces a dead replica.
 ///
@@ -211,6 +239,36 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
 
     /// Creates a version in which one call takes up to `max_batch_size` waiting requests, and returns their answers in the same order.
     ///
+    /// ```
+    /// use actinic::prelude::*;
+    /// use actinic_serve::{Deployment, Version};
+    /// use futures::{executor::block_on, future::try_join_all};
+    ///
+    /// #[remote]
+    /// struct Squarer;
+    ///
+    /// #[remote]
+    /// impl Squarer {
+    ///     fn new() -> Self {
+    ///         Self
+    ///     }
+    ///
+    ///     fn square(&self, numbers: Vec<u64>) -> Vec<u64> {
+    ///         numbers.iter().map(|number| number * number).collect()
+    ///     }
+    /// }
+    ///
+    /// let _rt = Runtime::init()?;
+    /// let version = Version::batched(32, || Squarer::remote(), |replica, numbers: Vec<u64>| replica.square(numbers));
+    /// let squarer = Deployment::builder("squarer", version).start()?;
+    ///
+    /// // Each caller sends one request, and gets one answer.
+    /// let calls = [squarer.call(2), squarer.call(3), squarer.call(4)];
+    /// let squares = block_on(try_join_all(calls))?;
+    /// assert_eq!(squares, [4, 9, 16]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// If the call returns an `Err`, its requests are sent again in halves, and after a panic alone. So only a bad request fails, but
     /// it costs about ten calls in a batch of 32. If bad requests are common, make each answer a `Result` instead.
     /// A panic also ends the replica, which costs its other running calls one of their `max_retries`.
@@ -250,6 +308,46 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
 
     /// A call that each replica gets periodically. A replica that fails it, or shows no sign of life in time, is killed and replaced. See
     /// [`DeploymentBuilder::health_check_times`](crate::DeploymentBuilder::health_check_times).
+    ///
+    /// A new replica gets requests only after its first check. So a check also keeps a bad version out:
+    ///
+    /// ```
+    /// use actinic::prelude::*;
+    /// use actinic_serve::{Deployment, Error, Version};
+    ///
+    /// #[remote]
+    /// struct Model(f64);
+    ///
+    /// #[remote]
+    /// impl Model {
+    ///     fn new(weight: f64) -> Self {
+    ///         Self(weight)
+    ///     }
+    ///
+    ///     fn predict(&self, x: f64) -> f64 {
+    ///         self.0 * x
+    ///     }
+    ///
+    ///     fn check(&self) -> Result<(), String> {
+    ///         if self.0.is_nan() {
+    ///             return Err("the weight is not a number".to_owned());
+    ///         }
+    ///         Ok(())
+    ///     }
+    /// }
+    ///
+    /// fn version(weight: f64) -> Version<ModelHandle, f64, f64> {
+    ///     Version::new(move || Model::remote(weight), |replica, x: f64| replica.predict(x)).health_check(|replica| replica.check())
+    /// }
+    ///
+    /// let _rt = Runtime::init()?;
+    /// let model = Deployment::builder("model", version(2.0)).start()?;
+    ///
+    /// let updated = model.update(version(f64::NAN));
+    /// assert!(matches!(updated, Err(Error::Start { .. })));
+    /// assert_eq!(model.call_blocking(4.0)?, 8.0); // the former version still serves
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn health_check(mut self, check: impl Fn(&H) -> ObjectRef<()> + Send + Sync + 'static) -> Self {
         self.check = Some(Arc::new(check));
         self

@@ -18,6 +18,8 @@ use crate::{
 };
 
 /// Registers a function `fn(S) -> DeploymentBuilder<Q, R>` for [`Detached`](crate::Detached). Write it beside the function.
+///
+/// A worker finds the function by its name, and builds the deployment from the settings `S`. [`Detached`](crate::Detached) has an example.
 #[macro_export]
 macro_rules! recipe {
     ($function:path) => {
