@@ -85,7 +85,8 @@ fn load(server: SocketAddr, clients: usize, rounds: usize) -> std::io::Result<BT
     let clients: Vec<_> = (0..clients).map(|_| thread::spawn(client)).collect();
     let mut counts = BTreeMap::new();
     for client in clients {
-        for (status, retry) in client.join().expect("a client does not panic")? {
+        let answers = client.join().expect("a client does not panic")?;
+        for (status, retry) in answers {
             assert_eq!(retry, status == 503, "503, and nothing else, says when to try again");
             *counts.entry(status).or_default() += 1;
         }
@@ -113,15 +114,18 @@ fn drive(server: SocketAddr, stop: impl FnOnce()) -> std::io::Result<u64> {
     let last = last.join().expect("the load does not panic")?;
     show("6 accepted before the stop", &last);
 
-    let of = |counts: &BTreeMap<u16, u64>, status| counts.get(&status).copied().unwrap_or(0);
-    assert_eq!((of(&calm, 200), wrong, of(&last, 200)), (40, 422, 6));
-    assert!(of(&rush, 200) > 0 && of(&rush, 503) > 0, "part of the requests should succeed");
-    Ok(of(&calm, 200) + of(&rush, 200) + of(&last, 200))
+    let count = |counts: &BTreeMap<u16, u64>, status| counts.get(&status).copied().unwrap_or(0);
+    assert_eq!((count(&calm, 200), wrong, count(&last, 200)), (40, 422, 6));
+    assert!(count(&rush, 200) > 0 && count(&rush, 503) > 0, "part of the requests should succeed");
+    Ok(count(&calm, 200) + count(&rush, 200) + count(&last, 200))
 }
 
 fn main() -> actinic::Result<()> {
     let serve: Option<u16> = match std::env::args().nth(1).as_deref() {
-        Some("--serve") => Some(std::env::args().nth(2).and_then(|port| port.parse().ok()).unwrap_or(8080)),
+        Some("--serve") => {
+            let port = std::env::args().nth(2).and_then(|port| port.parse().ok());
+            Some(port.unwrap_or(8080))
+        }
         _ => None,
     };
     let rt = Runtime::init()?;
@@ -150,7 +154,8 @@ fn main() -> actinic::Result<()> {
         driver.join().expect("the driver does not panic")
     })?;
 
-    println!("the server has stopped; the model answered {}", rt.get(&model.answered())?);
-    assert!(serve.is_some() || rt.get(&model.answered())? == answered);
+    let answered_by_model = rt.get(&model.answered())?;
+    println!("the server has stopped; the model answered {answered_by_model}");
+    assert!(serve.is_some() || answered_by_model == answered);
     Ok(())
 }

@@ -27,11 +27,16 @@ struct Till {
 #[remote]
 impl Till {
     fn new(is_idempotent: bool) -> Self {
-        Self { charges: 0, seen: is_idempotent.then(BTreeSet::new) }
+        let seen = if is_idempotent { Some(BTreeSet::new()) } else { None };
+        Self { charges: 0, seen }
     }
 
     fn charge(&mut self, order: u64) {
-        if self.seen.as_mut().is_none_or(|seen| seen.insert(order)) {
+        let is_new = match &mut self.seen {
+            Some(seen) => seen.insert(order),
+            None => true,
+        };
+        if is_new {
             self.charges += 1;
         }
     }
@@ -67,8 +72,10 @@ fn run_shop(cluster: &Cluster, is_idempotent: bool) -> Result<u64, Box<dyn Error
 fn main() -> Result<(), Box<dyn Error>> {
     let cluster = Cluster::local(1)?;
     println!("a till that charges every request:");
-    assert!(run_shop(&cluster, false)? > ORDERS, "the test finds the fault");
+    let charges = run_shop(&cluster, false)?;
+    assert!(charges > ORDERS, "the test finds the fault");
     println!("a till that recognises repeated orders:");
-    assert_eq!(run_shop(&cluster, true)?, ORDERS);
+    let charges = run_shop(&cluster, true)?;
+    assert_eq!(charges, ORDERS);
     Ok(())
 }

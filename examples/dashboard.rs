@@ -20,7 +20,8 @@ use actinic::{
 const SHARDS: u64 = 4;
 
 fn work(millis: u64, seed: u64) {
-    sleep(Duration::from_millis(millis + seed.wrapping_mul(2_654_435_761) % millis));
+    let jitter_millis = seed.wrapping_mul(2_654_435_761) % millis;
+    sleep(Duration::from_millis(millis + jitter_millis));
 }
 
 #[remote]
@@ -98,17 +99,23 @@ fn main() -> actinic::Result<()> {
     for round in (0..).take_while(|_| began.elapsed().as_secs() < seconds) {
         let shards = round * SHARDS..(round + 1) * SHARDS;
         let features: Vec<_> = shards.map(|shard| extract.remote(shard, load.remote(shard), &weights)).collect();
-        rounds.push_back(indices[round as usize % 2].insert(merge.remote(round, features)));
+        let merged = merge.remote(round, features);
+        let inserted = indices[round as usize % 2].insert(merged);
+        rounds.push_back(inserted);
         drop(mailer.notify());
         if round % 100 == 40 {
             indices[1].raw().restart();
         }
         // The number of rounds in flight rises and falls.
-        while rounds.len() as u64 > 2 + (round / 6 % 8).abs_diff(4) {
-            rounds.pop_front().map(|oldest| oldest.get());
+        let in_flight_max = 2 + (round / 6 % 8).abs_diff(4);
+        while rounds.len() as u64 > in_flight_max {
+            if let Some(oldest) = rounds.pop_front() {
+                let _ = oldest.get();
+            }
         }
     }
-    for row in rt.state().list::<FunctionRow>(&StateQuery::new().sort("name"))?.rows {
+    let functions = rt.state().list::<FunctionRow>(&StateQuery::new().sort("name"))?;
+    for row in functions.rows {
         println!("{}: {} finished, {} failed", row.name, row.finished, row.failed);
     }
     mailer.raw().kill();

@@ -63,15 +63,18 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     System::new().block_on(async {
         account.do_send(Pay { cents: 20 });
-        println!("after two payments: {} cents", account.send(Pay { cents: 30 }).await?);
-        assert_eq!(account.send(Balance).await?, 150);
+        let paid = account.send(Pay { cents: 30 }).await?;
+        println!("after two payments: {paid} cents");
+        let balance = account.send(Balance).await?;
+        assert_eq!(balance, 150);
 
         // The handler panics. The caller gets an error, and the actor restarts with a new state and the same mailbox.
         let bad = account.send(Pay { cents: -1 }).await;
         let Err(error) = bad else { panic!("a negative payment is an error") };
         println!("a bad payment: {error}");
         assert!(matches!(error, AskError::Panicked { .. }));
-        assert_eq!(account.send(Balance).await?, 100);
+        let balance = account.send(Balance).await?;
+        assert_eq!(balance, 100);
         assert_eq!(account.restarts(), 1);
         Ok::<(), AskError>(())
     })?;

@@ -40,6 +40,10 @@ struct Visit {
     user: String,
 }
 
+fn is_valid_name(name: &str) -> bool {
+    (1..=NAME_CHARS_MAX).contains(&name.chars().count())
+}
+
 async fn connect(
     request: HttpRequest,
     payload: Payload,
@@ -48,26 +52,36 @@ async fn connect(
 ) -> actix_web::Result<HttpResponse> {
     static SESSIONS: AtomicU64 = AtomicU64::new(0);
     let Visit { room, user } = visit.into_inner();
-    if [&room, &user].iter().any(|name| !(1..=NAME_CHARS_MAX).contains(&name.chars().count())) {
+    if !is_valid_name(&room) || !is_valid_name(&user) {
         return Err(ErrorBadRequest(format!("a name has 1 to {NAME_CHARS_MAX} characters")));
     }
-    let session = Session { replica: ReplicaId::of(&rt), number: SESSIONS.fetch_add(1, Ordering::Relaxed) };
+    let number = SESSIONS.fetch_add(1, Ordering::Relaxed);
+    let session = Session { replica: ReplicaId::of(&rt), number };
     let topic = room::events(&room);
-    let events = topic.replay(topic.end().await?)?;
+    let end = topic.end().await?;
+    let events = topic.replay(end)?;
     // The room drops the sessions of a frozen replica. Their sockets must close then, so that the pages connect again.
-    let events =
-        events.take_while(move |event| ready(!matches!(event, Ok(Event::Dropped(all)) if all.contains(&session))));
+    let events = events.take_while(move |event| {
+        let is_dropped = matches!(event, Ok(Event::Dropped(all)) if all.contains(&session));
+        ready(!is_dropped)
+    });
     let events = events.filter(|event| ready(!matches!(event, Ok(Event::Dropped(_)))));
-    let [joined, hears, left] = [(); 3].map(|()| Room::of(&*room));
+    let room_on_open = Room::of(&*room);
+    let room_on_text = Room::of(&*room);
+    let room_on_close = Room::of(&*room);
     let author = user.clone();
     Socket::new()
         .patience(PATIENCE)
-        .on_open(async move || until_done(|| joined.join(session, user.clone())).await)
+        .on_open(async move || until_done(|| room_on_open.join(session, user.clone())).await)
         .on_text(move |text| {
-            let said = hears.say(author.clone(), text);
-            async { said.await.unwrap_or_else(|error| eprintln!("a text may be lost: {error}")) }
+            let said = room_on_text.say(author.clone(), text);
+            async {
+                if let Err(error) = said.await {
+                    eprintln!("a text may be lost: {error}");
+                }
+            }
         })
-        .on_close(async move |_why| until_done(|| left.leave(session)).await)
+        .on_close(async move |_why| until_done(|| room_on_close.leave(session)).await)
         .accept(&request, payload, events)
 }
 

@@ -54,7 +54,9 @@ impl Room {
     }
 
     fn leave(&mut self, session: Session) {
-        if self.users.extract_if(.., |(other, _)| *other == session).count() > 0 {
+        let count_before = self.users.len();
+        self.users.retain(|(other, _)| *other != session);
+        if self.users.len() < count_before {
             self.announce();
         }
     }
@@ -70,7 +72,8 @@ impl Room {
         gone.retain(|replica| matches!(replica.is_running(), Ok(false)));
         if !gone.is_empty() {
             let dropped = self.users.extract_if(.., |(session, _)| gone.contains(&session.replica));
-            events(&self.name).publish(Event::Dropped(dropped.map(|(session, _)| session).collect()));
+            let sessions = dropped.map(|(session, _)| session).collect();
+            events(&self.name).publish(Event::Dropped(sessions));
             self.announce();
         }
     }
@@ -78,7 +81,8 @@ impl Room {
     /// The event is stored in one write with the change.
     #[local]
     fn announce(&self) {
-        events(&self.name).publish(Event::Present(self.users.iter().map(|(_, user)| user.clone()).collect()));
+        let present = self.users.iter().map(|(_, user)| user.clone()).collect();
+        events(&self.name).publish(Event::Present(present));
         if self.users.is_empty() {
             Self::of(&*self.name).cancel_reminder("sweep");
         }

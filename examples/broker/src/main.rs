@@ -51,9 +51,12 @@ impl Publisher {
     #[remote(ordered, max_attempts = 1_000, time_limit = Duration::from_secs(10))]
     async fn publish(&mut self, account: Account) -> Result<()> {
         let mut headers = async_nats::HeaderMap::new();
-        headers.insert("Nats-Msg-Id", call_id().context("the call has no id")?);
+        let id = call_id().context("the call has no id")?;
+        headers.insert("Nats-Msg-Id", id);
         let broker = actinic::dependency::<Context>()?;
-        broker.publish_with_headers("balances", headers, serde_json::to_vec(&account)?.into()).await?.await?;
+        let payload = serde_json::to_vec(&account)?;
+        let acknowledgement = broker.publish_with_headers("balances", headers, payload.into()).await?;
+        acknowledgement.await?;
         Ok(())
     }
 }
@@ -73,7 +76,8 @@ async fn consume(message: Message) -> Result<(), async_nats::Error> {
 #[tokio::main]
 async fn main() -> Result<()> {
     let url = std::env::var("NATS_URL").context("set NATS_URL to the address of a server with JetStream")?;
-    let broker = jetstream::new(async_nats::connect(url).await?);
+    let client = async_nats::connect(url).await?;
+    let broker = jetstream::new(client);
     let stream = |name: &str| stream::Config {
         name: name.to_owned(),
         duplicate_window: Duration::from_secs(86_400),
@@ -89,10 +93,15 @@ async fn main() -> Result<()> {
         max_ack_pending: OPEN_MAX as i64,
         ..Default::default()
     };
-    let messages = deposits.get_or_create_consumer("accounts", settings).await?.messages().await?;
+    let consumer = deposits.get_or_create_consumer("accounts", settings).await?;
+    let messages = consumer.messages().await?;
     println!("ready");
     let handle = async |message: Result<Message, pull::MessagesError>| {
-        if let Err(error) = async { consume(message?).await }.await {
+        let outcome = match message {
+            Ok(message) => consume(message).await,
+            Err(error) => Err(error.into()),
+        };
+        if let Err(error) = outcome {
             eprintln!("a deposit waits for its next delivery: {error}");
         }
     };

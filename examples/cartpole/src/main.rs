@@ -42,10 +42,12 @@ fn baseline() -> actinic_rl::Result<(String, Tensor<f32>)> {
     let mut rng = Rng::with_seed(0);
     let mut returns = Vec::new();
     while returns.len() < 50_000 {
-        envs.step(&[(); 256].map(|()| envs.spec().actions.sample(&mut rng)));
+        let actions: [_; 256] = std::array::from_fn(|_| envs.spec().actions.sample(&mut rng));
+        envs.step(&actions);
         returns.extend(envs.episodes().iter().map(|episode| episode.total_reward));
     }
-    Ok((Runtime::current()?.node_id().to_string(), returns.into()))
+    let node = Runtime::current()?.node_id();
+    Ok((node.to_string(), returns.into()))
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -54,13 +56,15 @@ fn main() -> Result<(), Box<dyn Error>> {
         Some("--serve") => true,
         Some(other) => return Err(format!("unknown argument {other}; the only option is --serve").into()),
     };
-    let mut cluster = Cluster::builder().gcs_replicas(3).start(&[&[("CPU", 1.0)][..]; NODES])?;
+    let one_cpu: &[(&str, f64)] = &[("CPU", 1.0)];
+    let mut cluster = Cluster::builder().gcs_replicas(3).start(&[one_cpu; NODES])?;
     let rt = Runtime::builder().address(cluster.address()).init()?;
     println!("1. A cluster of {NODES} nodes runs on this machine, as processes {:?}.\n", cluster.pids());
 
     println!("2. PPO learns {ENV} from {SIMULATORS} simulation actors, until a mean return of {TARGET_RETURN} in 100 episodes, {STREAK} times in a row.");
     let last_node = cluster.nodes()[NODES - 1].card.node.clone();
-    let there = SchedulingStrategy::NodeAffinity { node: last_node.parse()?, soft: true };
+    let last_node_id = last_node.parse()?;
+    let there = SchedulingStrategy::NodeAffinity { node: last_node_id, soft: true };
     let random_play = baseline.options().scheduling_strategy(there).remote();
     rt.wait(std::slice::from_ref(&random_play), 1, None)?;
     let policy = train(&rt, &mut cluster)?;
@@ -98,8 +102,13 @@ fn train(rt: &Runtime, cluster: &mut Cluster) -> Result<Policy, Box<dyn Error>> 
             killed = Some(node.kill());
         }
     })?;
-    killed.transpose()?;
-    let last = outcome.curve.points.last().filter(|_| outcome.is_solved).ok_or("the target was not reached")?;
+    if let Some(Err(error)) = killed {
+        return Err(error.into());
+    }
+    let last = match outcome.curve.points.last() {
+        Some(last) if outcome.is_solved => last,
+        _ => return Err("the target was not reached".into()),
+    };
     let restarted = rt.state().list::<ActorRow>(&StateQuery::new().filter("restarts!=0"))?.total;
     println!("   Solved in {:.1} s. {restarted} actors have restarted on other nodes.", last.seconds);
     Ok(outcome.policy)
@@ -113,7 +122,9 @@ fn play(url: &str) -> Result<(), Box<dyn Error>> {
     while env.episodes().is_empty() {
         let observation = env.observations().row(0).to_vec();
         let began = Instant::now();
-        let answer = client.post(url).send(serde_json::to_vec(&observation)?)?.body_mut().read_to_vec()?;
+        let body = serde_json::to_vec(&observation)?;
+        let mut response = client.post(url).send(body)?;
+        let answer = response.body_mut().read_to_vec()?;
         waited += began.elapsed();
         let action: Vec<f32> = serde_json::from_slice(&answer)?;
         screen.draw(&observation, action[0]);

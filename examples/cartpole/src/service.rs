@@ -43,7 +43,8 @@ pub(crate) fn start(rt: &Runtime, policy: Policy) -> io::Result<String> {
     let _entered = rt.enter();
     let server = web::Data::new(Server::remote(policy));
     let listener = TcpListener::bind("127.0.0.1:0")?;
-    let url = format!("http://{}/act", listener.local_addr()?);
+    let address = listener.local_addr()?;
+    let url = format!("http://{address}/act");
     let app = move || App::new().app_data(server.clone()).route("/act", web::post().to(act));
     let running = HttpServer::new(app).workers(1).disable_signals().listen(listener)?.run();
     std::thread::spawn(move || actix_web::rt::System::new().block_on(running));

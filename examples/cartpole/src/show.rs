@@ -17,6 +17,12 @@ pub(crate) fn bar(share: f32) -> String {
     "█".repeat(filled) + &"·".repeat(30 - filled)
 }
 
+/// A line with `text` at this column of the track.
+fn line_at(column: f32, text: &str) -> String {
+    let indent = 3 + column.round().clamp(0.0, WIDTH as f32) as usize;
+    format!("{}{text}", " ".repeat(indent))
+}
+
 #[derive(Default)]
 pub(crate) struct Screen {
     steps: usize,
@@ -33,23 +39,29 @@ impl Screen {
         let position = observation[0];
         let angle = observation[2];
         let cart = (WIDTH / 2) as f32 * (1.0 + position / 2.4);
-        let at = |column: f32, text: &str| {
-            format!("{}{text}", " ".repeat(3 + column.round().clamp(0.0, WIDTH as f32) as usize))
-        };
         // A character is about twice as high as wide.
         let slope = 2.0 * (ANGLE_SCALE * angle).clamp(-1.2, 1.2).tan();
-        let stick = if slope.abs() < 0.4 { "│" } else { ["╲", "╱"][usize::from(slope > 0.0)] };
-        let pole =
-            (1..=POLE_ROWS).rev().map(|row| at(cart + slope * row as f32, if row == POLE_ROWS { "●" } else { stick }));
-        let mut lines: Vec<String> = pole.collect();
-        lines.push(at(cart - 4.0, if action > 0.5 { "→ ▐███▌" } else { "  ▐███▌ ←" }));
-        lines.push(at(0.0, &"▔".repeat(WIDTH)));
-        lines.push(at(
-            0.0,
-            &format!("step {:>3}   position {position:>5.2} m   angle {:>5.1}°", self.steps, angle.to_degrees()),
-        ));
+        let stick = if slope.abs() < 0.4 {
+            "│"
+        } else if slope > 0.0 {
+            "╱"
+        } else {
+            "╲"
+        };
+        let mut lines = Vec::new();
+        for row in (1..=POLE_ROWS).rev() {
+            let piece = if row == POLE_ROWS { "●" } else { stick };
+            lines.push(line_at(cart + slope * row as f32, piece));
+        }
+        let pushed_cart = if action > 0.5 { "→ ▐███▌" } else { "  ▐███▌ ←" };
+        lines.push(line_at(cart - 4.0, pushed_cart));
+        lines.push(line_at(0.0, &"▔".repeat(WIDTH)));
+        let status =
+            format!("step {:>3}   position {position:>5.2} m   angle {:>5.1}°", self.steps, angle.to_degrees());
+        lines.push(line_at(0.0, &status));
         if !is_live {
-            return println!("{}", lines.join("\n"));
+            println!("{}", lines.join("\n"));
+            return;
         }
         let back = if self.steps > 1 { format!("\x1b[{}A", lines.len()) } else { String::new() };
         println!("{back}{}\x1b[K", lines.join("\x1b[K\n"));

@@ -75,7 +75,8 @@ impl ParameterServer {
 
     /// Returns the node of the parameter server and its number of pushes.
     fn place(&self) -> Result<Place, TaskError> {
-        Ok(Place { node: Runtime::current()?.node_id().to_string(), pushes: self.pushes })
+        let node = Runtime::current()?.node_id().to_string();
+        Ok(Place { node, pushes: self.pushes })
     }
 }
 
@@ -127,7 +128,8 @@ impl Register {
 /// Creates the training data of one shard: all images, and their copies shifted by one pixel in all directions.
 #[remote]
 fn shift(register: RegisterHandle, all: Digits, shard: usize) -> Result<Digits, TaskError> {
-    register.makes(shard, Runtime::current()?.node_id().to_string()).get()?;
+    let node = Runtime::current()?.node_id().to_string();
+    register.makes(shard, node).get()?;
     let rows = (0..all.len()).filter(|row| row % SHARDS == shard);
     Ok(all.select(rows).shifted(&mut Random::new(SEED + shard as u64)))
 }
@@ -151,7 +153,8 @@ fn learn(
     let _ = register.begins(step, node.clone());
     let weights = server.weights().get()?;
     let batches = shard.len() / BATCH;
-    let first = step / SHARDS % batches * BATCH;
+    let batch = step / SHARDS % batches;
+    let first = batch * BATCH;
     let (gradient, loss) = weights.gradient(&shard.select(first..first + BATCH));
     let _ = server.push(gradient);
     Ok(Step { loss, node })
@@ -169,8 +172,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     let joins = std::env::var("ACTINIC_ADDRESS").is_ok_and(|address| !address.is_empty());
     // Each node has one CPU, so that no node gets all tasks.
     let of_node: &[(&str, f64)] = &[("CPU", 1.0)];
-    let mut cluster =
-        if embedded || joins { None } else { Some(Cluster::builder().gcs_replicas(3).start(&[of_node; NODES])?) };
+    let mut cluster = None;
+    if !embedded && !joins {
+        let local = Cluster::builder().gcs_replicas(3).start(&[of_node; NODES])?;
+        cluster = Some(local);
+    }
     let mut builder = Runtime::builder().record_graph(100_000);
     if let Some(cluster) = &cluster {
         builder = builder.address(cluster.address());
@@ -198,25 +204,30 @@ fn main() -> Result<(), Box<dyn Error>> {
     let steps = EPOCHS * (train.len() * 9 / BATCH);
     let train = rt.put(train)?;
     let test = rt.put(test)?; // stored in the object store once
-    let nodes: Vec<String> = cluster.iter_mut().flat_map(Cluster::nodes).map(|node| node.card.node.clone()).collect();
+    let nodes: Vec<String> = match &mut cluster {
+        Some(cluster) => cluster.nodes().iter().map(|node| node.card.node.clone()).collect(),
+        None => Vec::new(),
+    };
     let mut options =
         ParameterServer::options().max_restarts(3).max_task_retries(CALL_RETRIES).checkpoint_every(CHECKPOINT_EVERY);
     if let Some(last) = nodes.last() {
         // Prefers the last node, so that the parameter server is lost with it, and restarts on another one.
-        options = options.scheduling_strategy(SchedulingStrategy::NodeAffinity { node: last.parse()?, soft: true });
+        let node = last.parse()?;
+        options = options.scheduling_strategy(SchedulingStrategy::NodeAffinity { node, soft: true });
     }
     let here = SchedulingStrategy::NodeAffinity { node: rt.node_id(), soft: false };
     let server = options.remote(first, steps);
     let register = Register::options().scheduling_strategy(here).remote();
     // Each node has some of the shards, without other copies. Those of the killed node are computed again.
-    let shard = |shard: usize| -> Result<ObjectRef<Digits>, Box<dyn Error>> {
+    let mut shards: Vec<ObjectRef<Digits>> = Vec::new();
+    for shard in 0..SHARDS {
         let mut options = shift.options();
         if let Some(node) = nodes.iter().rev().nth(shard % NODES) {
-            options = options.scheduling_strategy(SchedulingStrategy::NodeAffinity { node: node.parse()?, soft: true });
+            let node = node.parse()?;
+            options = options.scheduling_strategy(SchedulingStrategy::NodeAffinity { node, soft: true });
         }
-        Ok(options.remote(&register, &train, shard))
-    };
-    let shards = (0..SHARDS).map(shard).collect::<Result<Vec<_>, _>>()?;
+        shards.push(options.remote(&register, &train, shard));
+    }
     let mut training = Training {
         rt: &rt,
         server: &server,
@@ -239,7 +250,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     summary(&rt, accuracy, started);
     if let Some(loss) = &loss {
         report::recovery(loss, &again, AGAIN_SHOWN);
-        report::computed_again(&rt.get(&register.makers())?);
+        let makers = rt.get(&register.makers())?;
+        report::computed_again(&makers);
     }
     rt.shutdown();
     let finished: usize = done.values().map(|done| done.before + done.after).sum();
@@ -261,14 +273,14 @@ fn check(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), Box<dyn 
 
 /// Checks that all nodes took part, that one was lost with the parameter server, and that the others continued.
 fn took_part(nodes: &[String], done: &BTreeMap<String, Done>, loss: Option<&Loss>) -> Result<(), Box<dyn Error>> {
-    let of = |node: &String| done.get(node).cloned().unwrap_or_default();
+    let steps_of = |node: &String| done.get(node).cloned().unwrap_or_default();
     check(nodes.len() == NODES, || format!("there were {} nodes, not {NODES}", nodes.len()))?;
     for node in nodes {
-        check(of(node).before > 0, || format!("node {node:.8} took no step before one was killed"))?;
+        check(steps_of(node).before > 0, || format!("node {node:.8} took no step before one was killed"))?;
     }
     let loss = loss.ok_or("no node was killed")?;
     for node in nodes.iter().filter(|node| **node != loss.node) {
-        check(of(node).after > 0, || format!("node {node:.8} took no step after another was killed"))?;
+        check(steps_of(node).after > 0, || format!("node {node:.8} took no step after another was killed"))?;
     }
     let place = loss.server_after.as_ref().ok_or("the parameter server was not restarted")?;
     check(loss.server_before.node == loss.node, || {
@@ -341,14 +353,19 @@ impl Training<'_> {
                 && let Some(cluster) = cluster.take()
             {
                 let since = Instant::now();
-                back = Some((self.lose_a_node(cluster, running.len())?, since));
+                let place = self.lose_a_node(cluster, running.len())?;
+                back = Some((place, since));
             }
             let (ready, others) = rt.wait(&running, 1, None)?; // the first one that is ready
             running = others;
             for step in ready {
                 let Step { loss, node } = rt.get(&step)?;
                 let done = self.done.entry(node.clone()).or_default();
-                *(if self.loss.is_some() { &mut done.after } else { &mut done.before }) += 1;
+                if self.loss.is_some() {
+                    done.after += 1;
+                } else {
+                    done.before += 1;
+                }
                 self.progress.step(&node);
                 sum += loss;
                 finished += 1;
@@ -356,16 +373,20 @@ impl Training<'_> {
                     losses.push(sum / of_epoch as f32);
                     sum = 0.0;
                     let answers = rt.get(&classify.remote(self.server.weights(), test))?;
-                    let right = answers.iter().zip(labels.as_slice()).filter(|(answer, is)| answer == is).count();
+                    let right = answers.iter().zip(labels.as_slice()).filter(|(answer, label)| answer == label).count();
                     self.progress.learned(losses[losses.len() - 1], right as f64 / labels.len() as f64);
                 }
             }
-            if let Some((place, since)) = back.take_if(|(place, _)| place.is_ready()) {
-                back = self.server_is_back(&rt.get(&place)?, since);
+            if let Some((place, since)) = &back
+                && place.is_ready()
+            {
+                let place = rt.get(place)?;
+                back = self.server_is_back(&place, *since);
             }
         }
         while let Some((place, since)) = back {
-            back = self.server_is_back(&rt.get(&place)?, since);
+            let place = rt.get(&place)?;
+            back = self.server_is_back(&place, since);
         }
         Ok(losses)
     }

@@ -66,7 +66,8 @@ impl Model {
     fn forward(&self, images: &Tensor<f32>) -> (Tensor<f32>, Tensor<f32>) {
         let active = (images.dot(&self.hidden) + &self.hidden_bias).map(|sum| sum.max(0.0));
         let mut scores = active.dot(&self.output) + &self.output_bias;
-        for row in scores.make_mut().as_chunks_mut::<CLASSES>().0 {
+        let (rows, _) = scores.make_mut().as_chunks_mut::<CLASSES>();
+        for row in rows {
             let largest = row.iter().copied().fold(f32::MIN, f32::max);
             for score in row.iter_mut() {
                 *score = (*score - largest).exp();
@@ -84,7 +85,8 @@ impl Model {
         let count = batch.len() as f32;
         let (active, mut error) = self.forward(&batch.images);
         let mut loss = 0.0;
-        for (row, &label) in error.make_mut().as_chunks_mut::<CLASSES>().0.iter_mut().zip(batch.labels.as_slice()) {
+        let (rows, _) = error.make_mut().as_chunks_mut::<CLASSES>();
+        for (row, &label) in rows.iter_mut().zip(batch.labels.as_slice()) {
             loss -= row[usize::from(label)].max(f32::MIN_POSITIVE).ln();
             row[usize::from(label)] -= 1.0;
         }
@@ -105,8 +107,12 @@ impl Model {
     /// Returns the most probable digit of each image.
     pub(crate) fn predict(&self, images: &Tensor<f32>) -> Vec<u8> {
         let (_, scores) = self.forward(images);
-        let likeliest =
-            |row: &[f32; CLASSES]| (0..CLASSES).max_by(|&a, &b| row[a].total_cmp(&row[b])).unwrap_or(0) as u8;
-        scores.as_slice().as_chunks().0.iter().map(likeliest).collect()
+        let (rows, _) = scores.as_slice().as_chunks();
+        rows.iter().map(likeliest_digit).collect()
     }
+}
+
+fn likeliest_digit(scores: &[f32; CLASSES]) -> u8 {
+    let digit = (0..CLASSES).max_by(|&a, &b| scores[a].total_cmp(&scores[b]));
+    digit.unwrap_or(0) as u8
 }

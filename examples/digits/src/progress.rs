@@ -46,7 +46,7 @@ impl Progress {
     }
 
     fn node(&mut self, node: &str) -> &mut OfNode {
-        let at = self.nodes.iter().position(|of| of.id == node).unwrap_or(self.nodes.len());
+        let at = self.nodes.iter().position(|known| known.id == node).unwrap_or(self.nodes.len());
         if at == self.nodes.len() {
             let name = format!("node {} ({node:.8})", at + 1);
             let bar = self.bars.add(bar("   {prefix} {bar:20.green/black} {pos:>5} steps  {msg}", self.steps));

@@ -18,14 +18,17 @@ impl Random {
 
     /// A number from -1 to 1.
     pub(crate) fn signed_unit(&mut self) -> f32 {
-        (self.next() >> 40) as f32 / (1 << 23) as f32 - 1.0
+        let top_24_bits = self.next() >> 40;
+        let from_0_to_2 = top_24_bits as f32 / (1 << 23) as f32;
+        from_0_to_2 - 1.0
     }
 
     /// The numbers below `count`, in random order.
     pub(crate) fn shuffled(&mut self, count: usize) -> Vec<usize> {
         let mut order: Vec<usize> = (0..count).collect();
         for last in (1..count).rev() {
-            order.swap(last, (self.next() % (last as u64 + 1)) as usize);
+            let other = self.next() % (last as u64 + 1);
+            order.swap(last, other as usize);
         }
         order
     }

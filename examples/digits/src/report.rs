@@ -29,17 +29,24 @@ pub(crate) fn heading(text: &str) {
 
 /// The values as a line of small bars, on a logarithmic scale.
 pub(crate) fn bars(values: &[f32]) -> String {
+    const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let logs = values.iter().map(|value| value.max(1e-6).ln());
-    let (low, high) = logs.clone().fold((f32::MAX, f32::MIN), |(low, high), log| (low.min(log), high.max(log)));
-    let height = |log: f32| ((log - low) / (high - low).max(f32::EPSILON) * 7.0).round() as usize;
-    logs.map(|log| ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'][height(log).min(7)]).collect()
+    let low = logs.clone().fold(f32::MAX, f32::min);
+    let high = logs.clone().fold(f32::MIN, f32::max);
+    let span = (high - low).max(f32::EPSILON);
+    let mut line = String::new();
+    for log in logs {
+        let height = ((log - low) / span * 7.0).round() as usize;
+        line.push(BARS[height.min(7)]);
+    }
+    line
 }
 
 /// Prints the confusion matrix.
 pub(crate) fn confusion(truth: &[u8], read: &[u8]) {
     let mut counts = [[0; CLASSES]; CLASSES];
-    for (&is, &as_) in truth.iter().zip(read) {
-        counts[usize::from(is)][usize::from(as_)] += 1;
+    for (&digit, &read_as) in truth.iter().zip(read) {
+        counts[usize::from(digit)][usize::from(read_as)] += 1;
     }
     heading("What each digit (rows) was read as (columns)");
     println!("      {}", (0..CLASSES).map(|digit| format!("{digit:>4}")).collect::<String>());
@@ -50,7 +57,8 @@ pub(crate) fn confusion(truth: &[u8], read: &[u8]) {
             _ => paint(format!("{count:>4}"), Style::new().red().bold()),
         });
         let cells: String = cells.collect();
-        let share = 100.0 * f64::from(row[digit]) / f64::from(row.iter().sum::<i32>().max(1));
+        let total: i32 = row.iter().sum();
+        let share = 100.0 * f64::from(row[digit]) / f64::from(total.max(1));
         println!("   {digit}  {cells}   {share:5.1} %");
     }
 }
@@ -65,17 +73,19 @@ pub(crate) fn mistakes(test: &Digits, read: &[u8]) -> usize {
     }
     heading(&format!("{} of {} were read wrong", wrong.len(), test.len()));
     let shown = &wrong[..wrong.len().min(5)];
-    let titles = shown
-        .iter()
-        .map(|&at| format!("{:<width$}", format!("{} read as {}", truth[at], read[at]), width = SIDE * 2 + 4));
+    let titles = shown.iter().map(|&at| {
+        let title = format!("{} read as {}", truth[at], read[at]);
+        format!("{title:<width$}", width = SIDE * 2 + 4)
+    });
     println!("   {}", titles.collect::<String>().trim_end());
     for y in 0..SIDE {
-        let lines = shown.iter().map(|&at| {
+        let mut line = String::new();
+        for &at in shown {
             let row = &test.images.row(at)[y * SIDE..][..SIDE];
-            let pixels: String = row.iter().flat_map(|&ink| [shade(ink); 2]).collect();
-            format!("{pixels}    ")
-        });
-        println!("   {}", lines.collect::<String>().trim_end());
+            line.extend(row.iter().flat_map(|&ink| [shade(ink); 2]));
+            line.push_str("    ");
+        }
+        println!("   {}", line.trim_end());
     }
     wrong.len()
 }
@@ -86,8 +96,8 @@ pub(crate) fn recovery(loss: &Loss, again: &[Again], shown: usize) {
     heading("The node that was killed");
     println!("   lost       node {node:.8}, process {pid}, its workers, and the parameter server");
     println!("   under way  {under_way} steps on all nodes");
-    let of = again.iter().map(|(step, from, to)| format!("step {step} ({from:.8} → {to:.8})"));
-    let first = of.take(shown).collect::<Vec<_>>().join(", ");
+    let steps = again.iter().map(|(step, from, to)| format!("step {step} ({from:.8} → {to:.8})"));
+    let first = steps.take(shown).collect::<Vec<_>>().join(", ");
     let more = if again.len() > shown { ", .." } else { "" };
     match again.len() {
         0 => println!("   ran again  no step that had started; steps that were waiting there ran on other nodes"),
@@ -112,5 +122,6 @@ pub(crate) fn computed_again(makers: &BTreeMap<usize, Vec<String>>) {
 
 fn shade(ink: f32) -> char {
     const SHADES: &[u8] = b" .:-=+*#%@";
-    char::from(SHADES[((ink * 9.0).round() as usize).min(9)])
+    let level = (ink * 9.0).round() as usize;
+    char::from(SHADES[level.min(9)])
 }

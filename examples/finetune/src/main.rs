@@ -35,13 +35,17 @@ struct Arguments {
 
 fn main() -> Outcome {
     let Arguments { epochs, train_only, folder } = Arguments::parse();
-    let mut cluster = Cluster::builder().gcs_replicas(1).start(&[&[("CPU", 1.0)][..]; 2])?;
+    let one_cpu: &[(&str, f64)] = &[("CPU", 1.0)];
+    let mut cluster = Cluster::builder().gcs_replicas(1).start(&[one_cpu; 2])?;
     let rt = Runtime::builder().address(cluster.address()).init()?;
     println!("1. A cluster of two nodes runs on this machine, as processes {:?}.", cluster.pids());
 
     println!("2. PyTorch trains on both.");
     let script = Python::script(include_str!("train.py")).with_module("topics", TOPICS).args((epochs,));
-    let trainer = folder.into_iter().fold(Trainer::new(2).min_workers(1).num_cpus(1), Trainer::folder);
+    let mut trainer = Trainer::new(2).min_workers(1).num_cpus(1);
+    if let Some(folder) = folder {
+        trainer = trainer.folder(folder);
+    }
     let mut has_saved = false;
     let mut killed = None;
     let finished = trainer.run_with(&PythonLoop::new(script), |report| {
@@ -58,11 +62,15 @@ fn main() -> Outcome {
         has_saved |= report.checkpoint.is_some();
         ControlFlow::Continue(())
     })?;
-    killed.transpose()?;
+    if let Some(Err(error)) = killed {
+        return Err(error.into());
+    }
 
     if !train_only {
         println!("3. A deployment serves the model.");
-        service::run(&rt, finished.checkpoint.ok_or("the script has saved nothing")?.state()?)?;
+        let checkpoint = finished.checkpoint.ok_or("the script has saved nothing")?;
+        let state = checkpoint.state()?;
+        service::run(&rt, state)?;
     }
     rt.shutdown();
     Ok(())

@@ -44,7 +44,10 @@ impl Classifier {
 fn ask(address: SocketAddr, text: &str) -> Outcome<Answer> {
     let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
     let request = agent.post(format!("http://{address}/classify")).content_type("application/json");
-    Ok(serde_json::from_str(&request.send(serde_json::to_string(text)?)?.body_mut().read_to_string()?)?)
+    let body = serde_json::to_string(text)?;
+    let mut response = request.send(body)?;
+    let answer = response.body_mut().read_to_string()?;
+    Ok(serde_json::from_str(&answer)?)
 }
 
 /// Sends a request, and closes its connection after this time.
@@ -70,10 +73,10 @@ pub(crate) fn run(rt: &Runtime, checkpoint: Bytes) -> Outcome {
     let texts: Vec<(String, String)> = corpus.call("held_out", ())?;
     let expected = texts.iter().map(|(text, _)| ask(address, text)).collect::<Outcome<Vec<_>>>()?;
     let right = texts.iter().zip(&expected).filter(|((_, package), answer)| *package == answer.package).count();
+    let (first_text, _) = &texts[0];
     println!(
-        "   It names the package of {right} of {} new texts, such as {:?}: {:?}",
+        "   It names the package of {right} of {} new texts, such as {first_text:?}: {:?}",
         texts.len(),
-        texts[0].0,
         expected[0]
     );
     if (right as f64) < ACCURACY_MIN * texts.len() as f64 {
@@ -81,21 +84,34 @@ pub(crate) fn run(rt: &Runtime, checkpoint: Bytes) -> Outcome {
     }
 
     let request = |number: usize| -> Outcome {
-        let text = &texts[number % texts.len()].0;
+        let (text, _) = &texts[number % texts.len()];
         let expected = &expected[number % texts.len()];
         if number.is_multiple_of(3) {
             // So some leave in the queue, and others during their call.
             return leave(address, text, Duration::from_millis(1 + number as u64 % 20));
         }
         let answer = ask(address, text)?;
-        (answer == *expected)
-            .then_some(())
-            .ok_or_else(|| format!("request {number} got {answer:?}, and not {expected:?}").into())
+        if answer != *expected {
+            return Err(format!("request {number} got {answer:?}, and not {expected:?}").into());
+        }
+        Ok(())
     };
-    std::thread::scope(|scope| {
-        let start = |first: usize| scope.spawn(move || (first..REQUESTS).step_by(CLIENTS).try_for_each(request));
-        let clients: Vec<_> = (0..CLIENTS).map(start).collect();
-        clients.into_iter().try_for_each(|client| client.join().map_err(|_| "a client has panicked")?)
+    let run_client = |first: usize| -> Outcome {
+        for number in (first..REQUESTS).step_by(CLIENTS) {
+            request(number)?;
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| -> Outcome {
+        let mut clients = Vec::new();
+        for first in 0..CLIENTS {
+            clients.push(scope.spawn(move || run_client(first)));
+        }
+        for client in clients {
+            let outcome = client.join().map_err(|_| "a client has panicked")?;
+            outcome?;
+        }
+        Ok(())
     })?;
     if expected.iter().any(|answer| answer.process != expected[0].process) {
         return Err("the model was loaded again".into());

@@ -36,8 +36,12 @@ impl Replica {
 fn main() -> Result<(), Failure> {
     let arguments: Vec<String> = std::env::args().collect();
     let [_, data, out, flags @ ..] = &arguments[..] else { return Err("usage: flights DATA OUT [--cluster]".into()) };
-    let two_nodes = || Cluster::builder().gcs_replicas(1).start(&[&[("CPU", 1.0)][..]; 2]);
-    let mut cluster = (flags == ["--cluster"]).then(two_nodes).transpose()?;
+    let mut cluster = None;
+    if flags == ["--cluster"] {
+        let one_cpu: &[(&str, f64)] = &[("CPU", 1.0)];
+        let two_nodes = Cluster::builder().gcs_replicas(1).start(&[one_cpu; 2])?;
+        cluster = Some(two_nodes);
+    }
     let rt = match &cluster {
         Some(cluster) => Runtime::builder().address(cluster.address()).init()?,
         None => Runtime::init()?,
@@ -56,15 +60,19 @@ fn main() -> Result<(), Failure> {
     let space = Space::new().choice("penalty", [0.1, 0.01, 0.001, 0.0001]);
     let tuner = Tuner::minimize(space).search(Search::Grid).best_step();
     let results = tuner.run(reporting("loss", |config, reporter| {
-        if let Some(cluster) = cluster.as_mut().filter(|_| config.float("penalty") == 0.001) {
-            println!("a node is killed: {:?}", cluster.nodes()[1].kill());
+        if let Some(cluster) = &mut cluster
+            && config.float("penalty") == 0.001
+        {
+            let killed = cluster.nodes()[1].kill();
+            println!("a node is killed: {killed:?}");
         }
         trial.remote(config, reporter, train.clone(), check.clone())
     }))?;
     println!("{results}");
 
     // 3. Predict in batches.
-    let weights: Bytes = Checkpoint::from_bytes(results.best_state()?)?.state()?;
+    let best = results.best_state()?;
+    let weights: Bytes = Checkpoint::from_bytes(best)?.state()?;
     let model = python("Model").args((weights,));
     let written = test.map_python(model.clone()).write(Output::parquet(out).overwrite())?;
     println!("{} flights predicted", written.rows);
@@ -74,11 +82,14 @@ fn main() -> Result<(), Failure> {
         Version::new(move || Replica::remote(model.clone()), |replica, flight: Value| replica.predict(flight));
     let late = Deployment::builder("late", version).start()?;
     let listener = TcpListener::bind("127.0.0.1:0")?;
-    let url = format!("http://{}/late", listener.local_addr()?);
+    let address = listener.local_addr()?;
+    let url = format!("http://{address}/late");
     let server = Api::new("Flights", "1").post("/late", &late).server(&rt, listener)?;
     std::thread::spawn(|| actix_web::rt::System::new().block_on(server));
     let flight = r#"{"dep_delay": 20, "distance": 1400, "hour": 17, "wind_speed": 15, "visib": 4}"#;
     let request = ureq::post(url).config().proxy(None).build().content_type("application/json");
-    println!("{flight} is late with the chance {}", request.send(flight)?.body_mut().read_to_string()?);
+    let mut response = request.send(flight)?;
+    let chance = response.body_mut().read_to_string()?;
+    println!("{flight} is late with the chance {chance}");
     Ok(())
 }

@@ -72,10 +72,12 @@ fn main() -> Outcome {
         return train(settings, arguments.steps, &folder, |_| ());
     }
 
-    let mut cluster = Cluster::builder().gcs_replicas(3).start(&[&[("CPU", 1.0)][..]; NODES])?;
+    let one_cpu: &[(&str, f64)] = &[("CPU", 1.0)];
+    let mut cluster = Cluster::builder().gcs_replicas(3).start(&[one_cpu; NODES])?;
     let rt = Runtime::builder().address(cluster.address()).init()?;
     println!("1. A cluster of {NODES} nodes runs on this machine, as processes {:?}.", cluster.pids());
-    println!("   An observation of {} has the shape {:?}.\n", arguments.env, Spaces::of(&arguments.env)?.shape);
+    let spaces = Spaces::of(&arguments.env)?;
+    println!("   An observation of {} has the shape {:?}.\n", arguments.env, spaces.shape);
 
     println!("2. A search compares learning rates and values of lambda.");
     let settings = search::best_settings(settings, arguments.quick, &folder.join("search"))?;
@@ -84,13 +86,16 @@ fn main() -> Outcome {
     let settings = PpoSettings { actors: NODES, rollouts: NODES, envs: 6, ..settings };
     let mut killed = None;
     train(settings, arguments.steps, &folder, |point| {
-        if killed.is_none() && (arguments.steps / 4..arguments.steps).contains(&point.steps) {
+        let is_midway = (arguments.steps / 4..arguments.steps).contains(&point.steps);
+        if killed.is_none() && is_midway {
             let node = &mut cluster.nodes()[NODES - 1];
             println!("   kill -9 {}: a node is lost, with its simulator", node.pid());
             killed = Some(node.kill());
         }
     })?;
-    killed.transpose()?;
+    if let Some(Err(error)) = killed {
+        return Err(error.into());
+    }
 
     let policy = Policy::load(folder.join("policy.safetensors"))?;
     let example = serde_json::to_string(&vec![0; policy.observation_width()])?;
@@ -105,6 +110,14 @@ fn main() -> Outcome {
     Ok(())
 }
 
+/// The mean return with exploration, as text.
+fn exploring(point: &Point) -> String {
+    match point.training_return {
+        Some(mean) => format!("{mean:.1}"),
+        None => "none".to_owned(),
+    }
+}
+
 fn train(settings: PpoSettings, steps: u64, folder: &Path, mut on_point: impl FnMut(&Point)) -> Outcome {
     let training = Training {
         steps_max: steps,
@@ -113,8 +126,8 @@ fn train(settings: PpoSettings, steps: u64, folder: &Path, mut on_point: impl Fn
         folder: Some(folder.to_owned()),
         ..Training::until(f32::INFINITY)
     };
-    let exploring = |point: &Point| point.training_return.map_or("none".to_owned(), |mean| format!("{mean:.1}"));
-    let outcome = training.run(&mut Ppo::with_options(settings, PpoOptions::for_control(steps))?, |point| {
+    let mut ppo = Ppo::with_options(settings, PpoOptions::for_control(steps))?;
+    let outcome = training.run(&mut ppo, |point| {
         println!("{point}   with exploration {:>8}", exploring(point));
         on_point(point);
     })?;

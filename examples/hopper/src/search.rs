@@ -32,7 +32,8 @@ impl PpoTrial {
         let settings = PpoSettings { actors: 1, rollouts: 1, envs: settings.rollouts * settings.envs, ..settings };
         let mut ppo = Ppo::with_options(settings, PpoOptions::default().age_max(0))?;
         if !checkpoint.is_empty() {
-            ppo.restore(rmp_serde::from_slice(&checkpoint)?);
+            let state = rmp_serde::from_slice(&checkpoint)?;
+            ppo.restore(state);
         }
         Ok(Self { ppo, updates })
     }
@@ -42,7 +43,8 @@ impl PpoTrial {
         let mut returns = Vec::new();
         let mut updates = 0;
         while updates < self.updates || returns.is_empty() {
-            returns.extend(self.ppo.iterate()?.returns);
+            let iteration = self.ppo.iterate()?;
+            returns.extend(iteration.returns);
             updates += 1;
         }
         Ok(f64::from(returns.iter().sum::<f32>()) / returns.len() as f64)
@@ -55,7 +57,9 @@ impl PpoTrial {
 
 /// Short trials favour high learning rates and a low lambda, so the space has only those that also suit a long training.
 pub(crate) fn best_settings(settings: PpoSettings, is_quick: bool, folder: &Path) -> Outcome<PpoSettings> {
-    let (trials, steps, updates) = if is_quick { (2, 2, 1) } else { (6, 4, 6) };
+    let trials = if is_quick { 2 } else { 6 };
+    let steps = if is_quick { 2 } else { 4 };
+    let updates = if is_quick { 1 } else { 6 };
     let space = Space::new().log_uniform("rate", 1e-4, 6e-4).uniform("lambda", 0.95, 0.97);
     let tuner =
         Tuner::maximize(space).scheduler(Scheduler::Asha { grace: steps / 2, reduction: 2 }).seed(settings.seed);
@@ -63,5 +67,6 @@ pub(crate) fn best_settings(settings: PpoSettings, is_quick: bool, folder: &Path
     let create = |config: Config, checkpoint| PpoTrial::remote(configured(&settings, &config), updates, checkpoint);
     let results = tuner.run(actors(create, PpoTrialHandle::step, PpoTrialHandle::save))?;
     println!("{results}");
-    Ok(configured(&settings, &results.best().ok_or("all trials have failed")?.config))
+    let best = results.best().ok_or("all trials have failed")?;
+    Ok(configured(&settings, &best.config))
 }

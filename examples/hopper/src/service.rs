@@ -30,7 +30,8 @@ pub(crate) fn start(rt: &Runtime, policy: Policy) -> Outcome<String> {
     let version = Version::new(move || Pilot::remote(policy.clone()), act);
     let deployment = Deployment::builder("policy", version).replicas(2).start()?;
     let listener = TcpListener::bind("127.0.0.1:0")?;
-    let url = format!("http://{}/act", listener.local_addr()?);
+    let address = listener.local_addr()?;
+    let url = format!("http://{address}/act");
     let server = Api::new("Policy", "1").post("/act", &deployment).server(rt, listener)?;
     std::thread::spawn(move || actix_web::rt::System::new().block_on(server));
     Ok(url)
@@ -42,11 +43,15 @@ pub(crate) fn play(url: &str, env: &str, seed: u64) -> Outcome {
     let mut envs = Envs::new(env, 1, seed)?;
     let mut waited = Duration::ZERO;
     while envs.episodes().is_empty() {
-        let observation = serde_json::to_vec(&envs.observations().to_array(envs.spaces().width()).row(0).to_vec())?;
+        let width = envs.spaces().width();
+        let observation = envs.observations().to_array(width).row(0).to_vec();
+        let body = serde_json::to_vec(&observation)?;
         let began = Instant::now();
-        let answer = client.post(url).content_type("application/json").send(observation)?.body_mut().read_to_vec()?;
+        let mut response = client.post(url).content_type("application/json").send(body)?;
+        let answer = response.body_mut().read_to_vec()?;
         waited += began.elapsed();
-        envs.step(&serde_json::from_slice::<Vec<f32>>(&answer)?)?;
+        let action: Vec<f32> = serde_json::from_slice(&answer)?;
+        envs.step(&action)?;
     }
     let steps = envs.episodes()[0].steps;
     let total = envs.episodes()[0].total_reward;

@@ -32,15 +32,30 @@ impl<'a> Answer<'a> {
         let (tokens, decoded, count) = &mut self.window;
         let text = tokenizers::step_decode_stream(self.tokenizer, vec![token], true, tokens, decoded, count)?;
         self.append(&text.unwrap_or_default());
-        let may_stop = |at: &usize| self.stops.iter().any(|stop| stop.starts_with(&self.held_back[*at..]));
-        let open = self.held_back.char_indices().map(|(at, _)| at).find(may_stop).filter(|_| !self.has_stopped);
-        Ok(self.held_back.drain(..open.unwrap_or(self.held_back.len())).collect())
+        let certain_bytes = self.certain_bytes();
+        Ok(self.held_back.drain(..certain_bytes).collect())
+    }
+
+    /// The length of the held text before the part that may become a stop sequence.
+    fn certain_bytes(&self) -> usize {
+        if self.has_stopped {
+            return self.held_back.len();
+        }
+        for (at, _) in self.held_back.char_indices() {
+            let rest = &self.held_back[at..];
+            if self.stops.iter().any(|stop| stop.starts_with(rest)) {
+                return at;
+            }
+        }
+        self.held_back.len()
     }
 
     /// The rest of the text, after the last token. An incomplete character becomes U+FFFD.
     pub(crate) fn finish(&mut self) -> Outcome<String> {
         let (tokens, decoded, _) = std::mem::take(&mut self.window);
-        self.append(self.tokenizer.decode(&tokens, true)?.strip_prefix(&decoded).unwrap_or_default());
+        let text = self.tokenizer.decode(&tokens, true)?;
+        let rest = text.strip_prefix(&decoded).unwrap_or_default();
+        self.append(rest);
         Ok(std::mem::take(&mut self.held_back))
     }
 

@@ -43,13 +43,17 @@ struct Served {
 
 impl Served {
     fn require(&self, model: &str) -> Result<(), Refusal> {
-        (model == self.name).then_some(()).ok_or_else(|| Refusal::no_such_model(&self.name))
+        if model != self.name {
+            return Err(Refusal::no_such_model(&self.name));
+        }
+        Ok(())
     }
 
     /// The parameters of a request for this model.
     fn fields(&self, body: Value) -> Result<Fields, Refusal> {
         let mut fields = Fields::new(body)?;
-        self.require(&fields.required::<String>("model")?)?;
+        let model: String = fields.required("model")?;
+        self.require(&model)?;
         Ok(fields)
     }
 
@@ -67,7 +71,8 @@ async fn models(served: Data<Served>) -> Json<Value> {
 }
 
 async fn model(served: Data<Served>, name: Path<String>) -> Result<Json<Value>, Refusal> {
-    served.require(&name).map(|()| Json(served.description()))
+    served.require(&name)?;
+    Ok(Json(served.description()))
 }
 
 async fn no_route(request: HttpRequest) -> Result<&'static str, Refusal> {
@@ -76,12 +81,20 @@ async fn no_route(request: HttpRequest) -> Result<&'static str, Refusal> {
 
 /// Gives the errors of the middleware, for a drain or a timeout, the form of the others.
 fn reword(result: actix_web::Result<ServiceResponse>) -> actix_web::Result<ServiceResponse> {
-    let refusal = |error: &actix_web::Error| error.as_error().map(Refusal::of_runtime);
-    let response = result.map_err(|error| refusal(&error).map_or(error, Into::into))?;
-    Ok(match response.response().error().and_then(refusal) {
-        Some(refusal) => response.error_response(refusal),
-        None => response,
-    })
+    match result {
+        Ok(response) => match response.response().error().and_then(refusal_in) {
+            Some(refusal) => Ok(response.error_response(refusal)),
+            None => Ok(response),
+        },
+        Err(error) => match refusal_in(&error) {
+            Some(refusal) => Err(refusal.into()),
+            None => Err(error),
+        },
+    }
+}
+
+fn refusal_in(error: &actix_web::Error) -> Option<Refusal> {
+    error.as_error().map(Refusal::of_runtime)
 }
 
 /// A server for the model `name`, with the probe `GET /ready`. It has no authentication.
@@ -103,5 +116,7 @@ pub(crate) fn server(rt: &Runtime, listener: TcpListener, name: &str, backend: B
             .default_service(to(no_route))
     };
     // Without the first setting, a request continues after its client has left.
-    Ok(HttpServer::new(app).h1_allow_half_closed(false).tcp_nodelay(true).disable_signals().listen(listener)?.run())
+    let server =
+        HttpServer::new(app).h1_allow_half_closed(false).tcp_nodelay(true).disable_signals().listen(listener)?;
+    Ok(server.run())
 }

@@ -62,17 +62,20 @@ pub(crate) type Item = Result<Piece, Refusal>;
 /// The chat template of a model, with the variables and functions that `transformers` gives it.
 fn template(files: &ModelFiles) -> Outcome<Environment<'static>> {
     let config: Value = files.json("tokenizer_config.json")?;
-    let source =
-        files.optional_text("chat_template.jinja")?.or_else(|| config["chat_template"].as_str().map(Into::into));
+    let from_file = files.optional_text("chat_template.jinja")?;
+    let source = from_file.or_else(|| config["chat_template"].as_str().map(Into::into));
     let mut environment = Environment::new();
-    environment.set_syntax(SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).build()?);
+    let syntax = SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).build()?;
+    environment.set_syntax(syntax);
     environment.add_function("raise_exception", |text: String| {
         Err::<String, _>(minijinja::Error::new(ErrorKind::InvalidOperation, text))
     });
     for name in ["bos_token", "eos_token"] {
-        environment.add_global(name, config[name].as_str().or(config[name]["content"].as_str()).unwrap_or_default());
+        let token = config[name].as_str().or(config[name]["content"].as_str());
+        environment.add_global(name, token.unwrap_or_default());
     }
-    environment.add_template_owned("chat", source.ok_or("the model has no chat template; use an instruct model")?)?;
+    let source = source.ok_or("the model has no chat template; use an instruct model")?;
+    environment.add_template_owned("chat", source)?;
     Ok(environment)
 }
 
@@ -86,7 +89,8 @@ fn llama_config(files: &ModelFiles) -> Outcome<LlamaConfig> {
         config["rope_theta"] = rope["rope_theta"].clone();
         config["rope_scaling"] = if rope["rope_type"] == "default" { Value::Null } else { rope };
     }
-    if let Some(ends) = files.optional_json("generation_config.json")?.get("eos_token_id") {
+    let generation = files.optional_json("generation_config.json")?;
+    if let Some(ends) = generation.get("eos_token_id") {
         config["eos_token_id"] = ends.clone();
     }
     Ok(serde_json::from_value(config)?)
@@ -108,43 +112,51 @@ impl Assistant {
     fn new(model: String) -> Result<Self, Failure> {
         let files = ModelFiles::open(&model)?;
         let config = llama_config(&files)?.into_config(false);
-        Ok(Self {
-            tokenizer: files.tokenizer()?,
-            template: template(&files)?,
-            llama: Llama::load(files.weights()?, &config)?,
-            empty_cache: Cache::new(true, DType::F32, &config, &Device::Cpu)?,
-            context_tokens: config.max_position_embeddings,
-            ends: match config.eos_token_id {
-                Some(LlamaEosToks::Single(token)) => vec![token],
-                Some(LlamaEosToks::Multiple(tokens)) => tokens,
-                None => Vec::new(),
-            },
-        })
+        let tokenizer = files.tokenizer()?;
+        let template = template(&files)?;
+        let weights = files.weights()?;
+        let llama = Llama::load(weights, &config)?;
+        let empty_cache = Cache::new(true, DType::F32, &config, &Device::Cpu)?;
+        let context_tokens = config.max_position_embeddings;
+        let ends = match config.eos_token_id {
+            Some(LlamaEosToks::Single(token)) => vec![token],
+            Some(LlamaEosToks::Multiple(tokens)) => tokens,
+            None => Vec::new(),
+        };
+        Ok(Self { tokenizer, template, llama, empty_cache, ends, context_tokens })
     }
 
     fn answer(&self, prompt: Prompt, sink: Sink<Item>) -> Result<(), Failure> {
         let mut tokens = match self.tokens(&prompt) {
             Ok(tokens) => tokens,
-            Err(refusal) => return Ok(sink.send(Err(refusal))?),
+            Err(refusal) => {
+                sink.send(Err(refusal))?;
+                return Ok(());
+            }
         };
         let prompt_tokens = tokens.len();
-        let is_cut = self.generate(&prompt, &mut tokens, |text| sink.send(Ok(Piece::Text(text))));
+        let generated = self.generate(&prompt, &mut tokens, |text| sink.send(Ok(Piece::Text(text))));
         let answer_tokens = tokens.len() - prompt_tokens;
-        let state = if is_cut.is_ok() { "complete" } else { "interrupted" };
+        let state = if generated.is_ok() { "complete" } else { "interrupted" };
         eprintln!("answer {state}: {answer_tokens} tokens, after a prompt of {prompt_tokens}");
-        Ok(sink.send(Ok(Piece::End(Ending { is_cut: is_cut?, prompt_tokens, answer_tokens })))?)
+        let is_cut = generated?;
+        let ending = Ending { is_cut, prompt_tokens, answer_tokens };
+        sink.send(Ok(Piece::End(ending)))?;
+        Ok(())
     }
 }
 
 impl Assistant {
+    fn encode(&self, messages: &[Message]) -> Outcome<Vec<u32>> {
+        let variables = json!({ "messages": messages, "add_generation_prompt": true });
+        let text = self.template.get_template("chat")?.render(Serde(variables))?;
+        let encoding = self.tokenizer.encode_fast(text, false)?;
+        Ok(encoding.get_ids().to_vec())
+    }
+
     /// The tokens of a prompt that leaves room for its answer.
     fn tokens(&self, prompt: &Prompt) -> Result<Vec<u32>, Refusal> {
-        let encode = || -> Outcome<Vec<u32>> {
-            let variables = json!({ "messages": prompt.messages, "add_generation_prompt": true });
-            let text = self.template.get_template("chat")?.render(Serde(variables))?;
-            Ok(self.tokenizer.encode_fast(text, false)?.get_ids().to_vec())
-        };
-        let tokens = encode().map_err(|error| Refusal::invalid("messages", error))?;
+        let tokens = self.encode(&prompt.messages).map_err(|error| Refusal::invalid("messages", error))?;
         let wanted = prompt.tokens_max.unwrap_or(1);
         if tokens.len().saturating_add(wanted) > self.context_tokens {
             let reason = format!(
@@ -171,7 +183,8 @@ impl Assistant {
         let mut cached = 0;
         let mut has_ended = false;
         while !has_ended && !answer.has_stopped() && tokens.len() < length_max {
-            let pass = &tokens[cached..tokens.len().min(cached + PASS_TOKENS_MAX)];
+            let pass_end = tokens.len().min(cached + PASS_TOKENS_MAX);
+            let pass = &tokens[cached..pass_end];
             let input = candle_core::Tensor::new(pass, &Device::Cpu)?.unsqueeze(0)?;
             let logits = self.llama.forward(&input, cached, &mut cache)?.squeeze(0)?;
             cached += pass.len();
@@ -186,7 +199,8 @@ impl Assistant {
             }
             send(text)?;
         }
-        send(answer.finish()?)?;
+        let rest = answer.finish()?;
+        send(rest)?;
         Ok(!has_ended && !answer.has_stopped())
     }
 }

@@ -27,6 +27,15 @@ struct StreamOptions {
     include_usage: Option<bool>,
 }
 
+/// `None` if the part of a content is no text.
+fn text_of(part: &Value) -> Option<&str> {
+    if part["type"] == "text" {
+        part["text"].as_str()
+    } else {
+        None
+    }
+}
+
 fn message(message: &Value) -> Result<Message, Refusal> {
     let role = match message["role"].as_str() {
         Some("developer") => "system",
@@ -35,8 +44,8 @@ fn message(message: &Value) -> Result<Message, Refusal> {
     };
     let content = match &message["content"] {
         Value::Array(parts) => {
-            let texts = parts.iter().map(|part| part["text"].as_str().filter(|_| part["type"] == "text"));
-            texts.collect::<Option<Vec<_>>>().map(|texts| texts.join("\n"))
+            let texts: Option<Vec<&str>> = parts.iter().map(text_of).collect();
+            texts.map(|texts| texts.join("\n"))
         }
         content => content.as_str().map(Into::into),
     };
@@ -50,18 +59,28 @@ fn prompt(fields: &mut Fields) -> Result<Prompt, Refusal> {
         return Err(Refusal::invalid("messages", format!("send 1 to {MESSAGES_MAX} of them")));
     }
     let messages: Vec<Message> = messages.iter().map(message).collect::<Result<_, _>>()?;
-    if messages.iter().map(|message| message.content.len()).sum::<usize>() > CONTENT_BYTES_MAX {
+    let content_bytes: usize = messages.iter().map(|message| message.content.len()).sum();
+    if content_bytes > CONTENT_BYTES_MAX {
         return Err(Refusal::too_long("messages", format!("they have over {CONTENT_BYTES_MAX} bytes")));
     }
     let tokens = 1..=u32::MAX as usize;
+    let completion_tokens_max = fields.within("max_completion_tokens", tokens.clone())?;
+    let tokens_max = fields.within("max_tokens", tokens)?;
+    let temperature = fields.within("temperature", 0.0..=2.0)?;
+    let top_p = fields.within("top_p", 0.0..=1.0)?;
+    let seed: Option<i64> = fields.optional("seed")?;
+    let stops = fields.texts("stop", 0..=STOPS_MAX)?;
     Ok(Prompt {
         messages,
-        tokens_max: fields.within("max_completion_tokens", tokens.clone())?.or(fields.within("max_tokens", tokens)?),
-        temperature: fields.within("temperature", 0.0..=2.0)?.unwrap_or(1.0),
+        tokens_max: completion_tokens_max.or(tokens_max),
+        temperature: temperature.unwrap_or(1.0),
         // For 0, candle would sample from all tokens instead of the likeliest.
-        top_p: fields.within("top_p", 0.0..=1.0)?.map(|share: f64| share.max(1e-9)),
-        seed: fields.optional("seed")?.map_or_else(|| fastrand::u64(..), i64::cast_unsigned),
-        stops: fields.texts("stop", 0..=STOPS_MAX)?,
+        top_p: top_p.map(|share: f64| share.max(1e-9)),
+        seed: match seed {
+            Some(seed) => seed.cast_unsigned(),
+            None => fastrand::u64(..),
+        },
+        stops,
     })
 }
 
@@ -106,7 +125,8 @@ impl Completion {
             Ok(Piece::Text(text)) => self.delta(json!({ "content": text }), None),
             Ok(Piece::End(ending)) => {
                 let usage = if includes_usage { self.event(json!([]), usage(&ending)) } else { String::new() };
-                format!("{}{usage}data: [DONE]\n\n", self.delta(json!({}), Some(finish_reason(&ending))))
+                let last_delta = self.delta(json!({}), Some(finish_reason(&ending)));
+                format!("{last_delta}{usage}data: [DONE]\n\n")
             }
             Err(refusal) => format!("data: {}\n\n", refusal.body()),
         }
@@ -127,12 +147,18 @@ pub(super) async fn create(served: Data<Served>, Json(body): Json<Value>) -> Res
     let id = format!("chatcmpl-{:032x}", fastrand::u128(..));
     let completion = Completion { id, created: unix_seconds(), model: served.name.clone() };
     // The server drops this stream when the client leaves, which cancels the call.
-    let mut items = deployment.stream(prompt).map(|item| -> Item { item? });
+    let mut items = deployment.stream(prompt).map(|delivered| -> Item {
+        match delivered {
+            Ok(item) => item,
+            Err(error) => Err(error.into()),
+        }
+    });
     if is_stream {
         // The response begins after the first item, so that a refusal has its status.
         let first = items.try_next().await?;
         let role = completion.delta(json!({ "role": "assistant", "content": "" }), None);
-        let events = stream::iter(first.map(Ok)).chain(items).map(move |item| completion.events(item, includes_usage));
+        let all_items = stream::iter(first.map(Ok)).chain(items);
+        let events = all_items.map(move |item| completion.events(item, includes_usage));
         let body = stream::iter([role]).chain(events).map(|events| Ok::<_, Infallible>(Bytes::from(events)));
         let mut response = HttpResponse::Ok();
         response.content_type("text/event-stream").insert_header((header::CACHE_CONTROL, "no-cache"));

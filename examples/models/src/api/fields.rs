@@ -21,7 +21,9 @@ impl Fields {
     }
 
     pub(super) fn optional<T: DeserializeOwned>(&mut self, name: &str) -> Result<Option<T>, Refusal> {
-        self.0.remove(name).map(serde_json::from_value).transpose().map_err(|error| Refusal::invalid(name, error))
+        let Some(value) = self.0.remove(name) else { return Ok(None) };
+        let value = serde_json::from_value(value).map_err(|error| Refusal::invalid(name, error))?;
+        Ok(Some(value))
     }
 
     pub(super) fn required<T: DeserializeOwned>(&mut self, name: &str) -> Result<T, Refusal> {
@@ -32,7 +34,8 @@ impl Fields {
     where
         T: DeserializeOwned + PartialOrd + Display,
     {
-        match self.optional(name)? {
+        let value = self.optional(name)?;
+        match value {
             Some(value) if !range.contains(&value) => {
                 Err(Refusal::invalid(name, format!("{value} is not from {} to {}", range.start(), range.end())))
             }
@@ -44,7 +47,8 @@ impl Fields {
     pub(super) fn texts(&mut self, name: &str, count: RangeInclusive<usize>) -> Result<Vec<String>, Refusal> {
         let values = match self.0.remove(name) {
             Some(Value::Array(values)) => values,
-            value => value.into_iter().collect(),
+            Some(value) => vec![value],
+            None => Vec::new(),
         };
         if !count.contains(&values.len()) {
             return Err(Refusal::invalid(name, format!("send {} to {} texts", count.start(), count.end())));
@@ -58,17 +62,20 @@ impl Fields {
 
     /// Refuses the parameters that are left, unless they have no effect.
     pub(super) fn finish(self) -> Result<(), Refusal> {
-        let has_no_effect = |name: &str, value: &Value| match name {
-            "user" | "metadata" | "safety_identifier" => true,
-            "n" => value == 1,
-            "frequency_penalty" | "presence_penalty" => value.as_f64() == Some(0.0),
-            "logprobs" | "store" => value == false,
-            "response_format" => value["type"] == "text",
-            _ => false,
-        };
         match self.0.iter().find(|(name, value)| !has_no_effect(name, value)) {
             Some((name, _)) => Err(Refusal::invalid(name, "this server does not support it; leave it out")),
             None => Ok(()),
         }
+    }
+}
+
+fn has_no_effect(name: &str, value: &Value) -> bool {
+    match name {
+        "user" | "metadata" | "safety_identifier" => true,
+        "n" => value == 1,
+        "frequency_penalty" | "presence_penalty" => value.as_f64() == Some(0.0),
+        "logprobs" | "store" => value == false,
+        "response_format" => value["type"] == "text",
+        _ => false,
     }
 }
