@@ -55,8 +55,8 @@ impl Autoscaler {
 
     /// A short queue bounds the load, so a refusal counts as the need for one more replica.
     pub(super) fn on_refused(&mut self, now: Duration, running: impl FnOnce() -> usize) {
-        let is_remembered = self.refusal.is_some_and(|(at, _)| now.saturating_sub(at) < WINDOW);
-        if !is_remembered {
+        let has_recent_refusal = self.refusal.is_some_and(|(at, _)| now.saturating_sub(at) < WINDOW);
+        if !has_recent_refusal {
             self.refusal = Some((now, running()));
         }
     }
