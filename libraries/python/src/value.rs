@@ -267,6 +267,7 @@ fn lists(code: usize, shape: &[usize], bytes: &[u8]) -> Option<Value> {
         let number = number.into();
         u64::try_from(number).map_or(Tree::Signed(number), Tree::Unsigned)
     }
+
     fn exact<const N: usize>(bytes: &[u8]) -> Option<[u8; N]> {
         bytes.try_into().ok()
     }

@@ -43,6 +43,7 @@ use crate::{Autoscaling, Status};
 /// The pool of all replicas but those of the canary. A pool is an index, as into [`RouterCore::open`].
 const MAIN_POOL: usize = 0;
 const CANARY_POOL: usize = 1;
+
 /// The number of lanes that one dispatch skips because their requests must wait.
 const SKIPPED_MAX: usize = 64;
 /// How long a request waits for a busy replica that has its model, before another replica loads the model.
@@ -171,6 +172,7 @@ impl Replica {
         let Phase::Starting { since } = self.phase else { return None };
         Some(now.saturating_sub(since))
     }
+
     fn has_model(&self, model: &Arc<str>) -> bool {
         self.models.iter().any(|other| other.name == *model)
     }

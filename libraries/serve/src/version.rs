@@ -60,6 +60,7 @@ pub(crate) trait Replica<Q, R>: Send + Sync {
     fn is_moving(&self) -> bool {
         !self.is_alive() && !self.is_dead()
     }
+
     /// Whether a call has reached the actor, and has no answer.
     fn is_busy(&self) -> bool;
     fn placement(&self) -> Placement;

@@ -75,6 +75,7 @@ impl Plan<'_> {
             Tenure::Kept => false,
         }
     }
+
     /// Adds the replica with the most `gain`.
     fn end_one(&mut self, gain: impl Fn(&Holding) -> u64) -> Option<()> {
         let candidates = self.staying.iter().enumerate().filter_map(|(at, &holder)| {
