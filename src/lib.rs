@@ -54,6 +54,8 @@
 //!
 //! Without a cluster, use `actinic-service` or `actinic-core`, which have the same API and compile in less time.
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// This crate always enables these features of `actinic-core`, so their items need no label.
+#![cfg_attr(docsrs, doc(auto_cfg(hide(feature, values("cluster", "entities")))))]
 
 #[doc(inline)]
 pub use actinic_core::*;

@@ -90,6 +90,8 @@
 //! | `arrow` | Arrow record batches as objects |
 //! | `half` | tensors of `half::f16` and `half::bf16` |
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// This crate always enables `entities` in `actinic-core`, so the items of that feature need no label.
+#![cfg_attr(docsrs, doc(auto_cfg(hide(feature, values("entities")))))]
 
 #[doc(inline)]
 pub use actinic_core::*;
