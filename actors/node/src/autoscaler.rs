@@ -104,7 +104,7 @@ pub enum AutoscalerEffect {
     /// Start the instance. Report a failure with [`AutoscalerCore::on_ended`].
     Start(Instance),
     /// End the start if it still runs, then remove the instance. The shell MUST answer with [`AutoscalerCore::on_stopped`].
-    /// The id is that of its last node.
+    /// The id names the last node of the instance.
     Stop(Instance, Option<NodeId>),
     /// Request a drain, or cancel it. The core repeats this until an answer shows the result.
     Drain(NodeId, bool),

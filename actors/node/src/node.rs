@@ -22,7 +22,7 @@
 //! | [`backup`] | copies of the control store, and new clusters from them |
 //! | [`restart`] | the folder from which a node starts again |
 //!
-//! The first five are Actix actors with a deterministic core each. All share a [`NodeShared`].
+//! The first five components are Actix actors with a deterministic core each. All components share a [`NodeShared`].
 //!
 //! Every node runs all components, so after the start of a cluster nothing depends on the head.
 //!
@@ -30,7 +30,7 @@
 //!
 //! - A node that cannot start reports why and leaves nothing behind.
 //! - The workers of a node end with it, however it ends.
-//! - A node that may be declared dead soon pauses its workers (`fence`). One that was declared dead ends itself.
+//! - A node that may be declared dead soon pauses its workers (`fence`). A node that was declared dead ends itself.
 
 mod actor_addresses;
 pub mod actor_manager;
@@ -121,10 +121,11 @@ pub use self::{
     settings::{check_name, check_resource, check_text, NodeOptions, NodeSettings, WorkerLimits},
 };
 
-/// The longest orderly end of a node: another node copies its replica of the control store, and then the group removes it.
+/// The longest time for the orderly end of a node: another node copies its replica of the control store, and then the group removes the
+/// replica.
 pub const STOP_MAX: Duration = Duration::from_secs(2 * actinic_actors_wire::gcs::server::HAND_OVER_MAX.as_secs() + 5);
 
-/// The number of nodes without a replica through which a successor tries to join.
+/// The maximum number of nodes without a replica that a successor contacts in order to join.
 const CONTACTS_MAX: usize = 16;
 
 /// State that all components of a node share.
@@ -253,7 +254,7 @@ impl NodeShared {
         self.processes.endpoints_of(process, owner, &self.folder)
     }
 
-    /// The head, whether or not it is connected, while it is alive.
+    /// The head node while it is alive, whether or not it is connected.
     #[must_use]
     pub fn head_node(&self) -> Option<NodeId> {
         if self.spec.head {
@@ -263,7 +264,7 @@ impl NodeShared {
         }
     }
 
-    /// The node that places the spilled demands of this one.
+    /// The node that places the spilled demands of this node.
     #[must_use]
     pub fn scheduler_node(&self) -> NodeId {
         let view = self.cluster_view();
@@ -289,7 +290,7 @@ impl NodeShared {
     }
 }
 
-/// Runs a node until it is asked to end. Calls `ready` when drivers can connect. If that fails, the node ends in order. A
+/// Runs a node until it is asked to end. Calls `ready` when drivers can connect. If `ready` fails, the node ends in order. A
 /// detached node starts its own session, so that signals from the terminal do not reach it.
 ///
 /// # Errors
@@ -357,7 +358,7 @@ pub fn run_with(
         }
     });
     drop(server);
-    // An ending thread may still hold a reference to `shared`, so its drop is not awaited.
+    // The cleanup does not wait for the drop of `shared`, since an ending thread may still hold a reference to it.
     if let Some(folder) = shared.replicas.kept() {
         folder.release();
     }
@@ -461,7 +462,7 @@ async fn serve(
     }
     shared.addresses.start_state_server(&shared, &observing.handle(), archive);
     shared.addresses.start(&shared, &scheduling.handle(), &processes.handle(), settings.idle_worker_timeout);
-    // Before the node registers: other nodes may then place demands here, and their workers connect to this socket.
+    // The socket opens before the node registers. After that, other nodes may place demands here, and their workers connect to it.
     local_listener::open(shared.clone())?;
     callers.open(&shared, Arbiter::current());
     let members = members::start(shared.clone(), Arbiter::current())?;
@@ -510,7 +511,7 @@ async fn serve(
     memory.abort();
     disk.abort();
     drop((members, groups));
-    // No worker may run once the node has left. Dropping the pool kills them.
+    // No worker may run once the node has left, so all are paused here. Dropping the pool kills them.
     fence::signal_workers(&shared, rustix::process::Signal::STOP).await;
     shared.submissions.signal(rustix::process::Signal::KILL);
     processes.stop();

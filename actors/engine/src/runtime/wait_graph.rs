@@ -1,18 +1,18 @@
 //! The wait graph: which task waits for which objects. It finds cycles of blocking `get` calls in one process at once.
-//! [`wait_chain`](super::wait_chain) finds the others.
+//! [`wait_chain`](super::wait_chain) finds the other cycles.
 //!
-//! The last wait closes a cycle, so each new wait starts a search. All searches use one lock, so if two waits close a cycle
-//! together, the second one finds it.
+//! Any new wait may close a cycle, so each one starts a search. All searches use one lock, so if two waits close a cycle
+//! together, the second search finds it.
 //!
 //! Many tasks may wait for the same object, so the tasks of the latest search are kept. What can be reached from an object changes only
 //! if one of these tasks starts to wait: their arguments are fixed, and a wait that ends removes paths. Until then, a further wait for
 //! the object needs no search. Calls of actors are an exception, since they wait for other calls in turn.
 //!
-//! A call to a concurrent actor may wait until any one of the running calls ends. Then it is in a cycle only if all of them are.
+//! A call to a concurrent actor may wait until any one of the running calls ends. Such a call is in a cycle only if all running calls are.
 //!
-//! Invariants: a search uses little stack and visits at most `VISITS_MAX` tasks, or as many for each running call of a concurrent
-//! actor; a cycle through more tasks is not found. No reference is dropped under the lock, since the `Drop` of a user's type may
-//! wait itself.
+//! Invariants: a search uses little stack and visits at most `VISITS_MAX` tasks, plus up to `VISITS_MAX` for each running call of a
+//! concurrent actor; a cycle through more tasks is not found. No reference is dropped under the lock, since the `Drop` of a user's type
+//! may itself wait.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ const CONCURRENT_MAX: usize = 4;
 
 #[derive(Default)]
 pub struct WaitGraph {
-    /// By task and place, each with the name of its task.
+    /// The waits by task and `Wait::place`, each with the name of its task.
     waits: SortedMap<(TaskId, u64), (&'static str, Arc<Wait>)>,
     /// The number of threads that are blocked in a task.
     pub(super) blocked: usize,
@@ -97,11 +97,11 @@ impl Search {
 }
 
 impl WaitGraph {
-    /// The tasks of one thread, the outermost first, start to wait: the innermost for the objects, each other one for the task that
-    /// runs above it.
+    /// The tasks of one thread start to wait. `frames` lists them, the outermost first. The innermost task waits for the objects, and
+    /// each other task waits for the one that runs above it.
     ///
     /// # Errors
-    /// The names of a cycle that this wait would close. Nothing is entered then.
+    /// The names of the tasks in the cycle that this wait would close. The wait is then not recorded.
     pub(super) fn enter(
         &mut self,
         frames: &[(TaskId, &'static str)],
@@ -153,7 +153,7 @@ impl WaitGraph {
         }
     }
 
-    /// The waits of a task, each with its name. One that blocks is first.
+    /// The waits of a task, each with the task's name. A blocking wait comes first.
     pub(super) fn of(&self, task: TaskId) -> impl Iterator<Item = &(&'static str, Arc<Wait>)> {
         self.waits.range((task, 0)..=(task, u64::MAX)).map(|(_, wait)| wait)
     }
@@ -175,7 +175,7 @@ impl WaitGraph {
         objects.iter().filter(|object| !object.is_ready()).cloned()
     }
 
-    /// Finds a path from the open objects to one of this thread's tasks, and returns its names.
+    /// Finds a path from the open objects to one of this thread's tasks, and returns the names of the tasks on that path.
     fn find(
         &self,
         ours: &SortedMap<TaskId, &'static str>,

@@ -1,4 +1,4 @@
-//! `ActorCache`: the actor that the calls through one handle have last found. While it lives, a call needs no lookup.
+//! `ActorCache`: the actor that the calls through one handle found most recently. While that actor lives, a call needs no lookup.
 //!
 //! Invariant: an entry may be out of date. The mailbox of a closed actor returns the call.
 
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 #[derive(Default)]
 pub struct ActorCache {
-    /// It is read without a lock, so it stays until the handle is dropped.
+    /// The first actor found. Calls read it without a lock, so it stays until the handle is dropped.
     first: OnceLock<Arc<ActorCell>>,
     /// Whether `later` has replaced `first`.
     has_later: AtomicBool,

@@ -1,7 +1,7 @@
 //! The Actix actors that drive the components of entities: journal, clock, lease, mover, router, keeper, presence and exchange.
 //!
-//! A component calls a storage, which blocks and may start an executor of its own. So each is a synchronous Actix actor with its own
-//! thread. One arbiter has the mailboxes and timers of all, and the links between replicas.
+//! A component calls a storage, which blocks and may start an executor of its own. So each component runs in a synchronous Actix actor
+//! with its own thread. One arbiter has the mailboxes and timers of all components, and the links between replicas.
 //!
 //! Invariants:
 //! - A ring of the [`Bell`] is followed by the start of a step, unless the component has ended.
@@ -27,7 +27,7 @@ use tokio::{runtime::Handle, task::AbortHandle};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     Now,
-    /// After this time, and not at an earlier ring.
+    /// After this time, even if the bell rings earlier.
     Sleep(Duration),
     /// At a ring of the bell, or when the shorter of `due` and `routine` has passed.
     Wait {
@@ -56,7 +56,7 @@ pub trait Component: Send + 'static {
 
 type Wake = Box<dyn Fn() + Send>;
 
-/// Wakes one component, from any thread. It can ring before the start.
+/// Wakes one component, from any thread. The bell may ring before the component starts.
 #[derive(Default)]
 pub struct Bell {
     is_rung: AtomicBool,
@@ -100,7 +100,7 @@ struct Step;
 
 struct Driver {
     engine: Arc<Engine>,
-    /// `None` after its end.
+    /// `None` once the component has ended.
     component: Option<Box<dyn Component>>,
     bell: Arc<Bell>,
     timers: Handle,
@@ -181,7 +181,7 @@ pub struct Components {
 
 impl Components {
     /// # Errors
-    /// If its thread cannot be started.
+    /// If the arbiter's thread cannot be started.
     pub fn start() -> io::Result<Self> {
         let (ready, started) = reply::channel();
         thread::Builder::new().name("actinic-entities".into()).spawn(move || {

@@ -1,4 +1,4 @@
-//! The text of an export: its syntax, and the stored values of users within it.
+//! The text of an export: its syntax, and how it represents the values that users have stored.
 
 pub mod json;
 pub mod values;

@@ -1,6 +1,7 @@
 //! The metrics of the ledgers in this process. `docs/reference/metrics.md` lists them.
 //!
-//! They change only with a ledger. A gauge for an age has its start, which a scrape converts. So it grows even in a stalled host.
+//! The metrics change only when a ledger changes. A gauge for an age holds the start time, which a scrape converts to the age. So the age
+//! grows even in a stalled host.
 
 use std::sync::{Arc, LazyLock};
 
@@ -69,7 +70,7 @@ pub fn count_storage_error() {
     METRICS.lock().storage_errors.add(1.0);
 }
 
-/// The part that one ledger adds to the metrics, until it is dropped.
+/// The contribution of one ledger to the metrics. Dropping the share removes it.
 pub struct Share(Backlog);
 
 impl Share {

@@ -1,10 +1,11 @@
 //! Links between the replicas of a service: ordered packets in both directions, until the link closes.
 //!
-//! A link is a connection with the [handshake](actinic_actors_wire::net) of a cluster. Each replica has a certificate of its own, which its entry in
-//! the directory names, and both ends prove the secret of the service. A link does not resume: the receipts of calls cover a loss.
+//! A link is a connection with the [handshake](actinic_actors_wire::net) of a cluster. Each replica has its own certificate, which the
+//! replica's entry in the directory names. Both ends prove that they have the secret of the service. A link does not resume: the receipts
+//! of calls cover a loss.
 //!
 //! Invariants:
-//! - The events of a link are `Opened`, its packets, and `Closed`. One that never opens has only `Closed`.
+//! - The events of a link are `Opened`, its packets, and `Closed`. A link that never opens has only `Closed`.
 //! - A link that carries nothing, not even a keepalive, closes after [`SILENCE_MAX`].
 
 #[cfg(feature = "tls")]
@@ -44,11 +45,11 @@ pub enum LinkEvent {
 /// Receives the events of all links of a replica. It must not block.
 pub type OnLinkEvent = Arc<dyn Fn(LinkId, LinkEvent) + Send + Sync>;
 
-/// No method blocks, or reports an event before it returns.
+/// No method blocks, and no method reports an event before it returns.
 pub trait Network: Send + Sync {
     fn endpoint(&self) -> Endpoint;
     fn dial(&self, to: &Endpoint) -> LinkId;
-    /// A packet for a closed link is dropped. It is not empty, and has at most [`PACKET_BYTES_MAX`].
+    /// A packet for a closed link is dropped. A packet must not be empty or larger than [`PACKET_BYTES_MAX`].
     fn send(&self, link: LinkId, packet: Bytes);
     fn close(&self, link: LinkId);
 }

@@ -26,8 +26,8 @@ use super::{AutoscalerEffect, AutoscalerSettings, ClusterDemand, Instance};
 const REPORT_MS: u64 = 600_000;
 const REPORTS_MAX: usize = 100;
 
-/// The shell calls [`on_found`](Self::on_found) for what its provider already has. Then it reports each answer of the cluster, or
-/// the lack of one, a few times a second. It MUST request an answer only after it has passed on the previous one.
+/// The shell calls [`on_found`](Self::on_found) for each instance that its provider already has. Then it reports each answer of the
+/// cluster, or the lack of one, a few times a second. The shell MUST request an answer only after it has passed on the previous one.
 pub struct AutoscalerCore {
     kinds: SortedMap<String, KindState>,
     instances: SortedMap<String, InstanceState>,
@@ -66,10 +66,10 @@ impl AutoscalerCore {
         }
     }
 
-    /// The start of an instance has failed, or the provider has found it ended.
+    /// The start of an instance has failed, or the provider has found that the instance has ended.
     pub fn on_ended(&mut self, now: Millis, instance: Instance, why: &str, effects: &mut Vec<AutoscalerEffect>) {
         let Some(kind) = self.kinds.get_mut(&instance.kind) else { return };
-        // The remains of an earlier autoscaler are stopped, and do not pause their kind.
+        // An unknown instance was left by an earlier autoscaler. It is stopped, and does not pause its kind.
         let phase = InstancePhase::Starting { since: now, has_failed: true };
         let state = self.instances.entry(instance.name.clone()).or_insert(InstanceState { id: instance, phase });
         state.on_ended(now, why, kind, effects);
@@ -96,7 +96,7 @@ impl AutoscalerCore {
         self.instances.remove(name);
     }
 
-    /// The cluster does not answer. This time counts neither as idle nor as a time of demand.
+    /// The cluster does not answer. The silence counts neither as idle time nor as time with demand.
     pub fn on_silence(&mut self, now: Millis) {
         for state in self.instances.values_mut() {
             state.touch(now);
@@ -286,8 +286,8 @@ impl AutoscalerCore {
         }
     }
 
-    /// A node with a vote in the control store is drained last and alone, and only while all voters are alive. Each node checks
-    /// only that the majority survives its own end.
+    /// A node with a vote in the control store is drained last and alone, and only while all voters are alive. The core must ensure
+    /// this, since each node checks only that the majority survives the end of that one node.
     fn drain_idle(
         &mut self,
         now: Millis,

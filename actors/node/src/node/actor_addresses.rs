@@ -25,7 +25,7 @@ use super::{
     NodeShared,
 };
 
-/// The time that a node at its end waits for the control store, to complete its history.
+/// How long an ending node waits for the control store in order to complete the node's history.
 const SAVE_WAIT_MAX: Duration = Duration::from_millis(300);
 
 #[derive(Default)]
@@ -115,7 +115,7 @@ impl ActorAddresses {
         }
     }
 
-    /// Gives the task events and the output of this node to another one.
+    /// Gives the task events and the output of this node to the node `heir`.
     pub(super) async fn hand_history_over(&self, heir: NodeId) {
         if let Some(server) = self.state.get() {
             let _ = server.send(HandOver(heir)).await;

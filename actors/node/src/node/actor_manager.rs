@@ -1,8 +1,9 @@
 //! The actor manager: places actors, restarts them, and sends their status to callers. [`core`] decides; this actor carries out the
 //! effects.
 //!
-//! Every node runs one for the actors that its processes create. These actors end with their owner, and so with the node. The
-//! head's also manages new detached actors, and saves their records in the control store. After its loss, other nodes take them over.
+//! Every node runs a manager for the actors that its processes create. These actors end with their owner, and so with the node. The
+//! head's manager also manages new detached actors, and saves their records in the control store. If the head is lost, other nodes take
+//! those actors over.
 
 pub mod core;
 mod record_writer;
@@ -205,7 +206,7 @@ fn to_manager(shared: &NodeShared, LinkedActor { id, owner }: LinkedActor, reque
     }
 }
 
-/// Sets the endpoints of a host on this node as the process `to` can use them. The Unix socket is included only if `to` can reach it.
+/// Sets the endpoints of a host on this node to those that the process `to` can use. The Unix socket is included only if `to` can reach it.
 fn seen_by(shared: &NodeShared, to: ProcessId, place: ActorStatus) -> ActorStatus {
     match place {
         ActorStatus::Alive { process, .. } if process.node == shared.spec.id => {
@@ -215,7 +216,7 @@ fn seen_by(shared: &NodeShared, to: ProcessId, place: ActorStatus) -> ActorStatu
     }
 }
 
-/// The job of a detached actor's workers, which does not end with the driver.
+/// The job for the workers of a detached actor. This job does not end with the driver.
 fn outliving(code: &JobCode) -> JobCode {
     let job = JobId(code.job.0 | JobId::DETACHED);
     JobCode { job, driver: ProcessId::manager(code.driver.node), ..code.clone() }

@@ -36,8 +36,8 @@ impl fmt::Display for Misadvertised {
 }
 
 impl NodeSettings {
-    /// The default address to listen on, with any free port: loopback; or, if a node in `join` has another address, this machine's
-    /// address on the route to that node.
+    /// The default address to listen on, with any free port. The default is loopback, unless a node in `join` has another address. Then it
+    /// is this machine's address on the route to that node.
     ///
     /// # Errors
     /// [`NodeError::NoCluster`] if no address in `join` can be resolved or reached.
@@ -97,7 +97,7 @@ fn joined_nodes(settings: &NodeSettings) -> impl Iterator<Item = &str> {
 }
 
 /// Refuses a loopback address if another node of the cluster is on another machine. That node could not connect, and would declare
-/// this one dead.
+/// this node dead.
 pub(super) fn check_reach<'a>(
     settings: &NodeSettings,
     others: impl IntoIterator<Item = &'a str>,
@@ -149,7 +149,7 @@ pub(super) fn own_addresses(address: &str) -> impl Iterator<Item = SocketAddr> +
     found(address).into_iter().filter(|at| UdpSocket::bind((at.ip(), 0)).is_ok())
 }
 
-/// The address on which a restarted node listens: the `former` one while this machine has it, or else that of the `advertised` name.
+/// The address on which a restarted node listens: `former` if this machine still has it, or else the address of the `advertised` name.
 pub(super) fn listen_again(former: SocketAddr, advertised: Option<&str>) -> SocketAddr {
     let is_own = UdpSocket::bind((former.ip(), 0)).is_ok();
     if is_own {
@@ -158,19 +158,21 @@ pub(super) fn listen_again(former: SocketAddr, advertised: Option<&str>) -> Sock
     let Some(name) = advertised else { return former };
     let Some(own) = own_addresses(name).next() else { return SocketAddr::new(former.ip(), former.port()) };
     let mut ip = own.ip();
-    // Debian resolves the machine's own name to loopback, unlike the other machines.
+    // On Debian, the machine's own name resolves to loopback, but other machines resolve it differently.
+    // So the node listens on all addresses.
     if is_loopback(ip) && !name.starts_with("localhost:") {
         ip = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     }
     SocketAddr::new(ip, former.port())
 }
 
-/// The host at which other machines reach the workers of a node with this `address`. A forwarded port leads only to the node.
+/// The host at which other machines reach the workers of a node with this `address`. `None` for a forwarded port, since that leads
+/// only to the node.
 pub(super) fn host_of_workers(settings: &NodeSettings, address: &str) -> Option<String> {
     if settings.advertise.is_none() {
         return address.rsplit_once(':').map(|(host, _)| bare(host).to_owned());
     }
-    // A certificate of the operator is valid only for the name.
+    // An IP address cannot be used with a certificate of the operator, which is valid only for the name.
     let is_direct = |at: &SocketAddr| at.port() == settings.listen.port() && settings.tls.files.is_none();
     own_addresses(address).find(|at| !is_loopback(at.ip()) && is_direct(at)).map(|at| at.ip().to_string())
 }

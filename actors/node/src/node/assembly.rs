@@ -1,11 +1,11 @@
-//! Lets nodes start in any order: a new node waits until its cluster exists, or until it may found it.
+//! Lets nodes start in any order: a new node waits until its cluster exists, or until the node may found the cluster.
 //!
 //! All nodes can have the same list of *heads*. A listed node that waits answers at its address, as a member of cluster 0.
 //!
-//! The founder is the head with a restored backup, or else the first one.
+//! The founder is the head with a restored backup, or else the first head in the list.
 //!
-//! Invariant: a head founds a cluster only if all other heads answer that they wait. A restored one does not answer. So a replaced
-//! disk or a cut network never causes a second cluster, and a restore never an empty one.
+//! Invariant: a head founds a cluster only if all other heads answer that they wait. A restored head does not answer. So a replaced
+//! disk or a cut network never causes a second cluster, and a restore never results in an empty cluster.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
@@ -67,7 +67,8 @@ impl Assembly {
             let why = "--heads needs the same ACTINIC_TOKEN on all nodes; `actinic token --new` prints one";
             return Err(NodeError::Refused(why.to_owned()));
         }
-        // This check precedes any connection. It leaves `join` out for the default address to listen on, which suits those nodes.
+        // This check precedes any connection. Without a given address to listen on, it ignores `join`, since the default address is
+        // chosen to suit those nodes.
         let join = if self.has_listen { settings.join.clone() } else { None };
         address::check(&NodeSettings { join, ..settings.clone() })?;
         let waits_to_join = !options.may_found && !self.wait.is_zero();
@@ -114,7 +115,8 @@ impl Assembly {
                 Err(error) => error,
             };
             let why = sentence(&obstacle);
-            // One refusal can come from a head that stops waiting. A starting head of this machine has not published its token.
+            // A refusal is final only if it repeats, since a single one can come from a head that stops waiting. It is also not final while
+            // a starting head on this machine has yet to publish its token.
             let lacks_token = settings.token.is_none() && !run_dir::starting().is_empty();
             let is_final = why == reported && !may_pass(&obstacle) && !lacks_token;
             if is_final || began.elapsed() >= self.wait {
@@ -138,7 +140,7 @@ impl Assembly {
         }
     }
 
-    /// Takes the first of the heads that leads to this node and has a free port.
+    /// Takes the first address in `heads` that leads to this node and has a free port.
     fn take_place(
         &self,
         heads: &str,
@@ -167,7 +169,7 @@ impl Assembly {
         Ok(Some(Place { address: head.to_owned(), _listener: listener, _server: server }))
     }
 
-    /// The address to listen on, if this node can be the head with this address.
+    /// The address to listen on, if this node can be the head at the address `head`.
     fn listen_for(&self, head: &str, settings: &NodeSettings) -> Option<SocketAddr> {
         let (host, port) = head.rsplit_once(':')?;
         let port = port.parse().ok()?;
@@ -184,7 +186,8 @@ impl Assembly {
             let leads_to_given = own.any(|at| at == given || covers_port);
             return leads_to_given.then_some(given);
         }
-        // Debian resolves the machine's own name to loopback, unlike the other machines.
+        // On Debian, the machine's own name resolves to loopback, but other machines resolve it differently.
+        // So the node listens on all addresses.
         let is_name = host != "localhost" && address::bare(host).parse::<IpAddr>().is_err();
         own.next().map(|at| match at.ip() {
             IpAddr::V4(ip) if ip.is_loopback() && is_name => (Ipv4Addr::UNSPECIFIED, port).into(),

@@ -1,18 +1,18 @@
 //! Backups of a cluster, and new clusters from them.
 //!
 //! A backup has the rows of the control store at one moment (`cut`), and the executables of the detached actors. It has no token
-//! and no key. `file` is its format, which is the same for any number of shards. The node that leads the first shard writes it
-//! (`source`), and a tool receives it (`fetch`). [`restore()`] puts it into a folder, and the first node with that folder divides
-//! its rows among the new shards.
+//! and no key. `file` defines its format, which is the same for any number of shards. The node that leads the first shard writes the
+//! backup (`source`), and a tool receives it (`fetch`). [`restore()`] puts the backup into a folder, and the first node with that folder
+//! divides the rows among the new shards.
 //!
 //! Invariants:
-//! - A backup has every write that was acknowledged before it was requested.
+//! - A backup has every write that was acknowledged before the backup was requested.
 //! - A backup gets its name only after its checksum is verified and it is on disk.
 //! - A restore changes none of its sources.
 //!
 //! A cluster sends up to four backups at a time. After a restore, submissions keep their logs; unfinished ones are `LOST`, and new ids
-//! begin far beyond the old ones. A restore from folders needs a voter of each shard. A single folder of three lacks what had not
-//! reached it, so the command prints the age of its state.
+//! begin far beyond the old ones. A restore from folders needs a voter of each shard. The folder of one voter out of three may lack the
+//! latest writes, so the command prints the age of the restored state.
 
 mod cut;
 mod fetch;
@@ -35,9 +35,9 @@ pub use self::{fetch::Backup, restore::restore};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupSummary {
-    /// The id of the cluster that it was taken from.
+    /// The id of the cluster that the backup was taken from.
     pub cluster: String,
-    /// The time of its state. A replica in a folder may not show it.
+    /// The time of the backup's state. It can be unknown if the source is a replica in a folder.
     pub taken_at: Option<SystemTime>,
     /// The number of rows of the control store.
     pub rows: u64,
@@ -45,7 +45,7 @@ pub struct BackupSummary {
     pub executables: u64,
     /// The size of the file.
     pub bytes: u64,
-    /// What it may lack, one sentence each.
+    /// What the backup may lack, in one sentence for each warning.
     pub warnings: Vec<String>,
 }
 

@@ -1,11 +1,11 @@
 //! Enforces the CPUs and the memory of leases by cgroup v2 (Linux, `Documentation/admin-guide/cgroup-v2.rst`).
 //!
-//! The operator delegates a cgroup to the node. Each worker gets a cgroup below it, with the limits of its current lease.
+//! The operator delegates a cgroup to the node. Each worker gets a child cgroup, with the limits of the worker's current lease.
 //!
 //! - A resource that the lease does not name is not limited.
 //! - The memory limit is the demand plus what the worker uses when the lease begins, since an idle worker keeps its earlier pages.
 //!
-//! Limits are off by default: a writable cgroup is not thereby delegated, and a limit slows tasks that have threads of
+//! Limits are off by default: a writable cgroup is not necessarily delegated, and a limit slows tasks that have threads of
 //! their own.
 
 use std::{
@@ -33,7 +33,7 @@ impl Cgroups {
     /// Enables the controllers below `root`.
     ///
     /// # Errors
-    /// If it is no cgroup v2 with the controllers `cpu` and `memory`, or cannot be written.
+    /// If `root` is not a cgroup v2 with the controllers `cpu` and `memory`, or cannot be written.
     pub(super) fn open(root: &Path, node: NodeId) -> io::Result<Self> {
         let refused = |reason: String| {
             let hint =
@@ -76,7 +76,7 @@ impl Cgroups {
         fs::write(folder.join("memory.max"), memory)
     }
 
-    /// Removes the cgroup of a worker that has ended. Returns whether the kernel has killed it at its own memory limit.
+    /// Removes the cgroup of a worker that has ended. Returns whether the kernel has killed the worker at that cgroup's memory limit.
     pub(super) fn release(&self, worker: WorkerId) -> bool {
         let folder = self.of(worker);
         let events = fs::read_to_string(folder.join("memory.events")).unwrap_or_default();

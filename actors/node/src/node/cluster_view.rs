@@ -64,7 +64,7 @@ impl ClusterView {
     }
 }
 
-/// Whether most voters of a shard are healthy, and on those `nodes` that are not lost.
+/// Whether a majority of a shard's voters are healthy and run on `nodes` that are not lost.
 fn keeps_majority(
     voters: &Addresses,
     healthy: &SortedSet<ReplicaId>,
@@ -86,16 +86,16 @@ fn votes(row: &GcsMembers, node: &NodeInfo) -> bool {
     row.voters.iter().any(|voters| voters.contains_key(&replica_of(node.spec.id)))
 }
 
-/// What this node knows of the others.
+/// The state that this node keeps about the other nodes.
 pub(super) struct ClusterState {
     view: RwLock<Arc<ClusterView>>,
-    /// The nodes to which this one is connected.
+    /// The nodes to which this node is connected.
     connected: RwLock<SortedMap<NodeId, NodeSpec>>,
     /// Addresses of the control store's shards when the node started.
     given: Vec<Vec<String>>,
-    /// The replica ids of all nodes with a folder, also of dead ones. A node is added here before it is in the view.
+    /// The replica ids of all nodes with a folder, including dead nodes. A node is added here before it is in the view.
     in_folders: RwLock<SortedSet<ReplicaId>>,
-    /// The latest reports of this node and of the connected ones, if they have replicas.
+    /// The latest reports of this node and of the connected nodes, if they have replicas.
     reports: RwLock<SortedMap<NodeId, Vec<ReplicaReport>>>,
 }
 
@@ -123,7 +123,7 @@ impl ClusterState {
         }
     }
 
-    /// Whether any node has had a folder, from which the control store can return.
+    /// Whether any node has had a folder from which the control store can restart.
     pub(super) fn has_folders(&self) -> bool {
         !self.in_folders.read().is_empty()
     }
@@ -197,7 +197,7 @@ impl ClusterState {
         self.connected.read().get(&node).map_or(0, |spec| spec.object_store_bytes)
     }
 
-    /// The head, whether or not it is connected, while it is alive.
+    /// The head node while it is alive, whether or not it is connected.
     pub(super) fn head(&self) -> Option<NodeId> {
         let connected = self.connected.read().values().find(|spec| spec.head).map(|spec| spec.id);
         if connected.is_some() {
@@ -220,9 +220,9 @@ impl NodeShared {
         view.nodes.iter().filter(|info| votes(&view.row, info)).map(|info| info.spec.id).collect()
     }
 
-    /// Tells the other nodes how the replicas of this one fare, if that has changed.
+    /// Reports the state of this node's replicas to the other nodes, if that state has changed.
     pub(super) fn set_replica_reports(&self, own: Vec<ReplicaReport>) {
-        // Sent under the lock, so that no node gets an earlier report last.
+        // The report is sent under the lock, so that no node gets an old report after a newer one.
         let mut reports = self.cluster.reports.write();
         let former = reports.get(&self.spec.id).map(Vec::as_slice).unwrap_or_default();
         if former != own {
@@ -231,7 +231,7 @@ impl NodeShared {
         }
     }
 
-    /// Tells a node that has connected how the replicas of this one fare.
+    /// Reports the state of this node's replicas to a node that has connected.
     pub(super) fn send_replica_reports(&self, node: NodeId) {
         if let Some(own) = self.cluster.reports.read().get(&self.spec.id) {
             self.router.to_node(node, &ReplicaReport::message(own));

@@ -1,8 +1,8 @@
 //! The join token and the certificates of a node.
 //!
 //! A head generates what its settings do not provide. A joining node gets the cluster's certificate from another node, after it has
-//! shown the token. So all nodes present the same certificate, and any of them can accept new nodes. [`actinic_actors_wire::net::tls`] explains
-//! how connections use it. The certificate of a token that was made beforehand derives from its secret.
+//! shown the token. So all nodes present the same certificate, and any of them can accept new nodes. [`actinic_actors_wire::net::tls`]
+//! explains how connections use the certificate. If a token was made before its cluster, the certificate derives from the token's secret.
 //!
 //! While the token is rotated, a node has the previous credentials, too.
 //!
@@ -70,8 +70,8 @@ pub(super) fn found(
         };
         let named = token.fingerprint;
         let identity = match known {
-None if named.is_none() => Identity::at(&folder.join(IDENTITY)).map_err(refused)?,
-Some(identity) if named.is_none_or(|named| named == identity.fingerprint()) => identity,
+            None if named.is_none() => Identity::at(&folder.join(IDENTITY)).map_err(refused)?,
+            Some(identity) if named.is_none_or(|named| named == identity.fingerprint()) => identity,
             _ => {
                 return Err(NodeError::Refused(format!(
                     "the token names another certificate than the one in {}. For a new or restored cluster, unset ACTINIC_TOKEN, or \
@@ -88,8 +88,8 @@ Some(identity) if named.is_none_or(|named| named == identity.fingerprint()) => i
     Ok((membership.with_tls(tls), token.to_string(), given_shards))
 }
 
-/// The certificate of a node with this folder. A folder of release a10b2ba6 has it beside itself, and
-/// gets a copy.
+/// The certificate of a node with this folder. Release a10b2ba6 keeps the certificate beside the folder; such a certificate is copied
+/// into the folder.
 fn identity_in(folder: &Path) -> Result<Option<Identity>, NodeError> {
     let inside = folder.join(IDENTITY);
     let mut beside = folder.as_os_str().to_owned();
@@ -123,7 +123,7 @@ pub fn new_token() -> Result<String, NodeError> {
     Ok(token.to_string())
 }
 
-/// Writes both tokens as the cluster prints them, so that they can be compared. An empty one counts as none.
+/// Rewrites the current and the previous token as the cluster prints them, so that they can be compared. An empty token counts as none.
 pub(super) fn normalise(settings: &mut NodeSettings, options: &mut NodeOptions) -> Result<(), NodeError> {
     for token in [&mut settings.token, &mut options.previous_token] {
         let Some(given) = token.take() else { continue };
@@ -138,7 +138,8 @@ pub(super) fn normalise(settings: &mut NodeSettings, options: &mut NodeOptions) 
     Ok(())
 }
 
-/// Credentials of a node that has not found its cluster. It can answer callers only if its certificate needs no other node.
+/// Credentials of a node that has not found its cluster. The node can answer callers only if it has its certificate without asking
+/// another node.
 pub(super) fn of_newcomer(settings: &NodeSettings, options: &NodeOptions) -> Result<Membership, NodeError> {
     let files = settings.tls.files.as_ref();
     let current = of_token(settings.token.as_deref(), files)?;
@@ -192,7 +193,7 @@ pub(super) fn with_previous(
     }
     match with_identity(previous, settings, nodes) {
         Ok(previous) => membership.with_previous(previous).map_err(refused),
-        // In the second round of a rotation, no node may be left that hands the certificate out.
+        // In the second round of a rotation, there may be no node left that hands out the previous certificate.
         Err(NodeError::Net(error)) if error.is_about_credentials() => Ok(membership),
         Err(error) => Err(error),
     }
@@ -201,7 +202,7 @@ pub(super) fn with_previous(
 /// The label with the beginnings of the fingerprints in a node's tokens, separated by a dot. They are no secret.
 pub const TOKENS_LABEL: &str = "actinic/tokens";
 
-/// Labels a new node with its tokens. Refuses the node if it shares no token with some living node, which would be cut off from it.
+/// Labels a new node with its tokens. Refuses the node if it shares no token with some living node, since the two could not connect.
 pub(super) fn announce_tokens(spec: &mut NodeSpec, tokens: [Option<&str>; 2], gcs: &GcsPort) -> Result<(), NodeError> {
     let own: Vec<String> = tokens.into_iter().flatten().filter_map(short_fingerprint).collect();
     if own.is_empty() {

@@ -63,7 +63,7 @@ pub(super) fn is_machine_busy() -> bool {
     static CPUS: OnceLock<usize> = OnceLock::new();
     let cpus = *CPUS.get_or_init(|| {
         let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
-        // One line for each CPU, after one for all.
+        // The file has one line for all CPUs together, and then one for each CPU.
         stat.lines().filter(|line| line.starts_with("cpu")).count().saturating_sub(1)
     });
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
@@ -99,7 +99,7 @@ pub(super) fn fresh_token() -> io::Result<String> {
 /// The limit of open files that a node requests.
 const FILES_MAX: u64 = 1 << 17;
 
-/// Raises the soft limit of open files, since a hub has connections from all nodes. The listener gets half of it.
+/// Raises the soft limit of open files, since a hub has connections from all nodes. The listener gets half of that limit.
 pub(super) fn net_limits() -> NetLimits {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let wanted = maximum.unwrap_or(FILES_MAX).min(FILES_MAX);

@@ -1,14 +1,16 @@
 //! Keeps room for the control store on the disk that it shares with executables and working folders.
 //!
 //! The node refuses its own writes that would use the [reserve](DiskRoom::reserve_bytes). The writes of programs cannot be refused. So
-//! while less than the reserve is free, it deletes unused executables, and then ends the programs in the working folder that has
+//! while less than the reserve is free, the node deletes unused executables, and then ends the programs in the working folder that has
 //! grown most.
 //!
-//! Invariant: no program is ended unless its folder has grown by a quarter of the reserve, so others can fill the disk unnoticed.
+//! Invariant: no program is ended unless its folder has grown by a quarter of the reserve. So if something else fills the disk, the node
+//! ends no program.
 //!
-//! The disk with the executables has a *reserve* for the control store: a fifth of it, and at most 512 MiB. An upload or a driver that
-//! would use the reserve is refused. If a job writes into the reserve from its working folder, the node ends its processes there, and
-//! deletes the folder. Up to four unused executables and uploads stay, within a tenth of the disk or 2 GiB, until their room is needed.
+//! The disk with the executables has a *reserve* for the control store: a fifth of the disk, and at most 512 MiB. An upload or a driver
+//! that would use the reserve is refused. If a job writes into the reserve from its working folder, the node ends the job's processes
+//! there, and deletes the folder. Up to four unused executables and uploads stay, within a tenth of the disk or 2 GiB, until their room is
+//! needed.
 
 use std::{fs, io, os::unix::fs::MetadataExt, path::Path, sync::Arc, time::Duration};
 
@@ -21,7 +23,7 @@ use super::{submissions, takeover, worker_pool::WorkerPoolEvent, NodeShared};
 const LOOK: Duration = Duration::from_millis(250);
 const RESERVE_BYTES_MAX: u64 = 512 << 20;
 const UNUSED_BYTES_MAX: u64 = 2 << 30;
-/// The folders are measured again only after so much more was written to the disk.
+/// The folders are measured again only after this many further bytes were written to the disk.
 const STEP_BYTES: u64 = 1 << 20;
 
 /// The size of a file system, and its free bytes.
@@ -32,7 +34,7 @@ pub(super) struct DiskRoom {
 }
 
 impl DiskRoom {
-    /// `None` if it is not known.
+    /// `None` if the size of the file system is unknown.
     pub(super) fn of(folder: &Path) -> Option<Self> {
         let found = rustix::fs::statvfs(folder).ok()?;
         if found.f_blocks == 0 {
@@ -118,7 +120,8 @@ fn release_inherited(shared: &NodeShared) -> io::Result<()> {
     Ok(())
 }
 
-/// Ends the driver and the workers that run in the folder of a package, and deletes it. A later worker gets it unpacked again.
+/// Ends the driver and the workers that run in the folder of a package, and deletes the folder. A later worker gets the package unpacked
+/// again.
 async fn end_users(shared: &Arc<NodeShared>, package: ExecutableHash, grown_bytes: u64) {
     let why = format!(
         "its job has written {} MB to its working folder, and node {} needs that room for its control store; write large files \

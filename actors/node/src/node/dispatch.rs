@@ -146,7 +146,7 @@ impl FrameHandler for WorkerHandler {
 
     fn closed(&mut self, reason: &str) {
         actinic_actors_base::log!(debug, process = %self.process, reason, "the connection to a process has closed");
-        // The object manager gets the end of the process here, so that it follows all messages of that process.
+        // The object manager is notified here, so that the notice arrives after all messages of the ended process.
         self.shared.objects(ObjectEvent::ProcessDied(self.process));
         if self.process != self.code.driver {
             // The worker pool reports the end of the process, with its exit status.
@@ -208,7 +208,7 @@ impl RemoteNodeHandler {
                 shared.local(LocalSchedulerEvent::ProcessDied(process));
                 shared.global(GlobalSchedulerEvent::ProcessDied(process));
                 shared.objects(ObjectEvent::ProcessDied(process));
-                // Report the end before the new statuses of its actors, so that callers first read the last answers of the ended process.
+                // The end of the process is reported before the new statuses of its actors, so that callers first read its last answers.
                 shared.router.to_all_processes(&NodeToWorker::ProcessDied { process, reason: reason.clone() });
                 shared.actors(ActorManagerEvent::ProcessDied(process, reason));
             }
@@ -275,7 +275,7 @@ impl FrameHandler for RemoteNodeHandler {
     }
 }
 
-/// A session with a node has opened. Messages to it wait until the handler is started.
+/// A session with a node has opened. Messages to that node wait until the returned handler is started.
 pub(super) fn add_node(shared: &Arc<NodeShared>, spec: NodeSpec) -> RemoteNodeHandler {
     let sender = FrameSender::new();
     shared.router.add_node(spec.id, sender.clone());

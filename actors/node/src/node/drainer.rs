@@ -1,14 +1,14 @@
-//! Drains a node: moves its actors and the last copies of objects to other nodes, and ends it when nothing is left to lose.
+//! Drains a node: moves its actors and the last copies of objects to other nodes, and ends the node when nothing is left to lose.
 //!
 //! At each tick of a drain:
 //!
-//! 1. The local scheduler recalls the leases of tasks, and requests the managers of actors to move them. Work in a bundle
+//! 1. The local scheduler recalls the leases of tasks, and asks the managers of actors to move their actors. Work in a bundle
 //!    follows when the global scheduler of its group has moved the bundle.
 //! 2. The worker pool ends the workers that no other process needs. Workers hand their objects over first.
 //! 3. Other nodes are requested to keep copies of objects ([`core`] chooses them).
 //! 4. Once nothing else is left, the node requests the [permit](super::gcs_membership::core::Permits) to leave.
 //!
-//! The load report of the node names everything that it still waits for. All nodes know which others are drained, and avoid them.
+//! The load report of the node names everything that the drain still waits for. All nodes track the draining nodes, and avoid them.
 
 pub mod core;
 mod observers;
@@ -44,7 +44,7 @@ const KILL_WAIT_MAX: Duration = Duration::from_millis(500);
 /// A longer grace time could overflow the clock.
 const GRACE_MAX: Duration = Duration::from_secs(1 << 30);
 
-/// A message of another node, or of this one.
+/// A message from another node, or from this node.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct DrainerEvent(pub(super) NodeId, pub(super) DrainMessage);
@@ -67,7 +67,7 @@ impl NodeShared {
     }
 }
 
-/// Drains this node until it is empty, or for its grace time. Submissions that still run get SIGTERM before that ends.
+/// Drains this node until it is empty, or until its grace time ends. Submissions that still run get SIGTERM before the grace time ends.
 pub(super) async fn drain_for_grace(shared: &NodeShared) {
     let grace = shared.lifecycle.options.grace;
     if grace.is_zero() {
@@ -100,7 +100,7 @@ pub(super) async fn drain_for_grace(shared: &NodeShared) {
     }
 }
 
-/// Ends the workers of tasks with a cause by which their owners count no retry.
+/// Ends the workers of tasks. The cause is a planned end, so the owners of the tasks do not count a retry.
 async fn end_running_tasks(shared: &NodeShared) {
     let (leases, _) = shared.addresses.workers().await.unwrap_or_default();
     let workers: Vec<_> = leases.iter().filter(|lease| !lease.owner.is_manager()).map(|lease| lease.worker).collect();
@@ -114,7 +114,7 @@ async fn end_running_tasks(shared: &NodeShared) {
     }
 }
 
-/// Whether the control store lets this node leave. Only a node that is `ready` for that has a permit.
+/// Whether the control store lets this node leave. The node requests a permit only if `is_ready` is set.
 async fn ask_to_leave(shared: &Arc<NodeShared>, is_ready: bool) -> Leave {
     let view = shared.cluster_view();
     let healthy = shared.healthy_replicas(&view);
@@ -133,7 +133,7 @@ async fn ask_to_leave(shared: &Arc<NodeShared>, is_ready: bool) -> Leave {
     }
 }
 
-/// Collects what this node still has. `None` once it ends.
+/// Collects what this node still has. `None` once the node ends.
 async fn survey(shared: &Arc<NodeShared>, is_ready: bool) -> Option<Survey> {
     // Request the permit before the survey, since the node can get further work while it waits for the control store.
     let leave = ask_to_leave(shared, is_ready).await;
@@ -150,7 +150,7 @@ async fn survey(shared: &Arc<NodeShared>, is_ready: bool) -> Option<Survey> {
     })
 }
 
-/// If this node is drained, gives its task events and output to a node that stays; to one with a replica if possible.
+/// If this node is draining, gives its task events and output to a node that stays. A node with a replica is preferred.
 pub(super) async fn hand_history_over(shared: &NodeShared) {
     let draining = shared.lifecycle.draining.lock().clone();
     let stays = |node: &NodeId| !draining.contains(node) && shared.router.has_node(*node);

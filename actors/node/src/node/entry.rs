@@ -1,6 +1,6 @@
-//! How a starting node enters its cluster: it founds one, joins one, or returns to that of its [predecessor](super::restart).
+//! How a starting node enters its cluster: it founds one, joins one, or returns to the cluster of its [predecessor](super::restart).
 //!
-//! It connects to the first shard of the control store, which lists the others.
+//! The node connects to the first shard of the control store, which lists the other shards.
 //!
 //! Invariant: a start that fails or is killed can be repeated.
 
@@ -118,7 +118,8 @@ pub(super) fn connect(
             backup::unpack(kept.path(), &shards).map_err(|error| kept.unusable(error.to_string()))?;
         }
     }
-    // The advertised name may not resolve yet. A certificate of the operator is valid only for that name.
+    // The node tries its local address first, since the advertised name may not resolve yet. This does not work with a certificate of
+    // the operator, which is valid only for that name.
     let is_own_first = !shards.is_empty() && settings.advertise.is_some() && settings.tls.files.is_none();
     let config = ServerConfig { listen: bound, membership: membership.clone(), shards, limits: detect::net_limits() };
     let server = GcsServer::start_with(listener, config, callers.connection_sink())?;
@@ -126,7 +127,7 @@ pub(super) fn connect(
     let reach = |shards: &[Vec<String>]| {
         let mut contacts = shards.to_vec();
         for (shard, addresses) in contacts.iter_mut().enumerate() {
-            // Other nodes may join through this one before it has read the control store.
+            // Other nodes may join through this node before it has read the control store.
             server.set_known(shard, addresses.clone());
             if is_own_first {
                 addresses.insert(0, local_address(bound).to_string());
@@ -192,8 +193,8 @@ fn choose_way(
     Ok(())
 }
 
-/// Waits a moment for a founder that still prepares the control store, and would declare this node dead. The cluster has
-/// the id of its founder, which registers after that.
+/// Waits briefly until the founder has prepared the control store, since the founder would otherwise declare this node dead. The
+/// founder registers after that preparation, and its id is the id of the cluster.
 fn await_founding(gcs: &RemoteGcs, cluster: u128) -> Result<GcsMembers, NodeError> {
     let began = Instant::now();
     while matches!(gcs.node_info(NodeId(cluster)), Ok(None)) && began.elapsed() < LEADER_WAIT_MAX {
@@ -206,7 +207,7 @@ fn await_founding(gcs: &RemoteGcs, cluster: u128) -> Result<GcsMembers, NodeErro
     Ok(row)
 }
 
-/// Whether no process listens at an address. Silence proves nothing.
+/// Whether no process listens at an address. A timeout proves nothing, so it gives `false`.
 fn is_vacant(address: &str) -> bool {
     let Ok(mut resolved) = address.to_socket_addrs() else { return true };
     resolved.all(|at| match TcpStream::connect_timeout(&at, PROBE_MAX) {
@@ -229,7 +230,7 @@ fn local_address(bound: SocketAddr) -> SocketAddr {
     }
 }
 
-/// Connects a restarted node to the control store, which needs the return of other nodes, too.
+/// Connects a restarted node to the control store. That can require other nodes to return, too.
 fn reconnect(membership: &Membership, shards: &[Vec<String>], within: Duration) -> Result<RemoteGcs, NodeError> {
     actinic_actors_base::log!(
         info,

@@ -1,9 +1,9 @@
-//! A folder through which the nodes of one machine share executables, so that each is copied and hashed once.
+//! A folder through which the nodes of one machine share executables, so that each executable is copied and hashed once.
 //!
-//! It has a hard link for each executable, named by its hash, and a symbolic link to that for each version of an original file.
+//! The folder has a hard link for each executable, named by its hash. Each version of an original file has a symbolic link to that name.
 //! Nodes make hard links of their own, so the folder can be deleted at any time. After any failure, a node copies or fetches the file.
 //!
-//! The folder must be on the file system of the run directory. It keeps each build until it is deleted.
+//! The folder must be on the file system of the run directory. Each build stays in the folder until the folder is deleted.
 
 use std::{
     fs::{self, Metadata},
@@ -53,7 +53,7 @@ impl ExecutableCache {
         fs::hard_link(self.folder.join(exe.to_string()), to)
     }
 
-    /// Adds the complete `copy` of a file. It is synchronised first, since the cache can outlive a crash of the machine.
+    /// Adds the complete `copy` of a file. The copy is synced to disk first, since the cache can outlive a crash of the machine.
     pub(super) fn insert(&self, original: &Metadata, exe: ExecutableHash, copy: &Path) {
         let synced = fs::File::open(copy).and_then(|file| file.sync_all());
         let linked = synced.and_then(|()| fs::hard_link(copy, self.folder.join(exe.to_string())));

@@ -59,7 +59,7 @@ pub struct ExecutableStore {
 /// The executables that no job has taken up.
 #[derive(Default)]
 struct Unused {
-    /// The released executables, the oldest first. Each has the size of its file plus that of its unpacked folder.
+    /// The released executables, the oldest first. Each comes with the total size of its file and its unpacked folder.
     released: VecDeque<(ExecutableHash, u64)>,
     /// The executables that an earlier node has left. They stay until this node has learned which of them are still needed.
     inherited: SortedSet<ExecutableHash>,
@@ -210,8 +210,8 @@ impl ExecutableStore {
         self.has(exe) || self.link_from_cache(exe)
     }
 
-    /// Marks an executable as unneeded. The latest one remains, because programs are often started again. So do up to [`UNUSED_MAX`],
-    /// within a budget of bytes.
+    /// Marks an executable as unneeded. The latest unused executable always remains, because programs are often started again. Up to
+    /// [`UNUSED_MAX`] remain if they fit a budget of bytes.
     pub fn unused(&self, exe: ExecutableHash) {
         let bytes = bytes_in(&self.path(exe)) + bytes_in(&self.folder_of(exe));
         let bytes_max = DiskRoom::of(&self.folder).map_or(u64::MAX, DiskRoom::unused_bytes_max);
@@ -249,7 +249,7 @@ impl ExecutableStore {
         }
     }
 
-    /// Deletes unused executables until the disk can take these bytes. The error has the room that is left otherwise.
+    /// Deletes unused executables until the disk can take `bytes` more bytes. If that is not enough, the error has the remaining room.
     pub(super) fn make_room(&self, bytes: u64) -> Result<(), DiskRoom> {
         while let Some(room) = DiskRoom::of(&self.folder)
             && !room.can_take(bytes)
@@ -275,7 +275,7 @@ impl ExecutableStore {
         file.write_all(bytes).map_err(|error| self.not_written(&error))
     }
 
-    /// The package with the folder to which its programs have added most bytes, and that number.
+    /// Finds the package for which programs have added the most bytes to the unpacked folder. Returns that growth and the package.
     pub(super) fn most_grown(&self) -> Option<(u64, ExecutableHash)> {
         let unpacked = self.unpacked_bytes.lock().clone();
         let growth = |(package, bytes)| (bytes_in(&self.folder_of(package)).saturating_sub(bytes), package);
@@ -285,7 +285,7 @@ impl ExecutableStore {
     /// Deletes the folder of a package, with all that its programs have written.
     pub(super) fn remove_folder(&self, package: ExecutableHash) {
         let _alone = self.unpacking.lock();
-        // Renamed first, so that no worker starts in a part of it.
+        // The folder is renamed first, so that no worker starts in a partly deleted folder.
         let doomed = self.folder.join("removing");
         let removed = restart::remove(&doomed).and_then(|()| fs::rename(self.folder_of(package), &doomed));
         if let Err(error) = removed.and_then(|()| restart::remove(&doomed)) {
@@ -337,7 +337,7 @@ impl ExecutableStore {
         written
     }
 
-    /// Copies a file by way of `draft`, which never remains. Returns the hash.
+    /// Copies a file by way of the temporary file `draft`, which is never left behind. Returns the hash.
     fn take_in(&self, from: &mut impl Read, draft: &Path) -> io::Result<ExecutableHash> {
         let copied = self.write_in(&mut |to| io::copy(from, to).map(drop), draft);
         if copied.is_err() {
@@ -454,7 +454,7 @@ impl IncomingExecutable {
 
 impl Drop for IncomingExecutable {
     fn drop(&mut self) {
-        // Fails after the file was renamed.
+        // For a complete executable this fails, since its file was renamed.
         let _ = fs::remove_file(&self.path);
     }
 }

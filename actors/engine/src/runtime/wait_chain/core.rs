@@ -1,7 +1,7 @@
-//! Decides whether a call is in a deadlock, and which call of that deadlock fails. A core.
+//! Decides whether a call is in a deadlock, and which call of that deadlock fails. The module does no I/O.
 //!
-//! A vertex is *stuck* if it remains after all that can end are removed. Whatever is unknown can end. Each process that examines a
-//! deadlock selects the same call: the least of those that block a mailbox or keep a resource.
+//! A vertex is *stuck* if it remains after every vertex that can end is removed. An unknown vertex can end. Each process that examines
+//! a deadlock selects the same call: the least of the calls that block a mailbox or keep a resource.
 
 use std::collections::VecDeque;
 
@@ -28,7 +28,7 @@ fn stuck(mut chains: Chains) -> Chains {
     }
 }
 
-/// The vertices that `from` waits for, directly or not, each with the one before it on a shortest path.
+/// The vertices that `from` waits for, directly or not, each with its predecessor on a shortest path.
 fn reached(chains: &Chains, from: WaitPoint) -> SortedMap<WaitPoint, WaitPoint> {
     let mut before = SortedMap::new();
     let mut open = VecDeque::from([from]);
@@ -44,7 +44,7 @@ fn reached(chains: &Chains, from: WaitPoint) -> SortedMap<WaitPoint, WaitPoint> 
     before
 }
 
-/// The cycle from `call` back to it, with the names, if it is the call that must fail.
+/// The cycle from `call` back to `call`, with the name of each vertex. `None` unless `call` is the call that must fail.
 #[must_use]
 pub fn cycle_to_break(chains: Chains, call: WaitPoint) -> Option<Vec<(WaitPoint, String)>> {
     let chains = stuck(chains);

@@ -1,7 +1,8 @@
 //! The keys and the expiry of the stored answers of idempotent calls.
 //!
-//! An answer is stored under its day. So one range deletes the old ones, and none is held in memory. Its id is a hash, so a *mark* beside
-//! it tells which entity it concerns. A mark has the form of an id, and begins with the *owner*: a hash of the entity's address.
+//! An answer is stored under its day. So one range deletion removes the old answers, and no answer is held in memory. The id of an answer
+//! is a hash, so a *mark* beside the answer tells which entity it concerns. A mark has the form of an id, and begins with the *owner*: a
+//! hash of the entity's address.
 
 use std::ops::Range;
 
@@ -13,7 +14,7 @@ use super::{
 };
 
 pub const DAY_MS: u64 = 86_400_000;
-/// The day of the answers that last until a run has them deleted.
+/// The day under which lasting answers are stored. They stay until a run requests their deletion.
 pub const LAST_DAY: u64 = u64::MAX;
 
 fn start_of(day: u64) -> Vec<u8> {
@@ -52,18 +53,18 @@ pub fn expiring() -> Range<Vec<u8>> {
     start_of(0)..start_of(LAST_DAY)
 }
 
-/// The first and the last day on which a partition may have answers. Each stays until the end of the next day.
+/// The first and the last day on which a partition may have answers. An answer stays until the end of the day after its own.
 #[derive(Clone, Copy, Default)]
 pub struct AnswerDays(Option<(u64, u64)>);
 
 impl AnswerDays {
-    /// The partition has been loaded, and this is the first key of [`expiring`].
+    /// The partition has been loaded. `key` is its first stored key in the range [`expiring`].
     pub fn on_loaded(&mut self, key: &[u8], now: UnixMs) {
         self.on_written(key);
         self.add(now / DAY_MS + 1);
     }
 
-    /// A row has been queued, of any kind.
+    /// A row of any kind has been queued.
     pub fn on_written(&mut self, key: &[u8]) {
         if let Some((day, _)) = split_key(key)
             && day != LAST_DAY
@@ -77,7 +78,7 @@ impl AnswerDays {
         self.0 = Some((first.min(day), last.max(day)));
     }
 
-    /// The days on which a valid answer can be, the latest first. They include later ones than today, since the clock can step back.
+    /// The days that can hold a valid answer, the latest first. They include days after today, since the clock can step back.
     #[must_use]
     pub fn to_read(self, now: UnixMs) -> Vec<u64> {
         let Some((first, last)) = self.0 else { return Vec::new() };

@@ -3,12 +3,12 @@
 //! In each *round*, a replica raises its count in the storage, reads the directory, and reads all counts, in this order. Only a whole
 //! round renews its lease.
 //!
-//! A lease must outlast two rounds, and these take as long as the storage needs. So a replica chooses the length of its lease from its
-//! latest rounds, and announces it in the upper bits of its count. The others wait for it that much longer.
+//! A lease must outlast two rounds, and a round takes as long as the storage needs. So a replica chooses the length of its lease from its
+//! latest rounds, and announces that length in the upper bits of its count. The longer the lease, the longer the other replicas wait.
 //!
 //! Invariants:
 //! - A replica shortens its lease before it announces a shorter one.
-//! - Silence passes only in this replica's own rounds. So an outage of the storage or a pause removes no other replica.
+//! - A replica measures the silence of others only in its own rounds. So an outage of the storage or a pause removes no other replica.
 //! - A count that is read after a removal belongs to the last round that can have renewed the lease of the removed replica.
 
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub const ROUND: Duration = Duration::from_millis(250);
 /// The time between two rounds while partitions move.
 pub const ROUND_OF_MOVES: Duration = Duration::from_millis(50);
 const LEASE_MAX: Duration = Duration::from_secs(30);
-/// The bits of a count below the length of the lease in milliseconds. A replica of 5ac21ebe announces none.
+/// The low bits of a count hold the round. The bits above hold the lease in milliseconds; a replica of commit 5ac21ebe leaves them zero.
 const COUNT_BITS: u32 = 48;
 
 fn announced(count: Option<u64>) -> Duration {
@@ -75,7 +75,7 @@ impl BeatCore {
         (self.lease.as_millis() as u64) << COUNT_BITS | round
     }
 
-    /// Follows [`BeatCore::on_round`], with the time that this round has taken.
+    /// Adapts the length of the lease after [`BeatCore::on_round`]. `taken` is the duration of that round.
     pub fn adapt(&mut self, taken: Duration) {
         let mut counts = self.seen.values().filter_map(|seen| seen.count);
         let all_announce_leases = counts.all(|count| count >> COUNT_BITS > 0);

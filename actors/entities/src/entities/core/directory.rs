@@ -7,8 +7,8 @@
 //! - A partition passes from a member to another one only after the first has released it.
 //! - A partition of a removed member passes on only when that member's lease has certainly ended.
 //! - The hosts of the selected release get their share of the partitions, and those of the newest other [`Build`] get the rest.
-//! - A host gets none while another one has a later version of one of its classes, since it could not load those states.
-//! - A job hands over only to one that stays. The last job leaves only after the drains that have handed over.
+//! - A host gets no partition while another host has a later version of one of its classes, since it could not load those states.
+//! - A job hands over only to a job that stays. The last job leaves only after the jobs that have handed over finish their drains.
 //! - Each change of an owner has a new generation.
 
 use actinic_actors_base::sorted::{SortedMap, SortedSet};
@@ -19,15 +19,16 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::PARTITIONS;
 use crate::entities::links::Endpoint;
 
-/// The number of jobs with a keeper that are remembered.
+/// How many jobs with a keeper the directory remembers.
 const KEPT_JOBS_MAX: usize = 64;
-/// The number of executables of which the order is remembered after their hosts have ended.
+/// How many executables keep their place in the order after their hosts have ended.
 const EXECUTABLES_MAX: usize = 64;
 
-/// Set in the generation of a request that a closed host still serves. It rejects all others from then on, so each sender keeps its order.
+/// Set in the generation of a request that a closed host still serves. Once closed, a host rejects all other requests, so the
+/// requests of each sender stay in order.
 pub const PRIVILEGED: u64 = 1 << 63;
 
-/// A version of the program. The newer one has more classes, or else higher versions, or else its first host has joined later.
+/// A version of the program. A build is newer if it has more classes. Ties go to higher versions, then to the build that joined later.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Build {
     pub class_count: usize,
@@ -55,7 +56,7 @@ pub struct Member {
     /// The version of each durable class.
     #[serde(default)]
     pub versions: SortedMap<String, u32>,
-    /// Only a replica has one.
+    /// `None` unless the host is a replica.
     #[serde(default)]
     pub endpoint: Option<Endpoint>,
     /// The URL of its storage, without secrets.
@@ -107,7 +108,7 @@ pub struct Directory {
     /// The draining jobs that have handed over. Their tasks and hooks can still call entities.
     #[serde(default)]
     pub dependents: SortedSet<JobId>,
-    /// It has no effect while no host of its release is eligible.
+    /// The selection has no effect while no host of its release is eligible.
     #[serde(default)]
     pub selection: Option<Selection>,
 }
@@ -160,7 +161,7 @@ impl Directory {
         self.members.iter().find(|member| member.job != job && !member.is_leaving).map(|member| member.job)
     }
 
-    /// A step of the drain of a replica. `is_done`: it makes no further call.
+    /// A step of the drain of a replica. `is_done` means that the replica makes no further call.
     pub fn drain_replica(&mut self, job: JobId, has_host: bool, is_done: bool) {
         if !has_host {
             self.members.retain(|member| member.job != job);
@@ -170,7 +171,7 @@ impl Directory {
             Some(_) if is_done => self.leave(job),
             Some(successor) => self.hand_over(job, successor),
             None if is_done => self.leave_unless_needed(job),
-            // It is the last one, or its successor was lost.
+            // This replica is the last one, or its successor was lost.
             None => {
                 for own in self.members.iter_mut().filter(|member| member.job == job) {
                     own.is_leaving = false;
@@ -314,7 +315,7 @@ impl Directory {
         }
     }
 
-    /// The member that `actor` watches. So each member is watched by one other.
+    /// The member that `actor` watches. The members form a ring, so each is watched by one other member.
     pub fn successor(&self, actor: ActorId) -> Option<&Member> {
         let at = self.members.iter().position(|member| member.actor == actor)?;
         let next = &self.members[(at + 1) % self.members.len()];

@@ -1,8 +1,8 @@
-//! `LeaseCore`: how long a host may run entities, and when it may take those of a removed member.
+//! `LeaseCore`: how long a host may run entities, and when it may take over the entities of a removed member.
 //!
-//! A host runs code of its entities only for the length of its lease after the start of a read that shows it as a member. Others take the partitions
-//! of a removed member only later than that (Gray and Cheriton, *Leases*, 1989). The epoch in the storage covers a process that is paused
-//! within a call.
+//! A lease begins at the start of a read that shows the host as a member. The host runs code of its entities only during its lease.
+//! Other hosts take the partitions of a removed member only after its lease has ended (Gray and Cheriton, *Leases*, 1989). The epoch in
+//! the storage covers a process that is paused within a call.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +11,7 @@ use actinic_gcs::ActorId;
 
 use super::directory::Directory;
 
-/// The length on a cluster, and the shortest one of a replica.
+/// The length of a lease on a cluster, and the shortest lease of a replica.
 pub const LEASE: Duration = Duration::from_secs(1);
 
 /// Another host's lease has certainly ended after this time. The margin is for clocks that lag or have different rates, and for the

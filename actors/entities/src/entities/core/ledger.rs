@@ -2,21 +2,21 @@
 //!
 //! The life of a message (the transactional outbox and the idempotent receiver; Helland, *Life beyond Distributed Transactions*, 2007):
 //!
-//! 1. The sender's ledger gives it a number, and stores it in the outbox with the sender's new state.
-//! 2. After that write it is released. It carries a [`Floor`]: the numbers that the sender will not send to that partition again.
-//! 3. The receiver's ledger stores a receipt with the receiver's new state. It recognises a repetition by the receipt, or by a number
-//!    that a floor has closed. It deletes the receipts of closed numbers.
+//! 1. The sender's ledger gives the message a number, and stores it in the outbox with the sender's new state.
+//! 2. After that write the message is released. It carries a [`Floor`]: the numbers that the sender will not send to that partition again.
+//! 3. The receiver's ledger stores a receipt with the receiver's new state. The ledger recognises a repetition by the receipt, or by a
+//!    number that a floor has closed. It deletes the receipts of closed numbers.
 //! 4. After that write the sender deletes the message.
 //!
 //! A caller in another process is a sender without an outbox. Its receipts contain the answers.
 //!
 //! Invariants:
-//! - The caller writes the changes in the order of the methods' calls.
+//! - The caller writes the changes in the order in which it called the ledger's methods.
 //! - Numbers grow from one epoch to the next.
-//! - The stored receipts of a sender always include one with all its closed numbers.
+//! - Among the stored receipts of a sender, one always has a floor with all closed numbers of that sender.
 //! - After a failure that is not caused by the message itself, later messages to the same entity wait for that message.
-//!   The receiver refuses those that are already under way: see the module `order`.
-//! - A tick of a reminder is a message to the ledger's own partition. It is withdrawn by storing its receipt.
+//!   The receiver refuses later messages that are already under way: see the module `order`.
+//! - A tick of a reminder is a message to the ledger's own partition. The ledger withdraws a tick by storing its receipt.
 
 mod erasure;
 mod failures;
@@ -48,17 +48,17 @@ use super::{
 /// Milliseconds since 1970.
 pub type UnixMs = u64;
 
-/// The bits of a message's number below those of the epoch.
+/// The low bits of a message's number. The bits above them hold the epoch.
 const NUMBER_BITS: u32 = 40;
 /// The first and the longest wait before a message is sent again.
 const RETRY_MS: (u64, u64) = (50, 60_000);
-/// The number of attempts after which the pauses for an unavailable entity grow no more.
+/// The number of attempts after which the pauses for an unavailable entity stop growing.
 const ATTEMPTS_MAX: u32 = 20;
-/// A drain waits for so many retries of a message to an unavailable entity. Their pauses take 1.6 s.
+/// The number of retries of a message to an unavailable entity that a drain waits for. Their pauses add up to 1.6 s.
 const DRAIN_RETRIES_MAX: u32 = 5;
 /// The time for which the receipts of a silent caller are kept. It exceeds the time in which a caller repeats a call.
 const SESSION_MS: u64 = 600_000;
-/// The reminders that fire in one write.
+/// The maximum number of reminders that fire in one write.
 const FIRED_MAX: usize = 512;
 /// The length of the outbox at which reminders wait.
 const BACKLOG_MAX: usize = 4_096;
@@ -66,7 +66,7 @@ const BACKLOG_MAX: usize = 4_096;
 const BACKLOG_MS: u64 = 10;
 /// A reminder that fires with a longer delay counts as late.
 const LATE_MS: u64 = 1_000;
-/// Missed ticks are reported only for reminders with at least this period, since any restart misses ticks of a shorter one.
+/// Missed ticks are reported only for reminders with at least this period. With a shorter period, any restart misses ticks.
 const RARE_PERIOD_MS: u64 = 3_600_000;
 
 /// The figures of a ledger for its metrics.
@@ -105,7 +105,7 @@ impl Receipt {
     }
 }
 
-/// For the key of a row about a message of an outbox: the partition of that outbox, and the epoch in which it was stored.
+/// If `key` names a row about an outbox message: the partition of that outbox, and the epoch in which the message was stored.
 pub fn epoch_in(partition: u16, key: &[u8]) -> Option<(u16, u64)> {
     let receipt_key = key.strip_prefix(RECEIPT).or(key.strip_prefix(rows::TRIAL));
     let sender = if let Some(key) = receipt_key {
@@ -143,7 +143,7 @@ pub struct Outgoing {
 
 struct Recorded {
     answer: Bytes,
-    /// The entity that has answered. A row does not name it.
+    /// The entity that has answered. `None` after a load, since the stored row does not name the entity.
     entity: Option<u128>,
 }
 
@@ -154,7 +154,7 @@ struct Sender {
     receipts: SortedMap<u64, Option<Recorded>>,
     /// The messages of an outbox that have caused their own failure. Later ones overtake them.
     failed: SortedSet<u64>,
-    /// The messages that its outbox has dropped, since their entity was erased.
+    /// The messages that the sender's outbox has dropped, since their entity was erased.
     dropped: SortedSet<u64>,
     seen_at: UnixMs,
 }
@@ -173,7 +173,7 @@ struct Message {
     partition: u16,
     receiver: Addressee,
     message: Bytes,
-    /// The reminder of which it is a tick. Empty for other messages.
+    /// The name of the reminder, if the message is a tick. Empty for other messages.
     reminder: Bytes,
     /// When it was added or loaded.
     since: UnixMs,
@@ -214,7 +214,7 @@ struct Outbox {
     order: Order,
     /// The ticks that can be withdrawn, by their reminder.
     ticks: SortedSet<(Bytes, u64)>,
-    /// The undelivered last tick of each repeating reminder, unless that was set anew since.
+    /// The undelivered last tick of each repeating reminder, unless the reminder was set anew after that tick.
     last_ticks: SortedMap<Bytes, u64>,
     /// The messages that are not set aside, the oldest first.
     waiting: SortedSet<(UnixMs, u64)>,
@@ -238,10 +238,10 @@ pub struct LedgerCore {
     outbox: Outbox,
     pub reminders: Reminders,
     pub answers: AnswerDays,
-    /// The milliseconds for which an encoded message is kept once it is set aside, if there is a limit.
+    /// Returns how many milliseconds an encoded message is kept once it is set aside. `None` if there is no limit.
     pub retention_of: fn(&[u8]) -> Option<u64>,
     late_reminders: u64,
-    /// The messages of the reminders that have left out ticks, until the shell takes them.
+    /// The messages of the reminders that have missed ticks. They stay here until the shell takes them.
     pub missed_ticks: Vec<Bytes>,
 }
 
@@ -382,13 +382,14 @@ impl LedgerCore {
         }
     }
 
-    /// Whether a message has no outcome of its first attempt, or a drain waits for its retry.
+    /// Whether the first attempt of some message has no outcome yet, or a drain waits for the retry of a message.
     pub fn is_sending(&self) -> bool {
         let outbox = &self.outbox;
         outbox.messages.len() > outbox.delayed || outbox.held.values().any(|(first, _)| outbox.delays_drain(*first))
     }
 
-    /// Ends the back-offs for unavailable entities, which may have recovered. Only the first call does so. Returns whether there were any.
+    /// Ends the back-offs for unavailable entities, which may have recovered. Only the first call does so.
+    /// Returns whether it has ended any back-off.
     pub fn begin_drain(&mut self, now: UnixMs) -> bool {
         let Outbox { held, messages, retries, has_drain_begun, .. } = &mut self.outbox;
         if *has_drain_begun {
@@ -427,7 +428,7 @@ impl LedgerCore {
         stored.into_iter().filter_map(|number| self.send_unless_held(number)).collect()
     }
 
-    /// Returns a message for its next attempt. A method on `&self` may wait for later messages, so those follow at once.
+    /// Returns a message for its next attempt. A method on `&self` may wait for later messages, so the held messages follow at once.
     fn retry(&mut self, number: u64) -> Vec<Outgoing> {
         let Some(message) = self.outbox.messages.get(&number) else { return Vec::new() };
         // A message that is no longer delayed was already sent together with an earlier one.
@@ -524,7 +525,7 @@ impl LedgerCore {
                 waiting.insert(number);
                 return (true, Vec::new());
             }
-            // Outcomes can arrive in any order. A planned retry of the former first message finds it waiting.
+            // Outcomes can arrive in any order. If the former first message has a planned retry, that retry is held behind this message.
             if *first != number {
                 waiting.insert(*first);
                 *first = number;
@@ -533,7 +534,7 @@ impl LedgerCore {
         message.attempts = ATTEMPTS_MAX.min(message.attempts + 1);
         let (first_pause_ms, longest_pause_ms) = RETRY_MS;
         let pause_ms = match failure {
-            // With equal pauses, a message that panics would interrupt each attempt.
+            // The pauses grow. With equal pauses, another message that panics would interrupt every attempt.
             Failure::Interrupted => Some(first_pause_ms * u64::from(message.attempts)),
             Failure::Unavailable => {
                 let doublings = message.attempts - 1;
@@ -567,7 +568,7 @@ impl LedgerCore {
         self.reminders.delete(name, changes);
     }
 
-    /// The ticks of a reminder that have not begun to run never do so.
+    /// Withdraws the ticks of a reminder that have not begun, so that they never run.
     pub fn withdraw_ticks(&mut self, name: &Bytes, now: UnixMs, changes: &mut Vec<Change>) {
         let ticks: Vec<_> = self.outbox.ticks.range((name.clone(), 0)..=(name.clone(), u64::MAX)).cloned().collect();
         for tick in ticks {
@@ -576,7 +577,7 @@ impl LedgerCore {
                 Receipt { sender: self.partition.into(), number, floor: Floor::default(), previous: Vec::new() };
             match self.begin(&receipt, now) {
                 Seen::Never => self.record(&receipt, Bytes::new(), None, changes),
-                // It is sent again if it fails.
+                // The tick stays withdrawable, since it is sent again if it fails.
                 Seen::Early | Seen::Running => continue,
                 Seen::Done(_) => {}
             }

@@ -36,13 +36,13 @@ pub trait Gates<E> {
     fn entities(&self, partition: u16) -> Vec<E>;
     /// New requests wait from now on.
     fn park(&self, partition: u16);
-    /// As [`Gates::park`], only for the `slow` entities if there are any. The other parked requests run.
+    /// As [`Gates::park`]. If `slow` is set, only the requests for those entities stay parked, and the other parked requests run.
     fn park_only(&self, partition: u16, slow: Option<&SortedSet<E>>);
     /// Runs the parked calls from entities of the partitions for which `is_origin` holds.
     fn run_parked(&self, partition: u16, is_origin: &dyn Fn(u16) -> bool);
     /// Ends the parking. The parked requests run, or are rejected if there is no generation.
     fn set_generation(&self, partition: u16, generation: Option<u64>);
-    /// Passivates the entities if none has a call. Returns `true`, and gives the partition up, once all are gone and written.
+    /// Passivates the entities if none has a call. Once all entities are gone and written, gives the partition up and returns `true`.
     fn try_release(&self, partition: u16, successor: Option<ActorId>) -> bool;
 }
 
@@ -55,7 +55,7 @@ pub struct Handover {
 }
 
 impl Handover {
-    /// It can be applied again after an unknown outcome.
+    /// A handover can be applied again if the outcome of the first attempt is unknown.
     pub fn apply(&self, directory: &mut Directory) {
         for partition in &self.released {
             directory.release(self.actor, *partition);
@@ -120,8 +120,8 @@ impl<E: Ord> MoveCore<E> {
         }
     }
 
-    /// `peers` is the number of hosts of its job that must have joined before this one takes partitions. Otherwise the first host would
-    /// take all, and their entities would lose their state in a move right after their first calls.
+    /// `peers` is the number of hosts of this job that must have joined before this host takes partitions. Otherwise the first host would
+    /// take all partitions, and their entities would lose their state in a move right after their first calls.
     pub fn plan(&mut self, now: Duration, view: &View, peers: usize, gates: &impl Gates<E>) -> Plan {
         if self.published_at.is_none_or(|at| view.began > at) {
             self.adopt(&view.directory);
@@ -148,7 +148,7 @@ impl<E: Ord> MoveCore<E> {
         let is_leaving = directory.member(actor).is_some_and(|member| member.is_leaving);
         let can_leave = is_leaving && self.moves.is_empty();
         if !released.is_empty() || !taken.is_empty() || can_leave {
-            // A sender may read the new owner before this host does.
+            // The partitions are parked first, since a sender may read the new owner before this host does.
             for partition in &taken {
                 gates.park(*partition);
             }
@@ -164,12 +164,13 @@ impl<E: Ord> MoveCore<E> {
         }
     }
 
-    /// Whether a partition is meant for this host, which does not serve it yet.
+    /// Whether a partition is meant for this host, but the host does not serve it yet.
     fn is_missing(&self, partition: u16) -> bool {
         self.assignment[usize::from(partition)] == Some(self.actor) && !self.held.contains_key(&partition)
     }
 
-    /// The directory has the handover. Returns the generation of each taken partition, unless another host was faster.
+    /// The handover has been applied to the directory. Returns each taken partition with its generation. The generation is `None` if
+    /// another host was faster.
     pub fn on_published(
         &mut self,
         now: Duration,

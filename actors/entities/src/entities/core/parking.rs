@@ -6,7 +6,7 @@
 //! 2. While a slow entity is busy, only the requests for slow entities are parked. So a long call or hook does not delay the others.
 //!
 //! A running call or a hook can wait for a parked request, also of another partition. So each window has three phases. The second stage
-//! has the same ones, within the time of the attempt.
+//! has the same phases, measured against the time limit of the attempt.
 //!
 //! | part of the time | parked calls that run |
 //! |---|---|
@@ -14,8 +14,8 @@
 //! | the third quarter | those from partitions that move |
 //! | the last quarter | none, since entities can call each other for ever |
 //!
-//! If the attempt fails, all requests run for as long as it has lasted, or until the slow entities are idle.
-//! The next attempt has four times as long. Windows double after every two failures.
+//! If the attempt fails, all requests run for as long as the attempt has lasted, or until the slow entities are idle.
+//! The time limit of the next attempt is four times as long. Windows double after every two failures.
 
 use std::time::Duration;
 
@@ -106,7 +106,7 @@ impl<E: Ord> Parking<E> {
         true
     }
 
-    /// The partition is not released yet, during an attempt. `active` lists its entities.
+    /// The current attempt has not released the partition yet. `active` lists the partition's active entities.
     pub fn on_busy(
         &mut self,
         now: Duration,

@@ -1,7 +1,7 @@
 //! `PassivationCore`: limits the `stopping` hooks that run at once in a process.
 //!
 //! A hook that waits keeps its thread, and the calls for which it waits need other threads. So an activation stays open until there is
-//! room for its hook. A closed one would delay the calls to its entity, for which the running hooks may wait.
+//! room for its hook. A closed activation would delay the calls to its entity, and the running hooks may wait for those calls.
 
 use std::collections::VecDeque;
 
@@ -18,7 +18,7 @@ pub enum Cause {
     Stop,
     /// A move or a drain.
     Release,
-    /// A stop by a hook, which may wait for it; a failed start; the end of the host. It has no limit.
+    /// A stop by a hook (which may wait for that stop), a failed start, or the end of the host. This cause has no limit.
     Forced,
 }
 

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 pub const SILENCE_MS_MAX: u64 = 30_000;
 /// The total size of the messages in a ring.
 const RING_BYTES_MAX: usize = 64 << 20;
-/// The number of messages, and the size after which a batch ends.
+/// The limits of a batch: the maximum number of messages, and the size in bytes after which the batch ends.
 pub const BATCH_MAX: (usize, usize) = (256, 64 << 10);
 
 /// Messages with consecutive offsets and their sizes.
@@ -50,7 +50,7 @@ impl<V: Clone> Ring<V> {
         }
     }
 
-    /// A batch from `offset` on, or from the oldest message, with the offset of its first one.
+    /// A batch that starts at `offset`, or at the oldest message if that is later. Also returns the offset of the batch's first message.
     pub fn read(&self, offset: u64) -> (u64, Vec<V>) {
         let first = offset.clamp(self.first, self.end());
         let (count_max, bytes_max) = BATCH_MAX;
@@ -93,7 +93,7 @@ impl<V: Clone + Serialize> Serialize for RingCore<V> {
     }
 }
 
-/// The time begins at zero again.
+/// The time of each subscriber's last request is reset to zero.
 impl<'de, V: Clone + Deserialize<'de>> Deserialize<'de> for RingCore<V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (first, messages, subscribers) = Unread::<V>::deserialize(deserializer)?;

@@ -2,15 +2,15 @@
 //!
 //! Invariants:
 //! - Requests are sent in the order of their numbers.
-//! - After a request was rejected or lost, no other one is sent until all that were sent have an outcome. So a repetition never follows a
-//!   later request that still runs.
+//! - After a request was rejected or lost, no other request is sent until all sent requests have an outcome. So a repetition never
+//!   follows a later request that still runs.
 //! - A direct call is sent only if the host has admitted all earlier requests, since it would overtake them.
 
 use actinic_actors_base::sorted::{SortedMap, SortedSet};
 
 use super::ledger::Floor;
 
-/// How often a request is repeated after the loss of its host. It may be the cause.
+/// How often a request is repeated after the loss of its host. The request itself may be the cause of the loss.
 const LOSSES_MAX: u32 = 5;
 /// The longest time for which a request waits for a host.
 pub const WAIT_MS_MAX: u64 = 120_000;
@@ -226,7 +226,8 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
         expired.iter().filter_map(|number| self.remove(*number)).collect()
     }
 
-    /// Returns the request if it waits here, or else the route to its host. The host of an ended request may run its children.
+    /// Returns the request if it waits here, or else the route to its host. An ended request also gives the route, since its host may
+    /// still run its children.
     pub fn cancel(&mut self, number: u64) -> Option<Result<Abandoned<C>, R>> {
         let Some(entry) = self.calls.get_mut(&number) else { return self.route.clone().map(Err) };
         entry.is_cancelled = true;

@@ -1,4 +1,4 @@
-//! The keys of a partition's rows, and changes of them. A change of these formats needs a new version in the crate `actinic`.
+//! The keys of a partition's rows, and the changes to those rows. A change of these formats needs a new version in the crate `actinic`.
 //!
 //! | key | value |
 //! |---|---|
@@ -19,7 +19,7 @@
 //! | `8` epoch number | a part of the states that a move carries to the next epoch |
 //! | `9` | epoch, hash: the SQL tables that this epoch keeps current |
 //!
-//! A build that lacks the kinds from `4` on does not read them.
+//! A build that does not know the row kinds from `4` on does not read them.
 //!
 //! An address is the length and the name of the class, then the length and the encoded key. Numbers are big-endian.
 //!
@@ -29,7 +29,7 @@
 //! adds `if_absent`. The failures of messages and the answers of idempotent calls are rows that begin with `0x04` and `0x05`. The row
 //! `0x06` describes the classes of the last builds, and rows with `0x07` count the crashes during a message. An answer begins with a
 //! hash of its arguments, or with eight bytes `0xff` if it is a failure on which a request has acted. Releases before 5ac21ebe ignore
-//! all these, so they send a message again that was set aside.
+//! all these fields and rows, so they resend a message that was set aside.
 //!
 //! `remind_on` adds the field `schedule`, and a web request adds `request`. Release 5ac21ebe fires such a reminder only on its next
 //! date. The row `0x09` names the SQL tables that are current.
@@ -68,7 +68,7 @@ pub fn range(table: &[u8], owner: &[u8], numbers: Range<u64>) -> Range<Vec<u8>> 
     numbered(table, owner, numbers.start)..numbered(table, owner, numbers.end)
 }
 
-/// The keys that begin with `prefix`, which has a byte below 255.
+/// The keys that begin with `prefix`. At least one byte of `prefix` must be below 255.
 pub fn starting_with(prefix: &[u8]) -> Range<Vec<u8>> {
     let last_below_max = prefix.iter().rposition(|byte| *byte < u8::MAX);
     let len = last_below_max.map_or(0, |last| last + 1);

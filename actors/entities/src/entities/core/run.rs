@@ -1,7 +1,7 @@
 //! `RunState`: what a run of a workflow has done, as the sum of the entries of its journal. The names of its fields are a stored format.
 //!
 //! Invariants:
-//! - Release 44262130 reads all that is stored, and skips the fields that it lacks. So a later kind of entry is stored as a snapshot.
+//! - Release 44262130 can read every stored run, and skips unknown fields. So an entry of a kind that it lacks is stored as a snapshot.
 //! - The outcome of a step does not change once a later step has begun.
 //! - The entries from outside commute with those of the run's function, which works on a copy.
 
@@ -64,16 +64,16 @@ impl Site {
     }
 }
 
-/// Where the function has first reached a step. It is stored as a list.
+/// Where the function first reached a step. A position is stored as a list.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredPosition", into = "StoredPosition")]
 pub struct Position {
-    /// The place of the outcome that the function had got last.
+    /// The place, in the order of ends, of the last outcome that the function had received.
     pub after: u64,
     pub site: Site,
     /// The number of random values that the function had drawn.
     pub draws: u32,
-    /// Set if a changed function has inserted it before stored steps: the last place that existed then.
+    /// Set if a changed function has inserted the step before stored steps. The value is the last place that existed at that time.
     pub holds_until: Option<u64>,
 }
 
@@ -122,22 +122,22 @@ pub struct StepState {
     pub failures: u32,
     #[serde(skip_serializing_if = "is_default")]
     pub error: Option<String>,
-    /// The epoch in which its last attempt has panicked. It gets no further one there.
+    /// The epoch in which the step's last attempt has panicked. The step gets no further attempt in that epoch.
     #[serde(skip_serializing_if = "is_default")]
     pub halted_in: Option<u64>,
-    /// Whether a changed function has put it before stored steps.
+    /// Whether a changed function has put this step before stored steps.
     #[serde(skip_serializing_if = "is_default")]
     pub is_added: bool,
     /// Whether the function has stopped waiting for it.
     #[serde(skip_serializing_if = "is_default")]
     pub is_left: bool,
-    /// Whether a retry has opened it, and it has not begun again.
+    /// Whether a retry has reopened this step, and the step has not begun again.
     #[serde(skip_serializing_if = "is_default")]
     pub is_retried: bool,
-    /// The number of steps that the run had begun at the latest retry of this failed one.
+    /// The number of steps that the run had begun at the latest retry of this failed step.
     #[serde(skip_serializing_if = "is_default")]
     pub steps_at_retry: u64,
-    /// `None` if release 44262130 or an earlier one has begun it.
+    /// `None` if release 44262130 or an earlier release has begun this step.
     #[serde(skip_serializing_if = "is_default")]
     pub position: Option<Position>,
     /// The stored answers to the keyed calls of its failed attempts.
@@ -147,7 +147,7 @@ pub struct StepState {
     pub end: Option<(u64, UnixMs, StepOutcome)>,
 }
 
-/// The step of another run that waits for the end of this one.
+/// The step of another run that waits for the end of this run.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Watcher {
     pub run: RunKey,
@@ -193,7 +193,7 @@ pub enum Entry {
         at_ms: UnixMs,
         until_ms: UnixMs,
         is_added: bool,
-        /// For an added step: whether the function has reached it because of a failed one.
+        /// For an added step: whether the function has reached it because another step has failed.
         #[serde(default, skip_serializing_if = "is_default")]
         follows_failure: bool,
         #[serde(default, skip_serializing_if = "is_default")]
@@ -215,18 +215,18 @@ pub enum Entry {
         at_ms: UnixMs,
         outcome: StepOutcome,
     },
-    /// Removes the first signal with this name. It is the outcome of the step, if there is one.
+    /// Removes the first signal with this name. If `step` is set, the signal becomes the outcome of that step.
     Took {
         name: String,
         step: Option<String>,
         at_ms: UnixMs,
     },
-    /// Lets the signal at this index precede the others, which the function cannot take.
+    /// Moves the signal at this index in front of the earlier signals, which the function cannot take.
     Overtook(usize),
     Left {
         step: String,
     },
-    /// Why the function cannot continue, or `None` if it does again.
+    /// Why the function cannot continue, or `None` once it can continue again.
     Stuck(Option<String>),
     StartedOver {
         seed: String,
@@ -245,7 +245,7 @@ pub enum Entry {
 }
 
 impl Entry {
-    /// Whether the run must be stored whole after it.
+    /// Whether the whole run must be stored after this entry.
     #[must_use]
     pub fn needs_snapshot(&self) -> bool {
         let is_later_kind =
@@ -258,7 +258,7 @@ impl Entry {
 #[serde(default)]
 pub struct RunState {
     pub phase: Phase,
-    /// Differs between all runs.
+    /// Unique to this run.
     pub seed: String,
     pub input: Bytes,
     pub started_ms: UnixMs,
@@ -272,34 +272,34 @@ pub struct RunState {
     pub notices: SortedMap<String, StepOutcome>,
     #[serde(skip_serializing_if = "is_default")]
     pub watchers: Vec<Watcher>,
-    /// The steps that have failed since the last begin of a step with effects, or a cancel. A retry opens them again.
+    /// The steps that have failed since a step with effects last began, or since a cancel. A retry opens them again.
     #[serde(skip_serializing_if = "is_default")]
     pub failed: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub is_cancelled: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub stuck: Option<String>,
-    /// Its name in the queue of its workflow, if that has a limit.
+    /// The run's name in the queue of its workflow, if the workflow has a limit.
     #[serde(skip_serializing_if = "is_default")]
     pub ticket: Option<String>,
-    /// The version of the workflow at which it has begun. Zero if that has declared none.
+    /// The version of the workflow when the run began. Zero if the workflow declared no version.
     #[serde(skip_serializing_if = "is_default")]
     pub version: u32,
-    /// `None` if release 44262130 or an earlier one has started it.
+    /// `None` if release 44262130 or an earlier release has started the run.
     #[serde(skip_serializing_if = "is_default")]
     pub origin: Option<Origin>,
-    /// The names of the steps that a build may remove or change, by the word of an operator.
+    /// The names of the steps that an operator has allowed a build to remove or change.
     #[serde(skip_serializing_if = "is_default")]
     pub allowed_changes: BTreeSet<String>,
     /// Whether the text of its failure is from an error of `anyhow` or `eyre`.
     #[serde(skip_serializing_if = "is_default")]
     pub has_opaque_error: bool,
-    /// The time from which the retention of the run counts. If the run has ended without it, the first search for expired runs sets it.
+    /// The start of the run's retention. If the run has ended without this time, the first search for expired runs sets it.
     #[serde(skip_serializing_if = "is_default")]
     pub kept_since_ms: Option<UnixMs>,
 }
 
-/// What the retention of its workflow requires of a run.
+/// What must happen to a run because of its workflow's retention.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Expiry {
     /// Set [`RunState::kept_since_ms`].
@@ -319,7 +319,7 @@ impl StepState {
         self.is_left && !self.is_retried
     }
 
-    /// It gets all its attempts again.
+    /// Gives the step all its attempts again.
     fn reopen(&mut self) {
         *self = Self {
             number: self.number,
@@ -378,7 +378,7 @@ impl RunState {
                 if step.halted_in.is_some() {
                     step.reopen();
                 }
-                // The wait for a child has no end.
+                // `reopen` has reset `until_ms`. It is set again, since the wait for a child must have no time limit.
                 if step.is_retried {
                     step.until_ms = until_ms;
                 }
@@ -492,19 +492,19 @@ impl RunState {
         }
     }
 
-    /// The place of the latest outcome.
+    /// The place of the latest outcome in the order of ends.
     #[must_use]
     pub fn ends(&self) -> u64 {
         self.ends
     }
 
-    /// Whether not even a retry continues it.
+    /// Whether the run has ended for good, so that even a retry cannot continue it.
     #[must_use]
     pub fn is_final(&self) -> bool {
         matches!(self.phase, Phase::Done(_) | Phase::Cancelled)
     }
 
-    /// A retention applies to a run that has ended, and to the signals and the cancel for an id without a run.
+    /// A retention applies to a run that has ended. It also applies to signals or a cancel that were sent to an id without a run.
     #[must_use]
     pub fn expiry(&self, retention_ms: u64, now: UnixMs) -> Option<Expiry> {
         let is_kept = match self.phase {

@@ -7,7 +7,7 @@
 //! - a method that is gone, or has more, fewer or moved parameters, while events, messages or reminders call it;
 //! - a changed body of an `event` method that has events.
 //!
-//! A return to one of the last 16 builds at most prints a warning. So do events while the old build still runs.
+//! A return to one of the last 16 builds causes at most a warning. The same holds for conflicts with events while the old build still runs.
 
 use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
@@ -50,7 +50,7 @@ pub enum Affects {
     Calls { method: String, in_events: bool, in_messages: bool },
 }
 
-/// A change that does harm if the storage has rows that it affects.
+/// A change that does harm if the storage has affected rows.
 pub struct Conflict {
     pub class: String,
     pub affects: Affects,
@@ -71,7 +71,7 @@ impl Schema {
         self.executables.contains(&executable)
     }
 
-    /// Returns whether it is new.
+    /// Returns whether the executable is new.
     pub fn add_executable(&mut self, executable: u64) -> bool {
         let is_new = !self.has_run(executable);
         if is_new {

@@ -6,7 +6,7 @@ use std::fmt::{self, Write as _};
 
 use serde::de::IgnoredAny;
 
-/// A state has up to 512 levels, and a map with other keys than texts takes three.
+/// A state has up to 512 levels. A map with keys that are not texts needs three levels of JSON.
 const DEPTH_MAX: usize = 1_600;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,7 +129,7 @@ impl fmt::Display for Json {
     }
 }
 
-/// Reads values from a text of which `serde_json` has checked the syntax. So separators carry no information.
+/// Reads values from a text that has passed the syntax check of `serde_json`. So the parser can skip separators.
 pub struct Parser<'a> {
     rest: &'a str,
     line: usize,
@@ -169,7 +169,7 @@ impl<'a> Parser<'a> {
         Err((error.line(), format!("invalid JSON in column {column}, at `{rest:.20}`: {cause}")))
     }
 
-    /// The next object or other value with its first line. The items of an outer array count as values.
+    /// The next object or other value, with the number of its first line. The items of an outer array count as values.
     pub fn next_record(&mut self) -> Option<(usize, Result<Json, String>)> {
         loop {
             let letter = self.peek()?;

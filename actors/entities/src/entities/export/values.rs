@@ -1,6 +1,7 @@
-//! A stored value of a user as JSON, and back to the same bytes.
+//! Converts a user's stored value to JSON, and back to the same bytes.
 //!
-//! What JSON lacks is a *tag*: an object with one field that begins with `$`. `docs/reference/export.md` lists the tags.
+//! A value that JSON cannot express becomes a *tag*: an object with one field that begins with `$`. `docs/reference/export.md` lists
+//! the tags.
 
 use actinic_actors_base::sorted::SortedSet;
 use rmp::{decode, encode, Marker};
@@ -11,9 +12,9 @@ use super::json::Json;
 const VERSION_2: &[u8] = &[0xC1, 2];
 /// The extension for a `None` or `()` within `Some`.
 const SOME: i8 = b'S' as i8;
-/// A value that is nested so deeply is never stored.
+/// No stored value reaches this depth of nesting.
 const DEPTH_MAX: usize = 520;
-/// Tools that read each number as `f64` round larger ones.
+/// Tools that read each number as `f64` round the integers above this limit.
 const EXACT_MAX: u128 = 1 << 53;
 
 fn tag(name: &str, content: Json) -> Json {
@@ -24,9 +25,9 @@ fn tag(name: &str, content: Json) -> Json {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Form {
     Plain,
-    /// Bytes within it are stored values themselves.
+    /// Byte strings within the value are stored values themselves.
     Nested,
-    /// The order of its fields identifies an entity, so it has no objects that a tool could sort.
+    /// The order of a key's fields is part of the entity's identity. So a key is written without objects that a tool could sort.
     Key,
 }
 
@@ -154,7 +155,8 @@ fn of_f64(float: f64) -> Json {
     }
 }
 
-/// A 128-bit number is stored as 16 bytes. Ids and hashes rarely begin with three zeros, and both forms give the same bytes.
+/// A 128-bit number is stored as 16 bytes, so 16 bytes with a small value are written as a number. Ids and hashes rarely begin with
+/// three zero bytes, and both forms convert back to the same bytes.
 fn of_bytes(bytes: &[u8]) -> Json {
     match bytes.try_into().map(i128::from_be_bytes) {
         Ok(number) if number.unsigned_abs() < 1 << 104 => tag("$int128", Json::Text(number.to_string())),

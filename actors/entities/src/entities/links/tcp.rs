@@ -33,17 +33,17 @@ use tokio::{
 use super::{Endpoint, LinkEvent, LinkId, Network, OnLinkEvent, PACKET_BYTES_MAX, SILENCE_MAX};
 
 const KEEPALIVE: Duration = Duration::from_secs(1);
-/// The pause after a failed `accept`, as without free file descriptors.
+/// The pause after a failed `accept`, for example when no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A link that has not closed. Its drop closes it.
+/// A link that has not closed. Dropping this value closes the link.
 struct Open {
     outgoing: Arc<FrameWriter>,
     _close: oneshot::Sender<()>,
 }
 
 struct Shared {
-    /// With the certificate of this replica.
+    /// Includes the certificate of this replica.
     membership: Membership,
     open: Mutex<SortedMap<LinkId, Open>>,
     latest: AtomicU64,
@@ -78,7 +78,7 @@ impl TcpNetwork {
         Ok(Self { shared, endpoint, arbiter: arbiter.clone() })
     }
 
-    /// Blocks for a handshake. Returns the refusal if the replica answers, and would accept no link of this one.
+    /// Blocks for a handshake. Returns the refusal if the other replica answers, but refuses links from this replica.
     #[must_use]
     pub fn refusal_of(&self, other: &Endpoint) -> Option<Refusal> {
         let shared = self.shared.clone();

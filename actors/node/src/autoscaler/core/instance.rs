@@ -8,11 +8,11 @@ use crate::autoscaler::{AutoscalerEffect, Instance};
 
 /// A lost node has this time to join again.
 const LOST_MS_MAX: u64 = 10_000;
-/// A node that is lost sooner after its join counts as a failed launch.
+/// A node that is lost within this time after its join counts as a failed launch.
 const STABLE_MS: u64 = 60_000;
-/// A drain that lasts this long is cancelled. The next drain of that node begins only after the same time again.
+/// A drain that lasts this long is cancelled. The next drain of that node then waits for the same length of time.
 const DRAIN_MS_MAX: u64 = 60_000;
-/// The pause after a failed stop. It doubles with each further one.
+/// The pause after a failed stop. It doubles with each further failure.
 const STOP_PAUSE_MS: u64 = 2_000;
 const STOPS_MAX: u32 = 6;
 
@@ -20,7 +20,7 @@ const STOPS_MAX: u32 = 6;
 pub(super) enum InstancePhase {
     Starting {
         since: Millis,
-        /// Whether the provider has reported its end.
+        /// Whether the provider has reported the end of the instance.
         has_failed: bool,
     },
     Joined(JoinedNode),
@@ -31,7 +31,7 @@ pub(super) enum InstancePhase {
     Stopping {
         node: Option<NodeId>,
         failures: u32,
-        /// `None` while the provider stops it.
+        /// `None` while the provider stops the instance.
         retry_at: Option<Millis>,
     },
 }
@@ -41,7 +41,7 @@ pub(super) enum DrainState {
     Off,
     /// Requested by the autoscaler at this time.
     Requested(Millis),
-    /// Cancelled, which no answer has shown yet.
+    /// The drain is cancelled, but no answer has confirmed that yet.
     Cancelled,
     /// Begun by an operator or a signal. The autoscaler does not cancel it.
     Foreign,
@@ -86,13 +86,13 @@ impl InstanceState {
         self.joined().is_some_and(|node| matches!(node.drain, DrainState::Off | DrainState::Cancelled))
     }
 
-    /// Whether the autoscaler drains its node.
+    /// Whether the autoscaler drains the node of this instance.
     pub(super) fn is_drained(&self) -> bool {
         self.joined().is_some_and(|node| matches!(node.drain, DrainState::Requested(_)))
     }
 
     /// An answer of the cluster lists the node of this instance. With `inherits`, a drain under way counts as requested by an earlier
-    /// autoscaler, so this one may cancel it.
+    /// autoscaler, so this autoscaler may cancel it.
     pub(super) fn on_present(
         &mut self,
         now: Millis,
@@ -146,7 +146,7 @@ impl InstanceState {
         }
     }
 
-    /// A complete answer lacks its node.
+    /// A complete answer lacks the node of this instance.
     pub(super) fn on_absent(
         &mut self,
         now: Millis,
@@ -181,7 +181,7 @@ impl InstanceState {
         }
     }
 
-    /// The provider reports its end. Once a node has joined, only the answers of the cluster count.
+    /// The provider reports the end of this instance. Once a node has joined, only the answers of the cluster count.
     pub(super) fn on_ended(
         &mut self,
         now: Millis,
@@ -235,7 +235,7 @@ impl InstanceState {
         effects.push(AutoscalerEffect::Drain(node.id, false));
     }
 
-    /// Begins its idle time anew.
+    /// Restarts the idle time of the node.
     pub(super) fn touch(&mut self, now: Millis) {
         if let InstancePhase::Joined(node) = &mut self.phase {
             node.used_at = now;

@@ -14,10 +14,10 @@ use crate::autoscaler::{NodeKind, INSTANCE_LABEL, KIND_LABEL};
 
 /// A node is launched once it has been needed for this time without a break.
 const NEEDED_MS_MIN: u64 = 500;
-/// The pause after a failed launch. It doubles with each further one.
+/// The pause after a failed launch. It doubles with each further failure.
 const PAUSE_MS_MIN: u64 = 5_000;
 const PAUSE_MS_MAX: u64 = 300_000;
-/// Until a node shows it, memory that a kind does not declare suffices for any demand.
+/// If a kind declares no memory, this amount is assumed until a node of the kind joins. It suffices for any demand.
 const MEMORY_ASSUMED_BYTES: f64 = 1e14;
 const HOST_LABEL: &str = "host";
 
@@ -56,7 +56,7 @@ impl KindState {
         }
     }
 
-    /// Expects further nodes to be like this one. Returns whether it is the first to lack something that was declared.
+    /// Expects further nodes to be like `node`. Returns whether `node` is the first to lack a declared resource or label.
     pub(super) fn learn(&mut self, node: &NodeSpec) -> bool {
         let was_as_declared = self.is_as_declared();
         self.resources = node.resources.clone();

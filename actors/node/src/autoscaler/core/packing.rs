@@ -1,7 +1,7 @@
 //! Packs the waiting demand of one answer into rooms, and adds nodes for the rest.
 //!
-//! Groups come first, then classes of tasks; the largest first. Each takes the cheapest room: that of a running node, of a launch,
-//! of a node with a drain that can be cancelled, and at last of a new node.
+//! Groups come first, then classes of tasks; the largest first. Each demand takes the cheapest room. From cheap to expensive, a room
+//! belongs to a running node, a launch, a node with a drain that can be cancelled, or a new node.
 //!
 //! Work without GPUs gets a new node with GPUs only if the other kinds can never run it, or are paused.
 
@@ -118,7 +118,7 @@ pub(super) struct Packing<'a> {
     pub(super) kinds: &'a SortedMap<String, KindState>,
     /// In the order in which they are filled.
     pub(super) rooms: Vec<Room<'a>>,
-    /// The nodes with a drain that can be cancelled. A needed one moves to `rooms`.
+    /// The nodes with a drain that can be cancelled. A node that is needed moves to `rooms`.
     pub(super) drained: Vec<Room<'a>>,
     /// By kind: how many nodes may be launched now.
     pub(super) launchable: SortedMap<&'a str, usize>,
@@ -151,7 +151,7 @@ impl<'a> Packing<'a> {
             *counts.entry(class).or_default() += u64::from(*count);
         }
         let mut classes: Vec<_> = counts.into_iter().map(|(class, count)| (self.fall_back(class), count)).collect();
-        // A class that few kinds can run must not find its room taken.
+        // A class that few kinds can run comes first, so that other classes do not take its room.
         classes.sort_by_cached_key(|(class, _)| {
             let fitting_kinds = self.kinds.values().filter(|kind| kind.can_hold(class)).count();
             (fitting_kinds, Reverse(size(&class.demand)))
@@ -169,7 +169,7 @@ impl<'a> Packing<'a> {
         self.rooms.iter().chain(&self.drained).any(|room| room.can_hold(class))
     }
 
-    /// The class with the first of its label selectors that a node or an available kind meets.
+    /// Returns `class` with the first of its label selectors that an existing node or an available kind meets.
     fn fall_back(&self, class: ClassSpec) -> ClassSpec {
         let SchedulingStrategy::LabelFallback(fallbacks) = &class.strategy else { return class };
         for labels in std::iter::once(&class.labels).chain(fallbacks) {
@@ -228,7 +228,7 @@ impl<'a> Packing<'a> {
         count == 0 || self.is_held_by_a_room(class) || self.kinds.values().any(|kind| kind.can_hold(class))
     }
 
-    /// The new node that spends least on each lease, filled with up to `count` of them, and their number.
+    /// The new node with the lowest cost per lease, filled with up to `count` leases. Also returns the number of those leases.
     fn most_frugal(&self, class: &ClassSpec, count: u64) -> Option<(Room<'a>, u64)> {
         let spares_gpus = self.available_kinds(class).any(|(_, kind)| !kind.has_gpus());
         let allowed = self.available_kinds(class).filter(|(name, kind)| {
@@ -278,7 +278,7 @@ impl<'a> Packing<'a> {
         place(group, rooms).is_some()
     }
 
-    /// Adds nodes for all bundles or for none. It begins with all offers, and gives up as many as it can, the most expensive first.
+    /// Adds nodes for all bundles or for none. The search begins with all offers, and drops as many as it can, the most expensive first.
     fn pack_group(&mut self, group: &WaitingGroup) -> bool {
         let mut offers = Vec::new();
         if place(group, self.rooms.iter()).is_none() {

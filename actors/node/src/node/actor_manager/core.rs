@@ -4,7 +4,7 @@
 //! # Rules
 //!
 //! - An actor is placed as soon as the arguments of its constructor exist. An actor without resource demands goes to the node with
-//!   the fewest actors, any other to a node that grants a lease for its demand.
+//!   the fewest actors. Any other actor goes to a node that grants a lease for its demand.
 //! - Each actor has its own lease for life.
 //! - After the loss of its worker, an actor is restarted with back-off, from its last checkpoint if there is one. Restarts inside
 //!   the worker count towards the same limit.
@@ -52,7 +52,7 @@ use actinic_gcs::{
 pub use self::journal::{LoadedActor, Root};
 use self::{moves::Move, phases::Phases, saved::SavedState, targets::Targets, ties::Ties};
 
-/// Actors with the same requirements that wait for a lease at the same time; others are queued.
+/// The maximum number of actors with the same requirements that wait for a lease at the same time. Further actors are queued.
 pub const PLACING_MAX: usize = 1_024;
 /// An unmet demand is repeated at this interval.
 pub const RETELL_MS: u64 = 1_000;
@@ -61,8 +61,8 @@ pub const DEAD_MAX: usize = 4_096;
 /// A request for an unknown actor is answered after this time.
 pub const UNKNOWN_MS_MAX: u64 = actinic_actors_wire::net::session::DELAY_MS_MAX;
 
-/// A detached actor restarts no earlier than this after the loss of its host's node. If that node lives, it ends the actor
-/// meanwhile.
+/// After the loss of its host's node, a detached actor waits at least this long for its restart. If that node is still alive, it ends
+/// the old actor within this time.
 pub const ORPHANED_MS_MAX: u64 = 1_000;
 
 /// Effects for the shell.
@@ -172,9 +172,9 @@ struct Record {
     ties: Ties,
 }
 
-/// Why an actor has not started, as reported last.
+/// The last reported reason why an actor has not started.
 enum Obstacle {
-    /// No node could take it. Its creator was notified.
+    /// No node could take the actor. Its creator was notified.
     Unschedulable,
     /// The constructor has failed in the present or an earlier host.
     Constructor(String),
@@ -188,7 +188,7 @@ impl Record {
         }
     }
 
-    /// The host and its lease, once it has built the actor's state.
+    /// The host and its lease, once the host has built the actor's state.
     fn built_host(&self) -> Option<(ProcessId, LeaseId)> {
         match &self.phase {
             HostingPhase::Held(held) if held.is_built => Some((held.host, held.lease)),
@@ -223,7 +223,7 @@ pub struct ActorManagerCore {
     /// Whether this node may end at any moment.
     is_leaving: bool,
     targets: Targets,
-    /// Numbers scheduling classes and the rounds of moves.
+    /// The counter that numbers scheduling classes and the rounds of moves.
     next_class: u32,
     revision: u64,
 }
@@ -279,7 +279,7 @@ impl ActorManagerCore {
         self.apply_early_requests(actor, effects);
     }
 
-    /// Applies the requests that have arrived before a new actor: for links, and for its end.
+    /// Applies the link and kill requests that have arrived before the actor was declared.
     fn apply_early_requests(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
         self.link_early(actor, effects);
         if let Some(reason) = self.killed_early.get(&actor).cloned() {
@@ -378,7 +378,7 @@ impl ActorManagerCore {
             return;
         };
         if drain && record.ties.is_moving && !matches!(record.obstacle, Some(Obstacle::Unschedulable)) {
-            // Its next host runs `stopping`.
+            // The actor's next host runs `stopping`.
             record.drain = true;
             return;
         }
@@ -399,7 +399,7 @@ impl ActorManagerCore {
         if drain {
             record.drain = true;
         } else if held.up {
-            // The host answers the calls that it has: some may be complete, others never run.
+            // The host answers the calls that it has received: some may be complete, and the others never run.
             record.ended_in_host = true;
         }
         effects.push(ActorManagerEffect::End { host, actor, reason: reason.to_owned(), drain });
@@ -477,7 +477,7 @@ impl ActorManagerCore {
         }
         if matches!(record.obstacle, Some(Obstacle::Unschedulable)) {
             record.obstacle = None;
-            // Replaces the warning while the constructor runs.
+            // This status replaces the creator's warning while the constructor runs.
             effects.push(ActorManagerEffect::Tell(record.declared_by, actor, place_of(record)));
         }
     }
@@ -504,7 +504,7 @@ impl ActorManagerCore {
         record.obstacle = None;
         let HostingPhase::Held(held) = &mut record.phase else { return };
         let is_news = record.life.apply(LifeEvent::Built);
-        // A host repeats its report to a node that has taken over.
+        // A host repeats its report after another node has taken over the actor.
         if !is_news {
             return;
         }
@@ -539,7 +539,7 @@ impl ActorManagerCore {
         let Some(record) = self.held(actor, lease) else { return };
         record.obstacle = Some(Obstacle::Constructor(reason.clone()));
         match &record.phase {
-            // The request to stop waits for an address that the actor may never get.
+            // The actor is ended here, since its request to stop waits for an address that the actor may never get.
             HostingPhase::Held(held) if !held.up && record.ties.is_stopping => {
                 effects.push(ActorManagerEffect::End { host: held.host, actor, reason: reason.clone(), drain: false });
                 self.on_cannot_start(actor, &reason, effects);
@@ -650,7 +650,7 @@ impl ActorManagerCore {
             for watcher in waiting {
                 effects.push(ActorManagerEffect::Tell(watcher, actor, dead(&reason, &exit)));
             }
-            // Its creator may have ended after it registered the name.
+            // The actor's creator may have ended after it registered the name.
             effects.push(ActorManagerEffect::Step(actor, 0, ActorStep::Dead(ActorDeath::OwnerDied)));
             self.remember_dead(actor, reason, exit, effects);
         }

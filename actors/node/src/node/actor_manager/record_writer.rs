@@ -38,7 +38,7 @@ pub(super) struct RecordWriter {
     shared: Arc<NodeShared>,
     saves: VecDeque<Save>,
     announces: bool,
-    /// Whether a batch is under way, or the pause after a failed one.
+    /// Whether a batch is under way, or the writer pauses after a failed batch.
     is_busy: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The event for each restart of an actor. Its cause is the loss of its host, or else the exit that the host has reported before.
+//! The event for each restart of an actor. The cause of a restart is the loss of the host, or else the exit that the host has reported.
 
 use actinic_actors_base::{
     recent::Recent,
@@ -35,7 +35,7 @@ impl RestartCauses {
         };
     }
 
-    /// The state API puts the class of the actor before the message.
+    /// The event for a restart. Its message does not name the actor's class, since the state API puts the class in front.
     pub(super) fn on_restart(&mut self, actor: ActorId, number: u32) -> EventRow {
         let exit = self.exits.remove(&actor);
         let cause = match &self.loss {

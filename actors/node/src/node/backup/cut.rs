@@ -1,12 +1,12 @@
 //! Views of all shards that together show one moment.
 //!
-//! The shards have no common log. Views that were taken one after another could have a write without an earlier one in another
-//! shard, on which it depends. So the leader of each further shard holds its answers back from before its own view until after the
-//! view of the first shard, which is the last to be taken. Whatever a client has seen by then is in the views. The first shard, with
-//! the leases, is never held.
+//! The shards have no common log. If the views were taken one after another, one view could have a write while another view lacks an
+//! earlier write that it depends on. So the leader of each further shard holds its answers back, and then takes its view. The view of the
+//! first shard is taken last, and only then do the other leaders answer again. So the views have everything that a client has seen by
+//! then. The first shard, with the leases, is never held.
 //!
-//! The node that leads the first shard has a connection to each other leader. They exchange the three [`Step`]s, each as one byte
-//! and its echo, and then the leader sends its rows in the format of a backup. After a failure the leader closes the connection.
+//! The node that leads the first shard has a connection to each other leader. The two ends exchange the three [`Step`]s, each as one byte
+//! and its echo. Then the other leader sends its rows in the format of a backup. After a failure, it closes the connection.
 //!
 //! Invariant: a shard is held for less than twice [`HOLD_MAX`], whatever happens to the other nodes.
 
@@ -40,7 +40,7 @@ use parking_lot::Mutex;
 use super::file::{self, BackupPart, BackupWriter};
 use crate::node::NodeShared;
 
-/// How long a shard is held for its own view, and then for the others. Its clients wait for ten seconds.
+/// The limit for each of the two parts of a hold: the shard's own view, and then the other views. The shard's clients wait for ten seconds.
 const HOLD_MAX: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(1);
 
@@ -48,9 +48,9 @@ const LOOK: Duration = Duration::from_millis(1);
 enum Step {
     /// The replica leads, and has every write that was acknowledged before.
     Lead,
-    /// It holds its answers back, and has taken its view.
+    /// The replica holds its answers back, and has taken its view.
     Hold,
-    /// It answers again, and no other replica has led meanwhile.
+    /// The replica answers again, and no other replica has led meanwhile.
     Release,
 }
 
@@ -97,8 +97,8 @@ impl<'a> LedShard<'a> {
         self.shared.replicas.server().and_then(|server| server.shard(self.shard)).ok_or_else(not_leading)
     }
 
-    /// Shows that no other replica has led since the term began, and that this one has applied all earlier writes. A leader that
-    /// applies a new entry in its term was not replaced before it appended that entry.
+    /// Proves that no other replica has led since the term began, and that this replica has applied all earlier writes. The proof is a new
+    /// entry: if a leader applies an entry in its own term, it was still the leader when it appended that entry.
     fn confirm(&self) -> io::Result<()> {
         let last = self.status()?.last;
         let shards = self.shared.gcs_addresses().len();
@@ -113,7 +113,7 @@ impl<'a> LedShard<'a> {
         Ok(())
     }
 
-    /// A view with every write of which a client can have learned.
+    /// A view with every write that a client may have learned of.
     fn view(&self, within: Duration) -> io::Result<Box<dyn View>> {
         let too_slow = || io::Error::other(format!("it has not read its store within {within:?}"));
         let began = Instant::now();
@@ -168,7 +168,7 @@ pub(in crate::node) fn serve_shard(shared: Arc<NodeShared>, shard: usize, stream
     }
 }
 
-/// The view of the first shard, and connections to the nodes that have the others.
+/// The view of the first shard, and connections to the nodes that have the views of the other shards.
 pub(super) struct Cut {
     first: Box<dyn View>,
     others: Vec<(usize, BlockingStream)>,
@@ -189,7 +189,7 @@ fn exchange(step: Step, leaders: &mut [(usize, BlockingStream)]) -> io::Result<(
     Ok(())
 }
 
-/// Passes the rows that the leader of a shard sends on to `writer`.
+/// Receives rows from the leader of a shard, and passes them to `writer`.
 fn copy_rows(shard: usize, from: BlockingStream, writer: &Mutex<&mut BackupWriter<BlockingStream>>) -> io::Result<()> {
     let on_part = |part: BackupPart| {
         if matches!(part, BackupPart::Rows(_)) {
@@ -217,7 +217,7 @@ impl Cut {
         Ok(Self { first: view, others })
     }
 
-    /// Writes the rows of all shards. They take turns, so that no connection is idle for long.
+    /// Writes the rows of all shards. The shards take turns, so that no connection is idle for long.
     pub(super) fn write(self, writer: &mut BackupWriter<BlockingStream>) -> io::Result<()> {
         let writer = &Mutex::new(writer);
         thread::scope(|scope| {

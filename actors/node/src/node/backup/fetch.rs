@@ -19,8 +19,8 @@ const AGAIN: Duration = Duration::from_millis(200);
 
 /// A request for a backup of a running cluster. It needs no node on this machine.
 ///
-/// The backup has every write to the control store that was acknowledged before, and the executables of the detached actors. The
-/// cluster works on meanwhile. The methods block, so `async` code calls them in `spawn_blocking`.
+/// The backup has every write to the control store that was acknowledged before the request, and the executables of the detached actors.
+/// The cluster keeps working meanwhile. The methods block, so `async` code calls them in `spawn_blocking`.
 #[derive(Clone)]
 #[must_use]
 pub struct Backup {
@@ -45,7 +45,7 @@ impl Backup {
         Self { tls_files: Some(files), ..self }
     }
 
-    /// Writes the backup to a file that only this user can read. It replaces an earlier backup of the same cluster once it is complete.
+    /// Writes the backup to a file that only this user can read. Once complete, the file replaces an earlier backup of the same cluster.
     ///
     /// # Errors
     /// [`BackupError`], also if `path` names another kind of file. Nothing has changed then.

@@ -5,7 +5,7 @@
 //! part                 length (u32)   MessagePack of a `BackupPart`   BLAKE3 of all earlier bytes of the file (32 bytes)
 //! ```
 //!
-//! Numbers are big-endian. Every format has this frame, so an altered byte is never taken for a newer format.
+//! Numbers are big-endian. Every version of the format keeps this framing, so an altered byte is never mistaken for a newer version.
 //!
 //! Invariant: a part is decoded only after its checksum has matched.
 
@@ -39,12 +39,12 @@ pub(super) enum BackupPart {
         cluster: String,
         taken_at: Option<Millis>,
     },
-    /// The name of its column, the key and the value of each row.
+    /// For each row: the name of its column, its key and its value.
     Rows(Vec<(String, Bytes, Bytes)>),
-    /// The next chunk of an executable. An empty one ends it.
+    /// The next chunk of an executable. An empty chunk ends the executable.
     Executable(ExecutableHash, Bytes),
     Warning(String),
-    /// Only on a connection: why the node ends it.
+    /// Only on a connection: why the node aborts the backup.
     Failed(String),
 }
 
@@ -111,7 +111,7 @@ fn has_hash(file: &File, exe: ExecutableHash) -> bool {
     blake3::Hasher::new().update_reader(file).is_ok_and(|hasher| hasher.finalize() == exe.0)
 }
 
-/// Passes on the rows of a shard. Of the rows that concern only their shard, a backup has those of the first one.
+/// Passes the rows of a shard to `on_part`. Rows that concern only their own shard are included only for the first shard.
 pub(super) fn rows_of(
     shard: usize,
     view: &dyn View,

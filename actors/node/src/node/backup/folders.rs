@@ -36,7 +36,7 @@ struct FoundShard {
     replicas: SortedSet<ReplicaId>,
 }
 
-/// A backup with the most recent replica of each shard among these folders, and the executables of all.
+/// A backup with the most recent replica of each shard among these folders, and the executables of all folders.
 pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, BackupError> {
     let mut cluster = None;
     let mut shards: SortedMap<usize, FoundShard> = SortedMap::new();
@@ -84,7 +84,7 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
     for (shard, FoundShard { latest, replicas }) in &shards {
         let voters = latest.voters.len();
         let found = latest.voters.iter().filter(|voter| replicas.contains(voter)).count();
-        // A replica that has moved away has left its files. Beside current shards, its old state would give data that never existed.
+        // A replica that has moved away leaves its files behind. Its old rows beside current shards would form a state that never existed.
         if count > 1
             && let Some(listed) = listed.get(*shard)
         {
@@ -113,7 +113,7 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
     Ok(file)
 }
 
-/// The voters of each shard, by the rows of the first one.
+/// The voters of each shard, as the rows of the first shard list them.
 fn listed_voters(first: &dyn View) -> Result<Vec<Addresses>, Box<dyn std::error::Error>> {
     let wanted = GcsMembers::row_key();
     let mut after = (Column::KeyValue, wanted.slice(..wanted.len() - 1));
@@ -136,7 +136,7 @@ fn replicas_in(folder: &Path, copies: &Path) -> Result<Vec<(StoreIdentity, Salva
     if !metadata.is_dir() {
         return Err("a restore reads one backup, or folders of nodes".into());
     }
-    // Fails for a folder of another user, which would look empty.
+    // This fails for a folder of another user. Without the check, such a folder would look empty.
     fs::read_dir(folder)?;
     fs::create_dir(copies)?;
     let mut replicas = Vec::new();

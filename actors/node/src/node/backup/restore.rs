@@ -1,4 +1,4 @@
-//! Prepares the folder of a new cluster's head from a backup, and unpacks it when that node starts.
+//! Prepares the folder of a new cluster's head from a backup, and unpacks the backup when that node starts.
 //!
 //! The new cluster's id, address, token and number of shards are chosen at that start, as for any head.
 
@@ -30,8 +30,8 @@ use crate::node::{
 
 /// Prepares `folder`, which must be new or empty, as the `gcs_folder` of a new cluster's head.
 ///
-/// `sources` is one backup, or folders of nodes of one cluster that do not run. Of those, the most recent replica of each shard is taken. With the
-/// folders of most voters, it has every acknowledged write. The sources do not change.
+/// `sources` is one backup, or folders of stopped nodes of one cluster. From folders, the most recent replica of each shard is taken.
+/// With the folders of most voters, the result has every acknowledged write. The sources do not change.
 ///
 /// # Errors
 /// [`BackupError`]. The restore can then be repeated with the same folder.

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::node::{takeover, NodeShared};
 
-/// Each backup has a thread, and keeps the files of its view.
+/// Limits the concurrent backups, since each has a thread and keeps the files of its view.
 static PLACES: Semaphore = Semaphore::const_new(4);
 
 /// How long a backup waits for executables that the node is still fetching.
@@ -44,7 +44,7 @@ fn send(shared: &NodeShared, writer: &mut BackupWriter<BlockingStream>) -> io::R
     let _place = PLACES.try_acquire().map_err(|_| io::Error::other("it sends four other backups"))?;
     let first = LedShard::of(shared, 0)?;
     let taken_at = UNIX_EPOCH.elapsed().ok().map(|since| Millis(since.as_millis() as u64));
-    // Before and after the view, since actors can be created and ended in between.
+    // The executables are listed before and after the view, since actors can be created and ended in between.
     let mut exes = executables(shared)?;
     let cut = Cut::take(shared, &first)?;
     let later_exes = executables(shared)?;

@@ -1,7 +1,7 @@
 //! The core of the drainer: chooses the nodes that adopt objects, and decides when the node may end.
 //!
-//! Invariant: the node ends only if each of its needed objects has a copy on a connected node that is not drained, and the control
-//! store has permitted that.
+//! Invariant: the node ends only if each of its needed objects has a copy on a connected node that is not draining, and the control
+//! store has permitted the node to leave.
 
 use actinic_actors_base::sorted::{OrderBy, SortedMap, SortedSet};
 use actinic_actors_wire::protocol::{Adoption, DrainMessage, LeaseId, ProcessId, StoredId};
@@ -15,7 +15,7 @@ const ADOPTING_MAX: usize = 1_024;
 const OBSTACLES_MAX: usize = 20;
 /// Ticks between two announcements of the drain.
 const ANNOUNCE_TICKS: u64 = 10;
-/// The node ends after so many surveys in a row without obstacles. Work that passes between two components escapes one survey.
+/// The node ends after this many surveys in a row without obstacles. One survey can miss work that passes between two components.
 const CLEAR_SURVEYS_MIN: u32 = 3;
 /// After this many clear surveys, the node ends even if a requester of the drain has not acknowledged its completion.
 const CLEAR_SURVEYS_MAX: u32 = 30;
@@ -50,7 +50,7 @@ pub struct Survey {
     pub leave: Leave,
     /// The submissions that run here.
     pub submissions: Vec<u64>,
-    /// Whether a lease is for tasks.
+    /// Whether any lease is for tasks.
     pub runs_tasks: bool,
     /// Whether the node must end in any case. It then does not wait for further nodes to join.
     pub is_terminating: bool,
@@ -58,15 +58,15 @@ pub struct Survey {
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum DrainEffect {
-    /// Tell the components of this node whether a node is drained.
+    /// Tell the components of this node whether a node is draining.
     Avoid(NodeId, bool),
-    /// Tell all other nodes whether this one is drained.
+    /// Tell all other nodes whether this node is draining.
     Announce(bool),
     /// Request a node to keep a copy.
     Adopt(NodeId, NeededObject),
     /// Tell the actor manager whether the node may end at any moment.
     Leaving(bool),
-    /// Put what the node waits for into its load report.
+    /// Put the obstacles of the drain into the node's load report.
     Report(Vec<String>),
     Send(NodeId, DrainMessage),
     /// Notify the waiting tools that another node has completed its drain.
@@ -87,7 +87,7 @@ pub struct DrainerCore {
     turn: usize,
     ticks: u64,
     clear_surveys: u32,
-    /// Whether the last survey has found nothing left, and a reason to request the permit.
+    /// Whether the last survey has found nothing left, and the node needs the permit to leave.
     is_ready: bool,
     /// Whether the node has begun to end.
     has_ended: bool,
@@ -156,7 +156,7 @@ impl DrainerCore {
                 if *adopter != from {
                     return;
                 }
-                // A second start follows a pull that has failed. Another node may have more room.
+                // A second start means that a pull has failed. The adopter is then chosen anew, since another node may have more room.
                 let is_second_start = reply == Adoption::Started && last.is_some();
                 if reply == Adoption::Mapped || is_second_start {
                     self.adopters.remove(&stored);

@@ -1,4 +1,4 @@
-//! Tools that wait for the completion of a drain. The end of a node alone does not distinguish it from a crash.
+//! Tools that wait for the completion of a drain. They need a confirmation, since the end of a drained node looks like a crash.
 //!
 //! Invariant: a confirmation is written before [`DrainObservers::on_completed`] returns, so the node can end right afterwards.
 

@@ -22,7 +22,7 @@ impl LedgerCore {
         self.outbox.messages.contains_key(&number)
     }
 
-    /// The outbox of `partition` has dropped a message. If that still arrives, it has no effect.
+    /// The outbox of `partition` has dropped a message. If the message still arrives, it has no effect.
     pub fn on_dropped(&mut self, partition: u16, number: u64, now: UnixMs, changes: &mut Vec<Change>) {
         let receipt = Receipt { sender: partition.into(), number, floor: Floor::default(), previous: Vec::new() };
         let seen = self.begin(&receipt, now);
@@ -32,7 +32,7 @@ impl LedgerCore {
         self.senders.entry(receipt.sender).or_default().dropped.insert(number);
     }
 
-    /// Whether [`LedgerCore::on_dropped`] has named this message. It must not even activate its entity.
+    /// Whether [`LedgerCore::on_dropped`] has named this message. Such a message must not even activate its entity.
     #[must_use]
     pub fn is_dropped(&self, receipt: &Receipt) -> bool {
         self.senders.get(&receipt.sender).is_some_and(|sender| sender.dropped.contains(&receipt.number))

@@ -1,4 +1,4 @@
-//! The failures that a message has caused itself. After the last attempt it is *set aside*.
+//! The failures that a message has caused itself. After its last attempt, the message is *set aside*.
 //!
 //! Such a message stays in the outbox with its number, so a later retry still takes effect at most once.
 
@@ -15,13 +15,13 @@ const ERROR_CHARS_MAX: usize = 1_024;
 pub struct FailureRecord {
     pub count: u32,
     pub is_set_aside: bool,
-    /// Whether the method has `max_attempts`. Otherwise the next epoch starts anew, since it may run mended code.
+    /// Whether the method has `max_attempts`. Otherwise the next epoch restarts the count, since that epoch may run fixed code.
     is_lasting: bool,
     pub error: String,
     /// Whether later messages wait for it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     keeps_place: bool,
-    /// When it was first set aside. Releases up to 44262130 do not store that.
+    /// When the message was first set aside. Releases up to commit 44262130 do not store this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     set_aside_ms: Option<UnixMs>,
 }
@@ -150,7 +150,7 @@ impl LedgerCore {
         (is_repeated, released)
     }
 
-    /// Gives a message that was set aside all its attempts again, or drops it. Returns `false` if there is no such message.
+    /// Restores all attempts of a set-aside message if `retries` is set, or else drops it. Returns `false` if there is no such message.
     pub fn resolve(&mut self, number: u64, retries: bool, changes: &mut Vec<Change>) -> bool {
         let Some(message) = self.outbox.messages.get_mut(&number) else { return false };
         if !message.is_set_aside() {

@@ -35,7 +35,7 @@ impl Floor {
         number < self.limit && !self.exceptions.contains(&number)
     }
 
-    /// Closes the numbers that `other` has closed. A number never opens again, although a sender lists it as open after its crash.
+    /// Closes the numbers that `other` has closed. A number never opens again, even if a sender lists it as open after a crash.
     pub fn merge(&mut self, other: &Self) {
         let (higher, lower) = if other.limit > self.limit { (other, &*self) } else { (&*self, other) };
         let exceptions = higher.exceptions.iter().copied().filter(|number| !lower.is_closed(*number)).collect();

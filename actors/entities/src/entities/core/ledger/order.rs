@@ -1,7 +1,7 @@
 //! `Order`: the messages of an outbox that later ones must not overtake.
 //!
 //! A shutdown, a restart or a failed activation can drop a message while later ones are under way. So each message names the earlier
-//! ones that must begin before it, and the receiver refuses it until they have.
+//! messages that must begin before it, and the receiver refuses the message until they have begun.
 //!
 //! Invariants:
 //! - If the methods of two messages cannot overlap, the later message names the earlier one, directly or through others.
@@ -17,7 +17,7 @@ pub enum Lane {
     Ledger,
     /// A method on `&mut self`.
     Exclusive,
-    /// A method on `&self`. The methods with the same number begin in their order.
+    /// A method on `&self`. Messages in lanes with the same number begin in their order.
     Serial(u32),
     /// A method on `&self` that can begin on several threads at once.
     Parallel,
@@ -69,7 +69,7 @@ impl Order {
                     previous.push(last);
                 }
             }
-            // A message outside of the order is no barrier. Many of them would each name the same readers.
+            // A message outside of the order is no barrier, so it names no readers. Many such messages would all name the same ones.
             Lane::Exclusive if !self.readers.is_empty() && self.by_lane.contains(&(to, number)) => {
                 let readers = self.readers.range((to.entity, barrier.unwrap_or(0))..(to.entity, number));
                 previous.extend(readers.map(|(_, number)| *number));

@@ -1,11 +1,11 @@
 //! The reminders of a partition. Only the *near* ones are held in memory. The others are *far*, and only in the storage.
 //!
-//! A *sweep* reads the rows of all reminders, shortly before the first far one is due. So sweeps are at least an hour apart.
+//! A *sweep* reads the rows of all reminders, shortly before the first far reminder is due. So sweeps are at least an hour apart.
 //! The shell reads without the lock of the ledger, between a [`Read`]'s begin and end.
 //!
 //! Invariants:
-//! - A changed reminder is *unsettled* until its row is written, and each open read has begun after that. Rows that are read
-//!   meanwhile are ignored, and it stays in memory even if it is far.
+//! - A changed reminder is *unsettled* until its row is written, and every open read has begun after that write. Meanwhile its row is
+//!   ignored when read, and the reminder stays in memory even if it is far.
 //! - No far reminder is due before `far_due`, except those that the running sweep has not reached.
 
 use std::ops::Range;
@@ -26,10 +26,10 @@ const RETRY_MS: u64 = 5_000;
 /// The due time and the period of a reminder. The period is zero if it fires once.
 pub type Schedule = (UnixMs, u64);
 
-/// Set in the period of a reminder that follows a calendar. The other bits are a hash of its schedule, which is in its message.
+/// Set in the period of a reminder that follows a calendar. The other bits are a hash of the schedule. The message holds the schedule.
 pub const BY_CALENDAR: u64 = 1 << 63;
 
-/// The first date after a time in the schedule of an encoded message.
+/// Reads the schedule in an encoded message, and returns its first date after the given time.
 pub type Calendar = fn(&[u8], UnixMs) -> Option<UnixMs>;
 
 pub(super) struct Reminder {
@@ -59,7 +59,7 @@ fn within_period((due, period_ms): Schedule, now: UnixMs) -> UnixMs {
     }
 }
 
-/// An open read of the storage, with the ticket that was written at its begin.
+/// An open read of the storage. It holds the ticket of the last change that was written when the read began.
 #[must_use]
 pub struct Read(u64);
 
@@ -256,7 +256,8 @@ impl Reminders {
         }
     }
 
-    /// If a sweep is due: the keys of which the shell must [load](Reminders::load) the first rows, before [`Reminders::end_page`].
+    /// If a sweep is due, returns a range of keys. The shell must [load](Reminders::load) the first rows of that range, and then call
+    /// [`Reminders::end_page`].
     pub fn begin_page(&mut self, now: UnixMs) -> Option<(Read, Range<Vec<u8>>)> {
         let due = self.next_sweep()?;
         if due > now {
@@ -273,7 +274,7 @@ impl Reminders {
         Some((self.begin_read(), keys))
     }
 
-    /// The rows before the key `next` are loaded, or all of them.
+    /// The rows before the key `next` are loaded. `None` means that all rows are loaded.
     pub fn end_page(&mut self, next: Option<Vec<u8>>, now: UnixMs) {
         self.sweep = next.map(|next| Sweep { next, not_before: now });
     }

@@ -12,7 +12,7 @@ use super::{
 use crate::entities::core::rows::{self, Change, OUTBOX, RECEIPT, REMINDER};
 
 impl LedgerCore {
-    /// These changes are never written. Returns the keys of their reminders, each for [`LedgerCore::restore_reminder`].
+    /// Takes back `changes`, which will never be written. Returns the keys of their reminders, each for [`LedgerCore::restore_reminder`].
     pub fn undo(&mut self, changes: &[Change]) -> Vec<Vec<u8>> {
         let mut reminders = Vec::new();
         for change in changes {

@@ -2,11 +2,11 @@
 
 use serde::de::{self, value::Error, DeserializeSeed, IntoDeserializer, Visitor};
 
-/// The number of parts after which a value fails. Its type may be recursive.
+/// The maximum number of parts in a value. Without a limit, a value of a recursive type might never end.
 const PARTS_MAX: usize = 256;
-/// Some types parse a text.
+/// Texts in several formats, since some types parse their text.
 const TEXTS: [&str; 4] = ["1", "", "2000-01-01T00:00:00Z", "http://localhost/"];
-/// Small ones, since a function may allocate or loop by them.
+/// The numbers are small, since a function may use one as a size or a loop count.
 const NUMBERS: [u8; 3] = [1, 0, 200];
 
 /// The choices of one rehearsal.

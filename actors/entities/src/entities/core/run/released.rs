@@ -1,4 +1,4 @@
-//! Version 1 of a run, as 5ac21ebe has stored it. It has no times, and its steps ran one after another, so they need no order.
+//! Version 1 of a run, as release 5ac21ebe stores it. It has no times, and its steps ran one after another, so they need no order.
 
 use actinic_actors_base::sorted::SortedMap;
 use bytes::Bytes;

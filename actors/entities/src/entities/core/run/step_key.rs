@@ -1,6 +1,6 @@
-//! The key under which a run stores a step: `KIND NAME NUMBER`, or `KIND NAME SCOPE#NUMBER` for a step with a key of the program.
+//! The key under which a run stores a step: `KIND NAME NUMBER`, or `KIND NAME SCOPE#NUMBER` if the program gave the step a key.
 //!
-//! The number counts the steps that agree in all else, from 1. A name can contain spaces, and a scope cannot.
+//! The number counts the steps with the same kind, name and scope, from 1. A name can contain spaces, and a scope cannot.
 
 /// A key without its number.
 #[must_use]
@@ -19,7 +19,7 @@ pub fn scope_within(outer: &str, key: &str) -> String {
     format!("{outer}/{escaped}")
 }
 
-/// The keys of the program that a step has, the outermost first.
+/// The keys that the program gave to a step, the outermost first.
 #[must_use]
 pub fn keys_of(step: &str) -> Vec<String> {
     let (_, last) = step.rsplit_once(' ').unwrap_or_default();

@@ -76,7 +76,7 @@ impl ActorManagerCore {
         }
         new.owner = me;
         new.spec.owner = info.spec.owner;
-        // A request that has arrived before the actor was answered after a time limit.
+        // If a request for this actor has timed out before the takeover, the actor was marked as dead.
         self.dead.remove(&actor);
         let has_lifelong_limit = new.options.restarts.max.is_some() && new.options.restarts.window.is_none();
         let mut record = self.new_record(me, new, root.code, effects);
@@ -99,7 +99,7 @@ impl ActorManagerCore {
             self.of_process.insert((host, actor));
             effects.push(ActorManagerEffect::TakeOver { host, actor, lease });
         } else if !is_alive {
-            // It was being placed, so a restart is counted already.
+            // The actor was being placed, so its restart is counted already.
             let phase = self.phases.last_turn();
             self.phases.turn(actor, &mut record, phase);
         }

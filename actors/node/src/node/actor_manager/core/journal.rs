@@ -3,7 +3,7 @@
 //! The [`Root`] names the parts of the record. A *save* writes new parts, then the root, and then deletes the parts that only the
 //! former root has named. So the record is complete after any number of these writes.
 //!
-//! Invariant: one save of an actor is under way at a time. Changes in the meantime are combined into the next one.
+//! Invariant: an actor has at most one save under way. Changes in the meantime are combined into the next save.
 
 use std::ops::Range;
 
@@ -67,7 +67,7 @@ impl PartNumbers {
 /// What waits for a save.
 #[derive(Default)]
 pub(super) struct Unsaved {
-    /// The lease of a host that has built the actor's state. Callers learn of the host afterwards.
+    /// The lease of a host that has built the actor's state. Callers learn of the host after the save.
     pub(super) up: Option<LeaseId>,
     /// A new checkpoint or logged call: the lease of its host, and its number of calls.
     pub(super) checkpoint: Option<(LeaseId, u64)>,
@@ -79,11 +79,11 @@ pub(super) struct Unsaved {
 #[derive(Default)]
 pub(super) struct Journal {
     parts: PartNumbers,
-    /// The number of the next part that is no answer and no call.
+    /// The number of the next part that holds neither an answer nor a call.
     next: u64,
     /// The number of answers since the creation of the actor.
     answers: u64,
-    /// The number of logged calls since then.
+    /// The number of logged calls since the creation of the actor.
     calls: u64,
     /// Whether the checkpoint has changed since the last save began.
     is_state_new: bool,
@@ -238,7 +238,7 @@ pub(super) fn next_save(record: &mut Record) -> Option<Vec<RecordChange>> {
     }
     deleted.extend(dropped_numbers(&former, &kept).map(|number| FIRST_CALL + number));
 
-    // An interrupted save may have used the numbers of new answers and calls.
+    // Parts in use are not deleted. An interrupted save may have left parts with the same numbers as the new answers and calls.
     deleted.retain(|number| !journal.parts.contains(*number));
     let links = record.ties.links.iter().take(LINKS_MAX).copied().collect();
     let root = Root { code: record.code.clone(), host, parts: journal.parts.clone(), links };
@@ -262,7 +262,7 @@ fn dropped_numbers(former: &Range<u64>, kept: &Range<u64>) -> Range<u64> {
     former.start..former.end.min(kept.start)
 }
 
-/// Divides a save into writes of a bounded size. A small one is a single write.
+/// Divides a save into writes of a bounded size. A small save is a single write.
 fn writes(added: Vec<(u64, Option<Bytes>)>, root: Bytes, deleted: Vec<u64>) -> Vec<RecordChange> {
     let mut writes = Vec::new();
     let mut current = RecordChange::default();

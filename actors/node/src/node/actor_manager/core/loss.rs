@@ -83,7 +83,7 @@ impl ActorManagerCore {
         }
     }
 
-    /// Processes have ended that may own, watch or host these actors.
+    /// Some processes have ended. `actors` lists the actors that they may have owned, watched or hosted.
     fn lost(
         &mut self,
         now: Millis,
@@ -98,7 +98,7 @@ impl ActorManagerCore {
             let Some(record) = self.actors.get_mut(&actor) else { continue };
             record.watchers.retain(|watcher| !is_lost(*watcher));
             let is_detached = record.new.spec.lifetime == Lifetime::Detached;
-            // The arguments of a detached actor come from its creator.
+            // A detached actor also ends if its creator is lost before it has sent the constructor's arguments.
             let is_incomplete = matches!(record.phase, HostingPhase::Declared) && is_lost(record.declared_by);
             let is_orphaned = is_lost(record.new.owner) && !is_detached;
             if is_orphaned || is_incomplete {

@@ -1,14 +1,14 @@
 //! Moves actors away from a node that is drained.
 //!
-//! 1. Unless any node can take the actor, its next host is [reserved](super::targets). The request for an actor of a placement group
-//!    comes only after its bundle has moved.
-//! 2. All watchers get [`ActorStatus::Moving`](actinic_actors_wire::protocol::ActorStatus::Moving). Each holds new calls back, and replies when its
-//!    calls are answered.
-//! 3. The host pauses the timers of the hook `started`, and saves the state. If the manager refuses that state, they resume.
+//! 1. Unless any node can take the actor, its next host is [reserved](super::targets). For an actor of a placement group, the request
+//!    to move comes only after its bundle has moved.
+//! 2. All watchers get [`ActorStatus::Moving`](actinic_actors_wire::protocol::ActorStatus::Moving). Each watcher holds new calls back,
+//!    and replies when its earlier calls are answered.
+//! 3. The host pauses the timers of the hook `started`, and saves the state. If the manager refuses that state, the timers resume.
 //! 4. The actor continues with that state in its new host. This is no restart.
 //!
-//! A call may wait for one that is held back. So a round has a time limit. After it the callers continue, and the next round gets twice
-//! the time.
+//! A running call may wait for a call that is held back. So a round has a time limit. After the limit the callers continue, and the next
+//! round gets twice the time.
 //!
 //! Callers pause first, so no call is sent back or repeated. The hook `stopping` does not run: the state continues, so
 //! its work would be done twice.
@@ -22,12 +22,12 @@ use bytes::Bytes;
 
 use super::{is_light, notify_all_watchers, ActorManagerCore, ActorManagerEffect, ActorPhase, HostingPhase, Record};
 
-/// The time limit of the first round, and the pause after it.
+/// The time limit of the first round, and the length of the pause after that round.
 const ROUND_MS: u64 = 1_000;
-/// How often that time is doubled.
+/// How often `ROUND_MS` is doubled at most.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// The longest time for which restarts and stops wait for a moved state. Its start runs user code.
+/// The longest time for which restarts and stops wait for a moved actor to start. A limit is needed, since the start runs user code.
 const ARRIVAL_MS_MAX: u64 = 10_000;
 
 const NO_TARGET: &str = "it waits for free resources and a worker on another node";
@@ -35,7 +35,7 @@ const NO_TARGET: &str = "it waits for free resources and a worker on another nod
 pub(super) struct Move {
     lease: LeaseId,
     round: u32,
-    /// The number of rounds that have failed, and the reason of the last one.
+    /// The number of rounds that have failed. `obstacle` is the reason of the last failure.
     failures: u32,
     obstacle: Option<String>,
     /// The end of the round, or of the pause after it.
@@ -72,7 +72,7 @@ impl Record {
         None
     }
 
-    /// Why a new actor with the same options would come to the same node.
+    /// Why a new actor with the same options would be placed on the same node.
     fn binding(&self) -> Option<&'static str> {
         let is_bound = matches!(self.new.options.strategy, SchedulingStrategy::NodeAffinity { soft: false, .. });
         is_bound.then_some("it is bound to this node")
@@ -114,12 +114,12 @@ impl Record {
 }
 
 impl ActorManagerCore {
-    /// A node that is about to end begins no move, since the state would end with it. The next managing node moves the actor.
+    /// A node that is about to end begins no move, since the state would be lost with the node. The next managing node moves the actor.
     pub fn on_leaving(&mut self, is_leaving: bool) {
         self.is_leaving = is_leaving;
     }
 
-    /// The node of a lease is drained. It repeats this request.
+    /// The node of a lease is being drained. That node sends this request repeatedly.
     pub fn on_vacate(&mut self, now: Millis, lease: LeaseId, effects: &mut Vec<ActorManagerEffect>) {
         if self.is_leaving {
             return;
@@ -215,7 +215,7 @@ impl ActorManagerCore {
         Some((lease, record))
     }
 
-    /// The host has saved the state, or cannot.
+    /// The host has saved the state, or reports why it cannot.
     pub fn on_state_saved(
         &mut self,
         now: Millis,
@@ -232,7 +232,7 @@ impl ActorManagerCore {
             }
             return;
         };
-        // The former host runs `stopping`, so the actor must not start again.
+        // An ending actor does not move. Its present host runs `stopping`, so the actor must not start again in another host.
         if record.is_ending() {
             if let Ok(state) = &state {
                 super::saved::refuse(actor, host, state, effects);
@@ -269,7 +269,7 @@ impl ActorManagerCore {
         }
     }
 
-    /// A round has failed. Its target is released, since a running call may wait for those resources.
+    /// A round has failed. The actor's target is released, since a running call may wait for the target's resources.
     fn rest(&mut self, now: Millis, actor: ActorId, obstacle: String, effects: &mut Vec<ActorManagerEffect>) {
         let Some(record) = self.actors.get_mut(&actor) else { return };
         let Some(current) = self.moves.get_mut(&actor) else { return };

@@ -1,8 +1,8 @@
-//! Indices over the phases of all actors: the queues for placement, the back-offs by time, the actors by lease, and their number
-//! on each node. They avoid passes over all actors.
+//! Indices over the phases of all actors: the queues for placement, the back-offs by time, the actors by lease, and the number of actors
+//! on each node. The indices avoid passes over all actors.
 //!
-//! Actors with the same requirements share a queue and a limit ([`PLACING_MAX`]). So actors that no node can serve delay no
-//! others.
+//! Actors with the same requirements share a queue and a limit ([`PLACING_MAX`]). So if no node can serve some actors, they do not delay
+//! actors with other requirements.
 //!
 //! Invariant: phases change only through [`Phases::turn`], so the indices match the actors.
 
@@ -32,7 +32,7 @@ pub(super) struct Phases {
     nodes: SortedSet<NodeId>,
     /// Number of actors on each node, connected or not.
     counts: SortedMap<NodeId, usize>,
-    /// Connected nodes, ordered by their number of actors; of equal ones, this node comes first.
+    /// Connected nodes, ordered by their number of actors. In a tie, this node comes first.
     order: SortedSet<(usize, bool, NodeId)>,
 }
 
@@ -47,7 +47,7 @@ impl HostingPhase {
     }
 }
 
-/// The node for which an actor counts. Helpers without a demand that are pinned to a node must not keep all other actors from it.
+/// The node for which an actor counts. Pinned helpers without a demand are not counted, since they would keep other actors off the node.
 fn counted_node(record: &Record) -> Option<NodeId> {
     let ClassSpec { demand, strategy, .. } = &record.requirements;
     let is_helper =
@@ -110,7 +110,7 @@ impl Phases {
         self.order.first().map(|(_, _, node)| *node)
     }
 
-    /// A phase at the end of the queue.
+    /// A `Queued` phase with a position at the end of the queue.
     pub(super) fn last_turn(&mut self) -> HostingPhase {
         self.next_turn += 1;
         HostingPhase::Queued(self.next_turn)

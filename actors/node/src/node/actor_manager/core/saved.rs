@@ -17,9 +17,9 @@ pub(super) struct SavedState {
     pub(super) has_refs: bool,
     /// The calls that have followed the checkpoint.
     pub(super) log: Vec<Bytes>,
-    /// The results of the calls before.
+    /// The results of the calls before the checkpoint.
     pub(super) answers: SavedAnswers,
-    /// For a detached actor.
+    /// `None` unless the actor is detached.
     pub(super) journal: Option<Box<Journal>>,
 }
 
@@ -32,7 +32,7 @@ pub(super) fn refuse(actor: ActorId, host: ProcessId, state: &Bytes, effects: &m
 }
 
 impl Record {
-    /// Returns false if the update is not kept: a call behind a gap in the log.
+    /// Returns false if the update is not kept, which happens to a call that would leave a gap in the log.
     pub(super) fn update(
         &mut self,
         host: ProcessId,
@@ -74,7 +74,7 @@ impl Record {
 }
 
 impl ActorManagerCore {
-    /// The host saved the actor's state after so many calls. Unless the actor is detached, it is kept in memory only, because
+    /// The host saved the actor's state after `calls` calls. Unless the actor is detached, the state is kept in memory only, because
     /// the actor ends with this node.
     pub fn on_checkpoint(
         &mut self,

@@ -1,6 +1,6 @@
 //! Reserves the next host of an actor before its move begins. So the actor keeps running while no other node has room for it.
 //!
-//! A load report is not enough: its free resources can be gone when the state is saved.
+//! A load report is not enough: the free resources that it shows can be gone by the time the state is saved.
 //!
 //! Invariant: each reserved lease becomes the lease of its actor, or is returned.
 
@@ -26,7 +26,7 @@ struct Target {
 #[derive(Default)]
 pub(super) struct Targets {
     of_actor: SortedMap<ActorId, Target>,
-    /// Those without a grant.
+    /// The actors with a target that has no grant yet.
     waiting: SortedMap<ClassId, ActorId>,
     /// The actors that have left for their next hosts, with the time until which requests are postponed.
     pub(super) arrivals: SortedMap<ActorId, Millis>,
@@ -51,7 +51,7 @@ impl Target {
 }
 
 impl ActorManagerCore {
-    /// Requests a target for the actor with the lease `origin`. Returns whether it has one.
+    /// Requests a target for the actor with the lease `origin`. Returns whether the target is granted.
     pub(super) fn reserve_target(
         &mut self,
         now: Millis,
@@ -77,7 +77,7 @@ impl ActorManagerCore {
         target.grant.is_some()
     }
 
-    /// A lease was granted for a class that places no actor.
+    /// A lease was granted for a class that is not in `placing`, so the lease may be a target.
     pub(super) fn on_target_granted(&mut self, class: ClassId, grant: Grant, effects: &mut Vec<ActorManagerEffect>) {
         let Some(actor) = self.targets.waiting.remove(&class) else {
             effects.push(ActorManagerEffect::Return(grant.lease));

@@ -1,15 +1,15 @@
 //! Links between actors, and supervisors in the processes of owners.
 //!
-//! - Both managers of two linked actors know the link. A [`Failure`] spreads from manager to manager, and stops each actor that runs.
+//! - The managers of two linked actors both store the link. A [`Failure`] spreads from manager to manager, and stops each actor that runs.
 //! - A supervised actor never restarts by itself. Its owner gets a notice of each exit, and sends a command.
 //!
 //! A supervisor decides in the process that created it, so one core serves embedded runtimes and clusters. Managers
-//! keep the links, so a link needs no process to stay.
+//! keep the links, so a link does not depend on any process staying alive.
 //!
 //! Invariants:
 //!
 //! - A failure stops an actor at most once, and a stop for a link or a supervisor is no new failure.
-//! - Each [`SupervisorCommand::Stop`] is followed by a notice of an exit, or has crossed one.
+//! - Each [`SupervisorCommand::Stop`] is followed by a notice of an exit, unless such a notice was already under way.
 
 use std::collections::VecDeque;
 
@@ -21,7 +21,7 @@ use actinic_gcs::{spec::ActorDeath, ActorId, NodeId};
 
 use super::{ActorManagerCore, ActorManagerEffect, HostingPhase, LifeEvent, Record};
 
-/// The number of failures that an actor remembers. One failure reaches it over several links within a short time.
+/// The number of failures that an actor remembers. The same failure can reach an actor over several links within a short time.
 const FAILURES_MAX: usize = 64;
 
 /// A request that waits for the end of a move.
@@ -38,13 +38,13 @@ pub(super) struct Ties {
     /// The latest failures that have reached the actor.
     failures: VecDeque<Failure>,
 
-    /// Whether its host ends in order to stop a call of the former life.
+    /// Whether the actor's host is ending in order to stop a call of the former life.
     pub(super) is_stuck: bool,
     /// Whether the actor was told to stop after its accepted calls.
     pub(super) is_stopping: bool,
-    /// Whether its state has left one host, and has not reached the next.
+    /// Whether the actor's state has left one host, and has not reached the next.
     pub(super) is_moving: bool,
-    /// Until the next host has built a moved state: the requests that would end its life without `stopping`.
+    /// The requests that would end the actor's life without `stopping`. They wait here until the next host has built the moved state.
     pub(super) postponed: Option<Vec<Postponed>>,
     /// The origin of a failure that has reached the actor while it had no host.
     pub(super) stopped_by: Option<ActorId>,
@@ -100,7 +100,7 @@ impl Record {
         self.notify_supervisor(ActorNotice::Exited(report), effects);
     }
 
-    /// The actor is dead for good: fires its links unless its last exit has, and removes them.
+    /// The actor is dead for good. Fires its links, unless its last exit has fired them, and then removes the links.
     pub(super) fn end_links(&mut self, exit: &Exit, effects: &mut Vec<ActorManagerEffect>) {
         let me = LinkedActor { id: self.new.spec.id, owner: self.new.owner };
         let is_new = match exit {
@@ -144,7 +144,7 @@ impl ActorManagerCore {
             return;
         }
         if let Some(postponed) = &mut record.ties.postponed {
-            // Each other request ends the life, too.
+            // A restart is postponed only if no other request is, since any other request ends the life, too.
             if postponed.is_empty() {
                 postponed.push(Postponed::Restart(reason));
             }
@@ -184,7 +184,7 @@ impl ActorManagerCore {
             SupervisorCommand::Stop if record.is_down() => {}
             SupervisorCommand::Stop => match host {
                 Some(host) => effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Stop(actor))),
-                // It has no state yet, so it needs no restart.
+                // The actor has no state yet, so it needs no restart.
                 None => {
                     record.forget_moved_state(effects);
                     let report = ExitReport { exit: Exit::Killed, has_served: false, is_requested: true };
@@ -236,7 +236,7 @@ impl ActorManagerCore {
                         effects.push(failed(other, death_of(actor)));
                     }
                 }
-                // Its declaration or its takeover may be under way.
+                // The actor's declaration or takeover may be under way, so the request is kept.
                 None => {
                     let mut early = self.early_links.remove(&actor).unwrap_or_default();
                     early.push((other, is_linked));
