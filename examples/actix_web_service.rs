@@ -109,7 +109,7 @@ fn drive(server: SocketAddr, stop: impl FnOnce()) -> std::io::Result<u64> {
     println!("{:<32} {wrong}", "too few numbers");
 
     let last = thread::spawn(move || load(server, 6, 1));
-    thread::sleep(Duration::from_millis(30)); // they are accepted, and most still wait for the model
+    thread::sleep(Duration::from_millis(30)); // by now the requests are accepted, and most still wait for the model
     stop();
     let last = last.join().expect("the load does not panic")?;
     show("6 accepted before the stop", &last);
@@ -147,7 +147,7 @@ fn main() -> actinic::Result<()> {
         let handle = server.handle();
         let driver = thread::spawn(move || {
             drive(address, move || {
-                drop(handle.stop(true)); // sent at once; the answers come first
+                drop(handle.stop(true)); // the command is sent at once; the server answers the accepted requests before it stops
             })
         });
         server.await?;

@@ -1,7 +1,7 @@
 //! Tests an application with injected faults: does a shop charge each order exactly once?
 //!
-//! A task charges an order, and is retried if its worker is lost. The plan kills workers after the code has run, before its result
-//! leaves. The first version of the shop then charges twice; the second one recognises repeated orders.
+//! A task charges an order, and is retried if its worker is lost. The plan kills workers after the code has run, but before its
+//! result is sent. The first version of the shop then charges twice; the second one recognises repeated orders.
 //!
 //! `cargo run --release --example chaos`
 

@@ -6,7 +6,7 @@
 //! actinic run --nodes 3 --dashboard -- target/release/examples/dashboard 600
 //! ```
 //!
-//! The argument is the number of seconds. Without it, the program runs until Ctrl-C if `ACTINIC_DASHBOARD` is set, and else for a second.
+//! The argument is the run time in seconds. Without it, the program runs until Ctrl-C if `ACTINIC_DASHBOARD` is set, else for a second.
 
 use std::{collections::VecDeque, thread::sleep, time::Instant};
 

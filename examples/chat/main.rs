@@ -6,7 +6,7 @@
 //! for n in 1 2 3; do ACTINIC_LISTEN=127.0.0.1:740$n target/debug/examples/chat 127.0.0.1:808$n & done
 //! ```
 //!
-//! Open the addresses that they print. The chat has no login: any visitor can use any name.
+//! Open the addresses that the replicas print. The chat has no login: any visitor can use any name.
 
 mod room;
 

@@ -1,4 +1,4 @@
-//! The part of a driver or worker that takes part in a cluster.
+//! The code with which a driver or worker takes part in a cluster.
 //!
 //! The crate `actinic-actors` exports these modules, and explains their layers.
 #![cfg_attr(test, allow(clippy::unwrap_used))]

@@ -8,7 +8,7 @@ use async_nats::jetstream::{self, consumer::pull, stream, AckKind, Context, Mess
 use futures::StreamExt;
 use serde::{Deserialize, Serialize};
 
-/// The most deposits without an acknowledgement.
+/// Limit of the deposits that are not yet acknowledged.
 const OPEN_MAX: usize = 64;
 
 #[derive(Deserialize)]
@@ -36,7 +36,7 @@ impl Account {
     }
 }
 
-/// It waits for the broker, so that its account does not.
+/// Waits for the broker, so that the account does not have to.
 #[remote(durable)]
 #[derive(Serialize, Deserialize)]
 struct Publisher {}
@@ -47,7 +47,7 @@ impl Publisher {
         Self {}
     }
 
-    /// JetStream drops a message with an id that it already has.
+    /// A repeated call is harmless: JetStream drops a message with an id that it already has.
     #[remote(ordered, max_attempts = 1_000, time_limit = Duration::from_secs(10))]
     async fn publish(&mut self, account: Account) -> Result<()> {
         let mut headers = async_nats::HeaderMap::new();
@@ -61,7 +61,7 @@ impl Publisher {
     }
 }
 
-/// The acknowledgement follows the write. If it is lost, the broker delivers the message again, with the same key.
+/// Acknowledges after the write. If the acknowledgement is lost, the broker delivers the message again, with the same key.
 async fn consume(message: Message) -> Result<(), async_nats::Error> {
     let info = message.info()?;
     let key = format!("{} {} {}", info.stream, info.stream_sequence, info.published);

@@ -1,8 +1,8 @@
 //! Simulation, training and serving in one program, on a cluster that loses a node.
 //!
 //! 1. Three node processes start on this machine.
-//! 2. PPO learns to balance a pole, from simulation actors on all nodes. One node is killed on the way. It also has the only copy of
-//!    a baseline, which is computed again when it is needed.
+//! 2. PPO learns to balance a pole, from simulation actors on all nodes. One node is killed on the way. That node also has the only
+//!    copy of a baseline, which is computed again when it is needed.
 //! 3. An actor serves the policy, behind an Actix-web service.
 //! 4. The terminal plays an episode, and asks that service for each action.
 //!
@@ -32,7 +32,7 @@ const NODES: usize = 3;
 const SIMULATORS: usize = 6;
 /// A node is killed after this number of evaluations.
 const EVALUATIONS_BEFORE_LOSS: usize = 2;
-/// So many evaluations in a row must reach the target.
+/// The number of evaluations in a row that must reach the target.
 const STREAK: usize = 3;
 
 /// The returns of episodes with random actions, and the node that has played them. The result is large, so it stays on that node.

@@ -6,7 +6,7 @@ const WIDTH: usize = 61;
 const POLE_ROWS: usize = 7;
 /// The angle is drawn this much larger, since a good policy keeps it below one degree.
 const ANGLE_SCALE: f32 = 6.0;
-/// A step simulates this time.
+/// The simulated time of one step.
 const STEP: Duration = Duration::from_millis(20);
 /// Without a terminal, only this step is drawn.
 const STEP_SHOWN: usize = 250;
@@ -29,7 +29,7 @@ pub(crate) struct Screen {
 }
 
 impl Screen {
-    /// On a terminal, replaces the picture before, and waits for the time of a step.
+    /// On a terminal, replaces the previous picture, and waits for the time of a step.
     pub(crate) fn draw(&mut self, observation: &[f32], action: f32) {
         self.steps += 1;
         let is_live = std::io::stdout().is_terminal();

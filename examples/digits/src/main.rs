@@ -218,7 +218,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let here = SchedulingStrategy::NodeAffinity { node: rt.node_id(), soft: false };
     let server = options.remote(first, steps);
     let register = Register::options().scheduling_strategy(here).remote();
-    // Each node has some of the shards, without other copies. Those of the killed node are computed again.
+    // Each node has the only copy of some shards. The shards of the killed node are computed again.
     let mut shards: Vec<ObjectRef<Digits>> = Vec::new();
     for shard in 0..SHARDS {
         let mut options = shift.options();
@@ -302,11 +302,11 @@ pub(crate) struct Loss {
     pub(crate) node: String,
     /// The id of its process.
     pub(crate) pid: u32,
-    /// The state of the parameter server shortly before.
+    /// The state of the parameter server shortly before the kill.
     pub(crate) server_before: Place,
     /// The state of the restarted parameter server.
     pub(crate) server_after: Option<Place>,
-    /// The time until it was restarted.
+    /// The time until the parameter server was restarted.
     pub(crate) server_back: Duration,
     /// The number of steps that were running.
     pub(crate) under_way: usize,
@@ -391,7 +391,7 @@ impl Training<'_> {
         Ok(losses)
     }
 
-    /// Kills the last node. Returns the future state of the restarted parameter server.
+    /// Kills the last node. Returns a reference to the state of the parameter server after its restart.
     fn lose_a_node(&mut self, cluster: &mut Cluster, under_way: usize) -> Result<ObjectRef<Place>, Box<dyn Error>> {
         let server_before = self.rt.get(&self.server.place())?;
         let node = cluster.nodes().last_mut().ok_or("a cluster has nodes")?;

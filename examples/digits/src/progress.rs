@@ -6,7 +6,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use crate::report;
 
-/// The interval of the lines if the output is not a terminal.
+/// The time between two progress lines if the output is not a terminal.
 const LINE_EVERY: Duration = Duration::from_millis(1_000);
 
 /// The steps of one node.

@@ -2,7 +2,7 @@
 //!
 //! 1. Two node processes start on this machine.
 //! 2. `train.py` runs on both. One node is killed in the second epoch, and the other continues from the first checkpoint.
-//! 3. A deployment serves the model to a thousand clients, of which every third leaves early.
+//! 3. A deployment serves the model to a thousand clients. Every third client leaves early.
 //!
 //! `make finetune`, or `cargo run --profile demo -p finetune` with `ACTINIC_PYTHON` set to an interpreter that has `transformers`.
 

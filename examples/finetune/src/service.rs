@@ -14,7 +14,7 @@ use crate::{Outcome, TOPICS};
 
 const REQUESTS: usize = 1_000;
 const CLIENTS: usize = 2;
-/// Guessing gets a sixth.
+/// Random guesses have an accuracy of one sixth.
 const ACCURACY_MIN: f64 = 0.6;
 
 /// The package from which a text probably is.
@@ -87,7 +87,7 @@ pub(crate) fn run(rt: &Runtime, checkpoint: Bytes) -> Outcome {
         let (text, _) = &texts[number % texts.len()];
         let expected = &expected[number % texts.len()];
         if number.is_multiple_of(3) {
-            // So some leave in the queue, and others during their call.
+            // The delays vary, so that some clients leave while they are queued, and others during their call.
             return leave(address, text, Duration::from_millis(1 + number as u64 % 20));
         }
         let answer = ask(address, text)?;

@@ -2,7 +2,7 @@
 //!
 //! 1. Three node processes start on this machine.
 //! 2. A search compares settings of PPO in short trials.
-//! 3. PPO trains with the best ones, from Python simulators on all nodes. One node is killed on the way.
+//! 3. PPO trains with the best settings, from Python simulators on all nodes. One node is killed on the way.
 //! 4. A deployment serves the exported policy. The program plays an episode, and asks the service for each action.
 //!
 //! `make hopper`, or `cargo run --profile demo -p hopper` with `ACTINIC_PYTHON` set to an interpreter that has `gymnasium[mujoco]`.

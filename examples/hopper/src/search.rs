@@ -22,7 +22,7 @@ fn configured(settings: &PpoSettings, config: &Config) -> PpoSettings {
 #[remote]
 struct PpoTrial {
     ppo: Ppo,
-    /// The updates in one step of the trial, at least.
+    /// The minimum number of updates in one step of the trial.
     updates: usize,
 }
 
@@ -55,7 +55,7 @@ impl PpoTrial {
     }
 }
 
-/// Short trials favour high learning rates and a low lambda, so the space has only those that also suit a long training.
+/// Short trials favour high learning rates and a low lambda, so the space has only values that also suit a long training.
 pub(crate) fn best_settings(settings: PpoSettings, is_quick: bool, folder: &Path) -> Outcome<PpoSettings> {
     let trials = if is_quick { 2 } else { 6 };
     let steps = if is_quick { 2 } else { 4 };

@@ -1,7 +1,7 @@
 //! `Answer`: turns the tokens of a language model into pieces of text that a client can show.
 //!
-//! - A piece has whole characters, also if a token ends within one.
-//! - No piece has a part of a stop sequence. A text that may become one is held back.
+//! - A piece has only whole characters, even if a token ends within a character.
+//! - No piece has a part of a stop sequence. Text that may become a stop sequence is held back.
 
 use tokenizers::Tokenizer;
 
@@ -9,9 +9,9 @@ use crate::Outcome;
 
 pub(crate) struct Answer<'a> {
     tokenizer: &'a Tokenizer,
-    /// None of them is empty.
+    /// The stop sequences. None of them is empty.
     stops: &'a [String],
-    /// The latest tokens, their text that is already decoded, and the number of those. `tokenizers` updates all three.
+    /// The latest tokens, their already decoded text, and the number of decoded tokens. `tokenizers` updates all three.
     window: (Vec<u32>, String, usize),
     held_back: String,
     has_stopped: bool,
@@ -27,7 +27,7 @@ impl<'a> Answer<'a> {
         self.has_stopped
     }
 
-    /// The text that this token makes certain. It can be empty.
+    /// Adds a token. Returns the text that has become certain, which can be empty.
     pub(crate) fn push(&mut self, token: u32) -> Outcome<String> {
         let (tokens, decoded, count) = &mut self.window;
         let text = tokenizers::step_decode_stream(self.tokenizer, vec![token], true, tokens, decoded, count)?;

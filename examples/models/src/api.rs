@@ -79,7 +79,7 @@ async fn no_route(request: HttpRequest) -> Result<&'static str, Refusal> {
     Err(Refusal::new(StatusCode::NOT_FOUND, format!("there is no route {} {}", request.method(), request.path())))
 }
 
-/// Gives the errors of the middleware, for a drain or a timeout, the form of the others.
+/// Converts the middleware's errors, for a drain or a timeout, to the format of the API's other errors.
 fn reword(result: actix_web::Result<ServiceResponse>) -> actix_web::Result<ServiceResponse> {
     match result {
         Ok(response) => match response.response().error().and_then(refusal_in) {
@@ -115,7 +115,7 @@ pub(crate) fn server(rt: &Runtime, listener: TcpListener, name: &str, backend: B
             .route("/ready", get().to(actinic::web::ready))
             .default_service(to(no_route))
     };
-    // Without the first setting, a request continues after its client has left.
+    // Without `h1_allow_half_closed(false)`, a request continues after its client has left.
     let server =
         HttpServer::new(app).h1_allow_half_closed(false).tcp_nodelay(true).disable_signals().listen(listener)?;
     Ok(server.run())

@@ -1,7 +1,7 @@
 //! Chat: a language model of the Llama family as an actor, and its deployment with streams.
 //!
 //! The calls of a replica share the weights, and each has its own cache of keys and values. A call sends an item after each pass
-//! through the network. So it ends within one pass after its client has left, and a long prompt causes no timeout.
+//! through the network. So a call ends within one pass after its client has left, and a long prompt causes no timeout.
 
 use actinic::prelude::*;
 use actinic_serve::{Sink, StreamingDeployment, Version};
@@ -18,9 +18,9 @@ use tokenizers::Tokenizer;
 use crate::{answer::Answer, files::ModelFiles, refusal::Refusal, Failure, Outcome, Replicas};
 
 pub(crate) const MODEL: &str = "HuggingFaceTB/SmolLM2-135M-Instruct";
-/// The answers that a replica writes at a time.
+/// The number of answers that a replica writes at a time.
 const CALLS_MAX: usize = 4;
-/// The most tokens of a prompt in one pass.
+/// Limit of the prompt tokens in one pass.
 const PASS_TOKENS_MAX: usize = 128;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub(crate) struct Message {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Prompt {
     pub(crate) messages: Vec<Message>,
-    /// Without it, the answer can fill the context.
+    /// Limit of the answer's tokens. Without a limit, the answer can fill the context.
     pub(crate) tokens_max: Option<usize>,
     /// With 0, each token is the likeliest.
     pub(crate) temperature: f64,
@@ -43,7 +43,7 @@ pub(crate) struct Prompt {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Piece {
-    /// It can be empty.
+    /// The text can be empty.
     Text(String),
     End(Ending),
 }
@@ -84,7 +84,7 @@ fn llama_config(files: &ModelFiles) -> Outcome<LlamaConfig> {
     if config["attention_bias"] == true || config["mlp_bias"] == true {
         return Err("the model has biases, which the Llama of candle lacks".into());
     }
-    // From version 5 on, `transformers` stores these in one object. candle would take its defaults.
+    // From version 5 on, `transformers` stores the RoPE settings in one object. candle would miss them and use its defaults.
     if let Some(rope) = config.get("rope_parameters").filter(|rope| rope.is_object()).cloned() {
         config["rope_theta"] = rope["rope_theta"].clone();
         config["rope_scaling"] = if rope["rope_type"] == "default" { Value::Null } else { rope };
@@ -154,7 +154,7 @@ impl Assistant {
         Ok(encoding.get_ids().to_vec())
     }
 
-    /// The tokens of a prompt that leaves room for its answer.
+    /// The tokens of a prompt. Refuses a prompt that leaves no room for its answer.
     fn tokens(&self, prompt: &Prompt) -> Result<Vec<u32>, Refusal> {
         let tokens = self.encode(&prompt.messages).map_err(|error| Refusal::invalid("messages", error))?;
         let wanted = prompt.tokens_max.unwrap_or(1);

@@ -48,7 +48,7 @@ fn side(images: &Dataset) -> usize {
     images.features().ncols().isqrt()
 }
 
-/// Strides halve the images, since candle's gradient of max pooling differs from PyTorch's.
+/// Strides halve the images instead of max pooling, whose gradient in candle differs from PyTorch's.
 fn network(vars: &VarMap, train: &Dataset) -> Outcome<Sequential> {
     let builder = VarBuilder::from_varmap(vars, DType::F32, &Device::Cpu);
     let halving = Conv2dConfig { padding: 1, stride: 2, ..Conv2dConfig::default() };
@@ -76,7 +76,7 @@ fn tensors(all: &Dataset, samples: &[usize]) -> Outcome<(candle_core::Tensor, ca
     Ok((images, labels))
 }
 
-/// The scores of the classes for some images, and the number of images for which the best one is right.
+/// The scores of the classes for some images, and the number of images whose best-scoring class is right.
 fn evaluate(network: &Sequential, test: &Dataset, samples: &[usize]) -> Outcome<(Vec<f32>, f64)> {
     let mut all_scores = Vec::new();
     let mut right = 0.0;

@@ -1,4 +1,4 @@
-//! Links and supervision of actors in other processes: requests to their actor managers, and the notices of these.
+//! Links and supervision of actors in other processes: requests to their actor managers, and notices from those managers.
 
 use actinic_actors_base::supervision::Cause;
 use actinic_actors_wire::protocol::{ActorRequest, LinkedActor, ProcessId};
@@ -31,7 +31,7 @@ impl ActorClient {
         })
     }
 
-    /// The supervisor of an actor is stopped, so this process sends it no further call.
+    /// The supervisor of an actor is stopped, so this process sends no further calls to the actor.
     pub fn on_supervisor_stopped(&self, actor: ActorId) {
         if let Some(actor) = &self.find(actor) {
             actor.refuse_calls(&Cause::SupervisorStopped.to_string());

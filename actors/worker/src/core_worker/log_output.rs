@@ -1,6 +1,6 @@
 //! Prints the output of a driver's workers, and waits for the rest of it when the driver exits.
 //!
-//! Results arrive over direct connections, and can overtake output, which the nodes forward. So a driver that exits first asks all
+//! Results arrive over direct connections, and can overtake output, which the nodes forward. So before a driver exits, it asks all
 //! nodes to forward the complete lines that its workers have written.
 //!
 //! A driver continues if its own outputs are closed or not read. If its nodes do not answer, it exits after a time limit.
@@ -155,7 +155,7 @@ impl LogPrinter {
 }
 
 impl Queue {
-    /// Prints all texts. Returns after a time without any.
+    /// Prints the queued texts. Returns when none has arrived for `PARTING_MAX`.
     fn print_all(&self) {
         let mut state = self.state.lock();
         loop {
@@ -188,7 +188,7 @@ impl Queue {
     }
 }
 
-/// How long a driver that exits waits for its nodes, and for progress of the printer.
+/// How long an exiting driver waits for its nodes, and for progress of the printer.
 const PARTING_MAX: Duration = Duration::from_secs(1);
 
 /// Waits until the nodes have forwarded the output of a driver's workers.

@@ -2,11 +2,11 @@
 //!
 //! The thread of a rank reads and writes the sockets itself. Only the handshakes and long waits run on the arbiter.
 //!
-//! The receiver of a stream connects to its sender, and names the number of bytes that it has. So it resumes a broken stream in the
-//! same way. The sender keeps its latest bytes, and its arbiter sends the missing ones again, since its rank may be computing by then.
+//! The receiver of a stream connects to the sender, and reports how many bytes it has received. It resumes a broken stream in the
+//! same way. The sender keeps its latest bytes. Its arbiter resends the missing ones, since its rank may be computing by then.
 //!
 //! Invariants:
-//! - A stream is accepted only with the cluster's token, and only encrypted if the cluster uses encryption.
+//! - A stream is accepted only with the cluster's token. If the cluster uses encryption, the stream must be encrypted.
 //! - A stream ends only when its sender no longer listens. Until then, each byte arrives once and in order.
 
 use std::{
@@ -36,7 +36,7 @@ use super::{
     node_link::NodeLink, peer_connections::PeerConnections, poller::tcp::TcpChannel, remote_connections::RemoteListener,
 };
 
-/// The most sent bytes that are kept for a resumed stream: more than the buffers of two sockets hold.
+/// Limit of the sent bytes that are kept to resume a stream. It is more than the buffers of two sockets hold.
 const KEPT_BYTES_MAX: usize = 64 << 20;
 /// The pause between two attempts to resume a stream.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -65,7 +65,7 @@ impl RingListener {
     }
 
     /// Connects to the `previous` process and accepts the next one, within the time limit of a handshake. This process never sends
-    /// more than `ahead_bytes_max` beyond what the next one has received.
+    /// more than `ahead_bytes_max` beyond what the next process has received.
     pub fn connect(
         self,
         previous: String,
@@ -148,7 +148,7 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    /// The next connection of the receiver, with the number of bytes that it has.
+    /// Accepts the next connection of the receiver. Returns it with the number of bytes that the receiver already has.
     async fn accept(&self) -> io::Result<(TcpChannel, u64)> {
         loop {
             let (socket, _) = self.listener.accept().await?;
@@ -172,7 +172,7 @@ impl Acceptor {
         }
     }
 
-    /// Resumes the outgoing stream for each new connection. It stops listening if it no longer has the missing bytes.
+    /// Resumes the outgoing stream for each new connection. Stops listening if the missing bytes are no longer kept.
     async fn serve(self, streams: Weak<Streams>) {
         let mut accepted = self.accept().await;
         while let Ok((channel, received)) = accepted {
@@ -226,7 +226,7 @@ fn until_dropped<F: Future<Output = ()>>(streams: &Streams, work: F) -> impl Fut
 /// The sending end of a stream.
 #[derive(Default)]
 struct Outgoing {
-    /// `None` while it is broken.
+    /// `None` while the stream is broken.
     channel: Option<TcpChannel>,
     sent: u64,
     /// The latest bytes, and how many of them the channel has not taken.
@@ -301,14 +301,14 @@ impl Outgoing {
 
 /// What a rank shares with the arbiter.
 struct Streams {
-    /// `None` while it is being resumed.
+    /// `None` while the stream is being resumed.
     incoming: Mutex<Result<Option<TcpChannel>, ErrorKind>>,
     outgoing: Mutex<Outgoing>,
     /// Notified whenever the incoming or the outgoing stream is resumed.
     resumed: watch::Sender<()>,
 }
 
-/// The stream from the previous process of a ring, and that to the next one. No method blocks.
+/// The stream from the previous process of a ring, and the stream to the next process. No method blocks.
 pub struct Neighbours {
     streams: Arc<Streams>,
     source: Source,
@@ -360,7 +360,7 @@ impl Neighbours {
         outgoing.flush() || outgoing.channel.is_none()
     }
 
-    /// Drops `signal` once one of the chosen directions can continue, or once the result is dropped.
+    /// Drops `signal` once one of the chosen directions can continue, or once the returned receiver is dropped.
     ///
     /// # Errors
     /// The process has too many open files.
@@ -389,7 +389,7 @@ impl Neighbours {
     }
 }
 
-/// Waits for ever without a socket.
+/// Waits until the socket is ready. Never completes if `socket` is `None`.
 async fn ready(socket: Option<Socket>, interest: Interest) -> io::Result<()> {
     let Some(socket) = socket else { return pending().await };
     let socket = TcpStream::from_std(socket)?;

@@ -1,24 +1,24 @@
 //! Work that a thread does next, after the user code that it runs now.
 //!
 //! User code runs when a value is encoded or dropped, and it may wait for that work: an argument can read the very result that its
-//! thread is about to store. So the work is in a list of the thread meanwhile. When the thread is about to wait, [`hand_over`] gives
-//! it to other threads.
+//! thread is about to store. So the work stays in a thread-local list meanwhile. When the thread is about to wait, [`hand_over`] gives
+//! the work to other threads.
 
 use std::{any::Any, cell::RefCell};
 
 use actinic_actors_base::panics;
 
 pub(super) trait NextWork: Any {
-    /// Lets other threads do it.
+    /// Lets other threads do the work.
     fn hand_over(self: Box<Self>);
 }
 
 thread_local! {
-    /// The work after each piece of user code on the stack, the outermost first. `None`: other threads do it.
+/// The work that follows each piece of user code on the stack, the outermost first. `None` marks work that was handed over.
     static NEXT: RefCell<Vec<Option<Box<dyn NextWork>>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Runs `now`, and returns `next`. Returns nothing if other threads do it, because this one has waited. A panic is logged.
+/// Runs `now`, and returns `next`. Returns `None` if `now` has waited, so that `next` went to other threads. A panic is logged.
 pub(super) fn run_before<W: NextWork>(next: W, now: impl FnOnce()) -> Option<W> {
     let mut next = Some(Box::new(next) as Box<dyn NextWork>);
     // A thread that is ending has no list.

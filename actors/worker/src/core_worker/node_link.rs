@@ -42,7 +42,7 @@ const DELIVERY_MAX: Duration = Duration::from_secs(5);
 
 const FLUSH_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// Sends to the node, and remembers whether it has ended.
+/// Sends to the node, and remembers whether the node has ended.
 pub struct NodeLink {
     /// The node's reply to the handshake: the id of this process, and its settings.
     pub hello: HelloReply,
@@ -58,7 +58,7 @@ pub struct NodeLink {
     /// The node that manages new detached actors.
     head: Mutex<NodeId>,
     is_gone: AtomicBool,
-    /// Why the node has ended before this process has left it.
+    /// Why the node has ended, if it did so before this process left it.
     pub(super) loss: tokio::sync::watch::Sender<Option<String>>,
     /// When the node has last reported a suspended session.
     suspended: Arc<Mutex<Option<Instant>>>,
@@ -137,7 +137,7 @@ impl NodeLink {
         self.is_gone.load(Ordering::Acquire)
     }
 
-    /// The node has ended. Returns false if that was known.
+    /// Marks the node as ended. Returns false if it was marked before.
     pub(super) fn on_gone(&self) -> bool {
         !self.is_gone.swap(true, Ordering::AcqRel)
     }
@@ -147,7 +147,7 @@ impl NodeLink {
         *self.head.lock()
     }
 
-    /// Another node has ended. If it was the head, the node `own` of this process takes its place.
+    /// Another node has ended. If it was the head, this process's node, `own`, takes its place.
     pub(super) fn on_node_died(&self, node: NodeId, own: NodeId) {
         let mut head = self.head.lock();
         if *head == node {

@@ -2,7 +2,7 @@
 //!
 //! A value of more than 100 KiB is written once, into the shared memory of the node where it is created. Processes exchange only
 //! its [`Locator`](actinic_actors_wire::protocol::Locator): its id, size, owner and first location. Smaller values are treated in the same way if
-//! those of one message exceed its frame.
+//! together they exceed the frame of their message.
 //!
 //! ```text
 //!  worker A             node 1                          node 2             worker B
@@ -23,7 +23,7 @@
 //! - **Read.** A process asks its node for a pin, and reads in place through a read-only mapping of the same segment. At a worker,
 //!   a large argument is a dependency: the task starts when the bytes are in the memory of its node.
 //! - **Fetch.** The node asks the owner for a source. The owner's [`directory`] chooses one. Nodes on one machine transfer nothing:
-//!   the processes of one map the memory of the other.
+//!   the processes of one node map the memory of the other.
 //!
 //! Invariants:
 //!

@@ -1,9 +1,9 @@
 //! Routes from this process to others, and the connections that they use.
 //!
 //! A route is a direct connection, or leads through the nodes. Events about a process of another node are queued while a connection
-//! attempt to it is in progress; [`remote_connections`](super::remote_connections) makes the attempt.
+//! attempt to that process is in progress; [`remote_connections`](super::remote_connections) makes the attempt.
 //!
-//! Invariant: all messages to a process take the same route from the first one on, so none overtakes another.
+//! Invariant: all messages to a process take the same route as the first one, so none overtakes another.
 
 pub(super) mod core;
 
@@ -61,7 +61,7 @@ pub struct PeerConnections {
     pub(super) port: Weak<dyn PeerEvents>,
     pub(super) link: Arc<NodeLink>,
     me: ProcessId,
-    /// The path of this process's socket. Those of the other processes of its node are beside it.
+    /// The path of this process's socket. The sockets of the node's other processes are in the same folder.
     socket: PathBuf,
     poller: Arc<Poller>,
     /// Accepts processes of other nodes.
@@ -268,12 +268,12 @@ impl PeerConnections {
         self.remote.lock().on_unreachable(self.now(), node);
     }
 
-    /// Whether the nodes relay the messages to this process.
+    /// Whether the nodes relay the messages to the process `to`.
     pub(super) fn is_relayed(&self, to: ProcessId) -> bool {
         matches!(self.routes.lock().get(&to), Some(Route::Relayed))
     }
 
-    /// Whether calls to this process must wait because it reads more slowly than this one sends.
+    /// Whether calls to the process `to` must wait because it reads more slowly than this process sends.
     pub(super) fn is_crowded(&self, to: ProcessId) -> bool {
         matches!(self.routes.lock().get(&to), Some(Route::Direct(peer)) if peer.is_crowded())
     }
@@ -318,8 +318,8 @@ impl PeerConnections {
 
     // --- connections to other nodes ----------------------------------------------------------------------------------
 
-    /// Registers a connection to a process of another node, which has closed `closed_connections` before. The second value tells
-    /// whether earlier messages are lost.
+    /// Registers a connection to a process of another node. That process has closed `closed_connections` earlier. The returned flag
+    /// tells whether earlier messages are lost.
     pub(super) fn add_remote(
         &self,
         other: ProcessId,
@@ -329,11 +329,11 @@ impl PeerConnections {
     ) -> io::Result<(Arc<PeerConnection>, bool)> {
         let mut lost = false;
         let mut gone = Vec::new();
-        // The lock is held until the connection is registered, so that replies to its first messages use it, and not one that has
-        // ended.
+        // The lock is held until the connection is registered, so that replies to its first messages use this connection and not one
+        // that has ended.
         let mut routes = self.routes.lock();
         let peer = self.poller.add(channel, |peer| {
-            // Registered before its end can be reported.
+            // The connection is registered before its end can be reported.
             self.sessions.lock().on_opened(other, name, peer.clone());
             let mut remote = self.remote.lock();
             let closed_connections = remote.on_given_up(other, closed_connections);
@@ -378,8 +378,8 @@ impl PeerConnections {
         self.remote.lock().due(self.now())
     }
 
-    /// Continues after the loss of connections to a live process, over a new connection if it has opened one. `relay` sends through
-    /// the nodes. Both ways first report which connections are closed.
+    /// Continues after the loss of connections to a live process, over a new connection if that process has opened one. `relay` sends
+    /// through the nodes. On both routes, the first message reports which connections are closed.
     pub(super) fn reconnect(&self, process: ProcessId, relay: impl FnOnce(&WorkerToWorker)) {
         let remote = self.remote.lock();
         let new = remote.connections(process).find_map(Weak::upgrade);
@@ -404,8 +404,8 @@ impl PeerConnections {
             ProcessEnd::Now(reason) => return Some(reason),
             ProcessEnd::AfterClosing(open) => open,
         };
-        // Over a network, the last data may still arrive. On one machine it is here, but a child of the process can hold the socket open.
-        // If the node is lost, only the link may have failed, and the process may live.
+        // Over a network, the last data may still arrive. On one machine the data has arrived, but a child of the process can hold the
+        // socket open. If the node is lost, only the link may have failed, and the process may still be alive.
         let may_arrive =
             |peer: &Arc<PeerConnection>| !is_node_lost && peer.session().is_some_and(|session| session.is_direct());
         let (awaited, complete): (Vec<_>, Vec<_>) = open.iter().filter_map(Weak::upgrade).partition(may_arrive);
@@ -440,7 +440,7 @@ impl PeerConnections {
         self.routes.lock().remove(&process);
     }
 
-    /// Returns the processes of the node that this one is connected to or connects to.
+    /// Returns the node's processes to which this process is connected or is connecting.
     pub(super) fn on_node_died(&self, node: NodeId) -> Vec<ProcessId> {
         self.remote.lock().on_node_died(node);
         let mut processes = self.processes();

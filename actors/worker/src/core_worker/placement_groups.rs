@@ -25,7 +25,7 @@ pub struct PlacementGroups {
 
 struct OwnGroup {
     on_placed: Option<OnPlaced>,
-    /// Such a group does not need this process, which forgets it once it is placed.
+    /// A detached group does not depend on this process, so the process forgets the group once it is placed.
     is_detached: bool,
 }
 
@@ -100,7 +100,7 @@ impl PlacementGroups {
         self.link.send(&WorkerToNode::Group(PlacementGroupRequest::Detach(group)));
     }
 
-    /// Whether this process has created a group that has not ended.
+    /// Whether this process has created the group, and the group has not ended.
     #[must_use]
     pub fn owns_group(&self, group: PlacementGroupId) -> bool {
         self.contains(group)

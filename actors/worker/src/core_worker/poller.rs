@@ -2,7 +2,7 @@
 //!
 //! No thread is reserved for reading. An idle worker thread polls, reads a task, and runs it at once. A thread that waits in `get`
 //! polls and reads its result itself. So a task in another process wakes two threads, one in each process, as a round trip between
-//! two blocking sockets does. A reader thread would double that, and to wake a thread costs more than an empty task.
+//! two blocking sockets does. A reader thread would double the wake-ups, and a wake-up costs more than an empty task.
 //!
 //! This is the leader/followers pattern: the *leader* polls, and waiting threads follow. When the leader leaves, a follower or an
 //! idle thread takes over. [`LeaderCore`] decides which. Before the leader blocks, it polls for a short time ([`spin_policy`]).
@@ -13,7 +13,7 @@
 //! Invariants:
 //!
 //! - While there are connections, either a thread polls them, or the monitor keeps ticking until one does.
-//! - A thread that runs user code while it leads or reads a connection gives up both before that code waits.
+//! - If user code waits on a thread that leads or reads a connection, the thread first gives up the lead and the reading.
 
 pub mod channel;
 pub mod connection;
@@ -53,7 +53,7 @@ use self::{
 };
 use super::next_work::{self, NextWork};
 
-/// The token of the waker among those of the connections.
+/// The token of the waker. The connections use the other tokens.
 const WAKER: Token = Token(usize::MAX);
 /// Interval of the ticks of sessions.
 const ROUND_MAX: Duration = Duration::from_secs(1);
@@ -89,8 +89,8 @@ fn give_up_lead() {
     }
 }
 
-/// This thread is about to wait. Other threads continue to read, if it polls or handles a message, and do its next work. Returns
-/// whether it handles a message.
+/// Prepares this thread to wait: other threads take over its polling, its reading and its next work. Returns whether this thread is
+/// handling a message.
 pub(super) fn step_back() -> bool {
     give_up_lead();
     next_work::hand_over();
@@ -254,7 +254,7 @@ impl Poller {
     // --- receiving ---------------------------------------------------------------------------------------------------
 
     /// Lets an idle thread poll once. Returns false if another thread leads or is expected to. `asleep` is called before the thread
-    /// blocks, and returns whether it may; `awake` is called afterwards, before the received frames are handled.
+    /// blocks, and returns whether the thread may block; `awake` is called afterwards, before the received frames are handled.
     pub fn poll_idle(
         self: &Arc<Self>,
         for_at_most: Duration,
@@ -274,10 +274,10 @@ impl Poller {
         true
     }
 
-    /// Waits until `signal` is reached or the deadline has passed. Returns whether it was reached. The caller polls if no other
+    /// Waits until `signal` is reached or the deadline has passed. Returns whether the signal was reached. The caller polls if no other
     /// thread does.
     pub fn wait(self: &Arc<Self>, signal: &Arc<Latch>, deadline: Option<Instant>, received: impl Fn()) -> bool {
-        // User code that runs in a connection handler may wait, for this poller or for that of another runtime.
+        // User code that runs in a connection handler may wait, for this poller or for the poller of another runtime.
         let handles_message = step_back();
         self.flush();
         if handles_message {
@@ -389,7 +389,7 @@ impl Poller {
                 read();
                 return;
             }
-            // The poll does not report the others again.
+            // The poll does not report the remaining connections again, so other threads must take them over if this thread waits.
             let Some(others) = next_work::run_before(ready, read) else { return };
             ready = others;
         }
@@ -420,7 +420,7 @@ impl Poller {
         }
     }
 
-    /// Closes the connections of all sessions, which continue.
+    /// Closes the connections of all sessions. The sessions continue.
     pub(super) fn break_connections(&self) {
         let all: Vec<Arc<PeerConnection>> = self.connections.lock().iter().map(|(_, peer)| peer.clone()).collect();
         for session in all.iter().filter_map(|peer| peer.session()) {

@@ -1,4 +1,4 @@
-//! What a part of the core worker reports to the parts above it. These traits are its only way to them.
+//! What a part of the core worker reports to the parts above it. It reaches those parts only through these traits.
 
 use std::{
     any::Any,
@@ -20,9 +20,9 @@ use super::{poller::connection::PeerConnection, remote_connections::DeferredEven
 pub(super) trait PeerEvents: Send + Sync {
     fn on_received(self: Arc<Self>, from: ProcessId, message: WorkerToWorker);
     fn on_not_sent(&self, to: ProcessId, message: &WorkerToWorker);
-    /// A connection attempt has ended, for which this event has waited.
+    /// The connection attempt for which `event` was queued has ended.
     fn on_reached(&self, process: ProcessId, event: DeferredEvent);
-    /// A connection has ended. The node reports whether its process has, too.
+    /// A connection has ended. The node reports whether the process has ended, too.
     fn on_closed(self: Arc<Self>, process: ProcessId, peer: &Weak<PeerConnection>, reason: &str);
     /// Messages to or from a living process are lost.
     fn on_connection_lost(&self, process: ProcessId, reason: &str);
@@ -31,7 +31,7 @@ pub(super) trait PeerEvents: Send + Sync {
 pub(super) trait ValueEvents: ClusterPort {
     fn receive_actor(&self, from: ProcessId, counted_as: (ObjectId, ProcessId), actor: WireActor) -> AnyRef;
     fn on_reference_received(&self, from: ProcessId, reference: WireRef);
-    /// This process has no reference to an object of another one any more.
+    /// This process has dropped its last reference to an object of another process.
     fn on_forgotten(&self, object: ObjectId);
     /// A node was lost, and the directory of objects no longer lists it.
     fn on_copies_lost(&self);
@@ -57,7 +57,7 @@ pub(super) trait SharedActor: Any + Send + Sync {
     /// `None` if the runtime of the handle has ended.
     fn cluster(&self) -> Option<u128>;
     fn may_have_moved(&self) -> bool;
-    /// Submits a call as its own caller, since later calls of the first caller may wait for the result.
+    /// Submits a call as if from a new caller, since later calls of the original caller may wait for the result.
     fn call_again(self: Arc<Self>, task: Arc<dyn Task>);
 }
 

@@ -1,4 +1,5 @@
-//! Requests to the owners of objects: whether an object is ready, why not, to cancel its task, and for a reference to an actor.
+//! Requests to the owners of objects: to check whether an object is ready, to explain why it is not, to cancel its task, or to get a
+//! reference to an actor.
 //!
 //! A request ends after its [`time_limit`], or earlier if its receiver or this process's node ends.
 
@@ -19,7 +20,7 @@ use super::{
     node_link::NodeLink, peer_connections::PeerConnections, reference_counter::ReferenceEffect, serialize::Values,
 };
 
-/// How long to wait for the answer to a query. Running tasks do not delay it, since the thread that reads the connection answers.
+/// How long to wait for the answer to a query. Running tasks do not delay the answer, since the connection's reading thread sends it.
 pub(super) fn time_limit(query: Query) -> Duration {
     match query {
         Query::Ready | Query::Explain(_) | Query::Work(..) | Query::Waits(_) | Query::HasEnded(_) => {
@@ -73,7 +74,7 @@ impl Queries {
         first
     }
 
-    /// Ends so many requests, from this number on, and returns their answers.
+    /// Ends `count` requests, starting with the number `first`, and returns their answers.
     fn close(&self, first: u64, count: usize) -> Vec<Option<QueryResult>> {
         let mut all = self.state.lock();
         let mut answers = Vec::with_capacity(count);
@@ -84,7 +85,7 @@ impl Queries {
         answers
     }
 
-    /// Returns an answer for which no thread waits any more.
+    /// Stores an answer. Returns it instead if no thread waits for it any more.
     fn on_answer(&self, number: u64, result: QueryResult) -> Option<QueryResult> {
         let mut all = self.state.lock();
         let Some(open) = all.open.get_mut(&number) else { return Some(result) };
@@ -136,7 +137,7 @@ impl Queries {
         self.query(&[(to, query)]).pop().flatten()
     }
 
-    /// The processes that another one names in its report on the job of this process. `None` if it does not answer.
+    /// The processes that `process` names in its report on this process's job. `None` if it does not answer.
     pub(super) fn known_to(&self, process: ProcessId) -> Option<Vec<ProcessId>> {
         let job = self.link.engine()?.config.job;
         let Some(QueryResult::Work(report)) = self.query_one(process, Query::Work(job, None)) else { return None };

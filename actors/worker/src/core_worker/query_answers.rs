@@ -1,4 +1,4 @@
-//! Answers the [queries](super::queries) of other processes, and asks the hosts of actors about their end.
+//! Answers the [queries](super::queries) of other processes, and asks the host of an actor whether the actor has ended.
 
 use std::{sync::Arc, time::Instant};
 
@@ -37,12 +37,12 @@ impl ActorHost {
         }
         match self.queries.query_one(host, query) {
             Some(QueryResult::HasEnded(has_ended)) => has_ended,
-            // Without an answer before the time limit, the host was lost.
+            // A query that ends early without an answer means that the host was lost.
             _ => began.elapsed() < time_limit(query) && !info.spec.max_restarts.allows(info.incarnation),
         }
     }
 
-    /// Whether the host of an actor confirms its end. The status from the managing node arrives later.
+    /// Whether the host of an actor confirms that the actor has ended. The status from the managing node arrives later.
     #[must_use]
     pub fn confirms_end(&self, actor: &RemoteActor) -> bool {
         let ActorStatus::Alive { process, .. } = actor.place() else { return false };
@@ -88,8 +88,8 @@ impl CoreWorker {
         WorkReport { is_busy, submitted: stats.tasks_submitted, known }
     }
 
-    /// Asks all processes of this process's job whether they still work. Returns `None` if one does, and otherwise how much they have
-    /// submitted. The job is over if this is the same twice in a row: work that moves between two processes escapes one look.
+    /// Asks all processes of this process's job whether they are still busy. Returns `None` if one is, and otherwise the number of their
+    /// submitted tasks. The job is over if that number is the same twice in a row: one round can miss work that moves between processes.
     pub(super) fn work_elsewhere(&self) -> Option<u64> {
         let engine = self.link.engine()?;
         let job = engine.config.job;
@@ -97,7 +97,7 @@ impl CoreWorker {
         let step = if self.link.is_driver() { drain_step } else { None };
         // Read first, so that the host of an actor that starts meanwhile is known.
         let has_starting = step.is_some() && self.actors.has_starting();
-        // A message that waits for a host is no task yet.
+        // A message that waits for a host is not a task yet.
         let has_requests = pass_step_to_services(&engine, step);
         let own = self.work_for(self.link.me(), job, step);
         let mut is_busy = self.actors.has_ending() || has_starting || has_requests;
@@ -119,7 +119,7 @@ impl CoreWorker {
         }
     }
 
-    /// Asks the processes `next` for their work, and then all that their reports name. So all processes of the job get the step.
+    /// Asks the processes `next` for their work, and then every process that a report names. So all processes of the job get `step`.
     pub(super) fn reports_of_others(
         &self,
         job: JobId,
@@ -194,7 +194,7 @@ impl CoreWorker {
         let _ = self.peers.send_soon(from, &WorkerToWorker::QueryResult { number, result }, true);
     }
 
-    /// Answers on another thread, since `answer` asks an actor that may run on this one.
+    /// Answers on another thread, since `answer` asks an actor that may run on the current thread.
     fn answer_later(
         self: &Arc<Self>,
         to: ProcessId,

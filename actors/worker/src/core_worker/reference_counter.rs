@@ -1,4 +1,4 @@
-//! Decides how long an object lives that several processes can reach. A core; each process has one.
+//! Decides the lifetime of an object that several processes can reach. A core; each process has one.
 //!
 //! The protocol is indirect reference counting (Piquer, PARLE 1991). A process that sends a reference becomes the *parent* of the
 //! receiver, its *child*. A process keeps its reference as long as it or any child needs the object. Then it releases the reference
@@ -56,7 +56,7 @@ pub struct ReferenceCounter {
     entries: SortedMap<ObjectId, Entry>,
     /// Processes that have ended. Messages to them, and late messages from them, must not count: nothing would correct them later.
     gone: DeadProcesses,
-    /// Processes that have registered for an unknown object. The host of an actor can overtake the references of its checkpoint.
+    /// Registrations for objects that are still unknown here. An actor's host can register before the references of its checkpoint arrive.
     early: SortedSet<Loan>,
     offers: Offers,
 }
@@ -151,7 +151,8 @@ impl ReferenceCounter {
         self.free_if_done(object, effects);
     }
 
-    /// A process has lost its parent and registers with this one, the owner or the keeper. Returns false if the object is unknown.
+    /// A process has lost its parent and registers with this process, which is the owner or the keeper. Returns false if the object is
+    /// unknown.
     pub fn on_borrow(&mut self, object: ObjectId, from: ProcessId) -> bool {
         if self.gone.contains(&from) {
             return true;
@@ -171,10 +172,10 @@ impl ReferenceCounter {
         self.gone.insert(process, ());
     }
 
-    /// A process was lost: this one registers with the owners of what it had sent.
+    /// A process was lost. For each reference received from it, this process registers with the owner.
     ///
-    /// Returns the objects to which the process had references. They stay until [`ReferenceCounter::on_lost_over`], so that other
-    /// processes that have them from there can register as well.
+    /// Returns the objects to which the lost process had references. They stay until [`ReferenceCounter::on_lost_over`], so that
+    /// processes that received them from the lost process can register as well.
     #[must_use]
     pub fn on_process_died(&mut self, process: ProcessId, effects: &mut Vec<ReferenceEffect>) -> Vec<ObjectId> {
         self.early.retain(|(_, child)| *child != process);
@@ -220,8 +221,8 @@ impl ReferenceCounter {
         }
     }
 
-    /// As [`ReferenceCounter::on_sender_done`] for a checkpoint, but this process registers with its keeper. That one can serve the
-    /// objects after the end of their owner.
+    /// As [`ReferenceCounter::on_sender_done`], but for a checkpoint: this process registers with the checkpoint's keeper, which can
+    /// serve the objects after their owner has ended.
     pub fn on_restored(
         &mut self,
         objects: &[ObjectId],
@@ -242,7 +243,7 @@ impl ReferenceCounter {
         }
     }
 
-    /// The processes of a node that are a parent or a child of this one.
+    /// The processes on `node` that are a parent or a child of this process.
     #[must_use]
     pub fn processes_on(&self, node: NodeId) -> Vec<ProcessId> {
         let mut processes = Vec::new();
@@ -273,7 +274,7 @@ impl ReferenceCounter {
         }
     }
 
-    /// Whether other processes have references that this one has sent, and have not taken their objects over.
+    /// Whether a process that has a reference from this process has not yet taken its object over.
     #[must_use]
     pub fn is_needed(&self) -> bool {
         for (object, entry) in &self.entries {
@@ -294,7 +295,7 @@ impl ReferenceCounter {
         entry.lost > 0 || entry.children.keys().any(|child| Some(*child) != besides)
     }
 
-    /// Whether another process needs the object from this one, or this one from another.
+    /// Whether this process has lent or borrowed a reference to the object.
     #[must_use]
     pub fn has_entry(&self, object: ObjectId) -> bool {
         self.entries.contains_key(&object)
@@ -314,7 +315,7 @@ impl ReferenceCounter {
         entry.parent.map(|(parent, _)| parent).filter(|parent| *parent != entry.owner)
     }
 
-    /// The number of objects that other processes need from this one, or this one from others.
+    /// The number of objects to which this process has lent or borrowed references.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()

@@ -34,7 +34,7 @@ pub(super) struct ReferenceTable {
 /// A value that was requested from its owner.
 struct Requested {
     owner: ProcessId,
-    /// Some may have been dropped meanwhile.
+    /// The references that wait for the value. Some may have been dropped meanwhile.
     waiting: Vec<Weak<BorrowedRef>>,
 }
 
@@ -63,7 +63,7 @@ impl ReferenceTable {
         let is_new = counter.on_send(wire.id, wire.owner, to);
         let former = if is_new { self.objects.lock().insert(wire.id, object) } else { None };
         drop(counter);
-        // Without a lock: its destructor runs user code.
+        // Dropped without the lock, since the destructor runs user code.
         drop(former);
         wire
     }
@@ -117,12 +117,12 @@ impl ReferenceTable {
         self.counter.lock().on_borrow(object, from)
     }
 
-    /// Whether this process has sent a reference to another one than `besides` that is not released.
+    /// Whether any process except `besides` has an unreleased reference from this process.
     pub(super) fn is_lent(&self, object: ObjectId, besides: Option<ProcessId>) -> bool {
         self.counter.lock().is_lent(object, besides)
     }
 
-    /// Whether this process has a reference to an object of another one, or has lent one.
+    /// Whether this process has lent or borrowed a reference to the object.
     pub(super) fn has_entry(&self, object: ObjectId) -> bool {
         self.counter.lock().has_entry(object)
     }
@@ -143,7 +143,7 @@ impl ReferenceTable {
         self.counter.lock().on_ended(process);
     }
 
-    /// Returns the objects for [`ReferenceTable::on_lost_over`], too.
+    /// Returns the effects, and the objects to pass to [`ReferenceTable::on_lost_over`].
     pub(super) fn on_process_died(&self, process: ProcessId) -> (Vec<ReferenceEffect>, Vec<ObjectId>) {
         let mut effects = Vec::new();
         let lent = self.counter.lock().on_process_died(process, &mut effects);
@@ -175,7 +175,7 @@ impl ReferenceTable {
         effects
     }
 
-    /// The processes of a node that share references with this one.
+    /// The processes on `node` that share references with this process.
     pub(super) fn processes_on(&self, node: NodeId) -> Vec<ProcessId> {
         self.counter.lock().processes_on(node)
     }
@@ -225,7 +225,7 @@ impl ReferenceTable {
         self.actors.lock().get(&object).cloned()
     }
 
-    /// No borrower needed the object or actor. If it was sent again meanwhile, it stays pinned.
+    /// Unpins an object or actor that no borrower needs any more. If it was sent again meanwhile, it stays pinned.
     pub(super) fn unpin(&self, object: ObjectId) {
         let counter = self.counter.lock();
         if counter.has_entry(object) {
@@ -234,7 +234,7 @@ impl ReferenceTable {
         let pinned = self.objects.lock().remove(&object);
         let actor = self.actors.lock().remove(&object);
         drop(counter);
-        // Without a lock: their destructors run user code.
+        // Dropped without the lock, since the destructors run user code.
         drop((pinned, actor));
     }
 

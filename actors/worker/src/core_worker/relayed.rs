@@ -5,7 +5,7 @@
 //! Invariants:
 //!
 //! - The messages of a process are handled in their order. Its end follows, then the later statuses of the actors that it hosted.
-//! - Once its answer has arrived, a call is no longer in flight. So a later status of its actor neither fails nor repeats it.
+//! - A call is no longer in flight once its answer has arrived. So a later status of the actor cannot fail or repeat the call.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -32,9 +32,9 @@ pub(super) enum Relayed {
     Message(WorkerToWorker),
     /// The answer to a call, if the call was in flight.
     Answer(Option<PendingCall>, Vec<WireOutcome>),
-    /// The process has ended, for this reason. All its messages are handled before, also those of direct connections.
+    /// The process has ended, for this reason. All its messages are handled first, including those from direct connections.
     End(String),
-    /// After the end of the process: statuses of the actors that it hosted may wait.
+    /// Follows the end of the process: handles the next held status of the actors that it hosted.
     HeldStatus,
 }
 
@@ -43,7 +43,7 @@ pub(super) enum Relayed {
 pub(super) struct RelayedMessages(Mutex<SortedMap<ProcessId, VecDeque<Relayed>>>);
 
 impl RelayedMessages {
-    /// Returns whether a thread must start to handle the messages of this process.
+    /// Returns whether a thread must start to handle the messages of `from`.
     fn push(&self, from: ProcessId, message: Relayed) -> bool {
         match self.0.lock().entry(from) {
             Entry::Vacant(entry) => {
@@ -76,7 +76,7 @@ impl CoreWorker {
                 let call = self.actors.on_answer(actor, task);
                 self.on_relayed(from, Relayed::Answer(call, outcomes));
             }
-            // It only ends a call, as the status of an actor can.
+            // Handled at once: this message only ends a call, as the status of an actor can.
             WorkerToWorker::ActorDied { .. } => self.on_message(from, message),
             _ => self.on_relayed(from, Relayed::Message(message)),
         }
@@ -109,7 +109,7 @@ impl CoreWorker {
         }
     }
 
-    /// Handles the next status of an actor that has waited for the end of its host.
+    /// Handles the next actor status that was held until the end of `host`.
     fn handle_held_status(self: &Arc<Self>, host: ProcessId) {
         let next = self.peers.ends().next_status(host);
         if let Some((actor, status)) = next {
@@ -147,7 +147,7 @@ impl CoreWorker {
                 panics::contain("a value that came with a result", || self.submitter.store_results(results));
             }
             Relayed::End(reason) => {
-                // Queued first: if user code waits for an actor of that process, another thread continues.
+                // Queued first, so that another thread handles the held statuses if user code waits for an actor of the ended process.
                 self.on_relayed(from, Relayed::HeldStatus);
                 panics::contain("user code after the end of a process", || self.process_died(from, &reason));
             }

@@ -1,12 +1,12 @@
 //! Direct connections to and from processes of other nodes.
 //!
-//! A worker listens on TCP if its node does. Its address is part of each lease and of each actor's status. The receiver connects
-//! before it uses the lease or the actor; events about the process are queued meanwhile. If the connection fails, the nodes relay
-//! the messages.
+//! A worker listens on TCP if its node does. Its address is part of each lease and of each actor's status. The process that receives
+//! the address connects before it uses the lease or the actor; events about the worker are queued meanwhile. If the connection fails,
+//! the nodes relay the messages.
 //!
 //! A connection is a [`PeerSession`]. If its socket breaks, the process that has opened it connects again.
 //!
-//! Invariant: a connection is accepted only with the cluster's token, and only encrypted if the cluster uses encryption.
+//! Invariant: a connection is accepted only with the cluster's token. If the cluster uses encryption, the connection must be encrypted.
 
 pub mod core;
 
@@ -52,7 +52,7 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(20);
 const RECONNECT_PAUSE_MIN: Duration = Duration::from_millis(50);
 const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The sessions of this process, for connections and relayed segments that name one.
+/// The sessions of this process. Connections and relayed segments find their session here by its id.
 #[derive(Default)]
 pub(super) struct PeerSessions {
     open: SortedMap<ProcessId, Vec<(ConnectionId, Weak<PeerConnection>)>>,
@@ -119,7 +119,7 @@ impl RemoteListener {
         self.address.clone()
     }
 
-    /// The socket, the first time.
+    /// Takes the socket. `None` after the first call.
     pub(super) fn take(&self) -> Option<BoundListener> {
         self.socket.lock().take()
     }
@@ -278,7 +278,8 @@ impl PeerConnections {
         Ok(peer)
     }
 
-    /// The nodes have relayed a segment. If a cut has interrupted the handshake, only the other process has the session so far.
+    /// The nodes have relayed a segment. It can open a session: if a network cut has interrupted the handshake, only the other process
+    /// has the session so far.
     pub(super) fn on_segment(&self, from: ProcessId, session: ConnectionId, segment: &[u8]) {
         let peer = if is_opening(segment) {
             self.session_with(from, session, &[]).ok()
@@ -316,7 +317,7 @@ fn purpose(to: ProcessId, name: ConnectionId, closed_connections: &[ConnectionId
     }
 }
 
-/// The reverse of [`purpose`], at the process `me`: the name of the connection, and those that its caller has closed.
+/// The reverse of [`purpose`], at the process `me`. Returns the name of the connection, and the connections that its caller has closed.
 fn connections_in(purpose: Purpose, me: ProcessId) -> Result<(ConnectionId, Vec<ConnectionId>), Refusal> {
     let Purpose::Process { from: (node, worker), to, call, closed_connections } = purpose else {
         return Err(Refusal::OtherProcess);
@@ -344,7 +345,7 @@ async fn reconnect(peer: Arc<PeerConnection>, address: String, membership: Membe
     let Some(session) = peer.session() else { return };
     let mut pause = RECONNECT_PAUSE_MIN;
     while session.needs_connection().await {
-        // If the other process has ended, its node reports that meanwhile.
+        // If the other process has ended, its node reports that during this pause.
         tokio::time::sleep(pause).await;
         if !session.needs_connection().await {
             return;

@@ -1,7 +1,7 @@
 //! Encodes tasks, values and references for other processes.
 //!
 //! Each reference is registered with the [`ReferenceCounter`](super::reference_counter::ReferenceCounter) before it is sent and
-//! after it is received. A value that cannot leave its process gives an error that names it.
+//! after it is received. If a value cannot leave its process, the error names the value.
 
 use std::{
     any::Any,
@@ -101,7 +101,7 @@ impl TaskEncoder for PeerEncoder<'_> {
 }
 
 impl PeerEncoder<'_> {
-    /// Fails for an object or an actor of another cluster, to which this process is connected, too.
+    /// Fails for an object or an actor of another cluster. This process can be connected to several clusters.
     fn check_cluster(&self, cluster: Option<u128>) -> Result<(), TaskError> {
         if cluster.is_none_or(|cluster| cluster == self.values.link.hello.cluster) {
             return Ok(());
@@ -222,8 +222,8 @@ impl Values {
     }
 
     /// Moves the largest values of a message to the object store until the others fit into its frame. `values` returns the values of one
-    /// part. `id` returns the id for the value with this index among all values. The receiver owns the moved values. An actor manager
-    /// owns nothing, so the caller must keep the returned objects for it.
+    /// part. `id` maps the index of a value, counted over all parts, to its object id. The receiver owns the moved values. An actor
+    /// manager owns nothing, so the caller must keep the returned objects for it.
     ///
     /// # Errors
     /// There is no room in the store.
@@ -249,7 +249,7 @@ impl Values {
             bytes -= value.size_bytes();
             let meta = std::mem::take(&mut value.meta);
             let buffers = std::mem::take(&mut value.buffers);
-            // The message contains the references.
+            // The references stay in the message.
             let encoded = Encoded { meta: meta.into(), buffers, refs: Vec::new() };
             let stored = self.objects.put(&engine, id(place), encoded)?;
             moved.push((value, stored));
@@ -267,7 +267,7 @@ impl Values {
         Ok(kept)
     }
 
-    /// The id of an argument that is moved to the object store: a number that no object of the task has, since these count from 1.
+    /// The id of an argument that is moved to the object store. It counts down from the top, since the task's own objects count up from 1.
     pub(super) fn argument_id(task: TaskId) -> impl Fn(u32) -> ObjectId {
         move |place| ObjectId::of_put(task, ObjectId::PUT - 1 - place)
     }
@@ -366,8 +366,8 @@ impl Values {
         self.carry_out_refs(self.references.on_dropped(object));
     }
 
-    /// The arguments of a constructor, which the managing node has sent, contain references to these objects. From now on this
-    /// process has registered with their owners.
+    /// The arguments of a constructor, which the managing node has sent, contain references to these objects. This process registers
+    /// with the owners of the objects.
     pub fn take_over(&self, managing_node: NodeId, objects: &[ObjectId]) {
         let effects = self.references.on_sender_done(objects, ProcessId::manager(managing_node));
         self.carry_out_refs(effects);

@@ -12,14 +12,14 @@ use actix::Actor;
 use super::node_link::NodeLink;
 
 impl NodeLink {
-    /// Requests the addresses of a shard from the node. It blocks.
+    /// Requests the addresses of a shard from the node. Blocks until the node answers.
     fn shard_addresses(&self, shard: usize) -> Vec<String> {
         let Ok(status) = self.status() else { return Vec::new() };
         let Some(replicas) = status.gcs.shards.into_iter().nth(shard) else { return Vec::new() };
         replicas.into_iter().map(|(address, _)| address).collect()
     }
 
-    /// What starts the links in an engine.
+    /// Returns the function with which an engine starts the links.
     ///
     /// # Errors
     /// If the node has sent an invalid token or certificate.

@@ -9,7 +9,7 @@
 //!
 //! A streaming method uses `Call` and `Answer` instead of `Run` and `Done`.
 //!
-//! Invariant: the owner accepts an item only at the end of its stream, so the consumer gets each item once.
+//! Invariant: the owner accepts an item only if it is the next one of its stream, so the consumer gets each item once.
 
 use std::sync::{Arc, Weak};
 
@@ -50,7 +50,7 @@ impl SentStreams {
         self.0.lock().get(&task).map(|sent| sent.worker)
     }
 
-    /// The task with the worker of its latest attempt, unless it has ended.
+    /// The task and the worker of its latest attempt. `None` if the task has ended.
     pub(super) fn unfinished(&self, task: TaskId) -> Option<(ProcessId, Arc<dyn Task>)> {
         let sent = self.0.lock().get(&task).cloned()?;
         let task = sent.task.upgrade()?;
@@ -70,13 +70,13 @@ impl TaskSubmitter {
         stream.on_sent(Arc::new(move |credit| {
             let Some(submitter) = submitter.upgrade() else { return };
             if let Some(worker) = submitter.streams.worker_of(task) {
-                // If it cannot be sent, the loss of the worker is reported.
+                // If the credit cannot be sent, the loss of the worker is reported.
                 let _ = submitter.peers.send_soon(worker, &WorkerToWorker::Credit(task, credit), true);
             }
         }));
     }
 
-    /// Runs a streaming function in this process if `error` shows that an argument or an item cannot travel. Returns whether it does.
+    /// Runs a streaming function in this process if `error` shows that an argument or an item cannot be sent. Returns whether it runs here.
     pub(super) fn runs_stream_here(&self, task: &Arc<dyn Task>, error: &TaskError) -> bool {
         let Some(stream) = task.stream() else { return false };
         if !matches!(error.kind(), TaskErrorKind::Codec { .. }) {
@@ -87,7 +87,7 @@ impl TaskSubmitter {
         if task.can_leave() || task.head().is_cancelled() {
             return false;
         }
-        // The attempt at the worker costs no retry.
+        // The failed attempt at the worker does not count as a retry.
         task.head().mark_suspect();
         engine.enqueue(task.clone(), None);
         true
@@ -108,7 +108,7 @@ impl TaskSubmitter {
         {
             locator.object.task = lineage::first_run_of(&**sent);
         }
-        // Imported in any case, so that its references are released.
+        // The value is imported in any case, so that its references are released.
         let value = self.values.import(worker, value);
         let Some((_, sent)) = sent else { return };
         let needs_recipe = self.lineage.enter_item(&*sent, &value);

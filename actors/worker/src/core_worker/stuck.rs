@@ -18,7 +18,7 @@ use actinic_gcs::{ActorId, TaskId};
 
 use super::actors::host::ActorHost;
 
-/// The number of calls in one message.
+/// Limit of the calls in one message.
 const CALLS_MAX: usize = 65_536;
 
 impl ActorHost {

@@ -32,7 +32,7 @@ impl QueuedTask for SubmittedTask {
 
     fn runs_alone(&self) -> bool {
         let head = self.0.head();
-        // Tasks with a GPU take no CPU permit in the worker, so they would run at the same time.
+        // Tasks with a GPU run alone: they take no CPU permit in the worker, so they would otherwise run at the same time.
         let by_options = head.options.as_ref().is_some_and(|options| {
             let settings = RunSettings::of(&options.labels);
             options.max_retries == Some(0)

@@ -1,4 +1,4 @@
-//! The scheduling class of a task: the options by which tasks can share a lease.
+//! The scheduling class of a task: the options that must be equal for tasks to share a lease.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Tasks and calls of other processes that run here.
 //!
-//! Invariant: each is answered once, unless its owner has stolen it back.
+//! Invariant: each task or call is answered once, unless its owner has stolen it back.
 
 mod inbound;
 
@@ -24,14 +24,14 @@ use super::{
     task_submitter::core::{waiting::ADDITIONAL_MAX, DEPTH_MAX},
 };
 
-/// The maximum number of tasks that a check examines: all that the owner of a lease sends to its worker.
+/// The maximum number of tasks that a check examines. The owner of a lease never sends more to its worker.
 const EXAMINED_MAX: usize = DEPTH_MAX + ADDITIONAL_MAX;
 
 /// What is known when the results of a received task are ready.
 pub(super) struct Finished {
     /// Whether no other received task is unanswered.
     pub(super) is_last: bool,
-    /// When the task before this one was done. `None` if this one ran beside others.
+    /// When the previous task ended. `None` if this task ran beside others.
     pub(super) before: Option<Instant>,
 }
 
@@ -47,7 +47,7 @@ impl TaskReceiver {
         Self { functions, inbound: Mutex::default(), blocked_detector: Mutex::default() }
     }
 
-    /// Decodes tasks of this function.
+    /// The decoder for tasks of this function.
     pub(super) fn importer(&self, function: FunctionId) -> Option<Importer> {
         self.functions.get(&function).copied()
     }
@@ -139,8 +139,8 @@ impl TaskReceiver {
         found
     }
 
-    /// A task of `owner` or an actor has arrived under this lease. `has_cpu` tells whether this worker may run tasks of its own under
-    /// it. Returns `false` if the lease has expired.
+    /// A task of `owner`, or an actor, has arrived under this lease. `has_cpu` tells whether this worker may run tasks of its own under
+    /// the lease. Returns `false` if the lease has expired.
     pub(super) fn serve(&self, lease: LeaseId, owner: Option<ProcessId>, has_cpu: bool) -> bool {
         self.blocked_detector.lock().serve(lease, owner, has_cpu)
     }
@@ -160,12 +160,12 @@ impl TaskReceiver {
         self.blocked_detector.lock().on_yield(lease);
     }
 
-    /// Whether this process hosts an actor, or has hosted one last.
+    /// Whether this process hosts an actor, or whether its last lease was for an actor.
     pub(super) fn is_for_actor(&self) -> bool {
         self.blocked_detector.lock().is_for_actor()
     }
 
-    /// Whether a received task has not ended, and whether a received call has not.
+    /// Whether any received task is unfinished, and whether any received call is unfinished.
     pub(super) fn is_serving(&self) -> (bool, bool) {
         let mut tasks = false;
         let mut calls = false;
@@ -229,9 +229,9 @@ impl TaskReceiver {
     }
 
     /// The number of received tasks if all of them wait at an `await`. Zero if one does not, or if there are more than
-    /// [`EXAMINED_MAX`], which only an actor can have.
+    /// [`EXAMINED_MAX`]. Only the host of an actor can have that many.
     fn count_at_await(&self) -> u32 {
-        // Usually the first one shows that not all wait.
+        // Usually the oldest task already shows that not all tasks wait.
         if self.oldest_state() != Some(TaskState::Suspended) {
             return 0;
         }

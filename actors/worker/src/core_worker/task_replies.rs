@@ -100,12 +100,12 @@ struct TaskReply {
     id: TaskId,
     task: Weak<dyn Task>,
     repetition: Repetition,
-    /// Whether it runs beside other tasks of its lease.
+    /// Whether the task runs beside other tasks of its lease.
     is_additional: bool,
-    /// The time of its arrival. `None` for a call, since its answer has no duration.
+    /// When the task arrived. `None` for a call, since its answer has no duration.
     came: Option<Instant>,
     left: AtomicUsize,
-    /// Each object has this reply among its waiters until it is ready.
+    /// The results. Each object has this reply among its waiters until the object is ready.
     objects: Vec<Arc<dyn Object>>,
 }
 
@@ -115,12 +115,12 @@ impl Dependent for TaskReply {
         if !was_last {
             return;
         }
-        // This worker is about to exit, and the task may have failed for that reason. Its owner must see a lost worker instead.
+        // This worker is about to exit, and the task may have failed for that reason. Send nothing, so that the owner sees a lost worker.
         if self.runner.link.is_gone() {
             return;
         }
         let times = self.came.map(|came| (came, Instant::now()));
-        // The children are remembered before `on_done`, since after it a cancel can find them only in that list.
+        // The children are remembered before `on_done`, since afterwards a cancel can find them only among the remembered ones.
         let parent = self.runner.children.remember_children(&self.task, self.owner);
         if let ReplyTo::Call(actor) = self.to {
             self.runner.hosted.on_results(actor, self.id);
@@ -138,7 +138,7 @@ impl Dependent for TaskReply {
         {
             return;
         }
-        // Other tasks of a lease run one after the other. So this one started when it arrived, or when the previous one ended.
+        // Except for additional tasks, the tasks of a lease run in turn. So this task started on arrival, or when the previous one ended.
         let ran = match times {
             Some((came, now)) => {
                 let started = before.map_or(came, |before| before.max(came));
@@ -226,7 +226,7 @@ impl Dependent for ObjectReply {
 }
 
 impl TaskRunner {
-    /// The owner of a streaming task accepts more items, or none any more.
+    /// The owner of a streaming task accepts more items, or no further items.
     pub(super) fn on_credit(self: &Arc<Self>, owner: ProcessId, task: TaskId, credit: StreamCredit) {
         for execution in self.receiver.executions(task) {
             let runner = Arc::downgrade(self);

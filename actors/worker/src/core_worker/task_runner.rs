@@ -1,4 +1,4 @@
-//! Runs the tasks of other processes, and answers them and their calls.
+//! Runs the tasks of other processes, and answers their tasks and calls.
 
 use std::sync::Arc;
 
@@ -89,7 +89,7 @@ impl TaskRunner {
         let Some(engine) = self.link.engine() else { return };
         tasks.retain(|id| {
             let Some(task) = self.receiver.task(*id, ReplyTo::Task(lease)) else { return false };
-            // Large arguments may still be on their way to this node.
+            // The task may still wait for large arguments to reach this node. Marking it as queued lets it be claimed.
             task.head().mark_queued();
             let is_claimed = !task.head().is_inflight() && task.head().claim();
             if !is_claimed {
@@ -113,7 +113,7 @@ impl TaskRunner {
     }
 
     pub(super) fn cancel_here(&self, owner: ProcessId, task: TaskId, mode: CancelMode) {
-        // Together with all tasks that they have submitted, in any process.
+        // This also cancels all tasks that the executions have submitted, in any process.
         for task in self.receiver.executions(task) {
             cancel::cancel_as(&task, mode);
         }

@@ -1,10 +1,10 @@
 //! Keeps user code away from the thread that reads from the node.
 //!
 //! User code runs when a value is encoded or dropped. It may wait for an answer of the node, such as memory in the object store, or
-//! for a lock that is held by a thread that does. Only one thread reads these answers: the arbiter of the node's connection. So it
-//! leaves such work to worker threads. All other threads do it at once.
+//! for a lock whose holder waits for such an answer. Only one thread reads these answers: the arbiter of the node's connection. So that
+//! thread leaves user code to worker threads. All other threads run it at once.
 //!
-//! A temporary reference of the node reader can be the last one to a task. So the drop of a task checks its thread, too ([`drop_elsewhere`]).
+//! The node reader may temporarily hold the last reference to a task. So the drop of a task checks its thread, too ([`drop_elsewhere`]).
 
 use std::{
     cell::{Cell, RefCell},
@@ -34,7 +34,7 @@ pub fn is_node_reader() -> bool {
     READS_FROM_NODE.get()
 }
 
-/// Passes values of the user from the node reader to a worker thread, which drops them. After a shutdown, this thread does.
+/// Passes user values from the node reader to a worker thread, which drops them. After a shutdown, this thread drops them.
 #[cold]
 pub fn drop_elsewhere(values: Box<dyn Send>) {
     let values = Contained::new(values);

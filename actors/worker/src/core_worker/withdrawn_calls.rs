@@ -1,7 +1,7 @@
 //! Withdraws the calls that wait in the mailboxes of other processes when their caller leaves, or its runtime is shut down.
 //!
-//! The caller cannot tell which of its calls have started, so the hosts decide. Without this, the queued calls would use the time that
-//! the actors have to drop their states.
+//! The caller cannot tell which of its calls have started, so the hosts decide. Without a withdrawal, the queued calls would use up the
+//! time that the actors have for dropping their states.
 
 use actinic_actors_base::sorted::SortedMap;
 use actinic_actors_engine::runtime::{
@@ -21,7 +21,7 @@ impl ActorClient {
         }
     }
 
-    /// Whether the actor outlives the job of this process: it is detached, or has a name and belongs to another job. It blocks.
+    /// Whether the actor outlives the job of this process: it is detached, or has a name and belongs to another job. This call blocks.
     pub(super) fn outlives_job(&self, id: ActorId) -> bool {
         let Some(actor) = self.find(id) else { return false };
         if actor.wire().detached {
@@ -44,7 +44,7 @@ impl ActorClient {
         let mut sent: SortedMap<ActorId, Vec<TaskId>> = SortedMap::new();
         for task in task_registry::snapshot(engine.tag) {
             let TaskKind::Method(actor) = task.head().kind() else { continue };
-            // A running task may wait for the result.
+            // Awaited calls are not withdrawn, since a running task may wait for the result.
             if task.head().state() == TaskState::Running && !task.is_awaited() {
                 let receiver = task.forwarded_to().unwrap_or(actor);
                 sent.entry(receiver).or_default().push(task.head().id);

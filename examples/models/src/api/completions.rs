@@ -18,7 +18,7 @@ use crate::{
 };
 
 const MESSAGES_MAX: usize = 2_048;
-/// A longer conversation is refused without the work of the tokenizer.
+/// A longer conversation is refused before it is tokenized.
 const CONTENT_BYTES_MAX: usize = 256 << 10;
 const STOPS_MAX: usize = 4;
 
@@ -27,7 +27,7 @@ struct StreamOptions {
     include_usage: Option<bool>,
 }
 
-/// `None` if the part of a content is no text.
+/// The text of one part of a message's content. `None` if the part is not text.
 fn text_of(part: &Value) -> Option<&str> {
     if part["type"] == "text" {
         part["text"].as_str()
@@ -74,7 +74,7 @@ fn prompt(fields: &mut Fields) -> Result<Prompt, Refusal> {
         messages,
         tokens_max: completion_tokens_max.or(tokens_max),
         temperature: temperature.unwrap_or(1.0),
-        // For 0, candle would sample from all tokens instead of the likeliest.
+        // With a `top_p` of 0, candle would sample from all tokens instead of taking the likeliest.
         top_p: top_p.map(|share: f64| share.max(1e-9)),
         seed: match seed {
             Some(seed) => seed.cast_unsigned(),
@@ -154,7 +154,7 @@ pub(super) async fn create(served: Data<Served>, Json(body): Json<Value>) -> Res
         }
     });
     if is_stream {
-        // The response begins after the first item, so that a refusal has its status.
+        // The response begins only after the first item, so that a refusal can set the HTTP status.
         let first = items.try_next().await?;
         let role = completion.delta(json!({ "role": "assistant", "content": "" }), None);
         let all_items = stream::iter(first.map(Ok)).chain(items);

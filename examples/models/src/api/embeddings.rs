@@ -13,16 +13,16 @@ use crate::{
 };
 
 const TEXTS_MAX: usize = 2_048;
-/// A longer text is refused without the work of the tokenizer.
+/// A longer text is refused before it is tokenized.
 const TEXT_BYTES_MAX: usize = 32 << 10;
-/// The texts of one request in the deployment at a time. So a large request does not delay all others until its end.
+/// Limit of one request's texts in the deployment at a time, so that a large request does not delay all others until it ends.
 const ONGOING_MAX: usize = 8 * BATCH_MAX;
 
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Format {
     Float,
-    /// Of little-endian `f32`.
+    /// The bytes of little-endian `f32` values.
     Base64,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The object of such a reference is treated like an argument: it is computed again if it can be, and kept otherwise.
 //!
-//! Invariant: a recipe keeps no actor alive through such a reference. So it keeps no handle, and no object with further references.
+//! Invariant: a recipe keeps no actor alive through such a reference. So it keeps neither handles nor objects that contain references.
 
 use std::{
     any::Any,
@@ -25,7 +25,7 @@ use crate::core_worker::{
 };
 
 enum WeakRef {
-    /// To an object of this process.
+    /// A reference to an object of this process.
     Owned(Weak<dyn Object>),
     Handle(Weak<dyn SharedActor>),
     Other(Weak<dyn Any + Send + Sync>),

@@ -36,8 +36,8 @@ impl LostItems {
     /// # Errors
     /// Why the task does not run again now.
     pub(super) fn of(lineage: &Arc<Lineage>, task: TaskId) -> Result<Self, &'static str> {
-        // An open stream lends only its CPUs, and may wait for the very reader that needs the lost item. So a second run could wait for
-        // ever for its other resources.
+        // An open stream lends only its CPUs, and may wait for the very reader that needs the lost item. So a second run could wait
+        // forever for the other resources that the stream holds.
         let open_stream = lineage.port.upgrade().and_then(|port| port.open_stream(task));
         let options = open_stream.and_then(|stream| stream.head().options.clone());
         if let Some(options) = options
@@ -68,7 +68,7 @@ impl LostItems {
         collection.send_credit();
     }
 
-    /// Returns all lost items if this is the last one.
+    /// Returns all lost items if `item` is the last one that was missing.
     pub(super) fn on_item(&self, item: ObjectId, value: WireForm) -> Option<Vec<(ObjectId, WireForm)>> {
         let mut collection = self.0.lock();
         let was_missing = collection.missing.remove(&item.index);

@@ -1,8 +1,8 @@
 //! Keeps a task away from workers while one of its arguments is lost.
 //!
-//! At a worker, the task would hold the resources of its lease. The task that computes the argument again may need just these.
+//! At a worker, the task would hold the resources of its lease. The task that recomputes the argument may need exactly those resources.
 //!
-//! This covers arguments that the task's owner owns, too. For the others, it cannot tell that all copies are lost.
+//! This covers only arguments that have the same owner as the task. For other arguments, the owner cannot tell that all copies are lost.
 
 use std::sync::{
     atomic::{AtomicUsize, Ordering},
@@ -26,7 +26,7 @@ struct Recovering {
 }
 
 impl Lineage {
-    /// The arguments of a task that this process owns, and that have no copy.
+    /// The task's arguments that this process owns and that have no copy.
     pub(in crate::core_worker) fn lost_arguments(&self, task: &dyn Task) -> Vec<Locator> {
         let mut lost = Vec::new();
         if !self.has_had_loss.load(Ordering::Acquire) {
@@ -56,7 +56,7 @@ impl Lineage {
     pub(in crate::core_worker) fn submit_after_recovery(self: &Arc<Self>, task: Arc<dyn Task>, lost: &[Locator]) {
         let has_lost_recovered_input = task.recovered_inputs().iter().any(|(input, _)| contains_object(lost, *input));
         if has_lost_recovered_input {
-            // Another run replaces this one. Until then, it keeps the inputs that still exist.
+            // Another run replaces this one. Until then, this task keeps the inputs that still exist.
             if task.head().finish() {
                 self.with_lineage(|State { core, results, .. }, finder, effects| {
                     let first_run = super::first_run_of(&*task);

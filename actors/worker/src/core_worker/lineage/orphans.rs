@@ -1,8 +1,8 @@
 //! Recovers *orphans*: objects of an owner that has ended.
 //!
 //! The [heir](super::inheritance) of an orphan has its value or its call. That is not enough if the bytes were lost with their node.
-//! So the heir also remembers the *origin* of each reference: the task that has returned it. As a last resort, it runs that task
-//! again, and reads the orphan through the reference of the new result that has the same fingerprint.
+//! So the heir also remembers the *origin* of each reference: the task that returned it. As a last resort, the heir runs that task
+//! again. In the new result, it finds the reference with the orphan's fingerprint, and reads the orphan through that reference.
 //!
 //! ```text
 //!  reader              lender               owner of the task
@@ -11,9 +11,9 @@
 //!    │◄───── Orphan ──── │◄──────── Orphan ───── │
 //! ```
 //!
-//! A request follows the way of the reference backwards. Each process on that way still has its reference, since it has lent it.
+//! A request retraces the path of the reference. Each process on that path still has the reference, since it has lent it to the next.
 //!
-//! A task does not run again after a cancel of it or of a child, since a new run submits all children again.
+//! A task does not run again after it or one of its children was cancelled, since a new run submits all children again.
 //!
 //! Invariants:
 //!
@@ -52,7 +52,7 @@ use crate::core_worker::{
     user_code::RunsUserCode,
 };
 
-/// A reference has an origin if it is nested in at most so many objects.
+/// A reference has an origin only if it is nested in at most this many objects.
 const DEPTH_MAX: u32 = 32;
 
 /// Why an orphan without an origin cannot be recovered.
@@ -106,11 +106,11 @@ pub(super) struct Orphans {
     origins: Mutex<FxHashMap<ObjectId, RefOrigin>>,
     /// Orphans that were requested from their lenders.
     requested: Mutex<SortedMap<(ProcessId, ObjectId), Vec<OnFetched>>>,
-    /// The lenders that have sent the latest large replacements and arguments of constructors. No reference of this process names them.
+    /// The senders of recent large replacements and of constructor arguments. No reference of this process names them as lenders.
     senders: Mutex<Recent<ObjectId, ProcessId, 65_536>>,
 }
 
-/// The objects to which received values refer, and that this process has not known before.
+/// The objects that received values refer to and that are new to this process.
 #[derive(Default)]
 pub(in crate::core_worker) struct NewRefs(FxHashSet<ObjectId>);
 
@@ -118,7 +118,7 @@ fn owner_died(object: ObjectId, reason: String) -> TaskError {
     TaskErrorKind::OwnerDied { object: object.to_string(), reason }.into()
 }
 
-/// The reason of the loss, if the error is that of an orphan.
+/// The reason why the owner was lost, if the error is `OwnerDied`.
 pub(super) fn loss_of_owner(error: &TaskError) -> Option<String> {
     match error.kind() {
         TaskErrorKind::OwnerDied { reason, .. } => Some(reason.clone()),
@@ -158,14 +158,15 @@ impl Orphans {
     pub(super) fn forget(&self, object: ObjectId) {
         let origin = self.origins.lock().remove(&object);
         if let Some(origin) = origin {
-            // Its recipe can keep objects that have origins, in a chain of any length.
+            // The origin's recipe can keep objects that have origins too, in a chain of any length.
             recursion::bounded(move || drop(origin));
         }
     }
 }
 
 impl Lineage {
-    /// Call it before the values are imported. A task that only returns references of its arguments cannot recover them.
+    /// Call this before the values are imported. References that a task only passes on from its arguments are not new: the task cannot
+    /// recover their objects.
     pub(in crate::core_worker) fn new_refs(&self, outcomes: &[WireOutcome], task: Option<TaskId>) -> NewRefs {
         let mut new = NewRefs::default();
         for value in outcomes.iter().flatten() {
@@ -183,7 +184,7 @@ impl Lineage {
         new
     }
 
-    /// Enters the results of a task as the origin of new references. Returns whether there are any.
+    /// Enters the results of a task as the origin of new references. Returns whether an origin was entered.
     pub(super) fn enter_origin(
         self: &Arc<Self>,
         head: &TaskHead,
@@ -233,7 +234,7 @@ impl Lineage {
         Some(outcome)
     }
 
-    /// The task of an object of another owner was cancelled. The task that has returned its reference must not submit it again.
+    /// The task that produces another owner's `object` was cancelled. Its origin must not run again, since that would resubmit the task.
     pub fn cancel_origin(self: &Arc<Self>, object: ObjectId) {
         if let Some(call) = self.inheritance.call(object) {
             call.cancel();
@@ -264,7 +265,7 @@ impl Lineage {
         }
     }
 
-    /// Recovers the value of an orphan. `sender` has sent its locator, and `loss` says why the owner has ended.
+    /// Recovers the value of an orphan. `sender` is the process that sent its locator, and `loss` says why the owner has ended.
     pub(in crate::core_worker) fn recover_orphan(
         self: &Arc<Self>,
         object: ObjectId,
@@ -295,7 +296,7 @@ impl Lineage {
         then: OnRecovered,
     ) {
         match inherited.latest() {
-            // Even if its node lives: the owner may have ended before the claim of this process arrived there.
+            // Replace the copy even if its node is alive: the owner may have ended before this process's claim reached that node.
             WireForm::Remote(lost) if lost.is_held() && lost.locator().stored == stored => {
                 self.replace_inherited(object, lost, Box::new(move |value| then(value.map(Some))));
             }
@@ -336,7 +337,7 @@ impl Lineage {
                 lineage.recover_from_call(object, loss, error, then);
                 return;
             };
-            // The lender first: its task is a part of the task that this process would run again.
+            // Ask the lender first: the lender's task is only a part of the task that this process would run again.
             let this = lineage.clone();
             let answered = move |outcome: Result<WireForm, TaskError>| match outcome {
                 Err(error) if loss_of_owner(&error).is_some() => {
@@ -351,7 +352,7 @@ impl Lineage {
     /// `error` is the outcome if the object has neither an inherited call nor an origin.
     fn recover_from_call(self: &Arc<Self>, object: ObjectId, loss: String, error: TaskError, then: OnFetched) {
         let Some(call) = self.inheritance.call(object) else {
-            // The call may have ended meanwhile. Without an origin, this can be the replacement of its value.
+            // The call may have ended meanwhile and left a value. A large value without an origin is not returned: it may be the lost one.
             let has_origin = self.orphans.origins.lock().contains_key(&object);
             match self.inherited_value(object) {
                 Some(value) if has_origin || !matches!(value, Ok(WireForm::Remote(_))) => then(value),
@@ -387,7 +388,7 @@ impl Lineage {
         });
     }
 
-    /// Finds the reference of the new run that replaces this one, and passes it to `then`.
+    /// Finds the reference of the new run that replaces the given reference, and passes it to `then`.
     fn with_replacement(
         self: &Arc<Self>,
         RefOrigin { origin, position }: RefOrigin,
@@ -450,7 +451,7 @@ impl Lineage {
         }
     }
 
-    /// Another process has received a reference or a locator from this one, and has lost the owner.
+    /// Recovers an orphan for the process `from`, which has received its reference or locator from this process.
     pub(in crate::core_worker) fn recover_orphan_for(self: &Arc<Self>, from: ProcessId, object: ObjectId) {
         let lineage = self.clone();
         let then = Box::new(move |outcome: Result<WireForm, TaskError>| {
@@ -489,7 +490,7 @@ impl Lineage {
         }
     }
 
-    /// No lender for which `is_lost` holds can answer any more.
+    /// Fails the requests to the lenders for which `is_lost` is true.
     pub(super) fn fail_orphan_requests(
         &self,
         is_lost: impl Fn(ProcessId) -> bool,
@@ -502,7 +503,7 @@ impl Lineage {
 }
 
 impl Origin {
-    /// For each reference of this origin, the one that replaces it in the values of a new run.
+    /// For each reference of this origin, its replacement among the values of a new run.
     fn replacements_in(&self, values: &[WireForm]) -> Arc<[Option<Arc<BorrowedRef>>]> {
         let values: Vec<&WireForm> = values.iter().collect();
         let refs: Vec<_> = refs_of(&values).collect();

@@ -35,13 +35,13 @@ enum Value {
     Computed(ObjectId),
     /// A large value that only this reference keeps.
     Kept(Arc<RemoteObject>),
-    /// A large result as an argument of a method. Kept, it would chain all results of a loop over an actor.
+    /// A large result that is an argument of a method. If it were kept, a loop of calls to an actor would keep all its results alive.
     Unkept(Weak<RemoteObject>),
 }
 
 impl Value {
     fn small(parts: &Parts, inner: impl Fn(&AnyRef) -> InnerRef) -> Self {
-        // A buffer can be a view of a large object, which would be kept with it.
+        // Copy the buffers: a buffer can be a view of a large object, and would keep that object alive.
         let buffers = parts.buffers.iter().map(|buffer| Bytes::copy_from_slice(buffer)).collect();
         let meta = Bytes::copy_from_slice(&parts.meta);
         Self::Small { meta, buffers, refs: parts.refs.iter().map(inner).collect() }
@@ -81,10 +81,10 @@ pub(super) struct Recipe {
     recoveries: AtomicU32,
 }
 
-/// A recipe of which the large arguments are not yet divided into those that can be computed again and the others.
+/// A recipe whose large arguments are not yet divided into recomputable and kept ones.
 pub(super) struct Draft {
     recipe: Recipe,
-    /// With the id under which the value is stored. That of an inherited `put` changes when its creator runs again.
+    /// Each object with the id under which its value is stored. For an inherited `put`, that id changes when its creator runs again.
     dependencies: Vec<(ObjectId, Arc<dyn Object>)>,
 }
 
@@ -146,7 +146,7 @@ impl Draft {
         Ok(Self { recipe, dependencies })
     }
 
-    /// Completes the recipe. `is_computed` tells which inputs it need not keep. The caller drops the objects that the recipe does not need.
+    /// Completes the recipe, which need not keep the inputs for which `is_computed` is true. The caller drops the unused objects.
     pub(super) fn complete(self, is_computed: impl Fn(ObjectId) -> bool) -> (NewRecipe<Arc<Recipe>>, Unused) {
         let Self { mut recipe, dependencies } = self;
         let mut inputs = SortedSet::new();
@@ -201,13 +201,13 @@ impl Draft {
 pub(super) struct Unused(Vec<Value>, Vec<Arc<dyn Object>>);
 
 impl Recipe {
-    /// The first attempt of another recovery.
+    /// The number of the first attempt of the next recovery.
     pub(super) fn next_attempt(&self) -> u32 {
         let recovery = self.recoveries.fetch_add(1, Ordering::Relaxed) + 1;
         self.run.attempt.wrapping_add(recovery.wrapping_mul(ATTEMPTS_OF_RECOVERY))
     }
 
-    /// The large arguments that the recipe does not keep, as far as they exist.
+    /// The large arguments that the recipe does not keep, but that still exist.
     pub(super) fn unkept(&self) -> Vec<(ObjectId, WireForm)> {
         let existing = self.values.iter().filter_map(|value| match value {
             Value::Unkept(object) => object.upgrade(),
@@ -223,7 +223,7 @@ impl Recipe {
     /// Encodes the task for a worker. `inputs` are the results of other tasks.
     ///
     /// # Errors
-    /// If an object was freed to which an argument refers.
+    /// If an argument refers to an object that was freed.
     pub(super) fn export(
         &self,
         attempt: u32,

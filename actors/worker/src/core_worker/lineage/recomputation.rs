@@ -17,7 +17,7 @@ use actinic_gcs::{ObjectId, TaskId};
 use super::{items::LostItems, recipe::Recipe, Lineage};
 use crate::core_worker::user_code::RunsUserCode;
 
-/// It runs at a worker, as its first attempt did, but before other tasks.
+/// Another run of a task. It runs at a worker, as the first run did, but ahead of other tasks.
 pub(super) struct Recomputation {
     head: TaskHead,
     lineage: Weak<Lineage>,
@@ -57,7 +57,7 @@ impl Recomputation {
             None
         };
         let first_attempt = recipe.next_attempt();
-        // The first run of a stream may still continue.
+        // A stream gets a new id, since its first run may still be in progress.
         let id = if recipe.is_stream { task.attempt(first_attempt) } else { task };
         let kind = recipe.call.as_ref().map_or(TaskKind::Function, |call| TaskKind::Method(call.actor));
         let head = TaskHead::new(id, recipe.parent(), recipe.name, kind, None, recipe.options.clone());
@@ -86,7 +86,7 @@ impl Recomputation {
             });
             return;
         }
-        // It must not run in this process, which may be a driver.
+        // As a suspect, the task never runs in this process, which may be a driver.
         again.head().mark_suspect();
         if let Some(port) = lineage.port.upgrade() {
             port.submit_again(again);

@@ -1,6 +1,6 @@
 //! An unfinished task that its [heir](super::inheritance) submits after the loss of its owner.
 //!
-//! Invariant: it is submitted once, for the first reader of any of its results, and never after a cancel.
+//! Invariant: the task is submitted once, for the first reader of any of its results, and never after a cancel.
 
 use std::{
     cell::RefCell,
@@ -40,7 +40,7 @@ pub(super) struct InheritedCall {
 #[derive(Default)]
 struct CallProgress {
     task: Option<Weak<dyn Task>>,
-    /// Each with the index of its result.
+    /// The waiting readers, each with the index of the result that it reads.
     readers: Vec<(u32, OnFetched)>,
     results: Option<CallResults>,
 }
@@ -56,7 +56,7 @@ impl TaskEncoder for EdgeEncoder {
     }
 
     fn dependency(&self, object: &Arc<dyn Object>) -> Option<Result<WireValue, TaskError>> {
-        // It is only sent, so it needs no type.
+        // The reference is only sent, so it needs no type.
         let reference: AnyRef = Arc::new(OwnedRef { object: object.clone(), typed: Arc::new(()) });
         let edge = Parts { meta: Bytes::new(), buffers: Vec::new(), refs: [reference].into() };
         Some(self.value(edge.into()))
@@ -121,7 +121,7 @@ impl InheritedCall {
         drop(progress);
         match results {
             Some(results) => self.end(&results),
-            // On another stack, since the chain of its inputs can have any length.
+            // Start on another stack, since the chain of the call's inputs can have any length.
             None if is_first => lineage.on_worker_thread(move |lineage| Resubmission::start(lineage, self)),
             None => {}
         }
@@ -159,7 +159,7 @@ struct BorrowedInput {
     _reference: Arc<BorrowedRef>,
 }
 
-/// The object for which a value stands, if it is a data edge.
+/// The object that the value stands for, if the value is a data edge.
 fn input_of(value: &WireForm) -> Option<Arc<dyn Object>> {
     let WireForm::Inline(Parts { meta, refs, .. }) = value else { return None };
     if !meta.is_empty() {
@@ -251,7 +251,7 @@ impl Resubmission {
         let edges = Some(inputs.iter().flatten().map(|input| input.id()).collect());
         let head =
             TaskHead::new(run.id, run.parent, &"an inherited task", TaskKind::Function, edges, Some(Arc::new(options)));
-        // As a suspect, it never runs in this process, which has no typed form of it.
+        // As a suspect, the task never runs in this process, which has only its encoded form.
         head.mark_suspect();
         if head.claim() {
             let _ = head.wait_again();

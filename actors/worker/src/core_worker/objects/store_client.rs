@@ -1,12 +1,12 @@
-//! Reads and writes large objects in shared memory: that of the process's node, and that of other nodes on the same machine.
+//! Reads and writes large objects in the shared memory of this process's node, and of other nodes on the same machine.
 //!
 //! Invariants:
 //!
 //! - Each request is answered once, at the latest when the node ends.
 //! - No lock is held while an answer is delivered.
 //! - A reservation that is not filled is returned.
-//! - While any memory is mapped, this process locks its mapping lock. So the node keeps what is viewed and written here, also
-//!   after this process has disconnected.
+//! - While any memory is mapped, this process holds its mapping lock. So the node keeps the memory that this process reads or writes,
+//!   even after this process has disconnected.
 
 use std::{
     collections::BTreeMap,
@@ -51,8 +51,8 @@ use crate::core_worker::{
 /// A writer keeps its CPU permit for this long while it waits for a reservation. Most answers arrive within this time.
 const ANSWER_SOON: Duration = Duration::from_millis(2);
 
-/// Pause after a failed mapping of another node's memory, and the number of attempts. A lost connection is detected within that
-/// time.
+/// Pause after a failed mapping of another node's memory, and the number of attempts. The attempts last long enough for a lost
+/// connection to be detected.
 const PIN_AGAIN: Duration = Duration::from_millis(100);
 const PIN_AGAIN_MAX: u32 = 100;
 
@@ -116,7 +116,7 @@ struct State {
 pub struct ObjectClient {
     me: ProcessId,
     sender: FrameSender,
-    /// The socket of this process, beside which is its mapping lock.
+    /// The socket of this process. The process's mapping lock is a file beside it.
     socket: PathBuf,
     state: Mutex<State>,
     directory: Mutex<DirectoryCore>,
@@ -124,7 +124,7 @@ pub struct ObjectClient {
 }
 
 impl ObjectClient {
-    /// `sender` sends to the node of process `me`, which has this socket.
+    /// `sender` sends to the node of process `me`, and `socket` is the socket of that process.
     #[must_use]
     pub(in crate::core_worker) fn new(
         port: Weak<dyn ValueEvents>,
@@ -312,14 +312,14 @@ impl ObjectClient {
 
     // --- reading ---------------------------------------------------------------------------------------------------
 
-    /// Pins an object, in the memory of its node or of another one. The pin ends with the last view of the bytes.
+    /// Pins an object, in the memory of this process's node or of another node. The pin ends with the last view of the bytes.
     pub(super) fn pin(self: &Arc<Self>, locator: &Locator, is_argument: bool, then: OnPinned) {
         let Locator { stored, object, owner, bytes, .. } = *locator;
         self.ask_to_pin(PinAsked { stored, object, owner, bytes, is_argument, failures: 0, then });
     }
 
     /// Announces the large arguments of a task to the node, before they are pinned. The task fails if they can never be in memory
-    /// together. Else the node pins them when those of earlier tasks are complete, unless all of them fit.
+    /// together. Otherwise the node pins them after the arguments of earlier tasks, or at once if the arguments of all tasks fit.
     pub fn check_inputs(&self, task: &Arc<dyn Task>, inputs: &BTreeMap<StoredId, u64>) {
         if inputs.len() < 2 {
             return;
@@ -359,7 +359,8 @@ impl ObjectClient {
         self.ask(ObjectRequest::Pin { request, stored, owner, bytes, is_argument });
     }
 
-    /// The object's file is lost, or the node that lent it has lost the connection. This process's node soon looks for another copy.
+    /// Retries after a pause: the object's file is lost, or the lending node has lost its connection. This process's node soon looks
+    /// for another copy.
     fn pin_again(self: &Arc<Self>, asked: PinAsked) {
         let client = self.clone();
         spawn::local(async move {
@@ -424,8 +425,8 @@ impl ObjectClient {
         self.carry_out(effects);
     }
 
-    /// Drops the mappings of other nodes' memory. Objects that are being read stay mapped; others are mapped again when needed. The
-    /// other node waits for this when it has lost the connection to this process's node.
+    /// Drops the mappings of other nodes' memory. Objects that are being read stay mapped; others are mapped again when needed. A
+    /// lending node waits for the unmapping after it has lost its connection to this process's node.
     fn unmap(&self) {
         let mappings = std::mem::take(&mut self.state.lock().borrowed_mappings);
         drop(mappings);
@@ -495,7 +496,7 @@ impl ObjectClient {
     }
 }
 
-/// The error of large objects after the end of the node. It belongs to a value, so that no call seems safe to retry.
+/// The error for large objects after the node has ended. It is reported as an error of the value, so that no call looks safe to retry.
 fn unreadable() -> TaskError {
     TaskErrorKind::ObjectStore { message: disconnected().to_string() }.into()
 }

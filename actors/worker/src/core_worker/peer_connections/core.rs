@@ -1,13 +1,13 @@
 //! Decides when the end of another process is handled. A core.
 //!
-//! The node reports the end of a process over another connection than the one that has the last messages of the process. If the report
-//! were handled first, a task that is done would run again, and a call that is answered would fail. So the end of a process waits until
-//! its connections are read to their end. So do new statuses of the actors that it hosted, which end their calls, too.
+//! The node's report of the end of a process and the last messages of that process arrive over different connections. If the report
+//! were handled first, a finished task would run again, and an answered call would fail. So the end of a process waits until its
+//! connections are read to their end. New statuses of the actors that it hosted wait too, since they also end calls.
 //!
 //! Invariants:
 //!
 //! - The end of a process is handled after all messages that had arrived from it.
-//! - The statuses of an actor are handled in their order. So all that wait are held for the end of one process.
+//! - The statuses of an actor are handled in order. So all held statuses of an actor wait for the end of the same process.
 
 use std::collections::VecDeque;
 
@@ -29,9 +29,9 @@ pub(in crate::core_worker) enum ProcessEnd<L> {
 struct Ending<L> {
     reason: String,
     open: Vec<L>,
-    /// Later statuses of the actors that it hosted.
+    /// Later statuses of the actors that the process hosted.
     statuses: VecDeque<(ActorId, ActorStatus)>,
-    /// Whether a thread handles the first of them.
+    /// Whether a thread is handling the first of `statuses`.
     is_first_in_use: bool,
 }
 
@@ -40,7 +40,8 @@ struct Ending<L> {
 pub(in crate::core_worker) struct ProcessEndsCore<L> {
     open: SortedMap<ProcessId, Vec<L>>,
     ending: SortedMap<ProcessId, Ending<L>>,
-    /// The actors with held statuses: the process that must end first, and their number. A lost node can have thousands.
+    /// For each actor with held statuses: the process that must end first, and the number of statuses. A lost node can have thousands
+    /// of actors.
     held: SortedMap<ActorId, (ProcessId, usize)>,
 }
 
@@ -56,8 +57,8 @@ impl<L: Clone> ProcessEndsCore<L> {
         self.open.entry(process).or_default().push(connection);
     }
 
-    /// The node reports that a process has ended, or that its node was lost. A process of a lost node can live and connect again, so
-    /// its end does not wait for later connections.
+    /// The node reports that a process has ended, or that its node was lost. A process of a lost node can survive and connect again, so
+    /// its end does not wait for connections that open later.
     pub(in crate::core_worker) fn on_ended(&mut self, process: ProcessId, reason: String) -> ProcessEnd<L> {
         let open = self.open.remove(&process).unwrap_or_default();
         let ending = self.ending.entry(process).or_insert_with(|| Ending {
@@ -97,7 +98,7 @@ impl<L: Clone> ProcessEndsCore<L> {
         Some(std::mem::take(&mut ending.reason))
     }
 
-    /// An actor, last at the process `host`, has a new status. Returns it, unless it must wait for the end of a process.
+    /// An actor that last ran in the process `host` has a new status. Returns the status, unless it must wait for the end of a process.
     pub(in crate::core_worker) fn on_status(
         &mut self,
         actor: ActorId,

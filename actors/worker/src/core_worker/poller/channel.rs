@@ -29,7 +29,7 @@ impl Channel {
         Ok(Self::Unix(stream))
     }
 
-    /// A session registers each of its sockets when it gets it.
+    /// Does nothing for a session, which registers each new socket itself.
     pub(super) fn register(&self, registry: &Registry, token: Token) -> io::Result<()> {
         let socket = match self {
             Self::Ring(ring) => &ring.socket,
@@ -47,7 +47,7 @@ impl Channel {
         registry.reregister(&mut SourceFd(&socket.as_raw_fd()), token, interest)
     }
 
-    /// Whether a read that does not fill the buffer has emptied the socket, as it has for a stream socket (epoll(7)).
+    /// Whether a read that does not fill the buffer means that the channel is empty, as it does for a stream socket (epoll(7)).
     pub(super) fn is_drained_by_a_short_read(&self) -> bool {
         matches!(self, Self::Ring(_) | Self::Unix(_))
     }
@@ -68,7 +68,7 @@ impl Channel {
         }
     }
 
-    /// Data that has arrived can still be read.
+    /// Closes the channel. Data that has arrived can still be read.
     pub(super) fn shut(&self) {
         match self {
             // An error means that the socket is already closed.

@@ -1,7 +1,7 @@
 //! The message that a thread handles.
 //!
-//! The messages of a process are handled one after the other. The handler of one can run user code that waits, perhaps for one of the
-//! next messages. Then [`step_back`] lets other threads handle these.
+//! The messages of a process are handled one after the other. A handler can run user code that waits, perhaps for one of the next
+//! messages. Then [`step_back`] lets other threads handle the next messages.
 
 use std::{cell::RefCell, sync::Arc};
 
@@ -18,7 +18,7 @@ pub(in crate::core_worker) trait RelayedHandler {
 /// The right to handle the messages of a process.
 pub(in crate::core_worker) enum Source {
     Connection(Reading),
-    /// They arrive through the nodes.
+    /// The messages arrive through the nodes.
     Nodes(Arc<dyn RelayedHandler>, ProcessId),
 }
 
@@ -43,7 +43,7 @@ thread_local! {
     static HANDLING: RefCell<Handling> = const { RefCell::new(Handling::Nothing) };
 }
 
-/// Runs the handler of a message. Returns nothing if it has stepped back.
+/// Runs the handler of a message, and returns `source`. Returns `None` if the handler has stepped back.
 pub(in crate::core_worker) fn handle(source: Source, handler: impl FnOnce()) -> Option<Source> {
     let outer = HANDLING.replace(Handling::Message(source));
     handler();
@@ -54,11 +54,11 @@ pub(in crate::core_worker) fn handle(source: Source, handler: impl FnOnce()) -> 
     }
 }
 
-/// This thread is about to wait. Returns whether it handles a message. Then it must not handle others meanwhile: their handlers could
-/// wait as well, one within the other, until the stack is full.
+/// This thread is about to wait. Returns whether it is handling a message. If so, it must not handle other messages while it waits:
+/// their handlers could wait as well, one within the other, until the stack is full.
 pub(super) fn step_back() -> bool {
     let before = HANDLING.try_with(|handling| handling.replace_with(|before| before.while_waiting()));
-    // A thread that is ending handles none.
+    // A thread that is ending handles no message.
     match before {
         Ok(Handling::Message(Source::Connection(reading))) => reading.pass_on(),
         Ok(Handling::Message(Source::Nodes(handler, from))) => handler.pass_on(from),

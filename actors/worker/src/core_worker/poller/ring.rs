@@ -25,7 +25,7 @@ use memmap2::{MmapOptions, MmapRaw};
 
 /// The capacity of a ring, about that of a Unix socket.
 pub(super) const RING_BYTES: usize = 256 << 10;
-/// Beyond this offset, an empty ring starts again at its beginning. So light traffic touches few pages.
+/// Beyond this offset, an empty ring rewinds to its beginning, so that light traffic touches few pages.
 const REWIND_BYTES: usize = 8 << 10;
 const DIRECTION_BYTES: usize = size_of::<Header>() + RING_BYTES;
 const FILE_BYTES: usize = 2 * DIRECTION_BYTES;
@@ -41,7 +41,7 @@ struct Published {
     origin: AtomicU64,
 }
 
-/// All zeros are an empty ring with a reader that needs a wake-up.
+/// A zeroed header describes an empty ring with a reader that needs a wake-up.
 #[repr(C)]
 struct Header {
     published: Line<Published>,
@@ -165,7 +165,7 @@ pub(super) struct RingWriter {
 }
 
 impl RingWriter {
-    /// Writes as many bytes as fit. If none does, the next read requests a wake-up.
+    /// Writes as many bytes as fit. If the ring is full, the reader's next read requests a wake-up of the writer.
     pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<Copied> {
         let room = self.make_room(bytes.len())?;
         let count = room.min(bytes.len());
@@ -218,7 +218,7 @@ pub(super) struct RingReader {
 }
 
 impl RingReader {
-    /// Reads as many bytes as there are and fit.
+    /// Reads as many of the available bytes as fit into `bytes`.
     pub(super) fn read(&mut self, bytes: &mut [u8]) -> io::Result<Copied> {
         let Header { published: Line(published), read, is_writer_blocked: Line(is_blocked), .. } = self.ring.header();
         let written = published.written.load(Ordering::Acquire);

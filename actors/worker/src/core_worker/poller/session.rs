@@ -1,6 +1,6 @@
 //! The [session](actinic_actors_wire::net::session) with a process of another machine, as a byte stream that does not block.
 //!
-//! Segments take a TCP connection if there is one. Otherwise the nodes relay them, over their own session. So a session between
+//! Segments take a TCP connection if there is one. Otherwise the nodes relay them over the session between the nodes. So a session between
 //! processes lasts as long as the processes and the session of their nodes, and needs no time limit.
 
 use std::io::{self, ErrorKind};
@@ -76,7 +76,7 @@ impl PeerSession {
         Ok(count)
     }
 
-    /// If the window is full, a later read opens it.
+    /// If the send window is full, this would block. A later `read` opens the window.
     pub(super) fn write(&self, bytes: &[u8]) -> io::Result<usize> {
         let state = &mut *self.state.lock();
         if state.has_ended {
@@ -92,7 +92,8 @@ impl PeerSession {
 
     pub(super) fn shut(&self) {
         let state = &mut *self.state.lock();
-        // With a connection, the reset could overtake its last segments. The other end then gets one when it relays a segment.
+        // A relayed reset could overtake the last segments on a connection. So with a connection, the other end gets its reset only
+        // when it relays a segment.
         if !state.has_ended && state.direct.is_none() {
             (self.relay)(RESET.into());
         }
@@ -130,7 +131,7 @@ impl PeerSession {
         }
     }
 
-    /// `is_busy` tells whether a thread handles a message, and so does not read.
+    /// `is_busy` tells whether a thread is handling a message, so that the connection is not being read.
     pub(super) fn on_tick(&self, is_busy: bool) {
         let state = &mut *self.state.lock();
         if let Some(direct) = &mut state.direct {
@@ -187,7 +188,7 @@ impl PeerSession {
 
     fn send(&self, state: &mut PeerSessionState) {
         match &mut state.direct {
-            // A full socket reports when it has room. A broken one is read to its end first.
+            // Errors are ignored: a full socket reports when it has room, and a broken socket is read to its end first.
             Some(direct) => {
                 let _ = direct.send(&mut state.core);
             }

@@ -1,9 +1,9 @@
 //! Decides how long the leader polls before it blocks. A core.
 //!
-//! To block and be woken costs many times what an empty task does, most of all on virtual machines. To poll uses a processor. So
-//! the leader polls only while messages usually arrive soon. The rule is that of halt polling in Linux's KVM
-//! (`virt/kvm/kvm_main.c`, Documentation/virt/kvm/halt-polling.rst): the time starts at `GROW_START` and doubles up to
-//! [`POLL_MAX`] while waits are shorter than that. The first longer wait resets it to zero.
+//! Blocking and waking up cost many times as much as an empty task, especially on virtual machines. But polling uses a processor. So
+//! the leader polls only while messages usually arrive soon. The rule comes from halt polling in Linux's KVM
+//! (`virt/kvm/kvm_main.c`, Documentation/virt/kvm/halt-polling.rst): the polling time starts at `GROW_START` and doubles up to
+//! [`POLL_MAX`] while waits are shorter than that limit. The first longer wait resets the polling time to zero.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use std::time::Duration;
 pub const POLL_MAX: Duration = Duration::from_micros(200);
 /// The first polling time.
 const GROW_START: Duration = Duration::from_micros(10);
-/// A longer yield has given a whole time slice to a thread that computes.
+/// A yield that takes longer has given a whole time slice to a computing thread.
 const YIELD_MAX: Duration = Duration::from_millis(1);
-/// The waits that block at once after such a yield.
+/// The number of waits that block at once after a yield longer than `YIELD_MAX`.
 const BLOCKING_WAITS: u32 = 256;
 
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ impl SpinPolicy {
         self.polls
     }
 
-    /// On a busy machine, a thread that yields waits for a time slice, while one that is woken runs at once.
+    /// Suspends polling after a slow yield: on a busy machine, a yielding thread waits for a time slice, but a woken thread runs at once.
     pub fn on_yielded(&mut self, took: Duration) {
         if took > YIELD_MAX {
             self.blocking_waits = BLOCKING_WAITS;

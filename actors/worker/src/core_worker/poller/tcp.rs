@@ -13,7 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 pub(in crate::core_worker) struct TcpChannel {
     socket: TcpStream,
     tls: Option<rustls::Connection>,
-    /// Its permit among the limited number of connections.
+    /// The permit that counts this connection towards the limit of connections.
     _place: Option<OwnedSemaphorePermit>,
 }
 

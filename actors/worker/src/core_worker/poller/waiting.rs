@@ -16,7 +16,7 @@ use super::{connection::PeerConnection, spin_policy::SpinPolicy, ReadyConnection
 
 /// Events read by one poll.
 const EVENTS: usize = 64;
-/// Reads of the most recently active socket between two polls of all. A read alone notices a message half a microsecond earlier.
+/// Reads of the most recently active socket between two polls of all sockets. A read notices a message 0.5 µs earlier than a poll.
 const READS: usize = 4;
 /// The time for which the leader checks only rings, before it polls the sockets and offers its processor to other threads.
 const RING_SPIN: Duration = Duration::from_micros(3);
@@ -33,9 +33,9 @@ pub(super) struct PollState {
     pub(super) polled_at: Instant,
     /// When the sessions had their last tick.
     pub(super) ticked_at: Instant,
-    /// None on a machine with one processor.
+    /// `None` on a machine with one processor.
     spin_policy: Option<SpinPolicy>,
-    /// Whether another thread needs this processor. It may be the one that writes the next message.
+    /// Whether another thread needs this processor. That thread may be the writer of the next message.
     is_processor_shared: bool,
     /// The socket with the latest message; usually the next message arrives there too.
     last: Weak<PeerConnection>,
@@ -120,7 +120,7 @@ impl PollState {
         if !ready.is_empty() {
             return Ok(now);
         }
-        // All sockets first, so that a busy one does not delay the others.
+        // Poll all sockets first, so that a busy socket does not delay the others.
         self.poll(Duration::ZERO)?;
         if let Some(last) = last
             && self.events.is_empty()

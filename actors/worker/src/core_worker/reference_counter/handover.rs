@@ -1,11 +1,11 @@
-//! Decides when the children of a process can do without it, so that it may leave a drained node.
+//! Decides when the children of a process no longer depend on it, so that the process may leave a drained node.
 //!
 //! The process *offers* each lent object to each child. The child [takes it over](crate::core_worker::lineage), and replies with
-//! the number of references that it has from this process. If that is the number which this process has sent, none is in transit.
+//! the number of references that it has from this process. If this process has sent exactly that number, no reference is in transit.
 //!
 //! A handle of a borrowed actor and an object of the job's driver need no offer: the child registers with their owner.
 //!
-//! Invariant: an acceptance ends when the child's number changes. The child may have dropped the value with its references.
+//! Invariant: an acceptance ends when the child's reference count changes, since the child may have dropped the value with its references.
 
 use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_actors_wire::protocol::ProcessId;
@@ -49,7 +49,7 @@ impl ReferenceCounter {
         }
     }
 
-    /// The node is drained, which it reports repeatedly. Refused offers are due again.
+    /// The node has reported that it is drained, which it does repeatedly. Refused offers become due again.
     pub fn on_drained(&mut self) {
         self.offers.replies.retain(|_, is_accepted| *is_accepted);
     }
@@ -59,7 +59,7 @@ impl ReferenceCounter {
     pub fn offer(&mut self, driver: ProcessId, has_value: impl Fn(ObjectId) -> bool) -> Vec<Loan> {
         let mut due = Vec::new();
         for (object, entry) in &self.entries {
-            // An actor manager keeps references for an actor of this process.
+            // An actor manager gets no offer: it only keeps references for an actor of this process.
             for child in entry.children.keys().filter(|child| !child.is_manager()) {
                 let loan = (*object, *child);
                 let is_own = entry.owner == self.me;
@@ -84,7 +84,7 @@ impl ReferenceCounter {
     }
 
     /// A child has replied with the number of its references, or with zero to refuse. Returns whether it was the last open offer.
-    /// Then further ones may be due, for the references within the values.
+    /// If so, further offers may be due, for the references within the values.
     pub fn on_offer_answered(&mut self, loan: Loan, count: u32) -> bool {
         let (object, child) = loan;
         if let Some(entry) = self.entries.get(&object)
@@ -101,7 +101,7 @@ impl ReferenceCounter {
         self.offers.open.retain(|(_, to)| *to != child);
     }
 
-    /// A process offers an object. If it is the parent, this adds a local reference for the takeover, and returns the owner.
+    /// The process `from` offers an object. If `from` is the parent, this adds a local reference for the takeover, and returns the owner.
     #[must_use]
     pub fn on_offered(&mut self, object: ObjectId, from: ProcessId) -> Option<ProcessId> {
         let entry = self.entries.get_mut(&object)?;

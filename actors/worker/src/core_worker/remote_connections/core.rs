@@ -1,8 +1,8 @@
 //! Decides when the messages in flight to a process of another node are lost. A core.
 //!
-//! A connection ends with its process, or its session ends while both processes live. The node reports which. In both cases
-//! the messages in flight are lost, but the end of a process must not be handled twice. So after the end of a connection the core
-//! waits for the node's report, for [`GONE_MS_MAX`]. After that time the process counts as alive.
+//! A connection ends either because its process has ended, or because its session has ended while both processes live. The node
+//! reports which. In both cases the messages in flight are lost, but the end of a process must not be handled twice. So after the end
+//! of a connection, the core waits for the node's report, for [`GONE_MS_MAX`]. After that time the process counts as alive.
 //!
 //! The two ends may notice a cut seconds apart. Therefore each connection has an id. A process that has given up connections sends
 //! their ids before anything else: in the handshake of a new connection, or through the nodes. A process that connects again is
@@ -12,18 +12,18 @@
 //!
 //! - A process that has ended is never reported as due.
 //! - The end of one connection ends all connections between the two processes. The other end may have given up any of them, and
-//!   would not wait for answers to what it had sent there.
-//! - A process has no connection while it is not known whether it is alive.
+//!   would not wait for answers to what it had sent over that connection.
+//! - There is no connection to a process as long as it is unknown whether that process is alive.
 
 use actinic_actors_base::sorted::SortedMap;
 use actinic_actors_wire::protocol::{ConnectionId, ProcessId};
 use actinic_gcs::{Millis, NodeId};
 
-/// Time limit for the node's report that a process has ended, after the end of a connection to it, in milliseconds.
+/// How long to wait, after a connection has ended, for the node's report that its process has ended, in milliseconds.
 pub const GONE_MS_MAX: u64 = 2_000;
 /// Time without connection attempts to the workers of an unreachable node, in milliseconds.
 pub const UNREACHABLE_MS: u64 = 60_000;
-/// The number of closed connections that are reported to a process; the latest ones.
+/// Limit of the closed connections that are reported to a process. The latest ones are kept.
 pub const GIVEN_UP_MAX: usize = 16;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub enum ConnectionEnd<L> {
 #[derive(Debug)]
 pub struct RemoteConnectionsCore<L> {
     connections: SortedMap<ProcessId, Vec<(ConnectionId, L)>>,
-    /// Processes with ended connections that may have ended too, with the end of the waiting time.
+    /// Processes whose connections have ended and that may have ended too, each with the deadline for the node's report.
     doubtful: SortedMap<ProcessId, Millis>,
     closed_connections: SortedMap<ProcessId, Vec<ConnectionId>>,
     /// Nodes with a worker that did not answer, and when that was.

@@ -14,13 +14,13 @@ use smallvec::SmallVec;
 
 use crate::core_worker::task_replies::ReplyTo;
 
-/// One run of a task. A task that was lost in transit may arrive again under another lease while the first one still runs.
+/// One run of a task. A task that was lost in transit may arrive again under another lease while its first run continues.
 pub(super) struct Execution {
     pub(super) id: TaskId,
     pub(super) to: ReplyTo,
     pub(super) owner: ProcessId,
     pub(super) task: Weak<dyn Task>,
-    /// False once it was stolen, its actor was killed, or its owner was lost.
+    /// False once the task was stolen, its actor was killed, or its owner was lost.
     pub(super) needs_answer: bool,
 }
 
@@ -32,12 +32,12 @@ pub(in crate::core_worker) struct ExecutionKey(usize);
 pub(super) struct InboundTasks {
     executions: Slab<Execution>,
     unanswered: usize,
-    /// Empty, or complete. A task has nearly always one execution.
+    /// The index by id, which is either empty or complete. A task nearly always has one execution.
     by_id: FxHashMap<TaskId, SmallVec<[usize; 1]>>,
     pub(super) last_done: Option<Instant>,
 }
 
-/// An empty table with more places is freed, since a pass visits the free places, too.
+/// An empty table with a larger capacity is freed, since an iteration also visits the free slots.
 const KEPT_PLACES_MAX: usize = 1_024;
 
 impl InboundTasks {

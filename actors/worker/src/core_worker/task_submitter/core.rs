@@ -12,8 +12,8 @@
 //!   long ones one at a time.
 //! - **Demand.** The owner requests enough leases to finish the queue within [`SPREAD_US`], and never more than it has tasks. It
 //!   also requests more if tasks keep waiting at its workers (`overlap`).
-//! - **Idle leases.** A lease without tasks is kept for [`LINGER_MS`], since more tasks often follow. A worker
-//!   without tasks of its own returns it earlier.
+//! - **Idle leases.** A lease without tasks is kept for [`LINGER_MS`], since more tasks often follow. If the owner is a worker
+//!   whose own tasks have ended, it returns the lease earlier.
 //! - **Recall.** A recalled lease gets no more tasks and is returned when it is empty.
 //! - **Loans.** A lease that has lent its CPUs is returned when it is empty, unless the next task has the same function, and so will
 //!   probably wait, too. Otherwise many such leases would compute at once.
@@ -24,8 +24,8 @@
 //!   their old place. The first task always stays, so that tasks do not circulate when all workers are slow.
 //! - **Lost workers.** A task can end its worker, and all tasks at that worker are lost with it. If there were several, each runs
 //!   again without others behind it, so that the next loss has one cause. Tasks that cannot run again are sent one at a time.
-//! - **Waiting tasks.** A worker gets additional `async` tasks if all that it has wait for timers or I/O ([`waiting`]).
-//! - **Helping.** If all tasks that this process has received wait, it runs its own queued tasks (`help`).
+//! - **Waiting tasks.** A worker gets additional `async` tasks if all its tasks wait for timers or I/O ([`waiting`]).
+//! - **Helping.** If all tasks that this process has received are waiting, the process runs its own queued tasks (`help`).
 //!
 //! The cost for each task does not depend on the number of classes and functions, and grows with the logarithm of the number of
 //! leases. A class keeps its leases in a heap (`ready`) and its sums up to date. Timers tell when to check a lease (`timer_wheel`).
@@ -81,7 +81,7 @@ pub const SPREAD_US: u64 = 5_000;
 pub const DEPTH_MAX: usize = 512;
 /// A lease has stalled when no task has ended for this time although some are in flight, in milliseconds.
 pub const STALLED_MS: u64 = 5;
-/// Above this number, classes without tasks and leases are removed.
+/// Above this number of classes, those without tasks and leases are removed.
 pub const CLASSES_MAX: usize = 256;
 /// How long a lease without tasks is kept, in milliseconds.
 pub const LINGER_MS: u64 = 200;
@@ -97,12 +97,12 @@ pub trait QueuedTask {
     fn is_async(&self) -> bool {
         false
     }
-    /// Whether it has ended, although it was not sent: it was cancelled, or a waiting thread has run it.
+    /// Whether the task has ended without being sent: it was cancelled, or a waiting thread has run it.
     fn is_over(&self) -> bool {
         false
     }
-    /// Whether no other task may be before or behind it at its worker: it may have ended a worker, it cannot run again, or it needs a
-    /// device for itself.
+    /// Whether the task must be the only one at its worker: it may have ended a worker, it cannot run again, or it needs a device for
+    /// itself.
     fn runs_alone(&self) -> bool {
         false
     }
@@ -119,7 +119,7 @@ pub trait QueuedTask {
     fn inputs(&self) -> InputBytes {
         InputBytes::default()
     }
-    /// Returns the right to send the task, since its worker has not started it. Returns false if it was cancelled meanwhile and
+    /// Gives up the right to send the task, since its worker has not started it. Returns false if the task was cancelled meanwhile and
     /// will never run.
     fn put_back(&self) -> bool {
         true
@@ -138,7 +138,7 @@ pub enum TaskSubmitterEffect<T> {
         task: T,
         /// Whether the worker was idle: then the task is not batched.
         at_once: bool,
-        /// Whether it runs beside the other tasks of the worker, which wait.
+        /// Whether the task runs beside the worker's other tasks, which are waiting.
         is_additional: bool,
     },
     /// Ask a worker to return those of these tasks that have not started.
@@ -163,7 +163,7 @@ pub enum TaskSubmitterEffect<T> {
 /// This bit is set in the numbers of tasks that are not urgent.
 const NOT_URGENT: u64 = 1 << 63;
 
-/// A task, with its number in the order of the queue: the urgent tasks from the latest on, then the others in the order of submission.
+/// A task, with its number in the order of the queue: first the urgent tasks, newest first, then the others in the order of submission.
 struct Entry<T> {
     number: u64,
     key: FunctionKey,
@@ -193,7 +193,7 @@ const CLASSES_PER_CANCEL: usize = 16;
 #[derive(Default)]
 struct Cancels {
     count: usize,
-    /// The count at the last pass over all classes, and at the last search of each queue.
+    /// The value of `count` at the last pass over all classes, and at the last search of each queue.
     passed_at: usize,
     searched_at: SortedMap<ClassId, usize>,
 }
@@ -255,7 +255,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     // --- events ----------------------------------------------------------------------------------------------------
 
-    /// The id of the class with this specification, which is added if it is new. Submit a task to it.
+    /// The id of the class with this specification. A new class is added. The caller must then submit a task to it.
     pub fn class(&mut self, spec: &ClassSpec) -> ClassId {
         if let Some(class) = self.index.by_spec.get(spec) {
             return *class;
@@ -294,7 +294,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let number = self.submitted;
         let runs_alone = task.runs_alone();
         if task.is_urgent() {
-            // The earlier urgent tasks may wait for this one, each in a worker of its own.
+            // The newest urgent task goes first: the earlier ones may wait for it, each occupying a worker.
             state.queue.push_front(Entry { number: NOT_URGENT - 1 - number, key, runs_alone, inputs, task });
         } else {
             state.queue.push_back(Entry { number: number | NOT_URGENT, key, runs_alone, inputs, task });
@@ -317,9 +317,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             self.refuse(class, lease, effects);
             return;
         };
-        // The lease is held already if the message is a repeated one.
+        // If the message is a repetition, the lease is already held.
         let Some(slot) = self.held.insert(now, class, lease, worker) else { return };
-        // The node has an outdated demand: messages from several threads can overtake each other.
+        // An unexpected grant means that the node has an outdated demand: messages from several threads can overtake each other.
         let is_unexpected = state.notified == 0;
         state.leases += 1;
         state.pace.overlap = Overlap::default();
@@ -343,7 +343,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         self.make_way_if_idle(slot, lease, effects);
     }
 
-    /// A task that is done was cancelled. If it was never sent, it may still be queued and keep its class in demand.
+    /// A task has ended by a cancel. If it was never sent, it may still be queued and keep up the demand of its class.
     pub fn on_cancelled(&mut self, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         self.cancels.count += 1;
         self.discard_cancelled(effects);
@@ -495,7 +495,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         }
     }
 
-    /// A process has ended, and with it all leases of it.
+    /// A process has ended, and with it all leases of that worker.
     pub fn on_process_died(&mut self, process: ProcessId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let on_it = self.held.iter().filter(|(_, held)| held.worker == process);
         let mut lost: Vec<(LeaseId, Slot)> = on_it.map(|(slot, held)| (held.lease, slot)).collect();
@@ -536,8 +536,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             state.leave(entry);
         }
         state.touch(class, &mut self.touched);
-        // The notice may come from a global scheduler. The own node must learn that the leases are no longer wanted. It answers a
-        // demand of an infeasible class with another notice, so an unchanged demand is not sent again.
+        // The notice may come from a global scheduler, so this process's node must learn that the leases are no longer wanted. The node
+        // answers each demand of an infeasible class with another notice, so an unchanged demand is not sent again.
         self.notify_if_less(class, effects);
         effects.extend(entries.into_iter().map(|entry| TaskSubmitterEffect::Infeasible(entry.task, reason.to_owned())));
     }
@@ -563,7 +563,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         self.settle(effects);
     }
 
-    /// The tasks that have submitted to this core have ended, so no further ones follow soon: returns the idle leases.
+    /// The parents of this core's tasks have ended, so no further tasks follow soon. Returns the idle leases to the node.
     pub fn on_parents_ended(&mut self, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         if self.queued == 0 {
             let idle: Vec<Slot> = self.held.iter().filter(|(_, held)| held.is_empty()).map(|(slot, _)| slot).collect();
@@ -694,8 +694,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         Some(held)
     }
 
-    /// Returns a recalled lease. If fewer leases are wanted now, the node is told first. Otherwise it would grant the same
-    /// resources to this owner again, and not to the one that needs them.
+    /// Returns a recalled lease. If fewer leases are wanted now, the node is told first. Otherwise the node would grant the same
+    /// resources to this owner again, and not to the owner that needs them.
     fn give_up(&mut self, slot: Slot, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         if let Some(held) = self.remove(slot, false) {
             self.notify_if_less(held.class, effects);

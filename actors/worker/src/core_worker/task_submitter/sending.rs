@@ -39,7 +39,7 @@ pub(crate) struct TaskResults {
     /// The duration of a task. Zero for a call.
     pub(crate) ran_us: u64,
     pub(crate) from: ProcessId,
-    /// `None` if it is no longer awaited.
+    /// `None` if the task is no longer awaited.
     pub(crate) task: Option<Arc<dyn Task>>,
     pub(crate) outcomes: Vec<WireOutcome>,
 }
@@ -77,11 +77,11 @@ impl TaskSubmitter {
         }
     }
 
-    /// A task that cannot be sent makes room for the next one. The effects that follow are carried out in the same loop, since
-    /// thousands of such tasks must not nest.
+    /// A task that cannot be sent makes room for the next one. The effects that follow are carried out in the same loop, since recursion
+    /// over thousands of such tasks would overflow the stack.
     pub(in crate::core_worker) fn carry_out_all(self: &Arc<Self>, mut effects: Effects, reason: &str) {
         while !effects.is_empty() {
-            // Sending a task runs user code, which may wait. The node must not wait for it.
+            // The messages for the node go first, since sending a task runs user code, which may wait.
             effects.order_by_key(|effect| {
                 let is_for_node = matches!(effect, TaskSubmitterEffect::Demand(_) | TaskSubmitterEffect::Return(_));
                 // `false` is sorted first.
@@ -113,7 +113,7 @@ impl TaskSubmitter {
                 };
                 let task_name = head.name().to_owned();
                 let error = if head.attempts() > 0 || head.is_suspect() {
-                    // It may have run in part, so it is not safe to retry.
+                    // The task may have run in part, so it is not safe to retry.
                     let reason = format!("the task cannot run again: {reason}");
                     TaskErrorKind::WorkerLost { task: task_name, node: String::new(), reason }
                 } else {
@@ -134,7 +134,7 @@ impl TaskSubmitter {
         Effects::new()
     }
 
-    /// Returns the effects that follow if the task does not run there.
+    /// Sends a task to its worker. If the task does not run there, returns the effects that follow.
     pub(in crate::core_worker) fn send(
         self: &Arc<Self>,
         (lease, worker): (LeaseId, ProcessId),
@@ -183,7 +183,7 @@ impl TaskSubmitter {
         effects
     }
 
-    /// A waiting thread of this process has started the task, and the submitter has claimed it between two polls: it continues here.
+    /// Keeps a task in this process: a waiting thread has started it here, and the submitter has claimed it between two polls.
     fn keep_started(&self, lease: LeaseId, task: &Arc<dyn Task>) -> Effects {
         let (_, effects) = self.on_not_sent(lease, task.head().id);
         task.head().unclaim();
@@ -219,8 +219,8 @@ impl TaskSubmitter {
         }
     }
 
-    /// The worker of a task was lost: the task runs again, or fails. The first loss together with other tasks does not count as an
-    /// attempt.
+    /// The worker of a task was lost: the task runs again, or fails. The first time that a task is lost together with others does not
+    /// count as an attempt.
     pub(in crate::core_worker) fn lost(&self, task: &Arc<dyn Task>, worker: ProcessId, was_alone: bool, reason: &str) {
         let head = task.head();
         let retries = head.options.as_ref().and_then(|options| options.max_retries).unwrap_or(MAX_RETRIES_DEFAULT);
@@ -301,8 +301,8 @@ impl TaskSubmitter {
         }
         let mut results = TaskResults { ran_us, from, task: ended, outcomes };
         if !effects.is_empty() {
-            // First, so that the worker soon has its next task. If an argument of that task waits for these results, another thread
-            // stores them.
+            // The effects come first, so that the worker soon has its next task. If an argument of that task waits for these results,
+            // another thread stores them.
             let next = next_work::run_before(UnstoredResults(self.clone(), results), || self.carry_out(effects));
             let Some(UnstoredResults(_, kept)) = next else { return };
             results = kept;
@@ -339,7 +339,7 @@ impl TaskSubmitter {
         }
     }
 
-    /// Returns the leases of a lost worker. Their tasks run again elsewhere, but it may live and run them, too.
+    /// Returns the leases of a lost worker. Their tasks run again elsewhere, although the worker may be alive and run them too.
     pub(in crate::core_worker) fn abandon_leases(&self, leases: Vec<LeaseId>) {
         for lease in leases {
             self.on_returned(lease);

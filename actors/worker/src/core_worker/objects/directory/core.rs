@@ -1,9 +1,9 @@
 //! Chooses the node from which another node fetches a copy of an object. A core; each owner has one for its objects.
 //!
 //! - The source is the copy with the fewest fetches, at most [`PULLERS_MAX`] at a time. Other nodes wait until another copy is
-//!   complete. That copy serves as a source too, so a broadcast spreads as a tree. Of equal copies, the one that has served least is
-//!   the source.
-//! - A source that has failed for a node is its last choice afterwards.
+//!   complete. That copy serves as a source too, so a broadcast spreads as a tree. On a tie, the source is the copy that has served
+//!   the fewest fetches so far.
+//! - If a source has failed for a node, it becomes that node's last choice.
 //! - A node can read a copy of a *near* node, one on the same machine, in place. This does not count as a fetch. If a near node is
 //!   already fetching the object, the node waits for that copy. So an object is sent to a machine once.
 //!
@@ -11,13 +11,13 @@
 //!
 //! - No source serves more than [`PULLERS_MAX`] fetches.
 //! - A node waits only if no source is free, or if a near node is fetching the object.
-//! - A node with a source that is not near counts as fetching until it reports that it has the copy, failed, or needs none.
+//! - A node with a source that is not near counts as fetching until it reports that it has the copy, has failed, or needs no copy.
 
 use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_actors_wire::protocol::StoredId;
 use actinic_gcs::NodeId;
 
-/// Fetches from one copy at a time.
+/// Limit of the concurrent fetches from one copy.
 pub const PULLERS_MAX: usize = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

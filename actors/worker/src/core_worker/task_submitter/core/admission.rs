@@ -1,8 +1,8 @@
 //! Limits the number of similar demands that wait at the node.
 //!
-//! Tasks that each demand another amount of memory each have a class of their own. The node examines all unmet demands in each
+//! Each distinct amount of memory that tasks demand makes a class of its own. The node examines all unmet demands in each
 //! pass, so thousands of them would cost quadratic time and delay all other tasks. Classes are *similar* if they differ only in
-//! quantities. Of these, [`ADMITTED_MAX`] send a demand for their first lease; the others follow in their order.
+//! quantities. Of similar classes, only [`ADMITTED_MAX`] send a demand for their first lease at a time; the others follow in order.
 //!
 //! Invariant: a class waits here for a bounded time, even if no admitted class ever gets a lease.
 
@@ -13,13 +13,13 @@ use actinic_actors_wire::protocol::{ClassId, ClassSpec};
 use actinic_gcs::{Millis, Quantity, ResourceSet};
 
 pub(super) const ADMITTED_MAX: usize = 32;
-/// If no admitted class is served within this time, they no longer count. The next ones may have smaller demands.
+/// If no admitted class is served within this time, the admitted classes no longer count. The next classes may have smaller demands.
 pub(super) const STALLED_MS: u64 = 100;
 
 #[derive(Default)]
 struct SimilarClasses {
     admitted: SortedSet<ClassId>,
-    /// Admitted classes that no longer count. The node serves them first, and that is progress, too. If it were not, a slow node would
+    /// Admitted classes that no longer count. The node serves them first, and that counts as progress too. Otherwise a slow node would
     /// get more demands than it serves, and become slower still.
     stalled: Vec<ClassId>,
     waiting: VecDeque<ClassId>,
@@ -29,13 +29,13 @@ struct SimilarClasses {
 
 #[derive(Default)]
 pub(super) struct Admission {
-    /// By their specification without quantities.
+    /// The groups of similar classes, by their specification without quantities.
     similar: SortedMap<ClassSpec, SimilarClasses>,
     waiting: SortedSet<ClassId>,
 }
 
 impl Admission {
-    /// Whether a class without leases may send its demand now. Otherwise [`Admission::on_time`] returns it later.
+    /// Whether a class without leases may send its demand now. If not, [`Admission::on_time`] returns the class later.
     pub(super) fn admits(&mut self, class: ClassId, spec: &ClassSpec) -> bool {
         if self.waiting.contains(&class) {
             return false;

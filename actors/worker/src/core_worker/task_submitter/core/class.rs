@@ -20,13 +20,13 @@ use super::{
 pub(super) struct Class<T> {
     pub(super) spec: ClassSpec,
     pub(super) queue: VecDeque<Entry<T>>,
-    /// The number of leases, and of those on other nodes.
+    /// The number of all leases, and the number of leases on other nodes.
     pub(super) leases: u32,
     pub(super) remote: u32,
     /// Leases that can be sent tasks.
     pub(super) ready: Ready,
     pub(super) shared: SharedWorkers,
-    /// Its nodes, if it is to be spread.
+    /// The nodes of the class, if its tasks are to be spread.
     pub(super) spread: Option<SpreadNodes>,
     pub(super) pace: DurationEstimator,
     pub(super) inputs: InputSum,
@@ -90,7 +90,7 @@ impl<T> Class<T> {
         }
     }
 
-    /// The lease for the next task, if that has room.
+    /// The lease that gets the next task, provided that the lease has room.
     pub(super) fn first(&mut self) -> Option<Slot> {
         match &mut self.spread {
             Some(spread) => spread.first(self.queue.len()),
@@ -108,7 +108,7 @@ impl<T> Class<T> {
         self.shared.remove(slot);
     }
 
-    /// Whether it has tasks that wait and no lease, or none on this node if it is to be spread.
+    /// Whether the class has queued tasks but no lease. For a spread class, only leases on `node` count.
     pub(super) fn lacks_lease(&self, node: NodeId) -> bool {
         let has_lease = match &self.spread {
             Some(spread) => spread.has_lease(node),

@@ -9,19 +9,19 @@ use super::{admission::Admission, Class, QueuedTask, TaskSubmitterCore, TaskSubm
 /// Interval between repetitions of an unmet demand.
 const REPEAT_MS: u64 = 1_000;
 
-/// Limit of the workers for short tasks without any demand. No resource limits them, and more processes make each task slower.
+/// Limit of the workers for short tasks that demand no resources. Nothing else limits them, and more processes make each task slower.
 const UNCOUNTED_WORKERS_MAX: u64 = 16;
 
 /// The least time that an owner needs for each task, in microseconds.
 const SEND_US: u64 = 2;
-/// The same for a task that is not sent in a batch.
+/// As `SEND_US`, for a task that is not sent in a batch.
 const ROUND_TRIP_US: u64 = 10;
 
 /// What is known of all demands sent.
 pub(super) struct SentDemands {
-    /// The number of the last one.
+    /// The number of the last demand.
     revision: u64,
-    /// When to repeat the unmet ones.
+    /// When to repeat the unmet demands.
     repeat_at: Millis,
     admission: Admission,
 }
@@ -35,7 +35,7 @@ impl Default for SentDemands {
 impl SentDemands {
     /// Whether a class may send a changed demand now.
     fn admits<T>(&mut self, id: ClassId, class: &Class<T>) -> bool {
-        // The first class is that of ordinary tasks.
+        // The first class holds the ordinary tasks.
         id == ClassId(0) || class.notified > 0 || class.leases > 0 || self.admission.admits(id, &class.spec)
     }
 
@@ -101,7 +101,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         self.cancels.searched_at.remove(&id);
     }
 
-    /// The node has granted a lease for a class that was removed since: it has an outdated demand.
+    /// Refuses a lease for a class that was removed meanwhile. The node that granted it has an outdated demand.
     pub(super) fn refuse(&mut self, class: ClassId, lease: LeaseId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         self.sent.revision += 1;
         let revision = self.sent.revision;
@@ -127,7 +127,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         self.sent.send(id, class, want, effects);
     }
 
-    /// Sends the demands of all classes without a lease again. A node ignores those that exceed its limit for one process.
+    /// Repeats the demands of all classes without a lease, since a node ignores demands beyond its limit for one process.
     pub(super) fn repeat_demands(&mut self, now: Millis, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         if now < self.sent.repeat_at || self.queued == 0 {
             return;
@@ -144,7 +144,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         }
     }
 
-    /// Sends the demand of a class at once if the node has none. Returns whether it did.
+    /// Sends the demand of a class at once if the node has no demand for that class. Returns whether the demand was sent.
     pub fn settle_new(&mut self, id: ClassId, effects: &mut Vec<TaskSubmitterEffect<T>>) -> bool {
         let Some(class) = self.classes.get_mut(&id) else { return false };
         let is_new = class.notified == 0 && !class.queue.is_empty();
@@ -167,7 +167,8 @@ fn notify<T>(id: ClassId, class: &mut Class<T>, want: u32, revision: u64) -> Dem
     Demand { class: id, spec: class.spec.clone(), want, elsewhere: class.remote, work, revision }
 }
 
-/// Limit of the workers for short tasks. With less than a CPU each they share processors, so the owner requests only those that it can keep busy.
+/// Limit of the workers for short tasks. Workers with less than one CPU each share processors, so the owner requests only as many as it
+/// can keep busy.
 fn short_workers_max<T>(class: &Class<T>) -> u64 {
     let demand = &class.spec.demand;
     if demand.is_empty() {
@@ -188,7 +189,7 @@ fn wanted<T>(class: &Class<T>) -> u32 {
     wanted_for_queue(class).max(for_pipelines)
 }
 
-/// The leases held, and enough to finish all tasks in time.
+/// The number of leases needed to finish all tasks in time, and at least the number of leases held.
 fn wanted_for_queue<T>(class: &Class<T>) -> u32 {
     if class.queue.is_empty() {
         // A lease that arrives after the demand has ended is returned unused. If it counted as wanted, the node would grant it
@@ -197,7 +198,8 @@ fn wanted_for_queue<T>(class: &Class<T>) -> u32 {
     }
     // A stalled lease cannot serve other tasks, whatever its task was expected to take.
     let stalled = class.pace.stalled_short();
-    // A worker that waits for a processor has stalled, too. So it counts for the limit, or each replacement would stall further ones.
+    // A worker that waits for a processor also stalls. So stalled workers count towards the limit; otherwise each replacement would
+    // stall further workers.
     let unstalled_max = short_workers_max(class).saturating_sub(stalled).max(1);
     let for_duration = class.pace.workers(unstalled_max) + stalled;
     let held = u64::from(class.leases);

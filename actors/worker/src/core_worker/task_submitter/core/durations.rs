@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //!
-//! - There are at most [`FUNCTIONS_MAX`] averages. Further functions share one.
-//! - A task leaves under the key under which it entered.
+//! - There are at most [`FUNCTIONS_MAX`] averages. Further functions share one average.
+//! - A task leaves with the same key that it got when it entered.
 //! - The sums over all functions are kept up to date, so no operation iterates over the functions.
 
 use std::collections::VecDeque;
@@ -12,7 +12,7 @@ use actinic_actors_base::sorted::SortedMap;
 
 use super::{overlap::Overlap, PIPELINE_US, SPREAD_US};
 
-/// Functions of one class with an average of their own.
+/// Limit of the functions of one class that have an average of their own.
 pub const FUNCTIONS_MAX: usize = 256;
 
 /// Identifies the average of a function.
@@ -87,9 +87,9 @@ pub struct DurationEstimator {
     /// The first entry is the shared average.
     functions: Vec<Function>,
     by_name: SortedMap<u64, FunctionKey>,
-    /// Functions that have had no unfinished tasks at some time, the oldest first; each at most once.
+    /// Functions that were without unfinished tasks at some time, the oldest first. Each is listed at most once.
     idle: VecDeque<FunctionKey>,
-    /// The latest function; the next task is usually of the same one.
+    /// The function of the latest task. The next task usually has the same function.
     last: Option<(u64, FunctionKey)>,
     sums: Sums,
     pub(super) overlap: Overlap,
@@ -121,7 +121,7 @@ impl DurationEstimator {
         key
     }
 
-    /// The key of a function: its own, a reused one of an idle function, or the shared one.
+    /// The key of a function: its own key, the reused key of an idle function, or the shared key.
     fn key_of(&mut self, name: u64) -> FunctionKey {
         if let Some(key) = self.by_name.get(&name) {
             return *key;
@@ -192,7 +192,7 @@ impl DurationEstimator {
         self.change(key, |function| function.stalled += 1);
     }
 
-    /// Such a lease continues, or has ended.
+    /// A lease that had stalled on this function continues, or has ended.
     pub fn unstall(&mut self, key: FunctionKey) {
         self.change(key, |function| function.stalled = function.stalled.saturating_sub(1));
     }
@@ -231,7 +231,7 @@ impl DurationEstimator {
         Some(u64::try_from(mean_us).unwrap_or(u64::MAX))
     }
 
-    /// Checks the sums against `open` unfinished tasks and `stalled` leases with short ones.
+    /// Checks the sums against the number of unfinished tasks, `open`, and the number of stalled leases, `stalled`.
     ///
     /// # Panics
     /// If they differ.

@@ -7,7 +7,7 @@ use actinic_gcs::PlacementGroupId;
 
 use super::{LeaseId, QueuedTask, TaskSubmitterCore, TaskSubmitterEffect};
 
-/// The latest groups that this process has removed. The nodes have ended the earlier ones long ago.
+/// The latest groups that this process has removed. Earlier groups need no entry, since the nodes have ended them long ago.
 pub(super) type RemovedGroups = Recent<PlacementGroupId, (), 1_024>;
 
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {

@@ -1,4 +1,4 @@
-//! Helping: while all received tasks of a worker wait, it runs its own queued tasks instead of lending its CPU to another worker.
+//! Helping: while all tasks that a worker has received wait, the worker runs its own queued tasks instead of lending its CPU.
 //!
 //! The newest task comes first. So a recursion runs depth-first, and leases get the oldest tasks, which are usually the largest
 //! (Blumofe and Leiserson, Scheduling Multithreaded Computations by Work Stealing, JACM 1999).
@@ -21,8 +21,8 @@ pub enum HelpedTask {
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// All received tasks wait: takes the newest queued task of a class, which this process runs itself.
     ///
-    /// Returns `None` while the one before is [`HelpedTask::Unfinished`]. It may need the CPU at any time. If this process started
-    /// the next ones meanwhile, they would compete for its CPU, and other workers would get none.
+    /// Returns `None` while the previous helped task is [`HelpedTask::Unfinished`], since that task may need the CPU at any time. If this
+    /// process started further tasks meanwhile, they would compete for its CPU, and other workers would get no tasks.
     ///
     /// `discarded` receives tasks that will not run. Their destructors run user code, so drop them without a lock.
     pub fn help(&mut self, class: ClassId, former: HelpedTask, discarded: &mut Vec<T>) -> Option<T> {

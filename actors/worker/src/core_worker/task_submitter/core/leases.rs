@@ -1,6 +1,6 @@
 //! The leases that an owner holds.
 //!
-//! A slot is reused, the number of a grant never. The hash map is only used for lookups, so its order has no effect.
+//! Slots are reused, but the numbers of grants are not. The hash map is only used for lookups, so its order has no effect.
 
 use std::collections::VecDeque;
 
@@ -17,10 +17,10 @@ pub(super) struct Slot(pub(super) u32);
 /// What is known since the last task of a lease ended.
 #[derive(Default)]
 pub(super) struct StallState {
-    /// When it ended, or the first tick with a task in flight.
+    /// When the last task ended, or the time of the first tick with a task in flight.
     pub(super) moved_at: Option<Millis>,
     pub(super) stalled: bool,
-    /// How often tasks were requested back since.
+    /// How often tasks were requested back since then.
     pub(super) requests: u32,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct HeldLease<T> {
     /// The expected duration of all tasks in flight.
     pub(super) load_us: u64,
     pub(super) recalled: bool,
-    /// Whether it has lent its CPUs for a while, so that it may run without them.
+    /// Whether the lease has lent its CPUs for a while, so that its tasks may be running without them.
     pub(super) has_lent: bool,
     pub(super) idle_since: Millis,
     pub(super) stall: StallState,
@@ -43,7 +43,7 @@ pub(super) struct HeldLease<T> {
     pub(super) counted: Option<FunctionKey>,
     /// Whether the lease is in the list of those that have received a first task since the last tick.
     pub(super) is_fresh: bool,
-    /// Whether a timer is set that checks for a stall, and one that checks for idleness.
+    /// Whether a timer is set that checks for a stall, and whether one is set that checks for idleness.
     pub(super) is_watched: bool,
     pub(super) is_lingering: bool,
 }
@@ -85,7 +85,7 @@ impl<T> HeldLease<T> {
         self.in_flight() == 0
     }
 
-    /// Whether it has a task that runs alone.
+    /// Whether the lease has a task that runs alone.
     pub(super) fn runs_one(&self) -> bool {
         self.under_way.front().is_some_and(|first| first.entry.runs_alone)
     }

@@ -3,17 +3,17 @@
 /// What follows for a task from the loss of its worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterLoss {
-    /// It runs again without others at its worker. This does not count for `max_retries`.
+    /// The task runs again, alone at its worker. This does not count for `max_retries`.
     RunAlone,
-    /// It runs again, since its node has ended as planned. This does not count either.
+    /// The task runs again, since its node has ended as planned. This does not count for `max_retries`.
     RunElsewhere,
-    /// It runs again, which counts.
+    /// The task runs again. This counts for `max_retries`.
     RunAgain,
     Fail,
 }
 
-/// `was_alone` tells whether no other task was lost with it, and `is_suspect` whether that has happened before. `retries` is the number
-/// of earlier retries.
+/// `was_alone` tells whether the task was the only one lost. `is_suspect` tells whether it was lost together with others before.
+/// `retries` is the number of earlier retries.
 #[must_use]
 pub fn after_loss(was_alone: bool, is_suspect: bool, retries: u32, max_retries: u32) -> AfterLoss {
     if max_retries == 0 {

@@ -1,35 +1,35 @@
-//! Finds the need for further workers that the pipelines hide.
+//! Detects a need for more workers that the pipelines of the leases hide.
 //!
 //! In a graph, few tasks are ready at a time. All fit into the pipeline of one worker, so no queue forms, although a second worker
-//! could halve the time. So the owner adds up the work that it has sent behind other tasks. When that reaches [`SPREAD_US`] for each
-//! lease, it requests up to twice as many. A single burst never reaches that sum, since a pipeline is shorter.
+//! could halve the time. So the owner adds up the work that it has sent behind other tasks. When the sum reaches [`SPREAD_US`] for each
+//! lease, the owner requests up to twice as many leases. A single burst never reaches that sum, since a pipeline is shorter.
 //!
-//! Tasks of a few milliseconds wait at the owner instead, too briefly for another lease. They count, too, also if new
-//! tasks keep that queue from ever becoming empty.
+//! Tasks of a few milliseconds wait at the owner instead, too briefly for another lease. They count as well, even if new tasks keep
+//! the queue from ever becoming empty.
 //!
-//! The request lasts until the leases change, also while no task is open between two rows of a graph. Other nodes are asked only for a
-//! demand that stays unmet without a break.
+//! The request lasts until the leases change, even while no task is open between two rows of a graph. That matters because other nodes
+//! are asked only for a demand that stays unmet without a break.
 
 use super::SPREAD_US;
 
-/// Counts from the last change of the leases of a class.
+/// Measurements since the last change of the leases of a class.
 #[derive(Default)]
 pub(super) struct Overlap {
-    /// The expected duration of the tasks that were sent behind others. Each task for an idle worker wears it down.
+    /// The expected duration of the tasks that were sent behind others. Each task that goes to an idle worker reduces the sum.
     behind_us: u64,
-    /// The most tasks that were ready together.
+    /// The largest number of tasks that were ready together.
     width: u64,
-    /// The same while the current queue has found no room.
+    /// As `width`, but counted only while no lease has room for the current queue.
     queued_width: u64,
     /// The mean duration of the open tasks when the last one was sent.
     pub(super) mean_us: u64,
 }
 
 impl Overlap {
-    /// If fewer than one of so many tasks wait, a further worker gains too little.
+    /// If fewer than one in `RARE` tasks waits, a further worker gains too little.
     const RARE: u64 = 8;
 
-    /// A queue behind longer tasks lasts until any node can grant a lease.
+    /// The longest mean duration of tasks for which a queue is brief. A queue of longer tasks lasts until some node can grant a lease.
     const BRIEF_US_MAX: u64 = 4 * SPREAD_US;
 
     /// No lease has room for the first queued task.
@@ -39,7 +39,7 @@ impl Overlap {
         }
     }
 
-    /// A task of a brief queue was sent, or the last one of any queue, and `open` ones are unfinished.
+    /// A task of a brief queue was sent, or the last task of any queue. `open` is the number of unfinished tasks.
     pub(super) fn on_sent(&mut self, share_us: u64, is_behind: bool, open: u64, leases: u32) {
         let queued_width = std::mem::take(&mut self.queued_width);
         if is_behind || queued_width > u64::from(leases) {
@@ -50,7 +50,7 @@ impl Overlap {
         }
     }
 
-    /// The leases that would be used. Zero if there is no evidence yet.
+    /// The number of leases that the class could use. Zero if there is no evidence yet.
     pub(super) fn workers(&self, leases: u32) -> u64 {
         let leases = u64::from(leases);
         if self.behind_us >= SPREAD_US * leases {

@@ -1,6 +1,6 @@
-//! A binary heap of the leases of a class that can be sent tasks, the least loaded first.
+//! A binary heap of a class's usable leases, the least loaded first.
 //!
-//! It also stores the position of each lease, so a change costs the logarithm of their number. Of two equal leases, the one that
+//! It also stores the position of each lease, so a change takes logarithmic time. Of two equally loaded leases, the one that
 //! was granted first comes first.
 
 use super::leases::Slot;

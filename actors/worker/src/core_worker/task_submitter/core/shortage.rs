@@ -1,10 +1,10 @@
 //! Returns idle leases if another class of the same owner needs their resources.
 //!
 //! A lease is kept for a while after its last task, since more tasks often follow. If a node then lacks resources for another class
-//! of this owner, it sends a notice of a *resource shortage*.
+//! of this owner, the node sends a notice of a *resource shortage*.
 //!
-//! Only idle leases of that node are returned, of a class without queued tasks. They hold some of the missing resources, and no
-//! more are returned than needed.
+//! A lease is returned only if it is idle, is on that node, holds some of the missing resources, and its class has no queued tasks.
+//! No more leases are returned than needed.
 
 use actinic_actors_base::sorted::OrderBy;
 use actinic_actors_wire::protocol::{ClassId, ClassSpec, LeaseId};

@@ -1,7 +1,7 @@
 //! Passes idle leases on between *siblings*: classes that differ only in the node that stores their inputs.
 //!
-//! The tasks that read large results are of another class than the tasks without input before them. Once the readers have one lease,
-//! their node reports no `shortage`. So the other leases would stay idle for [`LINGER_MS`](super::LINGER_MS), beside a queue.
+//! Tasks that read large results are in a different class from the earlier tasks without input. Once the readers have one lease, their
+//! node reports no `shortage`. So the earlier class's leases would stay idle for [`LINGER_MS`](super::LINGER_MS) while the readers queue.
 
 use actinic_actors_base::sorted::OrderBy;
 use actinic_actors_wire::protocol::{ClassId, ClassSpec};
@@ -10,7 +10,7 @@ use actinic_gcs::NodeId;
 use super::{Class, QueuedTask, Slot, TaskSubmitterCore, TaskSubmitterEffect};
 
 impl<T> Class<T> {
-    /// The number of leases that a class with a lease has requested, and not received.
+    /// The number of leases that the class has requested and not received. Zero if the class has no lease yet.
     pub(super) fn further_leases(&self) -> u32 {
         if self.leases == 0 {
             return 0;

@@ -18,7 +18,7 @@ pub const SPREAD_WAIT_MS: u64 = 10_000;
 /// The leases of a class on one node.
 #[derive(Default)]
 struct NodeShare {
-    /// Tasks sent there, as far as they count for the order.
+    /// The number of tasks sent to the node, as counted for the order.
     sent: u64,
     leases: u32,
     /// Usable leases, the least loaded first.
@@ -32,13 +32,13 @@ pub(super) struct SpreadNodes {
     /// Nodes with usable leases that may have room, by the number of tasks sent there.
     order: SortedSet<(u64, NodeId)>,
     awaited: SortedSet<NodeId>,
-    /// What each awaited node counts as sent.
+    /// The number of tasks that each awaited node is assumed to have been sent.
     awaited_sent: u64,
-    /// Nodes without room since the queue was empty last.
+    /// Nodes that have had no room since the queue was last empty.
     full: SortedSet<NodeId>,
-    /// The count of the node that was chosen last, before it was sent the task.
+    /// The `sent` count that the last chosen node had before it was sent its task.
     level: u64,
-    /// Nodes with a lower count are raised to this one: a node that was slow for long is not sent all later tasks.
+    /// Lower `sent` counts are raised to this value, so that a node that was slow for long is not sent all later tasks.
     floor: u64,
     /// Whether the global scheduler has named the nodes.
     is_known: bool,
@@ -108,7 +108,7 @@ impl SpreadNodes {
         }
     }
 
-    /// The lease for the next task; none if it has to wait. `queued` tasks are queued.
+    /// The lease for the next task; `None` if the task has to wait. `queued` is the number of queued tasks.
     pub(super) fn first(&mut self, queued: usize) -> Option<Slot> {
         self.holds_back = false;
         while let Some((sent, node)) = self.order.first().copied() {
@@ -119,7 +119,7 @@ impl SpreadNodes {
                 self.order.insert((share.sent, node));
                 continue;
             }
-            // Enough tasks have to remain for each awaited node to be sent as many.
+            // Enough tasks have to remain so that each awaited node can be sent as many as this node.
             let owed = sent.saturating_sub(self.awaited_sent).saturating_mul(self.awaited.len() as u64);
             let remaining = (queued as u64).saturating_sub(1);
             self.holds_back = !self.is_known || remaining < owed;
@@ -131,7 +131,7 @@ impl SpreadNodes {
         None
     }
 
-    /// No lease of the node has room for the next task. The node is considered again once one of them has changed.
+    /// No lease of the node has room for the next task. The node is considered again once one of its leases has changed.
     pub(super) fn set_busy(&mut self, node: NodeId) {
         let sent = self.shares.get(&node).map_or(0, |share| share.sent);
         self.order.remove(&(sent, node));
@@ -156,8 +156,8 @@ impl SpreadNodes {
         self.holds_back
     }
 
-    /// How many leases are wanted, beside `leases`, for `queued` tasks: one on each awaited node. Those placed on nodes without
-    /// room count as well, since the global scheduler does not move them.
+    /// The number of leases wanted for `queued` tasks: the `leases` held, plus one on each awaited node. Leases that are placed on nodes
+    /// without room count as well, since the global scheduler does not move them.
     pub(super) fn wanted(&self, leases: u32, queued: usize) -> u64 {
         u64::from(leases) + self.awaited.len().min(queued) as u64 + self.full.len() as u64
     }
@@ -183,7 +183,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         self.pump(class, effects);
     }
 
-    /// A node has no room for a class: its tasks do not wait for it.
+    /// A node has no room for a class, so the tasks of the class stop waiting for that node.
     pub(super) fn stop_awaiting(&mut self, class: ClassId, node: NodeId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let Some(state) = self.classes.get_mut(&class) else { return };
         let Some(spread) = &mut state.spread else { return };
@@ -196,7 +196,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         self.pump(class, effects);
     }
 
-    /// Tasks that have waited for awaited nodes for [`SPREAD_WAIT_MS`] go to the others.
+    /// Sends tasks that have waited [`SPREAD_WAIT_MS`] for awaited nodes to the other nodes.
     pub(super) fn look_whether_held_back(&mut self, now: Millis, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         for class in self.held_back.iter().copied().collect::<Vec<ClassId>>() {
             let Some(state) = self.classes.get_mut(&class) else {

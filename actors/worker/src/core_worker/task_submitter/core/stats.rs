@@ -20,7 +20,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         None
     }
 
-    /// The tasks at a worker that can be stolen, with their leases.
+    /// The stealable tasks at a worker, with their leases.
     #[must_use]
     pub fn tasks_at(&self, worker: ProcessId) -> Vec<(LeaseId, T)> {
         let mut tasks = Vec::new();

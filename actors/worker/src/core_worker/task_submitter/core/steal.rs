@@ -3,8 +3,8 @@
 //! A requested task stays assigned to its lease until the worker returns it, finishes it, or is lost. So it is queued again once,
 //! and only if it has not started.
 //!
-//! A worker does not return a task that has not arrived yet. So the owner repeats the request while the lease is stalled, each time
-//! after twice the time.
+//! A worker does not return a task that has not arrived yet. So the owner repeats the request while the lease is stalled, and doubles
+//! the interval each time.
 
 use actinic_actors_wire::protocol::LeaseId;
 use actinic_gcs::{Millis, TaskId};

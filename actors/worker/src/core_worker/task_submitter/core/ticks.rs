@@ -1,14 +1,14 @@
 //! Decides how often an owner needs a tick.
 //!
-//! An owner without leases has nothing to decide until it gets one, or another task. It may wait for hours, and each task that waits
-//! for its children can be such an owner. So its ticks are rare once nothing changes.
+//! An owner without leases has nothing to decide until it gets a lease or another task. It may wait for hours, and each task that waits
+//! for its children can be such an owner. So the ticks become rare once nothing changes.
 
 use super::{QueuedTask, TaskSubmitterCore};
 
 /// Ticks without a change after which an owner without leases is at rest.
 const QUIET_TICKS_MIN: u32 = 8;
 
-/// The state of an owner, from the one that needs the most frequent ticks.
+/// The state of an owner. The states that need the most frequent ticks come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Activity {
     /// Tasks are queued.
@@ -29,7 +29,7 @@ pub struct TickPace {
 }
 
 impl TickPace {
-    /// A tick of `core` has ended. Returns `None` if no further one is needed.
+    /// A tick of `core` has ended. Returns `None` if no further tick is needed.
     pub fn on_tick<T: QueuedTask + Clone>(&mut self, core: &TaskSubmitterCore<T>) -> Option<Activity> {
         let is_quiet = self.queued == core.queued && !core.holds_any();
         self.queued = core.queued;

@@ -1,8 +1,8 @@
-//! Sends additional `async` tasks to a worker if all tasks that it has wait for timers, I/O or other tasks.
+//! Sends additional `async` tasks to a worker if all its tasks wait for timers, I/O or other tasks.
 //!
-//! An `async` task needs no CPU while it waits. So its worker can run others, which would need a process each otherwise. The worker
-//! reports how many tasks wait, and the owner sends at most as many more. So their number can double with each report. When one ends,
-//! the next one takes its place.
+//! An `async` task needs no CPU while it waits. So its worker can run other tasks, which would otherwise need a process each. The worker
+//! reports how many tasks wait, and the owner sends at most that many more. So their number can double with each report. When a task
+//! ends, the next one takes its place.
 //!
 //! - An additional task starts at once and takes no CPU permit. So it is never stolen, and a task that continues after it has waited
 //!   does not wait for the others.
@@ -26,7 +26,7 @@ pub const SHARE_MS: u64 = 1_000;
 /// The additional tasks at a worker.
 pub(super) struct AdditionalTasks<T> {
     pub(super) tasks: FxHashMap<TaskId, Entry<T>>,
-    /// Their maximum number at present.
+    /// The current limit of additional tasks.
     limit: usize,
 }
 
@@ -37,7 +37,7 @@ impl<T> Default for AdditionalTasks<T> {
 }
 
 impl<T> AdditionalTasks<T> {
-    /// The worker has refused a task, and gets no further one.
+    /// The worker has refused a task, and gets no further additional tasks.
     pub(super) fn take_back(&mut self, task: &TaskId) -> Option<Entry<T>> {
         let entry = self.tasks.remove(task)?;
         self.limit = 0;
@@ -51,12 +51,12 @@ pub(super) struct SharedWorkers {
     /// The end of the time in which workers are shared.
     until: Millis,
     with_room: SortedSet<Slot>,
-    /// Whether the first queued task has to run alone, and only additional tasks keep it from a worker. They may wait for long.
+    /// Whether the first queued task has to run alone, and only additional tasks keep it from a worker. Those tasks may wait for long.
     pub(super) delays_first: bool,
 }
 
 impl SharedWorkers {
-    /// The additional tasks of a lease have changed, or their limit.
+    /// Call this after a change to the additional tasks of a lease, or to their limit.
     pub(super) fn update<T>(&mut self, slot: Slot, held: &HeldLease<T>) {
         if !held.recalled && !held.runs_one() && held.additional.tasks.len() < held.additional.limit {
             self.with_room.insert(slot);
@@ -90,7 +90,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         state.shared.until = Millis(if are_lent && can_share { now.0 + SHARE_MS } else { 0 });
     }
 
-    /// All tasks of a lease's worker wait, and there are `count` of them; or some continue, if `count` is zero.
+    /// A lease's worker reports that all of its `count` tasks wait. A `count` of zero means that some tasks continue.
     pub fn on_waiting_tasks(
         &mut self,
         now: Millis,
