@@ -43,7 +43,7 @@ fn truth() -> Tensor<f64> {
     Tensor::from_fn([FEATURES], |at| (at[0] % 10) as f64 / 10.0)
 }
 
-/// The rows of one worker, with the value of each.
+/// The rows of one worker, and the target value of each row.
 #[remote]
 fn load_shard(worker: u64) -> (Tensor<f64>, Tensor<f64>) {
     let mut state = worker + 1;

@@ -31,8 +31,9 @@ fn measure() -> Tensor<f64> {
 #[remote(num_returns = 1)]
 fn fit(points: Tensor<f64>, degree: usize) -> (usize, f64, bool) {
     let terms = degree + 1;
-    let mut sums = vec![vec![0.0; terms + 1]; terms]; // the normal equations
-                                                      // Of each pair of points, the first is for the fit and the second for the test.
+    // The normal equations.
+    let mut sums = vec![vec![0.0; terms + 1]; terms];
+    // Of each pair of points, the first is for the fit and the second for the test.
     let (pairs, _) = points.as_slice().as_chunks::<4>();
     for &[x, y, _, _] in pairs {
         let powers: Vec<f64> = (0..terms).map(|power| x.powi(power as i32)).collect();

@@ -1,6 +1,6 @@
 //! An order service: durable entities, exactly-once messages, reminders and topics behind Actix-web.
 //!
-//! An order reserves stock, and waits for its payment. Without one it expires, and returns the stock. Each step is one write, so no
+//! An order reserves stock, and waits for its payment. An unpaid order expires, and returns the stock. Each step is one write, so no
 //! crash loses or duplicates an item.
 //!
 //! - `cargo run --release --example shop` starts the service as a child process, sends a load,
@@ -98,7 +98,7 @@ struct Order {
     waiting: Waiting,
 }
 
-/// The requests that wait for the reservation. They belong to one activation.
+/// The requests that wait for the reservation. They belong to one activation of the order.
 #[derive(Default)]
 struct Waiting(Vec<Reply<Status>>);
 
@@ -114,7 +114,7 @@ impl Order {
         Self { id, wish: Wish::default(), status: Status::Unknown, waiting: Waiting::default() }
     }
 
-    /// Answers when the product has decided. A client can repeat it after a failure.
+    /// Answers once the product has granted or refused the reservation. A client can repeat this call after a failure.
     fn place(&mut self, wish: Wish, reply: Reply<Status>) {
         if self.status == Status::Unknown {
             Product::of(&wish.product).tell().reserve(Order::of(self.id), wish.count);
@@ -203,7 +203,7 @@ const CLIENTS: u64 = 16;
 struct Service(Child);
 
 impl Service {
-    /// Also returns its address.
+    /// Starts the service, and returns it with its URL.
     fn start(folder: &std::path::Path) -> std::io::Result<(Self, String)> {
         let executable = std::env::current_exe()?;
         let mut command = Command::new(executable);
@@ -250,7 +250,7 @@ impl Client {
         panic!("{method} {path} has no answer");
     }
 
-    /// Places an order, and pays two of three. Returns the number of items that it has bought.
+    /// Places an order, and pays for two orders out of three. Returns the number of items bought.
     fn buy(&self, id: u64) -> u32 {
         let product = PRODUCTS[id as usize / 3 % 3].to_owned();
         let count = 1 + id as u32 % 5;
@@ -269,7 +269,7 @@ impl Client {
         }
     }
 
-    /// Places orders with ids from `next` until all are taken. Returns the number of items that it has bought.
+    /// Places orders with ids from `next` until all ids are taken. Returns the number of items bought.
     fn buy_all(&self, next: &AtomicU64) -> u32 {
         let mut bought = 0;
         loop {

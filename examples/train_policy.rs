@@ -1,7 +1,7 @@
 //! Figure 3 of the Ray paper (Moritz et al., OSDI 2018): trains a policy with simulators and updates.
 //!
 //! Simulators are actors with one GPU each, updates are tasks with two, and a nested task coordinates them. The simulators balance
-//! a pole on a cart. The policy weighs the four numbers that describe their state. It is trained with evolution strategies
+//! a pole on a cart. The policy weighs the four numbers that describe a simulator's state. It is trained with evolution strategies
 //! (Salimans et al., 2017): random changes are tried, and the policy moves towards the successful ones. The GPUs are logical: the
 //! runtime assigns them, but this code does not use them.
 //!

@@ -77,7 +77,7 @@ pub fn records(to: &mut impl Records) {
     to.record::<replica::Truncated>();
 }
 
-/// All decoders other than those of records.
+/// All decoders except the decoders of records.
 #[must_use]
 pub fn decoders() -> Vec<Decoder> {
     #[cfg_attr(not(feature = "rocksdb"), allow(unused_mut))]

@@ -2,7 +2,7 @@
 //!
 //! Ids are deterministic: the same program creates the same ids. A task's id is a hash of its parent's id and the parent's call
 //! counter (as in Ray). An object's id is its task's id and an index. Only ids of jobs and nodes must be unique between runs; the
-//! process that starts one chooses its id.
+//! process that starts a job or a node chooses its id.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use serde::{de, Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Human-readable formats get a text, since neither `serde_json::Value` nor the content of a tagged enum can hold a `u128`.
+/// Human-readable formats get the id as text, since neither `serde_json::Value` nor the content of a tagged enum can hold a `u128`.
 fn serialize_wide<S: Serializer>(id: &u128, serializer: S) -> Result<S::Ok, S::Error> {
     if serializer.is_human_readable() {
         serializer.collect_str(&format_args!("{id:032x}"))
@@ -43,7 +43,7 @@ impl de::Visitor<'_> for WideVisitor {
         }
     }
 
-    /// The form of a `u128` in MessagePack. Stored states can contain it.
+    /// MessagePack encodes a `u128` as bytes. Stored states can contain an id in this form.
     fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<u128, E> {
         bytes.try_into().map(u128::from_be_bytes).map_err(|_| E::invalid_length(bytes.len(), &self))
     }
@@ -136,7 +136,7 @@ impl JobId {
     /// The bit that marks the job of workers with detached actors. These workers outlive the job that has created the actors.
     pub const DETACHED: u32 = 1 << 31;
 
-    /// The job that has a driver.
+    /// This id without the `DETACHED` bit: the job that has a driver.
     #[must_use]
     pub fn origin(self) -> Self {
         Self(self.0 & !Self::DETACHED)
@@ -207,7 +207,7 @@ const KIND_ATTEMPT: u8 = 4;
 
 #[inline]
 fn derive(kind: u8, parent: u128, number: u64) -> u128 {
-    // Whole words: a read that spans two recent writes would stall the processor.
+    // Only whole words are written, since a read that spans two recent writes would stall the processor.
     let mut bytes = [0_u8; 32];
     bytes[..16].copy_from_slice(&parent.to_le_bytes());
     bytes[16..24].copy_from_slice(&number.to_le_bytes());
@@ -229,8 +229,8 @@ impl TaskId {
         Self(derive(KIND_TASK, self.0, number))
     }
 
-    /// The id from which the ids of the children, objects and groups of an attempt derive. Without it, those of two attempts would be
-    /// equal, and both can exist at the same time. The first attempt has number 0.
+    /// The id from which an attempt derives the ids of its children, objects and groups. Each attempt needs its own, since two attempts
+    /// can exist at the same time and would otherwise create equal ids. The first attempt has number 0.
     #[must_use]
     #[inline]
     pub fn attempt(self, number: u32) -> Self {
@@ -269,8 +269,8 @@ impl FunctionId {
     }
 }
 
-/// A replica of a shard. An id is never zero, and belongs to one store: a replica without its store returns under a new one. The
-/// exception is a learner that has never answered, since no vote and no acknowledged entry depends on it.
+/// The id of a replica of a shard. An id is never zero, and belongs to one store: a replica that has lost its store returns under a new
+/// id. The exception is a learner that has never answered, since no vote and no acknowledged entry depends on that learner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ReplicaId(pub u64);

@@ -1,8 +1,8 @@
 //! Checks whether a history of operations on one key is linearizable. For simulations and tests with real processes.
 //!
-//! The search is that of Wing and Gong (1993, "Testing and verifying concurrent objects") with the cache of Lowe (2017, "Testing
-//! for linearizability"): each pair of a set of placed operations and the value after them is examined once. An operation without
-//! an answer can be placed anywhere after its call. If it is placed last, it had no effect.
+//! The search follows Wing and Gong (1993, "Testing and verifying concurrent objects"), with the cache of Lowe (2017, "Testing for
+//! linearizability"): each state is examined once, where a state is a set of placed operations and the value after them. An operation
+//! without an answer can be placed anywhere after its call. If it is placed last, it had no effect.
 
 use std::collections::HashSet;
 
@@ -68,7 +68,7 @@ fn step(value: Option<Value>, operation: &Operation) -> Option<Option<Value>> {
     }
 }
 
-/// A call or an answer, in a linked list from which the search removes operations and restores them.
+/// A call or an answer, as a node of a linked list. The search removes operations from the list, and restores them.
 #[derive(Clone, Copy)]
 struct Node {
     operation: usize,
@@ -77,7 +77,7 @@ struct Node {
     next: usize,
 }
 
-/// Calls and answers in order. Node 0 is the head and the end.
+/// Calls and answers in order, as a circular list. Node 0 marks both its start and its end.
 struct Events {
     nodes: Vec<Node>,
     call: Vec<usize>,

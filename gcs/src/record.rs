@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - A version is never zero.
-//! - Every build reads the records of older builds. If the bytes of a stored record change, it gets a new version, and so does
-//!   [`FORMAT`](crate::store::FORMAT).
+//! - Every build reads the records of older builds. If the encoding of a stored record changes, both the record's version and
+//!   [`FORMAT`](crate::store::FORMAT) are raised.
 //! - A record of a newer version gives an error that names both versions.
 //! - Decoding never panics.
 
@@ -33,7 +33,7 @@ pub enum RecordError {
         /// The newest version that this build reads.
         supported: u8,
     },
-    /// There is no byte for a version, or it is zero.
+    /// The version byte is missing or zero.
     #[error("a {record} record carries no schema version")]
     Unversioned { record: &'static str },
     /// The body is not the MessagePack form of such a record.
@@ -47,7 +47,7 @@ pub enum RecordError {
     Unencodable { record: &'static str, source: rmp_serde::encode::Error },
 }
 
-/// The initial capacity for an encoded record. Most fit.
+/// The initial capacity for an encoded record. Most records fit.
 const ENCODED_BYTES: usize = 256;
 
 /// Encodes `value` as its schema version and its MessagePack body.
@@ -57,7 +57,7 @@ const ENCODED_BYTES: usize = 256;
 pub fn encode<R: Record>(value: &R) -> Result<Bytes, RecordError> {
     let mut bytes = Vec::with_capacity(ENCODED_BYTES);
     encode_into(value, &mut bytes)?;
-    // Many records are stored for long, so the copy has no spare capacity.
+    // Many records are kept for a long time, so return a copy without spare capacity.
     Ok(Bytes::copy_from_slice(&bytes))
 }
 

@@ -13,29 +13,29 @@
 //!
 //! The protocol is Raft (Ongaro and Ousterhout 2014) as the `raft` crate implements it, with pre-vote (Ongaro's thesis, section
 //! 9.6), check-quorum (6.2), leadership transfer (3.10), learners and single-server membership changes (4.1). Reads use ReadIndex
-//! (6.4), and leases of a few milliseconds while they follow each other closely (`core/read_lease.rs`).
+//! (6.4). Reads that follow each other closely use leases of a few milliseconds (`core/read_lease.rs`).
 //!
 //! # Order of messages
 //!
-//! - A leader sends its appends while its own disk still writes them (thesis, 10.2.1).
+//! - A leader sends its appends while its own disk is still writing them (thesis, 10.2.1).
 //! - A follower's answers to appends, and every vote, wait until the entries or the vote that they confirm are durable.
-//! - A write is answered once it is applied, so a majority has it on disk.
-//! - A read is answered after a majority has confirmed the leader, or during its lease. The rows are at least as new as the read.
+//! - A write is answered once it is applied. By then a majority has it on disk.
+//! - A read is answered after a majority has confirmed the leader, or during the leader's lease. The rows are at least as new as the read.
 //! - Writes that arrive during a log write become the next entry, and share its fsync.
 //!
 //! # Crashes
 //!
 //! A crash loses nothing that was acknowledged, because an answer follows the fsyncs that it depends on. A log that has lost
 //! acknowledged entries (a damaged disk, or a store without durability) must not return under its old id. [`DiskCore::open`]
-//! refuses it; the operator removes the replica and adds it again, empty.
+//! refuses such a log; the operator removes the replica and adds it again, empty.
 //!
 //! # The log of the tables
 //!
 //! A store accepts two kinds of batches. The log and the vote are applied and [synced](crate::store::Store::sync): they go through
 //! the write-ahead log of RocksDB and wait for the fsync. Rows of the tables, and the row with their position in the log, are
-//! [rebuildable](crate::store::Store::apply_rebuildable): they need neither, since the replica's own log can produce them again. A
-//! crash may lose the newest of these batches, but never a part of one. The replica then applies the entries after the position of
-//! its tables again.
+//! [rebuildable](crate::store::Store::apply_rebuildable): they need neither the write-ahead log nor the fsync, since the replica's own
+//! log can produce them again. A crash may lose the newest rebuildable batches, but never a part of a batch. The replica then reapplies
+//! the entries after the position of its tables.
 //!
 //! Three rules keep this correct:
 //!
@@ -49,9 +49,9 @@
 //!
 //! # Loss of a leader
 //!
-//! - *Its process ends.* Its connections are reset, and the followers stand for election at once, in order of rank
+//! - *The leader's process ends.* Its connections are reset, and the followers stand for election at once, in order of rank
 //!   (`core/elections.rs`).
-//! - *It pauses, or the network isolates it.* The followers elect another leader after the election timeout. A leader without
+//! - *The leader pauses, or the network isolates it.* The followers elect another leader after the election timeout. A leader without
 //!   contact to a majority steps down after one election timeout.
 
 mod core;
@@ -119,12 +119,12 @@ pub struct ReplicaConfig {
     pub election_ticks: usize,
     /// Ticks between the heartbeats of a leader.
     pub heartbeat_ticks: usize,
-    /// How long a leader answers reads after a round of confirmation without another one. An election can take that much longer. With zero,
-    /// no read depends on a clock. All replicas of a group need the same value.
+    /// How long after a round of confirmation a leader answers reads without another round. An election can take that much longer. With
+    /// zero, no read depends on a clock. All replicas of a group need the same value.
     pub read_lease_ms: u16,
-    /// Entries to keep in the log and in memory for slow followers. A follower that needs older ones gets a snapshot.
+    /// Entries to keep in the log and in memory for slow followers. A follower that needs older entries gets a snapshot.
     pub log_entries_max: usize,
-    /// The maximum size of these entries.
+    /// The maximum total size of the kept entries.
     pub log_bytes_max: usize,
     /// The maximum size of the writes in one entry.
     pub entry_bytes_max: usize,
@@ -134,8 +134,8 @@ pub struct ReplicaConfig {
     pub waiting_max: usize,
     /// The maximum size of the rows in one chunk of a snapshot.
     pub chunk_bytes_max: usize,
-    /// Whether the replica keeps running after its removal, so that the group can add it again. With its log and votes, this is
-    /// as safe as the end of a partition. Otherwise the core reports [`ReplicaEffect::Removed`].
+    /// Whether the replica keeps running after its removal, so that the group can add it again. The replica keeps its log and votes, so
+    /// its return is as safe as the end of a network partition. If this is `false`, the core reports [`ReplicaEffect::Removed`].
     pub may_return: bool,
     /// A deliberate mistake, for tests that check whether the simulation finds it.
     #[cfg(any(test, feature = "suite"))]
@@ -165,12 +165,12 @@ impl ReplicaConfig {
     }
 }
 
-/// A change of the group's membership, by one replica.
+/// A change of the group's membership that adds or removes one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipChange {
     /// Adds a replica that does not vote.
     AddLearner(ReplicaId, String),
-    /// Adds a voter, or gives a learner its vote. The learner should have caught up before.
+    /// Adds a voter, or gives a learner its vote. The learner should have caught up first.
     AddVoter(ReplicaId, String),
     /// Removes a replica.
     Remove(ReplicaId),
@@ -200,8 +200,8 @@ pub enum ReplicaEffect {
         client: ClientId,
         subscription: SubscriptionId,
     },
-    /// The leader has changed, or is unknown. If this replica led until now, its clients must find the new leader and repeat the
-    /// requests without an answer.
+    /// The leader has changed, or is unknown. If this replica led until now, its clients must find the new leader and repeat their
+    /// unanswered requests.
     Leader {
         leader: Option<ReplicaId>,
         /// Whether this replica was the leader until now.
@@ -210,7 +210,7 @@ pub enum ReplicaEffect {
         leads: bool,
     },
     Members(Addresses),
-    /// Call [`ReplicaCore::on_timer`] with `number` after this time or later, by a monotonic clock. It replaces the previous timer.
+    /// Call [`ReplicaCore::on_timer`] with `number` after at least `after_ms`, by a monotonic clock. This replaces the previous timer.
     Timer {
         number: u64,
         after_ms: u64,
@@ -239,7 +239,7 @@ pub enum ReplicaFailed {
     /// The replica failed before.
     #[error("the replica has failed and must be opened anew")]
     Stopped,
-    /// The leader's log contradicts this one, because a replica has forgotten entries that it had confirmed.
+    /// The leader's log contradicts this replica's log, because a replica has forgotten entries that it had confirmed.
     #[error(
         "this replica and its leader disagree about the committed entry {0}: a replica has started from an older copy"
     )]
@@ -253,12 +253,12 @@ pub enum DiskJob {
         ticket: u64,
         /// The term, the vote and the commit index, if they have changed.
         hard_state: Option<HardState>,
-        /// New entries. They replace existing ones from the first index on.
+        /// New entries. They replace the existing entries from the index of the first new entry on.
         entries: Vec<Entry>,
         /// Whether the write must be durable before the answer. If not, only the commit index has changed.
         must_sync: bool,
     },
-    /// Make the staged snapshot the state, drop the log before it and store the vote durably, then answer [`DiskDone::Persisted`].
+    /// Replace the state with the staged snapshot, drop the older log and store the vote durably, then answer [`DiskDone::Persisted`].
     Install {
         ticket: u64,
         hard_state: Option<HardState>,
@@ -311,7 +311,7 @@ pub enum DiskJob {
         snapshot: u64,
         transfer: u64,
         to: ReplicaId,
-        /// The last row of the chunk before.
+        /// The last row of the previous chunk.
         after: Option<Cursor>,
         bytes_max: usize,
     },
@@ -347,9 +347,9 @@ pub enum DiskDone {
     Applied(u64),
     /// Effects of the state machine.
     Effects(Vec<Effect>),
-    /// A user's value was read: its row key, and the value if there is one. [`DiskDone::Changed`] follows when it changes.
+    /// A user's value was read: its row key, and the value if there is one. [`DiskDone::Changed`] follows when the value changes.
     Value(Bytes, Option<Bytes>),
-    /// The users' values with these row keys have changed. `None` stands for all.
+    /// The users' values with these row keys have changed. `None` stands for all values.
     Changed(Option<Vec<Bytes>>),
     /// The view with this number was taken at this position.
     Snapshot(u64, Position),

@@ -4,7 +4,7 @@
 //! bytes.
 //!
 //! Invariants: no quantity is negative; a quantity of zero is removed, so equal sets compare equal. An invalid number (negative,
-//! infinite, NaN) is stored as a marker above all quantities, so no node can satisfy it. [`ResourceSet::check`] reports it.
+//! infinite, NaN) is stored as a marker above all quantities, so no node can satisfy it. [`ResourceSet::check`] reports such a marker.
 
 use std::{borrow::Cow, fmt};
 
@@ -31,7 +31,7 @@ impl Quantity {
     #[must_use]
     pub fn of(units: f64) -> Self {
         let scaled = (units * Self::UNIT as f64).round();
-        // The limit leaves room for sums of a few thousand such quantities.
+        // The limit keeps every valid quantity below the markers.
         let scaled_max = (1_u64 << 50) as f64 * Self::UNIT as f64;
         if scaled.is_nan() {
             Self::NOT_A_NUMBER
@@ -98,7 +98,7 @@ pub struct InvalidQuantity {
 }
 
 /// Quantities by resource name: `CPU`, `GPU`, `memory` (bytes) and custom ones.
-// Sorted by name. Each task with options has a set, and a map would take over 400 bytes.
+// A vector sorted by name. Each task with options has such a set, and a map would take over 400 bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ResourceSet(Vec<(Cow<'static, str>, Quantity)>);
 
@@ -216,7 +216,7 @@ impl ResourceSet {
         Ok(())
     }
 
-    /// Lowers each quantity to that of `other`, if `other` has less.
+    /// Lowers each quantity to the quantity in `other`, if `other` has less.
     pub fn min_with(&mut self, other: &Self) {
         self.0.retain_mut(|(name, quantity)| {
             *quantity = other.of(name).min(*quantity);
@@ -224,7 +224,7 @@ impl ResourceSet {
         });
     }
 
-    /// Raises each quantity to that of `other`, if `other` has more.
+    /// Raises each quantity to the quantity in `other`, if `other` has more.
     pub fn max_with(&mut self, other: &Self) {
         for (name, quantity) in &other.0 {
             if self.of(name) < *quantity {

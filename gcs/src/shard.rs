@@ -3,7 +3,7 @@
 //! [`ShardCore`] is deterministic. A shell feeds it requests and carries out its [`Effect`]s. With several replicas,
 //! [`crate::replica`] determines the order of the writes.
 //!
-//! A write is one atomic batch of rows: the tables' own, the change history and the outcome of the request. So a shard that is
+//! A write is one atomic batch: the rows of the tables, the change history and the outcome of the request. So a shard that is
 //! opened again, or another replica that applied the same writes, recognises retries and resumes subscriptions. The subscriptions
 //! themselves are not stored; clients renew them.
 
@@ -67,8 +67,8 @@ impl From<Read> for Request {
 
 crate::record::records! { Request = "request" }
 
-/// The shard for keys with this hash: the jump consistent hash of Lamping and Veach (2014, figure 1). It is stable and even. When
-/// shards are added, only keys that belong to the new ones move.
+/// The shard for keys with this hash: the jump consistent hash of Lamping and Veach (2014, figure 1). It is stable, and spreads keys
+/// evenly. When shards are added, only keys that belong to the new shards move.
 ///
 /// # Panics
 /// If `shards` is zero.

@@ -1,6 +1,6 @@
 //! Records of the control store: tasks, actors, nodes, jobs, objects, placement groups and events.
 //!
-//! A record defines which of its states may follow which. [`crate::tables`] stores the records. Each is encoded with its version
+//! A record defines its allowed state transitions. [`crate::tables`] stores the records. Each record is encoded with its version
 //! ([`crate::record`]).
 
 mod actor;
@@ -37,7 +37,7 @@ impl Limit {
     /// Never.
     pub const NEVER: Self = Self::AtMost(0);
 
-    /// Whether another repetition is allowed after `done`.
+    /// Whether another repetition is allowed after `done` repetitions.
     #[must_use]
     pub fn allows(self, done: u32) -> bool {
         match self {

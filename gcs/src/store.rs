@@ -6,7 +6,7 @@
 //! There are two kinds of batches:
 //! - Rows that must not be lost are [applied](Store::apply) and [synced](Store::sync).
 //! - Rows that the caller can produce again are [applied as rebuildable](Store::apply_rebuildable): the tables of a replica, which
-//!   follow from its log. They are not written to a log of the store, and are cheap. The caller [persists](Store::begin_persist)
+//!   follow from its log. They are cheap, since the store does not write them to its own log. The caller [persists](Store::begin_persist)
 //!   them from time to time, before it drops the data from which it could produce them again.
 //!
 //! # Layouts
@@ -14,7 +14,8 @@
 //! The second layout adds the field `overflow` to an actor's specification, the column of detached actors, and some kinds of writes and
 //! replies. An actor of the first layout reads as `OverflowPolicy::Fail`.
 //!
-//! No row is rewritten, and a store can have rows of both layouts. The first start only raises the key `format`, in one atomic write.
+//! No row is rewritten, and a store can have rows of both layouts. The first start after an upgrade only raises the value of the key
+//! `format`, in one atomic write.
 //! If the process is killed during an upgrade, start it again.
 
 mod batch;
@@ -39,12 +40,12 @@ pub(crate) use rocks::{damage, Generation};
 #[cfg(feature = "rocksdb")]
 pub use rocks::{RocksOptions, RocksStore, StoreIdentity};
 
-/// The format of the rows that this build writes, and the newest one that it reads. A copy of the rows should include it.
+/// The format of the rows that this build writes, and the newest format that it reads. A copy of the rows should include this number.
 ///
 /// Each row shows its own layout, so the rows of earlier formats are read as they are.
 pub const FORMAT: u32 = 2;
 
-/// The remedy for a damaged replica. It may be the only copy of its data.
+/// The remedy for a damaged replica. That replica may have the only copy of its data.
 #[doc(hidden)]
 pub const DAMAGE_REMEDY: &str =
     "keep its folder; if most replicas still run, add it anew with another folder, and otherwise restore a backup";
@@ -62,7 +63,7 @@ pub trait Store {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 
     /// The first `limit` rows with keys that start with `prefix` and are not less than `from`, ordered by key. An empty prefix means
-    /// all keys, an empty `from` means the first one.
+    /// all keys, and an empty `from` starts at the first key.
     ///
     /// # Errors
     /// [`StoreError`] if the store cannot be read.
@@ -92,29 +93,29 @@ pub trait Store {
 
     /// Applies all changes of `batch` in order, or none, for rows that the caller can produce again.
     ///
-    /// `sync` has no effect on them, which makes them cheap. A crash can lose the batches since the last
-    /// [persist](Store::begin_persist), but only as a whole and from the newest backwards. A batch that survives implies that all
-    /// earlier ones of either kind survive. A key must always be written by the same kind of batch, except the first time and in an
+    /// These batches are cheap because `sync` has no effect on them. A crash can lose the batches since the last
+    /// [persist](Store::begin_persist), but only as a whole and from the newest backwards. If a batch survives, all earlier batches of
+    /// either kind survive, too. A key must always be written by the same kind of batch, except the first time and in an
     /// installation. Rows of [`Column::Log`] cannot be rebuildable.
     ///
     /// # Errors
     /// As [`Store::apply`].
     fn apply_rebuildable(&mut self, batch: Batch) -> Result<(), StoreError>;
 
-    /// Starts to make all rebuildable batches durable, with everything before them; in the background if the store can. This takes
-    /// long in comparison with a sync, and is meant for every few MB.
+    /// Starts to make all rebuildable batches durable, with everything before them. A store does this in the background if it can. It takes
+    /// much longer than a sync, and is meant to be called once every few MB.
     ///
     /// # Errors
     /// As [`Store::sync`].
     fn begin_persist(&mut self) -> Result<(), StoreError>;
 
-    /// Waits until everything before the last [`Store::begin_persist`] is durable. Returns at once if there was none.
+    /// Waits until everything before the last [`Store::begin_persist`] is durable. Returns at once if there was no such call.
     ///
     /// # Errors
     /// As [`Store::sync`].
     fn finish_persist(&mut self) -> Result<(), StoreError>;
 
-    /// The current shared state ([`Column::is_shared`]). Later batches do not change it.
+    /// A view of the current shared state ([`Column::is_shared`]). Later batches do not change the view.
     ///
     /// # Errors
     /// [`StoreError`] if no view can be created.
@@ -147,7 +148,7 @@ impl StoreError {
     }
 }
 
-/// Refuses a rebuildable batch with rows of the log, from which all others are produced.
+/// Refuses a rebuildable batch that contains rows of the log. All other rows are produced from the log.
 fn refuse_log_rows(batch: &Batch) -> Result<(), StoreError> {
     if batch.ops().iter().any(|op| op.column() == Column::Log) {
         return Err(StoreError::Corrupt {
@@ -163,8 +164,8 @@ pub type Cursor = (Column, Bytes);
 
 /// The shared state at one point in time.
 pub trait View: Send {
-    /// The rows after `after`, or from the first one, ordered by column and key, up to `bytes_max` bytes but at least one. Fewer
-    /// bytes mean that this was the end.
+    /// The rows after `after`, or from the first row, ordered by column and key. Returns up to `bytes_max` bytes, but at least one row.
+    /// Fewer bytes mean that the view has ended.
     ///
     /// # Errors
     /// [`StoreError`] if the view cannot be read.

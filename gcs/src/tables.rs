@@ -6,7 +6,7 @@
 //! - A write changes rows of one shard only. Tables that must be consistent across keys (nodes, jobs, the actor directory with its
 //!   names, placement groups) have one key hash, [`DIRECTORY`]. Tables with many rows (tasks, objects, call logs, functions, user
 //!   values, events) are distributed. An object is in the shard of the task that creates it.
-//! - Everything has a bound ([`limits`]), and so has the work for one operation.
+//! - Everything has a bound ([`limits`]), including the work for one operation.
 
 mod actors;
 mod detached;
@@ -52,7 +52,7 @@ pub(crate) use {actors::Holder, events::EventBounds, jobs::LastJob};
 /// The result of an operation.
 pub type Applied = Result<Reply, ApplyError>;
 
-/// Applies `write` within `txn` at time `now`. After an error the transaction must be dropped.
+/// Applies `write` within `txn` at time `now`. After an error, the caller must discard the changes that the write has made in `txn`.
 ///
 /// # Errors
 /// [`ApplyError::Rejected`] if the write is refused, which is a regular outcome. Any other error is a failure of the store.

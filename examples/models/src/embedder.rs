@@ -23,12 +23,12 @@ pub(crate) struct Embedding {
     pub(crate) tokens: usize,
 }
 
-/// Each text has an answer of its own, so one that is too long does not fail its batch.
+/// The answer for one text. Each text has its own, so a text that is too long does not fail its batch.
 pub(crate) type Embedded = Result<Embedding, Refusal>;
 
-/// How the vectors of the tokens become one.
+/// How the vectors of the tokens are combined into one vector for the text.
 struct Pooling {
-    /// Whether the first token represents the text. Otherwise the mean does.
+    /// Whether the first token represents the text. Otherwise the mean of all tokens does.
     takes_first: bool,
     normalizes: bool,
 }
@@ -45,7 +45,7 @@ impl Pooling {
         if !matches!(kinds[..], ["Transformer", "Pooling"] | ["Transformer", "Pooling", "Normalize"]) {
             return Err(format!("the modules {kinds:?} are not Transformer, Pooling and an optional Normalize").into());
         }
-        // Older models have a flag for each mode, and newer ones name it.
+        // Older models have a flag for each mode. Newer models name the mode in `pooling_mode`.
         let config: serde_json::Map<String, Value> = files.json(&format!("{}/config.json", modules[1].path))?;
         let set_flags = config.iter().filter(|(_, is_set)| **is_set == true);
         let mut modes: Vec<&str> = set_flags.filter_map(|(key, _)| key.strip_prefix("pooling_mode_")).collect();

@@ -27,7 +27,7 @@ pub(crate) struct ModelFiles {
     source: Source,
 }
 
-/// Names the file in an error.
+/// Runs `read`, and adds the path to its error.
 fn reading<T>(path: &Path, read: impl FnOnce() -> Outcome<T>) -> Outcome<T> {
     read().map_err(|error| format!("cannot read {}: {error}", path.display()).into())
 }
@@ -88,7 +88,7 @@ impl ModelFiles {
         }
     }
 
-    /// `config.json`, which must name this architecture.
+    /// Reads `config.json`, which must name the architecture `model_type`.
     pub(crate) fn config(&self, model_type: &str) -> Outcome<Value> {
         let config: Value = self.json("config.json")?;
         let found = &config["model_type"];

@@ -1,7 +1,7 @@
-//! A client of the Hugging Face hub. It shares its cache and its variables with the Python library `huggingface_hub`.
+//! A client of the Hugging Face hub. It shares its cache and its environment variables with the Python library `huggingface_hub`.
 //!
-//! The crate `hf-hub` 1.0 always brings Xet and `aws-lc`, a second provider of cryptography for rustls. It has no timeout for a stalled
-//! download.
+//! The crate `hf-hub` 1.0 is not used: it always depends on Xet and on `aws-lc`, a second provider of cryptography for rustls, and it
+//! has no timeout for a stalled download.
 //!
 //! - All files of a [`Snapshot`] belong to one commit.
 //! - A file appears in the cache only when it is complete. One process downloads it, and the others wait.
@@ -34,9 +34,9 @@ use crate::Outcome;
 mod tests;
 
 const REDIRECTS_MAX: u32 = 8;
-/// The attempts in a row that may fail without a new byte.
+/// A download is given up after this many attempts in a row that fail without a new byte.
 const FAILURES_MAX: u32 = 3;
-/// The default for the time until a response begins, or continues.
+/// The default time limit for a response to begin, or to continue.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Hub {
@@ -89,7 +89,7 @@ pub(crate) fn is_plain_path(path: &str) -> bool {
     path.split('/').all(|part| !part.is_empty() && !part.starts_with('.') && part.chars().all(is_plain))
 }
 
-/// Commits and etags become names of files.
+/// Validates a commit or an etag. Both are used as file names.
 fn is_hash(text: &str) -> bool {
     (1..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
@@ -111,7 +111,7 @@ fn make_parent(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Replaces a file at once. The caller holds a lock for it.
+/// Replaces a file atomically. The caller holds the file's lock.
 fn store(path: &Path, content: &[u8]) -> io::Result<()> {
     make_parent(path)?;
     let unfinished = path.with_extension("incomplete");
@@ -145,7 +145,7 @@ impl Hub {
         })
     }
 
-    /// The newest commit of a model. If the hub does not answer, it is the one in the cache.
+    /// The newest commit of a model. If the hub does not answer, the cached commit is used.
     pub(crate) fn snapshot(mut self, model: &str) -> Outcome<Snapshot> {
         if !is_plain_path(model) || model.split('/').count() > 2 {
             return Err(format!("`{model}` is neither a folder nor a name of the form OWNER/MODEL").into());
@@ -228,7 +228,8 @@ impl Hub {
         Ok(fs::rename(unfinished, path)?)
     }
 
-    /// Follows the redirects within the hub. The one to the store of large files has the headers that describe the file.
+    /// Requests the description of a file, and follows redirects within the hub. A redirect to the store of large files is not followed:
+    /// it has the headers that describe the file.
     fn entry(&self, model: &str, revision: &str, file: &str) -> Outcome<Option<Entry>> {
         let mut url = format!("{}/{model}/resolve/{revision}/{file}", self.endpoint.trim_end_matches('/'));
         for _ in 0..=REDIRECTS_MAX {
@@ -265,7 +266,7 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Keeps other processes from storing a file, until the result is dropped.
+    /// Keeps other processes from storing the file `name`, until the returned lock is dropped.
     fn lock(&self, name: &str) -> io::Result<File> {
         let path = self.hub.cache.join(format!(".locks/{}/{name}.lock", self.repository));
         make_parent(&path)?;

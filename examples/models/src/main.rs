@@ -31,7 +31,7 @@ type Outcome<T = ()> = Result<T, Failure>;
 
 /// The start of a replica can include a download.
 const START_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// As long as OpenAI's clients wait.
+/// The same timeout as in OpenAI's clients.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -76,9 +76,9 @@ struct Service {
     replicas: usize,
 }
 
-/// What a deployment loads, and how often.
+/// The model that a deployment loads, and the number of its replicas.
 struct Replicas {
-    /// A name, or an absolute path: the workers of a cluster have another working folder.
+    /// A name at the hub, or a path. The path is absolute, since the workers of a cluster have another working folder.
     model: String,
     count: usize,
 }
@@ -113,7 +113,7 @@ fn serve(model: &str, service: &Service, deploy: impl FnOnce(&Replicas) -> Outco
     Ok(())
 }
 
-/// Prints the likeliest answer while it is written.
+/// Prints the likeliest answer piece by piece, as the model generates it.
 fn ask(model: &str, question: String) -> Outcome {
     let _rt = Runtime::init()?;
     let replicas = Replicas::new(model, 1)?;
@@ -133,7 +133,7 @@ fn ask(model: &str, question: String) -> Outcome {
 
 fn main() -> ExitCode {
     let command = Command::parse();
-    // Each worker of a training has one CPU, and inherits the variable.
+    // Each worker of a training has one CPU, and inherits `RAYON_NUM_THREADS`.
     let threads = if matches!(command, Command::Convnet(_)) { 1 } else { candle_core::utils::get_num_threads() };
     // Without this variable, candle reads the number of cores from a file for each product of matrices.
     // SAFETY: no other thread runs yet.

@@ -1,4 +1,4 @@
-//! The throughput of the embedding service beside that of its model alone, in alternating rounds.
+//! Compares the throughput of the embedding service with the throughput of its model alone, in alternating rounds.
 //!
 //! The model alone gets full batches on this thread. The service gets the same texts over HTTP on loopback, from threads of this process.
 
@@ -20,9 +20,9 @@ use crate::{
 
 /// The texts are the clauses of this prose.
 const PROSE: &str = include_str!("../../../LICENSE-APACHE");
-/// The texts that the clients have sent at a time: a batch that runs, and two that follow.
+/// The number of texts in flight: one batch that runs, and two batches that wait.
 const ONGOING: usize = 3 * BATCH_MAX;
-/// The texts in a request for each row. 0 is the model alone.
+/// The rows of the printed table: a name, and the number of texts in a request. 0 stands for the model alone.
 const ROWS: [(&str, usize); 3] =
     [("the model alone", 0), ("the service, 32 texts a request", BATCH_MAX), ("the service, 1 text a request", 1)];
 

@@ -50,7 +50,7 @@ pub(crate) struct Receipt {
     id: String,
     product: &'static Product,
     count: u32,
-    /// The end of the order, unless its product is sold out.
+    /// The stage in which the order must end, unless its product is sold out.
     expected: Stage,
 }
 
@@ -121,7 +121,7 @@ async fn status(client: &impl Client, id: &str, is_awaited: fn(&Status<Stage>) -
 /// What the shop and the provider must contain after all orders have ended.
 #[derive(Default)]
 pub(crate) struct Totals {
-    /// By order.
+    /// The stages of each order.
     pub(crate) stages: BTreeMap<String, Vec<Stage>>,
     /// The cents of each charge and refund, by order.
     pub(crate) payments: BTreeMap<String, Vec<i64>>,
@@ -185,7 +185,7 @@ impl Totals {
     }
 }
 
-/// Waits for the end of the orders. Then it checks the payments of the provider, the books, the stock and the events.
+/// Waits until the orders have ended. Then checks the payments of the provider, the books, the stock and the events.
 pub(crate) async fn audit(
     client: &impl Client,
     receipts: &[Receipt],

@@ -1,4 +1,4 @@
-//! A proxy before the Unix socket of a PostgreSQL server. It delays the answers, as a distant or busy database does.
+//! A proxy in front of the Unix socket of a PostgreSQL server. It delays the answers, as a distant or busy database does.
 
 use std::{
     io::{self, Read, Write},

@@ -64,7 +64,7 @@ impl Load {
         Ok(receipts_by_client.into_iter().flatten().collect())
     }
 
-    /// Waits until each client has completed this many further orders.
+    /// Waits until each client has completed `orders` further orders.
     pub(crate) async fn advance(&self, orders: usize) -> Outcome {
         let goals = self.progress.each_ref().map(|progress| progress.get() + orders);
         let is_reached = || self.progress.iter().zip(goals).all(|(progress, goal)| progress.get() >= goal);
@@ -76,7 +76,7 @@ impl Load {
         format!("{}{path}", urls[fastrand::usize(..urls.len())])
     }
 
-    /// The outer error allows a retry.
+    /// Sends a request once. After an outer error the request may be retried; an inner error is final.
     async fn attempt(&self, request: &Request) -> Outcome<Outcome<Value>> {
         let http = self.http.request(request.method.clone(), self.url(&request.path));
         let mut response = match &request.body {
@@ -95,7 +95,7 @@ impl Load {
         }
     }
 
-    /// The first lines with this prefix in the server-sent events after `last_id`.
+    /// The first `count` or more lines that begin with `prefix`, in the server-sent events after `last_id`.
     async fn lines(&self, last_id: u64, prefix: &str, count: usize) -> Outcome<Vec<String>> {
         let mut response = self.http.get(self.url("/events")).insert_header(("last-event-id", last_id)).send().await?;
         let mut lines = Vec::new();
@@ -132,7 +132,7 @@ impl Client for Load {
     }
 
     async fn events(&self) -> Outcome<Vec<Event>> {
-        // A stream begins with the id from which it continues, at most the number of stored events.
+        // A stream begins with the id from which it continues. That id is capped at the number of stored events.
         let ids = self.lines(u64::MAX, "id: ", 1).await?;
         let count = ids[0].parse()?;
         let lines = self.lines(0, "data: ", count).await?;

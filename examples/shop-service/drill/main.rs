@@ -57,7 +57,7 @@ struct Drill<'a> {
     launcher: Launcher,
     storage: String,
     delay: Delay,
-    /// It is last, so that it outlives the replicas.
+    /// The last field, so that the server outlives the replicas.
     postgres: Arc<Mutex<Postgres>>,
 }
 
@@ -75,7 +75,7 @@ impl Drill<'_> {
         self.freeze().await?;
         self.slow_down().await?;
 
-        // The clients run on this thread.
+        // The restart blocks, so it must not run on this thread, which runs the clients.
         let postgres = self.postgres.clone();
         let restarted = tokio::task::spawn_blocking(move || postgres.lock().restart()).await?;
         restarted?;
@@ -103,7 +103,7 @@ impl Drill<'_> {
         self.start(FIRST, 3).await?;
         let before = self.allow_rollback().await?;
         self.select(FIRST, 100).await?;
-        // Further orders have got their labels since the first check.
+        // Check again: more orders have passed the step `label` since the first check.
         let after = self.allow_rollback().await?;
         self.stop_oldest(3).await?;
         self.report("the rollback").await?;
@@ -115,7 +115,8 @@ impl Drill<'_> {
         Ok(())
     }
 
-    /// The next release adds a column, so its first replica waits for the end of a report. The others must not.
+    /// Starts a replica of the next release during a long SQL report. That release adds a column, so the new replica waits until the
+    /// report ends. The other replicas must not wait.
     async fn start_beside_report(&mut self) -> Outcome {
         self.postgres.lock().query("ALTER TABLE subscriptions ADD CHECK (key <> 'barred')")?;
         let mut report = self.postgres.lock().begin_report("SELECT count(*) FROM subscriptions")?;
@@ -134,7 +135,7 @@ impl Drill<'_> {
         Ok(())
     }
 
-    /// Lets the orders continue that the first release would stop, since a label needs no compensation. Returns their number.
+    /// Finds the orders that the first release would stop, and lets them continue: a label needs no compensation. Returns their number.
     async fn allow_rollback(&self) -> Outcome<usize> {
         let stopped = self.launcher.check(FIRST).await?;
         for StoppedRun { id, changed_steps } in &stopped {
@@ -148,7 +149,7 @@ impl Drill<'_> {
         Ok(stopped.len())
     }
 
-    /// The replica stays frozen until the others have taken its entities.
+    /// Freezes a replica until the other replicas have taken over its entities.
     async fn freeze(&mut self) -> Outcome {
         let frozen = self.replicas.remove(0);
         self.route();
@@ -204,7 +205,7 @@ impl Drill<'_> {
         Ok(())
     }
 
-    /// A replica gets requests until it has ended.
+    /// Stops the `count` oldest replicas. Each of them gets requests until it has exited.
     async fn stop_oldest(&mut self, count: usize) -> Outcome {
         for _ in 0..count {
             self.replicas.remove(0).stop().await?;

@@ -1,6 +1,6 @@
 //! A PostgreSQL server for one run of a program. It listens only on a Unix socket in a temporary folder.
 //!
-//! A shell ends the server when its input closes. So the server also ends if the program is killed.
+//! The server runs under a shell, which ends it when the shell's stdin closes. So the server also ends if the program is killed.
 
 use std::{
     fs::{self, File},
@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// PostgreSQL refuses to run as root.
+/// The user and group id of the server if this program runs as root. PostgreSQL refuses to run as root.
 const UNPRIVILEGED: u32 = 65_534;
 
 pub(crate) struct Postgres {
@@ -78,7 +78,7 @@ impl Postgres {
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
-    /// Runs a query in a transaction, which stays open until the input of the result is closed.
+    /// Runs a query in a transaction, which stays open until the stdin of the returned process is closed.
     #[allow(dead_code, reason = "the benchmarks share this file")]
     pub(crate) fn begin_report(&self, sql: &str) -> io::Result<Child> {
         let mut psql = self.shell(r#""$0/psql" -X -U actinic -d postgres -h "$PWD" -Atq -c BEGIN -c "$1" -f -"#)?;
@@ -91,7 +91,7 @@ impl Postgres {
 
     fn crash(&mut self) {
         if let Some(mut shell) = self.shell.take() {
-            // This closes its input first.
+            // `wait` first closes the shell's stdin, which ends the server.
             let _ = shell.wait();
         }
     }

@@ -13,18 +13,18 @@ use crate::{until, Outcome};
 #[derive(Clone, Copy)]
 pub(crate) struct Release {
     pub(crate) name: &'static str,
-    /// The name of a file beside the drill's own.
+    /// The name of a file in the folder of the drill's executable.
     pub(crate) executable: &'static str,
 }
 
-/// A line of the check of a release.
+/// One line of the output of a release's `check` command.
 #[derive(serde::Deserialize)]
 pub(crate) struct StoppedRun {
     pub(crate) id: String,
     pub(crate) changed_steps: Vec<String>,
 }
 
-/// Starts replicas in the process group of a shell, which kills that group when its input closes. So no replica outlives the drill.
+/// Starts replicas in the process group of a shell. The shell kills that group when its stdin closes, so no replica outlives the drill.
 pub(crate) struct Launcher {
     shell: Child,
     environment: [(&'static str, String); 5],
@@ -89,7 +89,7 @@ impl Drop for Launcher {
     }
 }
 
-/// Its drop sends `SIGKILL`.
+/// A process of the shop. Dropping the value sends `SIGKILL`.
 pub(crate) struct Replica {
     process: Child,
     pub(crate) url: String,

@@ -11,10 +11,11 @@ use crate::{
     stock::Stock,
 };
 
-/// A crash can repeat a step. So a step is idempotent, passes its key on, or only sends messages, which are stored with its result.
+/// A crash can repeat a step. So each step is idempotent, passes its idempotency key on, or only sends messages, which are stored with
+/// the step's result.
 #[remote(workflow, version = 1)]
 pub async fn fulfil(mut steps: Steps, order: Order) -> Result<Stage, StepError> {
-    // This outlasts four hours without the provider. After that, the run fails, and waits for `retry()`.
+    // The retries outlast a four-hour outage of the provider. After that, the run fails, and waits for `retry()`.
     steps.retries(150, Duration::from_millis(100));
     // A cancel ends only the wait for the parcel, so that no order stops half-way.
     let cancellable = steps.clone();

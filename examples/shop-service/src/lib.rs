@@ -1,6 +1,6 @@
 //! A shop as an Actix-web service. No crash loses an order or an item, or charges a card twice. Its `README.md` has the commands.
 //!
-//! A request changes one entity, which reaches the others by stored messages. Each call to the payment provider is a step of a workflow.
+//! A request changes one entity, which reaches other entities by stored messages. Each call to the payment provider is a workflow step.
 
 pub mod books;
 pub mod customer;

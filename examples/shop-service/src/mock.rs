@@ -45,7 +45,8 @@ fn respond(ledger: &Ledger, failure_percent: u32, request: &HttpRequest, payment
     HttpResponse::Ok().json(is_accepted)
 }
 
-/// Serves a ledger on a free port, and returns the URL. It refuses `failure_percent` of the requests, and loses as many answers.
+/// Serves a ledger on a free port, and returns the URL. The server refuses `failure_percent` percent of the requests, and loses the
+/// same share of its answers.
 pub fn serve(ledger: Arc<Ledger>, failure_percent: u32) -> io::Result<String> {
     let pay = move |request: HttpRequest, Json(payment): Json<Payment>| {
         std::future::ready(respond(&ledger, failure_percent, &request, payment))

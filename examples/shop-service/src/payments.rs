@@ -1,4 +1,4 @@
-//! The client of the payment provider. Simulated tests replace its HTTP by a [`Provider`] in memory.
+//! The client of the payment provider. Simulated tests replace the HTTP client with a [`Provider`] in memory.
 
 use std::{sync::OnceLock, time::Duration};
 

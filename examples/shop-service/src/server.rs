@@ -24,7 +24,8 @@ use crate::{
     subscription::SubscriptionHandle,
 };
 
-/// A request that repeats an `Idempotency-Key` gets its first response. The shop has no login, so all requests are of one user.
+/// A request that repeats an `Idempotency-Key` gets the first response for that key. The shop has no login, so all requests count as
+/// coming from one user.
 #[must_use]
 pub fn requests(rt: &Runtime) -> Requests {
     Requests::new(rt).timeout(Duration::from_secs(15)).first_responses(|_request| String::new())
@@ -57,7 +58,7 @@ async fn status(id: Path<String>) -> web::Result<HttpResponse> {
     Ok(HttpResponse::Ok().json(status))
 }
 
-/// It needs no key, since a second signal has no effect.
+/// This request needs no idempotency key, since a second signal has no effect.
 async fn packed(id: Path<String>) -> web::Result<HttpResponse> {
     let run = fulfil(id.as_str());
     match run.status().await? {
@@ -105,7 +106,7 @@ fn check() -> actinic::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Serves, or with the argument `check` only reads the storage.
+/// Runs the server. With the argument `check`, it only reads the storage instead.
 pub fn run() -> actinic::Result<ExitCode> {
     if env::args().nth(1).is_some_and(|argument| argument == "check") {
         check()
@@ -114,7 +115,7 @@ pub fn run() -> actinic::Result<ExitCode> {
     }
 }
 
-/// Prints its URL, and serves until `SIGTERM` or Ctrl-C. The environment decides whether it runs alone or as a replica.
+/// Prints the server's URL, and serves until `SIGTERM` or Ctrl-C. The environment decides whether the process runs alone or as a replica.
 #[actix_web::main]
 async fn serve() -> actinic::Result<ExitCode> {
     let termination = web::termination();

@@ -27,7 +27,7 @@ pub struct Invoice {
 pub struct Subscription {
     name: String,
     card: Option<String>,
-    /// By their ids.
+    /// The invoices by id.
     invoices: HashMap<String, Invoice>,
 }
 
@@ -74,7 +74,7 @@ impl Subscription {
     }
 }
 
-/// All invoices of a month are due at once, so the limit protects the provider.
+/// All invoices of a month are due at once, so `max_running` protects the provider.
 #[remote(workflow, max_running = 8)]
 async fn collect(steps: Steps, (customer, payment): (String, Payment)) -> Result<(), StepError> {
     let is_charged = steps.run("charge", |key| pay(key, payment.clone())).await?;

@@ -1,6 +1,6 @@
 //! Writes records and messages.
 //!
-//! Invariant: the bytes are those of `rmp_serde::to_vec`.
+//! Invariant: the output is the same as with `rmp_serde::to_vec`.
 
 use rmp::encode;
 use rmp_serde::encode::Error;
@@ -21,12 +21,12 @@ pub fn to_vec<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
 /// Appends a value to `bytes`.
 ///
 /// # Errors
-/// If the value refuses to be serialised, as a path does that is not UTF-8.
+/// If the value refuses to be serialised, such as a path that is not UTF-8.
 pub fn write<T: Serialize + ?Sized>(bytes: &mut Vec<u8>, value: &T) -> Result<(), Error> {
     Writer(bytes).value(value).map_err(|error| *error.0)
 }
 
-/// A vector accepts each write, so the results of `rmp` are ignored.
+/// Writing to a `Vec` cannot fail, so the results of `rmp` are ignored.
 struct Writer<'a>(&'a mut Vec<u8>);
 
 impl<'a> Writer<'a> {

@@ -4,8 +4,8 @@
 //! sent without a poll.
 //!
 //! Invariants:
-//! - A message that confirms an entry or a vote is sent after the disk has reported it durable, in order.
-//! - This half refuses a request only while no entry contains it. It answers only reads of cached values.
+//! - A message that confirms an entry or a vote is sent, in order, after the disk has reported that entry or vote as durable.
+//! - This half refuses a request only while no entry contains the request. The only requests that it answers are reads of cached values.
 //! - The same events with the same seed give the same effects.
 
 mod clock;
@@ -54,13 +54,13 @@ use crate::{
 #[cfg(any(test, feature = "suite"))]
 pub(crate) use ready::{pack_addresses, unpack_addresses};
 
-/// A `Ready` of Raft that the disk works on.
+/// A Raft `Ready` that the disk is working on.
 struct Pending {
     number: u64,
-    /// Whether it is durable, or needs no write.
+    /// Whether the `Ready` is durable, or needs no write.
     persisted: bool,
     entries: usize,
-    /// How long it has been the oldest pending one, in ticks.
+    /// How long this has been the oldest pending `Ready`, in ticks.
     ticks: usize,
     held: Vec<Message>,
 }
@@ -75,13 +75,13 @@ pub struct ReplicaCore {
     writes: VecDeque<(ClientId, RequestId, bytes::Bytes)>,
     reads: Reads,
     pending: VecDeque<Pending>,
-    /// The position up to which the disk was told to apply, and up to which it has.
+    /// The position up to which the disk was told to apply entries. `applied` is the index up to which the disk has applied them.
     position: Position,
     applied: u64,
     work: ReplicaWork,
     transfers: Transfers,
     removed: bool,
-    /// The result of the next poll.
+    /// The error that the next poll returns.
     failure: Option<ReplicaFailed>,
 }
 
@@ -296,7 +296,7 @@ impl ReplicaCore {
         effects: &mut Vec<ReplicaEffect>,
     ) {
         if self.leads() && from.is_none() {
-            // The job must precede any later write. Otherwise the client would miss its changes.
+            // The job must precede any later write. Otherwise the client would miss the changes of that write.
             effects.push(ReplicaEffect::Disk(DiskJob::Subscribe { client, subscription, filter, from }));
             self.reads.subscribing += 1;
         } else if self.leads() {
@@ -331,7 +331,7 @@ impl ReplicaCore {
                 #[cfg(any(test, feature = "suite"))]
                 let index = self.admitted(index);
                 self.raw.advance_apply_to(index);
-                // Not only at ticks: a replica without others has few, and may receive many large writes between them.
+                // Compacting only at ticks is not enough: a lone replica gets few ticks, and may receive many large writes between them.
                 self.compact(effects);
             }
             DiskDone::Effects(all) => {
@@ -366,8 +366,8 @@ impl ReplicaCore {
 
     // --- inside ----------------------------------------------------------------------------------------------------
 
-    /// A committed entry that a current leader lacks, or that this replica has lost. Raft rules out both unless a disk was rolled
-    /// back. It would ignore the first, and panic at the second.
+    /// A committed entry that a current leader lacks, or that this replica has lost. Neither can happen unless a disk was rolled back.
+    /// Raft would ignore the first case, and panic in the second.
     fn contradicted_entry(&self, message: &Message) -> Option<u64> {
         let log = &self.raw.raft.raft_log;
         if message.term < self.raw.raft.term {
@@ -402,7 +402,7 @@ impl ReplicaCore {
         self.raw.raft.raft_log.applied + 1 < self.raw.store().first()
     }
 
-    /// Whether this is the only replica, and leads. It needs ticks only for leases and for its disk.
+    /// Whether this is the only replica, and leads. Such a replica needs ticks only for leases and for its disk.
     #[must_use]
     pub fn leads_alone(&self) -> bool {
         self.leads() && self.raw.raft.prs().iter().len() == 1

@@ -7,13 +7,13 @@
 //! of their entry, are one rebuildable batch without an fsync, because the log can produce them again. A crash can return the
 //! tables to an earlier entry, with all their rows; Raft then passes the later entries again.
 //!
-//! The log is compacted in two steps, so that no entry is dropped that the tables on disk still need. The first request starts to
-//! persist the tables in the background. The next request drops the entries of the first. So the log on disk is one compaction
-//! longer than the log in memory.
+//! The log is compacted in two steps, so that the entries that the tables on disk still need are never dropped. One request to compact
+//! starts to persist the tables in the background. The next request drops the entries that the first request named. So the log on disk
+//! is one compaction behind the log in memory.
 //!
 //! Invariants:
 //! - The rows of the log have no gaps.
-//! - The tables, also as persisted, are never ahead of the log and never before its start.
+//! - The tables, in memory and on disk, are never ahead of the log's end and never behind its start.
 //! - An unreadable row is an error. It is never skipped.
 
 mod rows;
@@ -46,7 +46,7 @@ pub struct Recovered {
     pub hard_state: HardState,
     /// The index and term of the last entry that was dropped from the log.
     pub truncated: (u64, u64),
-    /// The entries after it.
+    /// The entries after `truncated`.
     pub entries: Vec<Entry>,
     /// The position of the tables. Committed entries after it are applied again.
     pub position: Position,
@@ -59,9 +59,9 @@ pub struct DiskCore<S> {
     first: u64,
     last: u64,
     views: SortedMap<u64, (Box<dyn View>, Position)>,
-    /// The last entry to drop once the tables are persisted. Their persisting has started.
+    /// The last entry to drop once the tables are persisted. The store has started to persist them.
     dropping: Option<Truncated>,
-    /// Log rows since the last flush, and the jobs that wait for it.
+    /// Log rows since the last flush. `tickets` has the jobs that wait for the next flush.
     batch: Batch,
     tickets: Vec<u64>,
     must_sync: bool,
@@ -258,7 +258,7 @@ impl<S: Store> DiskCore<S> {
         Ok(())
     }
 
-    /// The report of a user's value, if `reply` contains one. Changes are reported from now on.
+    /// The report of a user's value, if `reply` contains such a value. From then on, changes of values are reported, too.
     fn value_of(&mut self, read: &Read, reply: Option<&Effect>) -> Option<DiskDone> {
         let Read::KeyValue(KeyValueRead::Get { namespace, key }) = read else { return None };
         let Some(Effect::Reply { outcome: Ok(Reply::Value(value)), .. }) = reply else { return None };
@@ -267,7 +267,8 @@ impl<S: Store> DiskCore<S> {
         Some(DiskDone::Value(keys::scoped(namespace, key), value.clone()))
     }
 
-    /// Reports the values that have changed since the last report. Without `each`, it marks all values as changed and stops collecting.
+    /// Reports the values that have changed since the last report. If `each` is false, it reports all values as changed, and stops
+    /// collecting changes.
     fn report_changes(&mut self, each: bool, done: &mut Vec<DiskDone>) -> Result<(), ReplicaFailed> {
         let changed = &mut self.machine()?.changed_values;
         let Some(rows) = changed else { return Ok(()) };
@@ -342,7 +343,7 @@ impl<S: Store> DiskCore<S> {
             for gone in self.first..=to {
                 batch.delete(Column::Log, entry::row_key(gone));
             }
-            // Already the first batch has the new start of the log: a row before the start is not a gap.
+            // Even the first batch stores the new start of the log: a leftover row before the start is not a gap.
             let row = encode(&Truncated { index, term })?;
             batch.put(Column::Raft, TRUNCATED, row);
             self.store()?.apply(batch)?;

@@ -20,7 +20,7 @@ use crate::{
 pub(crate) struct Proposal {
     /// The leader's time for all writes of the entry. It never decreases from entry to entry.
     pub(crate) now: Millis,
-    /// The writes with their client and request. They are encoded on arrival, so their size is known.
+    /// The writes, each with its client and request. A write is encoded on arrival, so its size is known.
     pub(crate) writes: Vec<(ClientId, RequestId, Bytes)>,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct ProposalRef<'a> {
 
 record::records! { Proposal = "log entry" }
 
-/// The leader's time at the start of an entry. `None` for a membership change.
+/// The leader's time, read from the first bytes of an entry. `None` for a membership change.
 pub(super) fn time_of(entry: &Entry) -> Option<Millis> {
     if entry.get_entry_type() != EntryType::EntryNormal {
         return None;

@@ -1,7 +1,7 @@
 //! Known mistakes of Raft implementations, to test the tests.
 //!
-//! Each is a line that some implementation once lacked. The simulation must find every one of them; otherwise it shows nothing
-//! about the rest. Only tests can enable one.
+//! Each mistake is a line that some implementation once lacked. The simulation must find every one of them; otherwise a passing run
+//! says nothing about other mistakes. Only tests can enable a mistake.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {

@@ -1,9 +1,9 @@
 //! The part of the log in memory: the storage that Raft reads.
 //!
-//! It contains the entries since the last compaction, the vote, the membership and the newest snapshot. Entries are added before
+//! The cache contains the entries since the last compaction, the vote, the membership and the newest snapshot. Entries are added before
 //! they are durable; Raft is informed once they are.
 //!
-//! Invariants: there are no gaps, neither between entries nor after the truncated one; `bytes` is the size of all entries.
+//! Invariants: there are no gaps, neither between entries nor after the last dropped entry; `bytes` is the size of all entries.
 
 use std::{cell::Cell, collections::VecDeque};
 
@@ -64,7 +64,7 @@ impl LogCache {
         self.bytes
     }
 
-    /// Appends entries. They replace existing ones from the first index on.
+    /// Appends entries. They replace the existing entries from the index of the first new entry on.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         assert!(first.index > self.last_dropped(), "an applied entry is not written over");
@@ -78,7 +78,7 @@ impl LogCache {
         self.entries.extend(entries.iter().cloned());
     }
 
-    /// Drops entries up to and including `index`. Returns the term of the last one dropped.
+    /// Drops entries up to and including `index`. Returns the term of the last dropped entry.
     pub(super) fn compact(&mut self, index: u64) -> Option<u64> {
         let term = self.term_of(index)?;
         while self.last_dropped() < index {

@@ -1,7 +1,7 @@
-//! Reads all that one replica has, without its group.
+//! Reads all the data of one replica, without its group.
 //!
-//! A follower learns late which entries are committed, so every entry of its log is applied. A write that was not committed had no
-//! answer, so it may or may not have happened. Among any majority of the voters, the one with the greatest
+//! A follower learns late which entries are committed, so every entry of its log is applied. A write that was not committed was never
+//! answered, so either outcome is valid. Among any majority of the voters, the voter with the greatest
 //! [`last`](Salvaged::last) has every acknowledged write (Raft's election restriction; Ongaro's thesis, section 3.6.1).
 
 use raft::eraftpb::{ConfChange, ConfChangeType, EntryType};
@@ -25,8 +25,8 @@ pub struct Salvaged {
     pub written_at: Option<Millis>,
 }
 
-/// Applies the whole log of a replica. Pass a copy, since the replica must not return to its group afterwards. Returns `None` if it
-/// has never received any state.
+/// Applies the whole log of a replica. Pass a copy of its store, since the replica must not return to its group afterwards. Returns
+/// `None` if the replica has never received any state.
 ///
 /// # Errors
 /// As [`DiskCore::open`].

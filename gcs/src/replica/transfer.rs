@@ -1,9 +1,9 @@
-//! Transfers of snapshots: the rows of a view in chunks, each acknowledged by the receiver once it is staged.
+//! Transfers of snapshots. The rows of a view are sent in chunks, and the receiver acknowledges each chunk after staging it.
 //!
 //! Invariants:
 //! - A transfer has one chunk in flight, so memory is bounded by the size of chunks.
 //! - A chunk is staged once, in order.
-//! - A transfer of an older term never replaces one of a newer term.
+//! - A transfer of an older term never replaces a transfer of a newer term.
 
 use bytes::Bytes;
 use raft::eraftpb::Message;
@@ -37,7 +37,7 @@ struct Outgoing {
     chunk: Option<PeerMessage>,
     after: Option<Cursor>,
     last: bool,
-    /// Ticks since the chunk was first sent, and those after which it is sent again.
+    /// Ticks since the chunk was first sent. The chunk is sent again when this count reaches `again`.
     ticks: usize,
     again: usize,
 }
@@ -53,7 +53,7 @@ impl Outgoing {
 struct Incoming {
     from: ReplicaId,
     transfer: u64,
-    /// The next chunk to receive, and the next to stage.
+    /// The number of the next chunk to receive. `staged` is the number of the next chunk to stage.
     next: u64,
     staged: u64,
     end: Option<Message>,
@@ -80,7 +80,7 @@ pub(super) enum Ended {
 pub(super) struct Transfers {
     outgoing: SortedMap<ReplicaId, Outgoing>,
     incoming: Option<Incoming>,
-    /// Receivers that install a snapshot: its log index, and the ticks since it has arrived.
+    /// Receivers that are installing a snapshot: the snapshot's log index, and the ticks since the snapshot arrived.
     installing: SortedMap<ReplicaId, (u64, usize)>,
     /// The view for new transfers.
     view: Option<Held>,
@@ -109,7 +109,7 @@ impl Transfers {
         effects.push(ReplicaEffect::Disk(DiskJob::TakeSnapshot(self.next_view)));
     }
 
-    /// A view was taken. The previous one is dropped once its transfers end.
+    /// A view was taken. The previous view is dropped once its transfers end.
     pub(super) fn taken(&mut self, snapshot: u64, index: u64, effects: &mut Vec<ReplicaEffect>) {
         self.taking = false;
         let before = self.view.replace(Held { snapshot, index, idle: 0 });
@@ -165,7 +165,7 @@ impl Transfers {
         effects.push(ReplicaEffect::Disk(DiskJob::ReadChunk { snapshot, transfer, to, after, bytes_max }));
     }
 
-    /// The disk has read a chunk. It is dropped if another transfer to the same replica has started since.
+    /// The disk has read a chunk. The chunk is dropped if another transfer to the same replica has started since.
     pub(super) fn on_chunk(
         &mut self,
         transfer: u64,
@@ -224,7 +224,7 @@ impl Transfers {
         }
     }
 
-    /// The last log entry that no receiver of a snapshot needs. Zero while a view is being taken, since its index is still unknown.
+    /// The last log entry that no receiver of a snapshot needs. Zero while a view is being taken, since the view's index is still unknown.
     /// `matched` is the last entry that a replica is known to have.
     pub(super) fn spare(&self, matched: impl Fn(ReplicaId) -> u64) -> Option<u64> {
         if self.taking {
@@ -314,7 +314,7 @@ impl Transfers {
         }
     }
 
-    /// The disk has staged a chunk. Returns the Raft message of the snapshot after the last one.
+    /// The disk has staged a chunk. After the last chunk, returns the Raft message of the snapshot.
     pub(super) fn staged(&mut self, transfer: u64, number: u64, effects: &mut Vec<ReplicaEffect>) -> Option<Message> {
         let incoming = self.incoming.as_mut()?;
         if incoming.transfer != transfer {

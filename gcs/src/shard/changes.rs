@@ -5,8 +5,8 @@
 //! gets the current value of each changed key once, in the order of the last changes.
 //!
 //! Invariants:
-//! - Numbers are consecutive from 1, and equal on every replica, so a subscriber can resume at another one.
-//! - The configured number of changes is kept, and at most one history row beyond it.
+//! - Numbers are consecutive from 1, and equal on every replica, so a subscriber can resume at another replica.
+//! - The configured number of changes is kept, plus at most one more history row.
 
 use std::collections::VecDeque;
 
@@ -24,7 +24,7 @@ use crate::{
 /// A change of a watched row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// The change's number in its shard: consecutive from 1. A subscriber resumes after the last one that it received.
+    /// The change's number in its shard: consecutive from 1. A subscriber resumes after the last change that it received.
     pub sequence: u64,
     pub table: Table,
     /// The row's key, as [`crate::tables::keys`] creates it.
@@ -74,7 +74,8 @@ fn number_of(key: &[u8]) -> Result<u64, ShardFailed> {
 
 const PAGE: usize = 256;
 
-/// Calls `each` for the history rows from the one that contains `from`, with the number of its first change.
+/// Calls `each` for every history row, starting at the row that contains change `from`. `each` gets the number of the row's first
+/// change, and the row's changes.
 fn rows_from(store: &impl Store, mut from: u64, mut each: impl FnMut(u64, Vec<Changed>)) -> Result<(), ShardFailed> {
     loop {
         let rows = store.scan(Column::Changes, b"", &keys::number(from), PAGE)?;
@@ -82,7 +83,7 @@ fn rows_from(store: &impl Store, mut from: u64, mut each: impl FnMut(u64, Vec<Ch
         for (key, value) in rows {
             let last = number_of(&key)?;
             let ChangedRow(changes) = record::decode(&value)?;
-            // A row contains at least one change, and there is room for further numbers.
+            // A valid row contains at least one change, and leaves room for further change numbers.
             let count = changes.len() as u64;
             if count == 0 || count > last || last >= COUNT_MAX {
                 return Err(ShardFailed::corrupt(Column::Changes, &key));
@@ -120,7 +121,7 @@ impl ChangeLog {
         }
     }
 
-    /// The number of the last change. Zero before the first.
+    /// The number of the last change. Zero before the first change.
     pub(super) fn last(&self) -> u64 {
         self.next - 1
     }

@@ -1,13 +1,14 @@
 //! The deterministic state machine of a shard: applies writes, recognises retries, answers reads and notifies subscribers.
 //!
-//! The caller determines the order of the writes: with several replicas it is that of their log. Each replica feeds its core the
+//! The caller determines the order of the writes: with several replicas, it is the order of their log. Each replica feeds its core the
 //! same writes with the same `now`, and only the leader's effects are carried out. Reads, subscriptions and ticks go to the leader
 //! alone.
 //!
 //! Invariants:
 //! - The same writes on the same rows give the same effects.
 //! - A write is applied at most once, however often its request is retried within the window.
-//! - The exception is an accepted heartbeat. A retry only renews the lease again, and thousands of nodes would displace all other clients.
+//! - The exception is an accepted heartbeat, which is not remembered. Its retry only renews the lease again, and remembering
+//!   thousands of nodes would displace all other clients.
 //! - A write, its changes and its outcome become visible together.
 //! - After a failure the core refuses everything. It must be opened again.
 
@@ -29,13 +30,13 @@ use crate::{
     Millis, NodeId,
 };
 
-/// The size of a shard's memory of requests and changes. All replicas of a shard must have the same limits.
+/// How many requests and changes a shard remembers. All replicas of a shard must have the same limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardLimits {
-    /// The number of clients with remembered requests: those that wrote last. A retry of any other client is applied again.
+    /// The number of clients with remembered requests: the clients that wrote last. A retry from any other client is applied again.
     pub clients_max: usize,
-    /// The number of requests that are remembered for each client. A client must not send more requests than this after one without
-    /// an answer.
+    /// The number of requests that are remembered for each client. After an unanswered request, a client must not send more than this
+    /// number of further requests.
     pub requests_per_client_max: usize,
     /// The number of changes that are kept for subscribers that resume.
     pub changes_max: u64,
@@ -117,13 +118,13 @@ impl<S: Store> ShardCore<S> {
         Ok(Self { store, limits, applied, changes, requests, subscriptions, changed_values: None, failed: false })
     }
 
-    /// The number of applied writes. It includes refused ones, but no retries.
+    /// The number of applied writes. It includes refused writes, but no retries.
     #[must_use]
     pub fn applied(&self) -> u64 {
         self.applied
     }
 
-    /// The number of the last change. Zero before the first.
+    /// The number of the last change. Zero before the first change.
     #[must_use]
     pub fn sequence(&self) -> u64 {
         self.changes.last()
@@ -163,7 +164,7 @@ impl<S: Store> ShardCore<S> {
         }
     }
 
-    /// As [`ShardCore::on_request`] for each write. Together they share the rows that record their changes and outcomes.
+    /// As [`ShardCore::on_request`] for each write. The writes share the rows that record their changes and outcomes.
     ///
     /// # Errors
     /// As [`ShardCore::on_request`].
@@ -191,8 +192,8 @@ impl<S: Store> ShardCore<S> {
         })
     }
 
-    /// Applies writes in groups with one time each. The result is the same as if they were applied one by one, but the rows are one
-    /// batch, together with `own` rows of the replica.
+    /// Applies groups of writes. The writes of a group share one time. The result is the same as if they were applied one by one, but all
+    /// rows form one batch, together with the replica's `own` rows.
     ///
     /// # Errors
     /// As [`ShardCore::on_request`].
@@ -211,7 +212,7 @@ impl<S: Store> ShardCore<S> {
     }
 
     /// Creates or renews a subscription. `from` is the number of the last change that the client received, from this or another
-    /// replica. Without it, only later changes are sent.
+    /// replica. If `from` is `None`, only later changes are sent.
     ///
     /// Emits [`Effect::Subscribed`] and the missed changes, or [`Effect::ResyncNeeded`] if they are no longer in the history, or
     /// [`Effect::SubscriptionRefused`].
@@ -389,7 +390,7 @@ pub(crate) type WriteGroup = (Millis, Vec<(ClientId, RequestId, Write)>);
 /// The progress of [`ShardCore::writes`].
 struct Applying {
     applied: u64,
-    /// Changes with subscribers, and these subscribers.
+    /// Each change that has subscribers, paired with those subscribers.
     changes: Vec<(Change, SortedSet<(ClientId, SubscriptionId)>)>,
     /// Replies, which are emitted once the rows are written.
     replies: Vec<Effect>,

@@ -1,4 +1,4 @@
-//! The effects of a shard, and which writes must be durable before each.
+//! The effects of a shard, and which writes must be durable before each effect.
 //!
 //! Invariant: a reply, change or sequence number is sent only after the writes that it shows are durable. Otherwise a client could
 //! depend on a write that a crash loses.
@@ -18,7 +18,7 @@ use crate::{
 pub enum Order {
     /// The effect waits for no write.
     Now,
-    /// Every write up to this number of [`super::ShardCore::applied`].
+    /// The effect waits for every write up to this value of [`super::ShardCore::applied`].
     AfterDurable(u64),
 }
 
@@ -49,8 +49,8 @@ pub enum Effect {
     /// Send a change to a subscriber.
     Notify { client: ClientId, subscription: SubscriptionId, change: Change, order: Order },
     /// The lease of a node has expired. To declare the node dead, write [`crate::tables::NodeWrite::MarkDead`] with `lease_until`;
-    /// it is refused if the node has renewed its lease in between. Repeated at each tick until the node is dead or has renewed its
-    /// lease.
+    /// that write is refused if the node has renewed its lease in between. This effect is repeated at each tick until the node is dead or
+    /// has renewed its lease.
     LeaseExpired {
         node: NodeId,
         /// The end of the lease.
@@ -59,7 +59,7 @@ pub enum Effect {
 }
 
 impl Effect {
-    /// Each request for a subscription has one such effect.
+    /// Whether this effect answers a request for a subscription. Each such request gets exactly one answer.
     pub(crate) fn answers_subscription(&self) -> bool {
         matches!(self, Self::Subscribed { .. } | Self::ResyncNeeded { .. } | Self::SubscriptionRefused { .. })
     }
@@ -88,8 +88,8 @@ pub enum RequestError {
     Refused(#[from] TableError),
     /// The request is older than all requests that the shard remembers of this client, so it is unknown whether it was applied.
     ///
-    /// This cannot happen to a client that sent fewer than [`super::ShardLimits::requests_per_client_max`] requests after it, with
-    /// or without an answer. The reverse does not hold: if more than [`super::ShardLimits::clients_max`] other clients have written
+    /// This cannot happen if the client has sent fewer than [`super::ShardLimits::requests_per_client_max`] later requests, answered or
+    /// not. But an old request does not always get this error: if more than [`super::ShardLimits::clients_max`] other clients have written
     /// since, the shard has dropped all requests of this client, and applies a retry again.
     #[error("the request is too old: it is unknown whether it was applied")]
     Forgotten,
@@ -99,7 +99,7 @@ pub enum RequestError {
         /// The leader, if it is known.
         leader: Option<u64>,
     },
-    /// Too many requests are waiting. This one was not applied; send it again later, under the same number.
+    /// Too many requests are waiting. This request was not applied; send it again later, under the same number.
     #[error("the shard is overloaded; try again later")]
     Busy,
     /// The request exceeds the maximum size. It was not applied.

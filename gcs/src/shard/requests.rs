@@ -3,7 +3,7 @@
 //! Outcomes are stored together with the writes: one row for each client and log entry.
 //!
 //! Invariants:
-//! - For each client, a fixed number of its newest requests is remembered. An older one is refused, since it is unknown whether it
+//! - For each client, a fixed number of its newest requests is remembered. An older request is refused, since it is unknown whether it
 //!   was applied.
 //! - The clients that wrote last are remembered.
 //! - All of this follows from the rows, so every replica remembers the same requests, also after a restart.
@@ -60,15 +60,15 @@ pub(super) enum Admission {
 /// The remembered requests of one client.
 #[derive(Default, PartialEq, Eq, Debug)]
 struct Session {
-    /// The row that contains each number.
+    /// For each request number, the row that contains it.
     numbers: SortedMap<u64, u64>,
-    /// How many numbers of each row are remembered.
+    /// For each row, how many of its request numbers are remembered.
     rows: SortedMap<u64, usize>,
     last_applied: u64,
 }
 
 impl Session {
-    /// Drops the oldest number. Returns its row if that contains no remembered number any more.
+    /// Drops the oldest request number. Returns that number's row if no remembered number is left in the row.
     fn forget_oldest(&mut self) -> Option<u64> {
         let (_, row) = self.numbers.pop_first()?;
         let left = self.rows.get_mut(&row)?;
@@ -129,10 +129,10 @@ impl Requests {
                 break;
             }
             let (last_key, _) = &rows[PAGE - 1];
-            // No key lies between the last one and this.
+            // Appending a zero byte gives the smallest key after `last_key`.
             from = Bytes::from([last_key, &[0][..]].concat());
         }
-        // A row is kept as long as one of its numbers is remembered.
+        // A row is kept as long as one of its numbers is remembered, so the rows can also contain numbers that were forgotten.
         for session in this.sessions.values_mut() {
             while session.numbers.len() > this.per_client_max {
                 session.forget_oldest();
@@ -193,7 +193,7 @@ impl Requests {
         self.index(client, request.0, row, applied);
     }
 
-    /// Completes the current rows, adds them to `batch`, and drops the oldest beyond the limits. Called once for each log entry, so
+    /// Completes the current rows, adds them to `batch`, and drops the oldest rows beyond the limits. Called once for each log entry, so
     /// the rows are equal on every replica.
     pub(super) fn write(&mut self, batch: &mut Batch) -> Result<(), ShardFailed> {
         for (client, row) in std::mem::take(&mut self.pending) {

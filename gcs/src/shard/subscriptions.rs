@@ -1,6 +1,6 @@
 //! Active subscriptions, indexed by the rows that they match.
 //!
-//! Subscriptions are kept in memory only. Invariants: each is in exactly one index; the number for each client is limited.
+//! Subscriptions are kept in memory only. Invariants: each subscription is in exactly one index; each client has a limited number of them.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -111,7 +111,7 @@ impl Subscriptions {
         self.all.range(range).map(|(subscriber, _)| *subscriber)
     }
 
-    /// Adds a subscription. It replaces one with the same number.
+    /// Adds a subscription. It replaces the client's subscription with the same number.
     pub(super) fn insert(&mut self, subscriber: Subscriber, filter: Filter) {
         self.remove(subscriber);
         match &filter.scope {

@@ -2,7 +2,7 @@
 
 use std::{slice, vec};
 
-/// The entries of `front`, then those of `blocks`, then those of `back`.
+/// Iterates over the entries of `front`, then of `blocks`, then of `back`.
 #[derive(Clone)]
 pub(super) struct Walk<B, E> {
     pub(super) front: E,

@@ -1,6 +1,6 @@
 //! [`SortedMap`].
 //!
-//! Invariants: the keys ascend through all blocks, and a block is empty only if it is the only one.
+//! Invariants: the keys ascend through all blocks, and a block can be empty only if there is no other block.
 
 use std::{
     borrow::Borrow,
@@ -142,7 +142,7 @@ impl<K, V> SortedMap<K, V> {
         }
     }
 
-    // Here and below, slices are indexed: the compiler does that without any generic function.
+    // Here and below, the code indexes slices and not vectors: the compiler indexes a slice without instantiating a generic function.
     pub(super) fn at(&self, at: Position) -> &(K, V) {
         &self.blocks.as_slice()[at.block].as_slice()[at.index]
     }
@@ -181,7 +181,7 @@ impl<K, V> SortedMap<K, V> {
         entry
     }
 
-    /// Frees the spare memory of a block that has lost entries. Below an eighth of the full size, it joins a neighbour.
+    /// Frees the spare memory of a block that has lost entries. A block below an eighth of the full size joins a neighbour.
     #[inline(never)]
     fn compact(&mut self, block: usize) {
         let entries = &mut self.blocks.as_mut_slice()[block];
@@ -297,7 +297,7 @@ impl<K, V> SortedMap<K, V> {
     where
         K: Ord,
     {
-        // Callers mostly keep only a few entries, those that are due, so the loop moves these.
+        // Callers mostly keep only the few entries that are due, so the loop moves the kept entries and not the returned ones.
         let mut rest = std::mem::take(self);
         while let Some(first) = rest.first_entry()
             && first.key() < key

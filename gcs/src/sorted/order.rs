@@ -1,8 +1,8 @@
-//! A stable sort that is compiled once. `sort_by` compiles its algorithms again for each comparison.
+//! A stable sort that is compiled once. `sort_by` compiles its algorithms again for each comparison function.
 
 use std::cmp::Ordering;
 
-/// The sorts of slices, for code that is not hot: each comparison is a dynamic call.
+/// Sorting methods for slices, for code that is not hot: each comparison is a dynamic call.
 pub trait OrderBy<T> {
     fn order_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
 

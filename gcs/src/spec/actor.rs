@@ -38,7 +38,7 @@ pub struct ActorSpec {
     pub max_concurrency: u32,
     /// The maximum number of waiting calls.
     pub max_pending_calls: Limit,
-    /// What happens to further calls.
+    /// What happens to calls beyond `max_pending_calls`.
     pub overflow: OverflowPolicy,
     /// The number of calls between two checkpoints. `None` if there are no checkpoints.
     pub checkpoint_every: Option<u32>,
@@ -54,12 +54,12 @@ pub enum OverflowPolicy {
     /// The call fails at once with `PendingCallsLimitExceeded`, and can safely be retried.
     #[default]
     Fail,
-    /// The oldest waiting call fails and becomes a dead letter. The new one is accepted.
+    /// The oldest waiting call fails and becomes a dead letter. The new call is accepted.
     DropOldest,
     /// The caller waits up to this time. Then the call fails.
     ///
-    /// On a cluster, each process limits its own calls without an answer to `max_pending_calls` plus the number that can run at
-    /// once. So the mailbox can hold that many calls of each process.
+    /// On a cluster, each process limits its own unanswered calls to `max_pending_calls` plus the number of calls that can run at
+    /// once. So the mailbox can hold that many calls from each process.
     Block(Duration),
 }
 
@@ -180,7 +180,7 @@ pub struct ActorInfo {
     pub since: Millis,
 }
 
-/// One executed call in the log of an actor. The log has the order of execution.
+/// One executed call in the log of an actor. The log is in order of execution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallEntry {
     /// The call. Its specification is in the lineage.

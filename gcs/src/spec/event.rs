@@ -1,4 +1,4 @@
-//! Events: messages for operators. No decision depends on them, and old ones are dropped.
+//! Events: messages for operators. No decision depends on them, and old events are dropped.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Nodes and their labels.
 //!
-//! The lease of a node is a row of its own, since it is renewed far more often than the node changes.
+//! The lease of a node has its own row, since the lease is renewed far more often than the node changes.
 //!
 //! Invariant: a dead node never returns. A restarted process is a new node with a new id.
 

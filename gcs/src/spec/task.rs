@@ -18,7 +18,7 @@ use crate::{ActorId, FunctionId, JobId, NodeId, ObjectId, PlacementGroupId, Reso
 /// One execution of a remote function, an actor's constructor or an actor's method.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskSpec {
-    /// The task's id, derived from that of its parent.
+    /// The task's id, derived from its parent's id.
     pub id: TaskId,
     /// The task that submitted this one (the control edge). [`TaskId::driver`] for the driver.
     pub parent: TaskId,
@@ -43,7 +43,7 @@ pub struct TaskSpec {
     pub kind: TaskKind,
 }
 
-/// Decodes the arguments. `SmallVec` would reserve memory for the claimed length without checking it.
+/// Decodes the arguments one by one. The decoder of `SmallVec` would reserve memory for the claimed length without checking that length.
 fn arguments<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SmallVec<[TaskArg; 2]>, D::Error> {
     struct AsTheyCome;
 
@@ -117,7 +117,7 @@ pub enum SchedulingStrategy {
         bundle: Option<u32>,
     },
     /// On nodes with matching labels.
-    // The name in records.
+    // `NodeLabels` is the variant's name in stored records.
     #[serde(rename = "NodeLabels")]
     NodeLabel {
         /// Conditions that must hold.
@@ -125,7 +125,8 @@ pub enum SchedulingStrategy {
         /// Conditions that are preferred.
         soft: LabelSelector,
     },
-    /// If no node has the resources and the labels of the option `label_selector`, the first of these selectors that a node meets applies.
+    /// Fallbacks for the option `label_selector`. If no node has both the resources and the labels of that option, the first selector in
+    /// this list that some node satisfies is used.
     LabelFallback(Vec<LabelSelector>),
 }
 

@@ -71,7 +71,7 @@ columns! {
 }
 
 impl Column {
-    /// Whether the column belongs to the state that all replicas of a shard share. The others belong to one replica: they are not
+    /// Whether the column belongs to the state that all replicas of a shard share. The other columns belong to one replica: they are not
     /// part of a [`View`](super::View), and remain when a [stage](super::Store::stage) is installed.
     #[must_use]
     pub fn is_shared(self) -> bool {

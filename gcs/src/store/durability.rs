@@ -1,6 +1,6 @@
 //! The durability levels of a store on disk.
 //!
-//! Every level loses only whole batches, from the newest backwards. The level determines how many.
+//! At every level, a crash loses only whole batches, from the newest backwards. The level determines how many batches can be lost.
 
 /// What [`Store::sync`](super::Store::sync) waits for.
 ///

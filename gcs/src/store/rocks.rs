@@ -11,8 +11,8 @@
 //! | `failure` | converts errors of RocksDB |
 //!
 //! Invariants:
-//! - After a crash the store contains whole batches: of each kind a prefix of the applied ones.
-//! - After a failed write every later one is refused until the store is opened again, because RocksDB and its log may differ.
+//! - After a crash the store contains only whole batches. For each kind of batch, these are a prefix of the applied batches.
+//! - After a failed write, every later write is refused until the store is opened again, because RocksDB and its log may differ.
 
 mod failure;
 mod families;
@@ -60,7 +60,7 @@ const STALL_WAIT: Duration = Duration::from_millis(1);
 
 /// A [`Store`] in a folder.
 ///
-/// [Views](Store::view) are subfolders and end with the store: they are removed when it is opened again.
+/// [Views](Store::view) are subfolders and end with the store: they are removed when the store is opened again.
 ///
 /// # Examples
 ///
@@ -90,7 +90,7 @@ pub struct RocksStore {
 }
 
 impl RocksStore {
-    /// Opens the store in the folder `path`, or creates one of `identity` if the folder is missing or empty.
+    /// Opens the store in the folder `path`, or creates a store with `identity` if the folder is missing or empty.
     ///
     /// # Errors
     /// [`StoreError::Unusable`] with the reason: the store is open in another process, has another identity or a newer format, is
@@ -99,15 +99,15 @@ impl RocksStore {
         open::open(path, identity, options).map_err(|reason| StoreError::Unusable { path: path.to_owned(), reason })
     }
 
-    /// The identity of the store in the folder `path`. No file changes.
+    /// The identity of the store in the folder `path`. This changes no file.
     ///
     /// # Errors
-    /// [`StoreError::Unusable`] if the folder has no store, a damaged one, or one of a newer format.
+    /// [`StoreError::Unusable`] if the folder has no store, or if the store is damaged or has a newer format.
     pub fn identity_of(path: &Path) -> Result<StoreIdentity, StoreError> {
         open::identity_of(path).map_err(|reason| StoreError::Unusable { path: path.to_owned(), reason })
     }
 
-    /// The size of the store's files in bytes, without those that only a [view](Store::view) needs.
+    /// The size of the store's files in bytes, without the files that only a [view](Store::view) needs.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         let Ok(entries) = fs::read_dir(&self.path) else { return 0 };
@@ -211,7 +211,7 @@ impl RocksStore {
         Err(error)
     }
 
-    /// Creates the missing families of `columns`. Each takes some ms, once.
+    /// Creates the missing families of `columns`. Creating a family takes a few milliseconds, but happens only once.
     fn make_families(
         &mut self,
         columns: impl Iterator<Item = Column>,
@@ -251,8 +251,8 @@ impl RocksStore {
 
     /// Writes `changes`, with or without the write-ahead log.
     ///
-    /// RocksDB delays writes while it cannot write tables fast enough. This method waits itself instead: a write that RocksDB
-    /// delays on a full device prevents RocksDB's own recovery, for which the write waits.
+    /// RocksDB delays writes while it cannot write tables fast enough. This method does the waiting itself instead. On a full device, a
+    /// write that RocksDB delays would wait for RocksDB's recovery, and would block that recovery at the same time.
     fn write(
         &mut self,
         column: Column,
@@ -314,7 +314,7 @@ impl RocksStore {
     /// The first half of an installation: makes the stage current, durably. The previous generation becomes the stage.
     fn switch_generations(&mut self, batch: &Batch) -> Result<(), StoreError> {
         let next = self.families.generation().other();
-        // Staged rows are in no log, so they must be in tables before they become current.
+        // Staged rows bypass the write-ahead log, so they must be in tables before they become current.
         let staged = shared_columns().filter_map(|column| self.db.cf_handle(self.families.name(column, next)));
         let flushed = self.db.flush_cfs_opt(&staged.collect::<Vec<_>>(), &FlushOptions::default());
         self.note(Column::Meta, flushed)?;
@@ -365,8 +365,8 @@ impl Store for RocksStore {
         self.wait_until_persisted()
     }
 
-    /// With [`Durability::Fsync`], writes a mark after the batches. Data after a damaged batch shows that it was not a torn write,
-    /// and the mark ensures this for the last batch, too.
+    /// With [`Durability::Fsync`], writes a mark after the batches. If data follows a damaged batch, the damage is known not to be a torn
+    /// write. The mark ensures that data follows the last batch, too.
     fn sync(&mut self) -> Result<(), StoreError> {
         self.check_usable()?;
         if !self.dirty {

@@ -52,7 +52,7 @@ pub fn run<F: Fixture>(fixture: &mut F) {
     crashes::run(fixture);
 }
 
-/// A random one of `choices`.
+/// A random element of `choices`.
 fn draw<T: Copy>(random: &mut SplitMix64, choices: &[T]) -> T {
     choices[(random.next_u64() % choices.len() as u64) as usize]
 }

@@ -3,8 +3,8 @@
 //! Checkpoints and call logs are in the history tables.
 //!
 //! Invariants:
-//! - A name belongs to at most one living actor of its namespace. It is free again once that actor is dead, or its managing node
-//!   is and no other one can take over.
+//! - A name belongs to at most one living actor of its namespace. The name is free again once that actor is dead, or once its managing
+//!   node is dead and no other node can take over.
 //! - Only transitions of the state machine are accepted.
 //! - A write for an older incarnation is refused, so a late message of an isolated node changes nothing.
 
@@ -74,7 +74,7 @@ pub enum ActorStep {
     Restarting,
     /// The actor is dead, and its name is free.
     Dead(ActorDeath),
-    /// The actor continues in another process with its state. This does not count as a restart.
+    /// The actor keeps its state and continues in another process. This does not count as a restart.
     Moving,
 }
 
@@ -181,7 +181,7 @@ fn register(now: Millis, spec: &ActorSpec, if_exists: IfExists, txn: &mut Txn<'_
     Ok(Reply::Registered { actor: spec.id, created: true })
 }
 
-/// The actor that has the name with this key. A lost one is recorded as dead instead, which frees the name.
+/// The actor that holds the name with this key. If that actor is lost, it is recorded as dead instead, which frees the name.
 fn holder_unless_lost(now: Millis, key: &Bytes, txn: &mut Txn<'_>) -> Result<Option<ActorId>, ApplyError> {
     let Some(Holder(holder)) = txn.record(Column::ActorNames, key)? else { return Ok(None) };
     let was_lost = bury_if_lost(now, holder, txn)?;
@@ -192,13 +192,13 @@ fn holder_unless_lost(now: Millis, key: &Bytes, txn: &mut Txn<'_>) -> Result<Opt
     }
 }
 
-/// Whether no process will report the actor's death: its managing node is dead, or may never have received it.
+/// Whether no process will report the actor's death: the actor's managing node is dead, or may never have received the actor.
 fn is_lost(info: &ActorInfo, txn: &Txn<'_>) -> Result<bool, ApplyError> {
     let Some(owner) = info.spec.owner else { return Ok(false) };
     if info.state == ActorState::DependenciesUnready
         && let Lifetime::Job(job) = info.spec.lifetime
     {
-        // The creator of a named actor registers it before it sends it to the managing node, and can end in between.
+        // The creator registers a named actor before it sends the actor to the managing node. The creator can end in between.
         let has_job_ended = super::jobs::has_ended(job, txn)?;
         if has_job_ended {
             return Ok(true);
@@ -207,7 +207,7 @@ fn is_lost(info: &ActorInfo, txn: &Txn<'_>) -> Result<bool, ApplyError> {
     if !is_dead_node(owner.node, txn)? {
         return Ok(false);
     }
-    // Another node takes over an actor with a record.
+    // An actor with a saved record is not lost, since another node takes it over.
     let root = detached::root(info.spec.id, txn)?;
     Ok(root.is_none())
 }
@@ -235,7 +235,7 @@ fn as_it_is(mut info: ActorInfo, txn: &Txn<'_>) -> Result<ActorInfo, ApplyError>
     Ok(info)
 }
 
-/// Records the death of an actor if it is lost. Returns whether this is the case.
+/// Records the death of an actor if it is lost. Returns whether the actor is lost.
 fn bury_if_lost(now: Millis, actor: ActorId, txn: &mut Txn<'_>) -> Result<bool, ApplyError> {
     let Some(mut info) = find(actor, txn)? else { return Ok(true) };
     if !is_lost(&info, txn)? {

@@ -1,11 +1,11 @@
-//! The saved records of detached actors, from which another node takes them over after the loss of their managing node.
+//! The saved records of detached actors. If an actor's managing node is lost, another node uses the record to take the actor over.
 //!
 //! A record is a *root* and numbered *parts*. The tables do not interpret them.
 //!
 //! Invariants:
 //! - Only the managing node of an actor can change its record.
-//! - The managing node changes only if it is dead, so the record that its successor reads is final.
-//! - The record is deleted with the death of its actor.
+//! - The managing node is replaced only when it is dead, so the record that its successor reads is final.
+//! - A record is deleted when its actor dies.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -49,7 +49,7 @@ pub(super) fn root(actor: ActorId, txn: &Txn<'_>) -> Result<Option<Bytes>, Apply
     Ok(txn.get(Column::DetachedActors, &root_key(actor))?)
 }
 
-/// The row of a living actor with one of these managing nodes.
+/// The row of `actor`. Fails unless the actor is living and is managed by one of `nodes`.
 fn managed_by(actor: ActorId, nodes: &[NodeId], txn: &Txn<'_>) -> Result<ActorInfo, ApplyError> {
     let info = actors::find(actor, txn)?.ok_or(TableError::ActorUnknown(actor))?;
     let is_managed = info.spec.owner.is_some_and(|owner| nodes.contains(&owner.node));

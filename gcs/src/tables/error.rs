@@ -15,7 +15,7 @@ use crate::{
     ActorId, FunctionId, JobId, Millis, NodeId, ObjectId, PlacementGroupId,
 };
 
-/// Nothing has changed, and a retry of the same operation fails again.
+/// Why an operation was refused. Nothing has changed, and a retry of the same operation fails again.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TableError {
@@ -31,7 +31,7 @@ pub enum TableError {
     /// The node is registered already.
     #[error("node {0} is registered already")]
     NodeExists(NodeId),
-    /// The node was declared dead. If it is the sender, it must stop.
+    /// The node was declared dead. If that node is the sender, it must stop.
     #[error("node {0} was declared dead")]
     NodeDead(NodeId),
     /// The node renewed its lease before it could be declared dead.
@@ -96,7 +96,7 @@ pub enum TableError {
     /// The sender may not change the record of a detached actor.
     #[error("actor {0} is dead, or another node manages it")]
     NotManaged(ActorId),
-    /// The entries do not follow the last one in the log.
+    /// The new entries do not directly follow the last entry in the log.
     #[error("the call log of actor {actor} continues at {expected}, not at {given}")]
     CallLogGap {
         actor: ActorId,

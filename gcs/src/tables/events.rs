@@ -60,7 +60,7 @@ impl EventWrite {
             txn.put_row(Table::Events, keys::number(bounds.next), event)?;
             bounds.next += 1;
         }
-        // Drops as many events as were added. If there are still too many, each write drops a bounded number more.
+        // Drops the oldest events beyond the limit. One write drops a bounded number; later writes drop the rest.
         let excess = (bounds.next - bounds.first).saturating_sub(limits::EVENTS_MAX);
         for _ in 0..excess.min(limits::TRIM_LEN_MAX) {
             txn.delete(Column::Events, keys::number(bounds.first));

@@ -2,8 +2,8 @@
 //!
 //! The nodes reserve the bundles before [`GroupWrite::Place`] is written.
 //!
-//! Invariants: the nodes fit the strategy; a removed group keeps its row until it is deleted, so that subscribers are notified of
-//! its end.
+//! Invariants: the nodes fit the strategy; a removed group keeps its row until the row is deleted, so that subscribers are notified of
+//! the group's end.
 
 use serde::{Deserialize, Serialize};
 
@@ -26,11 +26,11 @@ pub enum GroupWrite {
         /// The node of each bundle.
         nodes: Vec<NodeId>,
     },
-    /// A node was lost. No effect if it has no bundle of the group.
+    /// A node was lost. No effect if that node has no bundle of the group.
     LoseNode { group: PlacementGroupId, node: NodeId },
     /// Removes the group.
     Remove(PlacementGroupId),
-    /// Deletes the row of a removed group. Returns [`Reply::Deleted`] with `false` if there is none.
+    /// Deletes the row of a removed group. Returns [`Reply::Deleted`] with `false` if there is no such row.
     Delete(PlacementGroupId),
 }
 

@@ -4,8 +4,8 @@
 //!
 //! Invariants:
 //! - The log has no gaps, and no entry after the checkpoint is dropped.
-//! - Once an incarnation has opened the log, writes of older ones are refused. So an isolated actor cannot extend a history that is
-//!   already being replayed.
+//! - Once an incarnation has opened the log, writes of older incarnations are refused. So an isolated actor cannot extend a history that
+//!   is already being replayed.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ use crate::{
 /// A write of an actor's history.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum HistoryWrite {
-    /// Transfers the history to an incarnation, before it reads the log. Returns [`Reply::CallLogHead`].
+    /// Transfers the history to an incarnation, before that incarnation reads the log. Returns [`Reply::CallLogHead`].
     Open {
         actor: ActorId,
         /// The incarnation of the sender.
@@ -46,16 +46,16 @@ pub enum HistoryWrite {
         through: u64,
         state: CheckpointState,
     },
-    /// Drops a bounded number of entries before `below`. Returns [`Reply::CallLogHead`]. Repeat until its `first` is `below`.
+    /// Drops a bounded number of entries before `below`. Returns [`Reply::CallLogHead`]. Repeat until the head's `first` equals `below`.
     Trim {
         actor: ActorId,
         /// The incarnation of the sender.
         incarnation: u32,
-        /// The first position to keep. Not after the checkpoint.
+        /// The first position to keep. It must not be after the checkpoint.
         below: u64,
     },
-    /// Drops a bounded number of entries of a dead actor's history. Returns [`Reply::CallLogHead`]. Repeat until its `first` is its
-    /// `next`.
+    /// Drops a bounded number of entries of a dead actor's history. Returns [`Reply::CallLogHead`]. Repeat until the head's `first` equals
+    /// its `next`.
     Drop(ActorId),
 }
 

@@ -1,4 +1,4 @@
-//! Jobs. Each job id is assigned once. A job ends with the node of its driver at the latest.
+//! Jobs. Each job id is assigned once. A job ends at the latest when the node of its driver dies.
 //!
 //! Each new job deletes the rows that have [expired](limits::JOBS_KEPT).
 
@@ -68,7 +68,7 @@ impl JobWrite {
             Self::Finish { job, outcome } => {
                 let key = keys::job(*job);
                 let mut info: JobInfo = txn.record(Column::Jobs, &key)?.ok_or(TableError::JobUnknown(*job))?;
-                // The exit code of a driver is known only after its connection has closed.
+                // A success may be corrected to a failure: the exit code of a driver is known only after its connection has closed.
                 let had_succeeded = matches!(info.state, JobState::Finished { outcome: JobOutcome::Succeeded, .. });
                 let is_correction = had_succeeded && matches!(outcome, JobOutcome::Failed { .. });
                 if info.state != JobState::Running && !is_correction {
@@ -87,7 +87,8 @@ fn has_row(job: JobId, txn: &Txn<'_>) -> Result<bool, ApplyError> {
     Ok(row.is_some())
 }
 
-/// Deletes the jobs that had ended when the last [`limits::JOBS_KEPT`] began. The work has a bound, and later jobs do the rest.
+/// Deletes the jobs that had ended by the start of the oldest of the last [`limits::JOBS_KEPT`] jobs. The work of one call is bounded; the
+/// calls for later jobs do the rest.
 fn expire(newest: JobId, txn: &mut Txn<'_>) -> Result<(), ApplyError> {
     const CHUNK_LEN: usize = 8;
     let Some(first_kept) = newest.0.checked_sub(limits::JOBS_KEPT - 1) else { return Ok(()) };
@@ -114,7 +115,7 @@ fn expire(newest: JobId, txn: &mut Txn<'_>) -> Result<(), ApplyError> {
     Ok(())
 }
 
-/// Whether the row of a job shows its end, or has expired.
+/// Whether a job has ended: either its row says so, or its row has expired.
 pub(super) fn has_ended(job: JobId, txn: &Txn<'_>) -> Result<bool, ApplyError> {
     if let Some(info) = txn.record::<JobInfo>(Column::Jobs, &keys::job(job))? {
         return Ok(info.state != JobState::Running);
@@ -123,7 +124,7 @@ pub(super) fn has_ended(job: JobId, txn: &Txn<'_>) -> Result<bool, ApplyError> {
     Ok(last.saturating_sub(job.0) >= limits::JOBS_KEPT)
 }
 
-/// Writes the ends of the jobs of dead nodes, so that they outlast the rows of those nodes.
+/// Records each job with its driver on a dead node as finished, so that this fact outlasts the row of that node.
 pub(super) fn record_lost(txn: &mut Txn<'_>) -> Result<(), ApplyError> {
     let rows = txn.scan(Column::Jobs, b"", b"", usize::MAX)?;
     for (key, row) in rows {

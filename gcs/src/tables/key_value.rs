@@ -32,12 +32,12 @@ pub enum KeyValueWrite {
     },
     /// Changes several values at once, if the value of `guard` equals `expected`. Returns [`Reply::Stored`].
     ///
-    /// The namespace alone determines the shard, so its values can only be read by [`KeyValueRead::Scan`]. They are not watched.
+    /// The namespace alone determines the shard, so these values can be read only by [`KeyValueRead::Scan`]. They are not watched.
     Batch {
         namespace: Arc<str>,
         guard: Bytes,
         expected: Option<Bytes>,
-        /// Ranges of keys without their end. They are deleted first.
+        /// Ranges of keys to delete before the puts are applied. Each end is exclusive.
         deletes: Vec<(Bytes, Bytes)>,
         puts: Vec<(Bytes, Bytes)>,
     },
@@ -55,7 +55,7 @@ pub enum KeyValueRead {
         prefix: Bytes,
         page: PageRequest,
     },
-    /// The values of [`KeyValueWrite::Batch`] with keys from `from` to before `to`: [`Reply::Rows`]. A page that is not the last has
+    /// The values of [`KeyValueWrite::Batch`] with keys in the range `from..to`: [`Reply::Rows`]. Each page except the last has
     /// a `next`.
     Scan { namespace: Arc<str>, from: Bytes, to: Bytes },
 }

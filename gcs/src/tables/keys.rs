@@ -1,6 +1,6 @@
 //! Row keys, and the hashes that determine a key's shard.
 //!
-//! Numbers are big-endian, so keys have the order of their ids. The length of a namespace precedes it, so different namespaces and
+//! Numbers are big-endian, so keys sort in the order of their ids. A namespace is preceded by its length, so different namespaces and
 //! keys never give the same row key. Hashes are stable across builds and machines.
 
 use bytes::Bytes;
@@ -14,7 +14,7 @@ pub const DIRECTORY: u64 = 0;
 /// The namespace of the values that describe the cluster. They are in the [`DIRECTORY`], so that a node can read them before it has
 /// learned the number of shards.
 pub const CLUSTER_NAMESPACE: &str = "_actinic";
-/// The namespace of submissions. Those that begin with it are in the same shard.
+/// The namespace of submissions. All namespaces that begin with this text are in the same shard.
 pub const SUBMISSIONS_NAMESPACE: &str = "actinic.submissions";
 /// The beginning of the namespace of each partition of entities.
 pub const STORAGE_PREFIX: &str = "actinic.storage/";
@@ -31,7 +31,7 @@ pub fn job(id: JobId) -> Bytes {
     Bytes::copy_from_slice(&id.0.to_be_bytes())
 }
 
-/// The row key of an object. All objects of a task have its id as their prefix.
+/// The row key of an object. The keys of all objects of a task begin with the task's id.
 #[must_use]
 pub fn object(id: ObjectId) -> Bytes {
     join(&id.task.0.to_be_bytes(), &id.index.to_be_bytes())
@@ -49,7 +49,7 @@ pub fn number(number: u64) -> Bytes {
     Bytes::copy_from_slice(&number.to_be_bytes())
 }
 
-/// The row key of `key` in `namespace`, for a user's value or an actor's name. With the prefix of a key, it is the prefix of all
+/// The row key of `key` in `namespace`, for a user's value or an actor's name. If `key` is only a prefix, the result is the prefix of all
 /// matching row keys. A namespace longer than [`super::limits::NAME_BYTES_MAX`] has no rows.
 #[must_use]
 pub fn scoped(namespace: &str, key: &[u8]) -> Bytes {
@@ -89,7 +89,7 @@ pub fn hash_scoped(namespace: &str, key: &[u8]) -> u64 {
     xxh3_64(&scoped(namespace, key))
 }
 
-/// The key hash of a value. The namespaces that the runtime writes in batches are not divided.
+/// The key hash of a value. A namespace that the runtime writes in batches is not split across shards.
 #[must_use]
 pub fn hash_value(namespace: &str, key: &[u8]) -> u64 {
     match namespace {
@@ -100,7 +100,7 @@ pub fn hash_value(namespace: &str, key: &[u8]) -> u64 {
     }
 }
 
-/// The key hash of a stored row of a distributed table. `None` for a row of the [`DIRECTORY`], and for one that concerns only its shard.
+/// The key hash of a stored row of a distributed table. `None` for a row of the [`DIRECTORY`], and for a row that is local to its shard.
 #[must_use]
 pub fn hash_row(column: Column, key: &[u8]) -> Option<u64> {
     match column {

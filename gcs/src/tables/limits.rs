@@ -1,11 +1,11 @@
-//! The limits of all requests. They decide which writes are refused, so all replicas of a shard must have the same ones.
+//! The limits of all requests. They decide which writes are refused, so all replicas of a shard must have the same limits.
 
 pub const NAME_BYTES_MAX: usize = 255;
 pub const KEY_BYTES_MAX: usize = 1_024;
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
 /// An encoded record other than a user's value: a task specification with its inline arguments, an actor or a node.
 pub const RECORD_BYTES_MAX: usize = 1 << 20;
-/// A checkpoint within its record. A larger one belongs into an object.
+/// A checkpoint that is stored inline in its record. A larger checkpoint belongs in an object.
 pub const CHECKPOINT_BYTES_MAX: usize = 100 << 10;
 /// Items in one write (task specifications, ids, call log entries or events), or ids in one read.
 pub const BATCH_LEN_MAX: usize = 4_096;
@@ -21,14 +21,14 @@ pub const BUNDLES_MAX: usize = 1_024;
 pub const CALL_LOG_LEN_MAX: u64 = 1 << 20;
 /// Call log entries that one write drops.
 pub const TRIM_LEN_MAX: u64 = 4_096;
-/// The row of a job stays until so many others have started after its end.
+/// The row of a job stays until this many other jobs have started after the job's end.
 pub const JOBS_KEPT: u32 = 1_000;
-/// The row of a dead node stays for at least so long: a week.
+/// The minimum time for which the row of a dead node stays: a week.
 pub const DEAD_NODE_KEPT_MS: u64 = 7 * 86_400_000;
 /// Events of one shard. The oldest are dropped first.
 pub const EVENTS_MAX: u64 = 16_384;
-/// One encoded event.
+/// The label and the message of one event together.
 pub const EVENT_BYTES_MAX: usize = 8 << 10;
-/// A counter never reaches this value, so a row with a higher one is damaged.
+/// A counter never reaches this value, so a row with a higher counter is damaged.
 pub const COUNT_MAX: u64 = u64::MAX >> 1;
 pub const LEASE_MS_MAX: u64 = 3_600_000;

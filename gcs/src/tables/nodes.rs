@@ -34,7 +34,7 @@ pub enum NodeWrite {
         /// The duration of the lease from now.
         lease_ms: u64,
     },
-    /// Declares a node dead. Returns [`Reply::Done`], also if it was dead before.
+    /// Declares a node dead. Returns [`Reply::Done`], even if the node was already dead.
     MarkDead {
         node: NodeId,
         cause: NodeDeath,
@@ -102,7 +102,7 @@ fn register(now: Millis, spec: &NodeSpec, lease_ms: u64, txn: &mut Txn<'_>) -> A
     put_lease(now, spec.id, lease_ms, txn)
 }
 
-/// Deletes the expired rows among the next few after `key`. Ids are random, so each row has its turn.
+/// Deletes the expired rows among the next few rows after `key`. Ids are random, so each row is examined sooner or later.
 fn expire(now: Millis, key: &[u8], txn: &mut Txn<'_>) -> Result<(), super::ApplyError> {
     const EXAMINED: usize = 16;
     let mut rows = txn.scan(Column::Nodes, b"", key, EXAMINED)?;

@@ -1,12 +1,12 @@
-//! The times of a replica's decisions.
+//! The clock of a replica, and the timer for persisting its tables.
 
 use crate::Millis;
 
-/// Time without a new entry after which the tables are persisted. A replica that opens later has no entries to apply again, and
+/// Time without a new entry after which the tables are persisted. Once they are, a replica that opens has no entries to apply again, and
 /// deleted rows leave the disk.
 const QUIET_MS: u64 = 2_000;
 
-/// The time of the shell, and that of the next entry.
+/// The time of the shell, and the time of the next entry.
 pub(super) struct Clock {
     now: Millis,
     /// The minimum time of the next entry, so that times never decrease.
@@ -14,7 +14,7 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// A clock for a log with this time in its latest entry.
+    /// A clock for a log in which the latest entry has the time `latest`.
     pub(super) fn after(latest: Millis) -> Self {
         Self { now: Millis(0), floor: latest }
     }
@@ -42,7 +42,7 @@ impl Clock {
 
 /// Decides when to persist the tables.
 pub(super) struct QuietTimer {
-    /// The last applied entry, and since when it is the last one.
+    /// The last applied entry. `since` is the time at which it became the last.
     applied: u64,
     since: Millis,
     /// The entry at which the tables were last persisted.
@@ -50,7 +50,7 @@ pub(super) struct QuietTimer {
 }
 
 impl QuietTimer {
-    /// A timer for tables that are persisted up to this entry.
+    /// A timer for tables that are persisted up to the entry `persisted`.
     pub(super) fn at(persisted: u64) -> Self {
         Self { applied: persisted, since: Millis(0), persisted }
     }

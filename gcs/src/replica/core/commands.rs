@@ -31,7 +31,7 @@ pub enum MembershipError {
 }
 
 impl ReplicaCore {
-    /// Starts a membership change. `ReplicaEffect::Members` reports its completion. A change of leader can discard it before.
+    /// Starts a membership change. `ReplicaEffect::Members` reports its completion. Until then, a new leader can discard the change.
     ///
     /// # Errors
     /// [`MembershipError`].

@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - An entry is dropped only after it was applied.
-//! - A replica that receives a snapshot or follows slowly finds its next entries in the log. This ends when the log exceeds
-//!   [`HELD_FACTOR`] × `log_bytes_max`. Without these entries, each snapshot would be too old on arrival while clients write all
+//! - A replica that receives a snapshot or follows slowly finds its next entries in the log, until the log exceeds
+//!   [`HELD_FACTOR`] × `log_bytes_max`. Without these entries, each snapshot would be too old on arrival if clients write all
 //!   the time.
 
 use raft::ProgressState;
@@ -11,7 +11,7 @@ use raft::ProgressState;
 use super::ReplicaCore;
 use crate::replica::{DiskJob, ReplicaEffect, ReplicaId};
 
-/// The size of a log with entries for other replicas, in relation to its usual size.
+/// A log that holds entries for other replicas may grow to this multiple of its usual maximum size.
 const HELD_FACTOR: usize = 16;
 
 impl ReplicaCore {
@@ -39,7 +39,7 @@ impl ReplicaCore {
         }
     }
 
-    /// The last entry that no other replica needs. `None` if none needs any.
+    /// The last entry that no other replica needs. `None` if no other replica needs any entry.
     fn spare(&self) -> Option<u64> {
         let first = self.raw.store().first();
         let replicas = self.raw.raft.prs();
@@ -54,7 +54,7 @@ impl ReplicaCore {
             }
             let index = match progress.state {
                 ProgressState::Replicate => progress.matched,
-                // Raft sends the entry `next_idx` next, and lowers the index if the replica lacks the one before it.
+                // Raft sends the entry `next_idx` next, and lowers that index if the replica lacks the preceding entry.
                 ProgressState::Probe => progress.next_idx.saturating_sub(1),
                 ProgressState::Snapshot => continue,
             };

@@ -1,15 +1,16 @@
 //! Decides when a replica stands for election. Raft itself counts the votes.
 //!
-//! **After the end of a leader's process** all connections to it are reset at nearly the same time. The replica with the lowest id
-//! stands at once, so there is no timeout and no split vote. The others follow in order of their ids, in case the first one has
-//! ended, too. Two cases would delay this:
+//! **When a leader's process ends**, all connections to it are reset at nearly the same time. The replica with the lowest id stands
+//! at once, so there is no timeout and no split vote. The other replicas follow in order of their ids, in case the first replica has
+//! ended, too. Two cases would delay the election:
 //!
-//! - *The log of the first candidate lags behind*, because the leader's majority did not include it. Raft refuses it. A replica
-//!   that refuses a candidate for this reason knows that the leader is gone and that this candidate cannot win. It moves up by one
-//!   rank, and stands if it is now first. All replicas refuse the same candidate, so only one stands at a time.
-//! - *The candidate's request arrives before the voter has noticed the end of the leader.* Raft ignores it, since the leader's
-//!   lease (thesis, 6.4.1) has not expired, and the candidate does not repeat it. So the voter keeps such a request for a few ticks
-//!   and processes it once the lease is over. For Raft this is a delayed message.
+//! - *The log of the first candidate lags behind*, because the leader's majority did not include that replica. Raft refuses the
+//!   candidate. A replica that refuses a candidate for this reason knows that the leader is gone and that this candidate cannot win.
+//!   The refusing replica moves up by one rank, and stands if it is now first. All replicas refuse the same candidate, so only one
+//!   replica stands at a time.
+//! - *The candidate's request arrives before the voter has noticed the end of the leader.* Raft ignores the request, since the leader's
+//!   lease (thesis, 6.4.1) has not expired, and the candidate does not send it again. So the voter keeps such a request for a few ticks
+//!   and processes it once the lease is over. To Raft, this looks like a delayed message.
 //!
 //! *Lease* means the election timeout here. It is independent of the [read lease](super::read_lease).
 //!
@@ -34,7 +35,7 @@ const RANK_TICKS: usize = 2;
 /// Ticks for which a candidate's request is kept while the leader's lease lasts.
 const EARLY_TICKS: usize = 3;
 
-/// State of elections beyond that of Raft.
+/// The state of elections that Raft itself does not keep.
 pub(super) struct Elections {
     seeded: Seeded,
     /// The election timeout, and the term and role for which it was drawn.
@@ -42,9 +43,9 @@ pub(super) struct Elections {
     drawn_for: (u64, StateRole),
     /// Ticks until this replica stands. Replicas of lower ids stand before it.
     stands_in: Option<usize>,
-    /// Replicas that cannot win: the last leader, and those with a log that lags behind this one's.
+    /// Replicas that cannot win: the last leader, and the replicas with a log that lags behind this replica's log.
     out: SortedSet<u64>,
-    /// Requests of candidates that arrived during the leader's lease: the newest of each, and the ticks that it is still kept.
+    /// Requests that arrived during the leader's lease: for each candidate, the ticks left to keep its newest request, and that request.
     early: SortedMap<u64, (usize, Message)>,
     pub(super) promise: Promise,
 }
@@ -66,8 +67,8 @@ impl Elections {
 }
 
 impl ReplicaCore {
-    /// The connection to another replica was reset, so its process or machine has ended. If it was the leader, the next replica in
-    /// order stands at once. A false report costs only a new term: a living leader still gets the votes of a majority.
+    /// The connection to `peer` was reset, so its process or machine has ended. If `peer` was the leader, the next replica in order
+    /// stands at once. A false report costs only a new term: a living leader still gets the votes of a majority.
     pub fn on_peer_died(&mut self, peer: ReplicaId) {
         self.raw.report_unreachable(peer.0);
         let raft = &mut self.raw.raft;
@@ -119,7 +120,7 @@ impl ReplicaCore {
             }
             self.stand_in_turn();
         } else if has_granted_vote {
-            // If that replica neither wins nor ends, the election timeout decides.
+            // The candidate with this vote goes first. If it neither wins nor ends, the election timeout decides.
             self.elections.stands_in = None;
         }
     }
@@ -167,7 +168,7 @@ impl ReplicaCore {
         raft.leader_id != raft::INVALID_ID && raft.election_elapsed < self.config.election_ticks
     }
 
-    /// A replica without a vote must not stand: if it knows no other member, Raft would let it win.
+    /// Stands for election. A replica without a vote must not stand: if it knows no other member, Raft would let it win.
     pub(super) fn campaign(&mut self) {
         if self.raw.raft.promotable() && !self.installs() {
             // Raft refuses while a membership change is not applied. The election timeout tries again.
@@ -175,7 +176,7 @@ impl ReplicaCore {
         }
     }
 
-    /// The `raft` crate uses a thread-local random generator; these timeouts come from the seed.
+    /// Draws the election timeout from the seed. The `raft` crate would use a thread-local random generator.
     pub(super) fn draw_timeout(&mut self) {
         let raft = &mut self.raw.raft;
         let elections = &mut self.elections;

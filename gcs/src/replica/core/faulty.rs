@@ -1,4 +1,4 @@
-//! The places of the deliberate mistakes in [`Fault`].
+//! The code that makes the deliberate mistakes of [`Fault`].
 
 use raft::{
     eraftpb::{Entry, Message, MessageType},
@@ -41,7 +41,7 @@ impl ReplicaCore {
         self.apply(entries, effects)
     }
 
-    /// The index that Raft may be told as applied. Raft panics if it exceeds the commit index.
+    /// The index that may be reported to Raft as applied. Raft panics if that index exceeds the commit index.
     pub(super) fn admitted(&self, index: u64) -> u64 {
         let log = &self.raw.raft.raft_log;
         match self.config.fault {

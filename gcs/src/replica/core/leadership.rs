@@ -1,4 +1,4 @@
-//! Which replica leads, as the shell was told. At a leader: which other replicas answer, and when to check the leases of nodes.
+//! Tracks the leader as last reported to the shell. At a leader, it also tracks which replicas answer, and when to check node leases.
 
 use raft::ProgressTracker;
 
@@ -6,9 +6,9 @@ use crate::{replica::ReplicaId, sorted::SortedMap, Millis};
 
 /// The interval of the checks for expired node leases.
 const LEASES_EVERY_MS: u64 = 500;
-/// The time for which a leader ignores expired leases after it was elected or paused: nodes could not renew them before.
+/// The time for which a leader ignores expired leases after it was elected or paused: until then, nodes could not renew their leases.
 const LEASE_GRACE_MS: u64 = 8_000;
-/// A longer gap between two checks is a pause.
+/// A gap between two checks that is longer than this counts as a pause.
 const PAUSE_MS_MIN: u64 = 3_000;
 /// A replica is silent after this number of election timeouts without an answer.
 const SILENT_TIMEOUTS: usize = 2;
@@ -48,7 +48,7 @@ impl Leadership {
         Some(led)
     }
 
-    /// A tick at the leader. Raft marks a replica as active when it answers, and removes all marks once in an election timeout.
+    /// A tick at the leader. Raft marks a replica as active when the replica answers, and clears all marks once per election timeout.
     pub(super) fn on_tick(&mut self, replicas: &ProgressTracker) {
         self.unanswered.retain(|id, _| replicas.get(*id).is_some());
         for (id, progress) in replicas.iter() {
@@ -62,7 +62,7 @@ impl Leadership {
         self.unanswered.get(&replica).is_some_and(|ticks| *ticks >= SILENT_TIMEOUTS * election_ticks)
     }
 
-    /// Whether to check the leases now. A gap since the last check means that this process was paused, or that the clock was set
+    /// Whether to check the leases now. A long gap since the last check means that this process was paused, or that the clock was set
     /// forward. The nodes are alive then, but their renewals have not been processed yet.
     pub(super) fn is_lease_check_due(&mut self, now: Millis) -> bool {
         let gap = now.since(self.leases_checked);

@@ -6,7 +6,7 @@
 //! 3. It waits until the rows include every entry that was committed when the read arrived, and all earlier writes of the same
 //!    client.
 //!
-//! Invariants: reads of one round move on together; no read is lost; a replica that loses the leadership returns all of them.
+//! Invariants: reads of one round move on together; no read is lost; a replica that loses the leadership returns all waiting reads.
 
 use std::collections::VecDeque;
 
@@ -50,7 +50,7 @@ impl PendingRead {
 struct Written {
     taken: u64,
     proposed: u64,
-    /// Entries that were not passed to the disk yet: the number of the last write in each, and its index.
+    /// Entries that were not passed to the disk yet: the number of the last write in each entry, and the entry's index.
     entries: VecDeque<(u64, u64)>,
     /// The last write of each client that may not have been passed to the disk yet.
     last_of: SortedMap<ClientId, u64>,
@@ -61,10 +61,11 @@ struct Written {
 pub(super) struct Reads {
     pub(super) lease: ReadLease,
     pub(super) cache: ValueCache,
-    /// The subscriptions that the disk has not answered. No cached value may overtake them: its reader would rely on their changes.
+    /// The number of subscriptions that the disk has not answered. No cached value may overtake a subscription: the value's reader
+    /// would rely on that subscription to report later changes.
     pub(super) subscribing: usize,
     written: Written,
-    /// Reads of the next round, each with the number of its client's last write before it.
+    /// Reads of the next round. Each read is paired with the number of the last write that its client sent before the read.
     waiting: Vec<(u64, PendingRead)>,
     /// By round: the highest log index that its reads need, and the reads.
     confirming: SortedMap<u64, (u64, Vec<PendingRead>)>,
@@ -117,7 +118,7 @@ impl Reads {
         }
     }
 
-    /// Starts a round for all reads that have their earlier writes in an entry. Returns its number.
+    /// Starts a round for the waiting reads, except those that follow a write that is not in an entry yet. Returns the round's number.
     pub(super) fn begin_round(&mut self) -> Option<u64> {
         let proposed = self.written.proposed;
         if self.confirming.len() >= ROUNDS_MAX || !self.waiting.iter().any(|(after, _)| *after <= proposed) {
@@ -139,7 +140,7 @@ impl Reads {
         Some(self.rounds)
     }
 
-    /// A majority has confirmed a round: its reads need rows of at least `index`.
+    /// A majority has confirmed a round. Its reads need rows that include the entries up to `index`.
     pub(super) fn on_confirmed(&mut self, round: u64, index: u64) {
         if let Some((needed, asked)) = self.confirming.remove(&round) {
             self.confirmed.push_back((index.max(needed), asked));

@@ -1,17 +1,19 @@
-//! Read leases: for a few milliseconds after a round of confirmation, the leader answers reads without another one (Ongaro's thesis, 6.4.1).
+//! Read leases: for a few milliseconds after a round of confirmation, the leader answers reads without a new round
+//! (Ongaro's thesis, 6.4.1).
 //!
 //! 1. The heartbeats of a round carry the length of the lease.
-//! 2. A replica that receives one gives a *promise*: for a little longer than the lease, it sends no vote and no request for votes.
-//! 3. Once a majority has answered, the leader has a lease. It counts from the start of the round.
+//! 2. A replica that receives such a heartbeat gives a *promise*: for a little longer than the lease, it sends no vote and no request
+//!    for votes.
+//! 3. Once a majority has answered, the leader has a lease. The lease counts from the start of the round.
 //!
-//! Each later leader needs a vote from that majority, so it is elected after the end of the lease. The leader needs no promise: its own vote
-//! ends its term. The thesis uses the election timeout as the lease. These leases are much shorter, since followers elect at once when the
-//! leader's process ends.
+//! Each later leader needs a vote from that majority, so it is elected only after the lease has ended. The current leader needs no
+//! promise: if it votes, its term ends. The thesis uses the election timeout as the lease. The leases here are much shorter, since
+//! followers elect a new leader at once when the leader's process ends.
 //!
 //! Invariants:
-//! - A lease ends with its term. A change of the members ends it, too, until a majority of the new ones answers a round.
+//! - A lease ends with its term. A membership change also ends the lease, until a majority of the new members answers a round.
 //! - A replica opens with a promise, since it may have given one before a crash.
-//! - The leader's clock is at most 20 % slower than the followers' timers. It continues while the process is paused.
+//! - The leader's clock is at most 20 % slower than the followers' timers. That clock keeps running while the process is paused.
 
 use raft::eraftpb::{Message, MessageType};
 
@@ -77,7 +79,7 @@ impl ReadLease {
     }
 }
 
-/// The promise of a replica, and the messages that wait for its end.
+/// The promise of a replica, and the messages that wait until the promise ends.
 #[derive(Default)]
 pub(super) struct Promise {
     /// The number of promises so far.
@@ -86,12 +88,12 @@ pub(super) struct Promise {
     needs_timer: bool,
     /// The longest lease so far, so that a promise never ends before an earlier one.
     lease_ms: u16,
-    /// The latest vote or request for each replica.
+    /// The latest vote or vote request, by the replica that it is addressed to.
     held: SortedMap<u64, Message>,
 }
 
 impl Promise {
-    /// Covers a lease of this length that has started before now.
+    /// Gives a promise that covers a lease of `lease_ms` that has already started.
     pub(super) fn give(&mut self, lease_ms: u16) {
         if lease_ms > 0 {
             self.number += 1;
@@ -118,7 +120,7 @@ impl Promise {
             return None;
         }
         self.needs_timer = false;
-        // One millisecond for the resolution of the leader's clock, and a quarter for its rate.
+        // Add one millisecond for the resolution of the leader's clock, and a quarter of the sum for a leader's clock that runs slow.
         let after_ms = ((u64::from(self.lease_ms) + 1) * 5).div_ceil(4);
         Some(ReplicaEffect::Timer { number: self.number, after_ms })
     }
@@ -148,7 +150,7 @@ impl ReplicaCore {
         let _ = self.raw.step(message);
     }
 
-    /// Whether the lease covers all reads that have arrived. Renews it after half of its time.
+    /// Whether the lease covers all reads that have arrived. Renews the lease once half of its time has passed.
     pub(super) fn use_lease(&mut self) -> bool {
         let lease = &self.reads.lease;
         let now = self.clock.now();

@@ -3,10 +3,10 @@
 //! 1. Messages of a leader, at once.
 //! 2. Entries and votes that must be durable.
 //! 3. Committed entries.
-//! 4. Messages of other roles, once everything before is durable.
+//! 4. Messages of other roles, once everything before them is durable.
 //!
-//! Answers to heartbeats are the exception. They confirm no entry and no vote, so they need not wait for the disk. Otherwise one slow write
-//! of a majority would make the leader step down.
+//! Answers to heartbeats are the exception. They confirm no entry and no vote, so they need not wait for the disk. If they waited, one
+//! slow write at a majority of the replicas would make the leader step down.
 
 use bytes::Bytes;
 use raft::{
@@ -112,7 +112,7 @@ impl ReplicaCore {
         self.pending.iter().any(|pending| pending.entries > 0)
     }
 
-    /// Encodes the next entry, and returns how many of the oldest writes it contains. They stay in the queue for now.
+    /// Encodes the next entry, and returns how many of the oldest writes it contains. Those writes stay in the queue for now.
     fn encode_batch(&mut self) -> Result<Option<(usize, Vec<u8>)>, ReplicaFailed> {
         let mut bytes = 0;
         let mut take = 0;
@@ -257,7 +257,7 @@ impl ReplicaCore {
         for message in messages {
             let to = ReplicaId(message.to);
             if message.get_msg_type() == MessageType::MsgSnapshot {
-                // Raft must not be called within a ready. It gets the report of a failure afterwards.
+                // Raft must not be called while a `Ready` is processed, so a failed transfer is reported to Raft afterwards.
                 self.transfers.start(to, self.raw.raft.term, message, effects);
             } else if let Some(message) = self.elections.promise.hold(message) {
                 effects.push(ReplicaEffect::Send { to, message: PeerMessage::Raft(Box::new(message)) });
@@ -270,7 +270,7 @@ impl ReplicaCore {
         committed: Vec<Entry>,
         effects: &mut Vec<ReplicaEffect>,
     ) -> Result<(), ReplicaFailed> {
-        // A deliberate mistake may have applied some of these before.
+        // A deliberate mistake (`Fault`) may already have applied some of these entries.
         let committed: Vec<Entry> = committed.into_iter().filter(|entry| entry.index > self.position.index).collect();
         let Some(last) = committed.last() else { return Ok(()) };
         self.position.index = last.index;

@@ -37,8 +37,8 @@ pub struct ReplicaStatus {
     pub work: ReplicaWork,
 }
 
-/// Whether a group stays available without the member `leaving`: most other voters have all committed entries. The arguments are
-/// those of the leader's [`ReplicaStatus`].
+/// Whether a group stays available without the member `leaving`: most other voters have all committed entries. The other arguments are
+/// fields of the leader's [`ReplicaStatus`].
 #[must_use]
 pub fn can_spare(leaving: ReplicaId, voters: &[ReplicaId], matched: &[(ReplicaId, u64)], committed: u64) -> bool {
     let mut others = 0;

@@ -1,9 +1,9 @@
-//! Small values of users that were read lately. The leader answers from them without a round trip to its disk thread.
+//! A cache of recently read, small values of users. The leader answers from it without a round trip to its disk thread.
 //!
 //! The disk reports each value that it reads, and each key that it changes afterwards, in order.
 //!
 //! Invariants:
-//! - A cached value is that of the tables at the last entry that the disk has reported as applied.
+//! - A cached value equals the value in the tables at the last entry that the disk has reported as applied.
 //! - The cache has at most [`SETS`] × [`WAYS`] rows of [`ROW_BYTES_MAX`]: 16 MiB.
 
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::tables::{keys, KeyValueRead, Read, Reply};
 
 const SETS: usize = 4_096;
-/// The rows in a set. A new one replaces the oldest.
+/// The number of rows in a set. A new row replaces the oldest.
 const WAYS: usize = 4;
 /// The maximum size of a row's key and value.
 const ROW_BYTES_MAX: usize = 1_024;
@@ -22,7 +22,7 @@ type CachedRow = (Bytes, Option<Bytes>);
 
 #[derive(Default)]
 pub(super) struct ValueCache {
-    /// Empty until the first value.
+    /// Empty until the first value is inserted.
     sets: Vec<Vec<CachedRow>>,
     /// The buffer for the row key of a read.
     row: Vec<u8>,

@@ -1,6 +1,6 @@
-//! The rows that belong to one replica alone: their keys and encodings, initialization, and the checks when it is opened.
+//! The rows that belong to one replica alone: their keys and encodings, initialization, and the checks when the replica is opened.
 //!
-//! A log without its acknowledged entries is an error. Tables that lag behind the log are not: the entries are applied again.
+//! A log that lacks acknowledged entries is an error. Tables that lag behind the log are no error: the entries are applied again.
 
 use bytes::Bytes;
 use protobuf::Message as _;

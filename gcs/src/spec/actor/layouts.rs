@@ -1,7 +1,7 @@
 //! Reads an [`ActorSpec`] in both of its stored layouts.
 //!
-//! The second layout has `overflow` in the middle. Records of both have version 1, and one store can contain both. Only the number of
-//! fields tells them apart.
+//! The second layout has `overflow` in the middle. Records of both layouts have version 1, and one store can contain both. Only the
+//! number of fields tells them apart.
 
 use std::{fmt, sync::Arc};
 
@@ -58,7 +58,7 @@ struct SecondLayout {
     owner: Option<ActorLocation>,
 }
 
-/// The fields of either layout, as those of the second one.
+/// Presents the fields of either layout as the fields of the second layout.
 struct WithOverflow<A> {
     fields: A,
     is_first_layout: bool,

@@ -1,4 +1,4 @@
-//! Converts errors of RocksDB, which are plain text. Unknown ones count as failures of the device.
+//! Converts errors of RocksDB, which are plain text. Unknown errors count as failures of the device.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use rocksdb::ErrorKind;
 
 use super::super::{Column, StoreError, Unusable};
 
-/// The error of the operating system.
+/// Recovers the error of the operating system from RocksDB's message.
 fn system_error(message: String) -> io::Error {
     let known = [
         ("No space left on device", io::ErrorKind::StorageFull),
@@ -35,7 +35,7 @@ pub(super) fn is_stall(error: &rocksdb::Error) -> bool {
     error.kind() == ErrorKind::Incomplete && error.as_ref().contains("Write stall")
 }
 
-/// The error for a write after one that failed with `kind`.
+/// The error for a write that is refused because an earlier write failed with `kind`.
 pub(super) fn refusal(kind: io::ErrorKind) -> StoreError {
     let source = io::Error::new(kind, "an earlier write failed; open the store anew");
     StoreError::Io { column: Column::Meta, source }

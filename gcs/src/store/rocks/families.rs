@@ -1,10 +1,10 @@
 //! Maps columns to column families of RocksDB.
 //!
 //! A replica's own column has one family. A shared column has a family in each of two generations, such as `nodes@0` and `nodes@1`.
-//! Readers see the current generation; the other one is the stage. So a stage is installed by changing one key, however many rows
-//! it has. A missing family counts as empty.
+//! Readers see the current generation; the other generation is the stage. So installing a stage changes only one key, however many rows
+//! the stage has. A missing family counts as empty.
 //!
-//! Invariant: only [`Families::switch`] changes the current generation, after that key is durable.
+//! Invariant: only [`Families::switch`] changes the current generation, and only after the key of the generation is durable.
 
 use rocksdb::properties;
 
@@ -75,7 +75,7 @@ impl Families {
     }
 }
 
-/// Drops the family `name` if it contains rows, or did before. An empty family can be used again; dropping it takes some ms.
+/// Drops the family `name` if it contains rows, or once did. An unused family is kept for reuse, since a drop takes a few milliseconds.
 pub(super) fn drop_if_used(db: &mut Db, name: &str) -> Result<(), rocksdb::Error> {
     let Some(family) = db.cf_handle(name) else { return Ok(()) };
     for property in [

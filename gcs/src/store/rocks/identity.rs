@@ -42,18 +42,18 @@ impl StoreIdentity {
         })
     }
 
-    /// The identity of a store with these values, if this build reads its format.
+    /// Decodes the stored `identity`. Fails if this build cannot read the stored `format`.
     pub(super) fn stored(format: &[u8], identity: &[u8]) -> Result<Self, Unusable> {
         let format = format.try_into().map(u32::from_be_bytes);
         let format = format.map_err(|_| Unusable::Damaged("its format is not a number".to_owned()))?;
-        // A newer format may encode identities differently, so it is checked first.
+        // A newer format may encode identities differently, so the format is checked first.
         if format > FORMAT {
             return Err(Unusable::Newer { found: format, supported: FORMAT });
         }
         Self::decoded(identity).ok_or_else(|| Unusable::Damaged("its identity is not three numbers".to_owned()))
     }
 
-    /// Checks that this replica may open the store of `found`.
+    /// Checks that this replica may open a store with the identity `found`.
     pub(super) fn check(self, found: Self) -> Result<(), Unusable> {
         if found.cluster != self.cluster {
             let id = |cluster: u128| format!("{cluster:032x}");

@@ -1,9 +1,9 @@
 //! Opens a store: checks that the folder belongs to this replica, and removes an old stage, a partial installation and views.
 //!
 //! Invariants:
-//! - No file changes in a store of another replica or a newer format.
-//! - A store has the format of this build before this build writes a row, so older builds refuse it.
-//! - A folder with a damaged store is never treated as a new one.
+//! - If a store belongs to another replica or has a newer format, none of its files is changed.
+//! - A store is raised to this build's format before this build writes a row, so older builds refuse the store.
+//! - A folder with a damaged store is never treated as a new store.
 
 use std::{fs, os::unix::fs::DirBuilderExt, path::Path};
 
@@ -39,8 +39,8 @@ pub(super) fn open(path: &Path, identity: StoreIdentity, options: RocksOptions) 
         refuse_remains(path)?;
         database.create_if_missing(true);
         database.create_missing_column_families(true);
-        // To create all families at once is faster than one by one. The default family is listed, too, because it would otherwise
-        // get the unbounded default options of RocksDB.
+        // Creating all families at once is faster than creating them one by one. The default family is listed, too, because it would
+        // otherwise get the unbounded default options of RocksDB.
         let columns = Column::ALL.iter().map(|column| Generation::Even.family(*column));
         columns.chain([DEFAULT_COLUMN_FAMILY_NAME.to_owned()]).collect()
     };
@@ -53,9 +53,9 @@ pub(super) fn open(path: &Path, identity: StoreIdentity, options: RocksOptions) 
     Ok(RocksStore { db, path: path.to_owned(), options, cache, families, dirty: false, failed: None })
 }
 
-/// Reads the identity without the recovery of RocksDB, which rewrites files.
+/// Reads the identity without running RocksDB's recovery, which rewrites files.
 pub(super) fn identity_of(path: &Path) -> Result<StoreIdentity, Unusable> {
-    // The bindings would create a missing folder.
+    // Check the folder first, since the bindings would create a missing folder.
     fs::metadata(path.join(CURRENT_FILE)).map_err(Unusable::Folder)?;
     let options = RocksOptions::default().database().map_err(unusable)?;
     let db = Db::open_cf_for_read_only(&options, path, [DEFAULT_COLUMN_FAMILY_NAME], false).map_err(unusable)?;
@@ -80,7 +80,7 @@ fn refuse_remains(path: &Path) -> Result<(), Unusable> {
     Ok(())
 }
 
-/// Checks the identity, or writes it to a new store. Raises an earlier format. Returns the current generation.
+/// Checks the identity, or writes it to a new store. Raises an earlier format to this build's format. Returns the current generation.
 fn read_head(db: &Db, identity: StoreIdentity) -> Result<Generation, Unusable> {
     let format = db.get(FORMAT_KEY).map_err(unusable)?;
     let found = db.get(IDENTITY_KEY).map_err(unusable)?;

@@ -7,7 +7,7 @@ use super::super::Durability;
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 
-/// A table is rewritten when this many deletions are in a window of rows, or this share of all its rows are deletions.
+/// A table is rewritten if `DELETIONS_MAX` of `DELETIONS_WINDOW` consecutive rows are deletions, or `DELETIONS_RATIO_MAX` of all its rows.
 const DELETIONS_WINDOW: usize = 4_096;
 const DELETIONS_MAX: usize = 2_048;
 const DELETIONS_RATIO_MAX: f64 = 0.3;
@@ -23,7 +23,7 @@ pub struct RocksOptions {
     /// The size of the cache for blocks, indexes and filters of tables.
     pub cache_bytes_max: usize,
     /// The size of the write-ahead log above which rows are written to tables, so that the log can be truncated. It bounds the time
-    /// for opening, when the log is read.
+    /// to open the store, since opening reads the log.
     pub wal_bytes_max: u64,
     /// The maximum number of open table files. About 20 further files are needed.
     pub open_files_max: u16,
@@ -53,13 +53,13 @@ impl RocksOptions {
     /// # Errors
     /// If RocksDB does not know an option that is set by name. This does not happen with the version in use.
     pub(super) fn database(&self) -> Result<Options, rocksdb::Error> {
-        // Two options without functions in the API. Each log contains the end of the previous one, so a missing log is noticed.
-        // Closing writes no tables, since everything is in the log.
+        // These two options have no functions in the API. With the first, each log records the end of the previous log, so a missing log is
+        // noticed. With the second, closing writes no tables, since everything is in the log.
         let named = "track_and_verify_wals=true;avoid_flush_during_shutdown=true";
         let mut options = Options::default().get_options_from_string(named)?;
         // A torn end of the log is truncated. Damage before the end is an error; see also `wal`.
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-        // Rows without a log must be written to tables together: see `persist`.
+        // Rows that bypass the write-ahead log must be written to tables together: see `persist`.
         options.set_atomic_flush(true);
         // There is only one writing thread.
         options.set_allow_concurrent_memtable_write(false);
@@ -95,8 +95,8 @@ impl RocksOptions {
         options.set_block_based_table_factory(&tables);
         options.set_compression_type(DBCompressionType::None);
         options.set_write_buffer_size((self.write_buffer_bytes_max / 4).max(64 * KIB));
-        // Most of the many families are small, so their buffers grow in small steps. A step of each must fit into the limit,
-        // or each write would cause a flush.
+        // Most of the many families are small, so their buffers grow in small steps. The first steps of all families together must fit into
+        // `write_buffer_bytes_max`, or each write would cause a flush.
         options.set_arena_block_size((self.write_buffer_bytes_max / 32).clamp(4 * KIB, 32 * KIB));
         options.set_level_compaction_dynamic_level_bytes(true);
         options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_MAX, DELETIONS_RATIO_MAX);

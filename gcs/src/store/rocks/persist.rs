@@ -1,16 +1,16 @@
-//! Writes rows that are in no log to tables, so that they are durable.
+//! Makes the rows that bypass the write-ahead log durable, by writing them to tables.
 //!
 //! Rebuildable batches and the stage do not use RocksDB's write-ahead log. Two mechanisms ensure that a crash never loses only a
 //! part of a batch:
 //! - All families are written to tables together (`atomic_flush`).
-//! - RocksDB installs a table only after all earlier logs are on the device. When it replays a log, it skips families with tables that
-//!   are newer.
+//! - RocksDB installs a table only after all earlier logs are on the device. When RocksDB replays a log, it skips the families with tables
+//!   that are newer than that log.
 //!
-//! The column of the replica's log is excluded: its rows are in RocksDB's log, and most are deleted before that log is truncated,
-//! so few of them are written twice.
+//! The column of the replica's log is excluded. Its rows are in RocksDB's log, and most of them are deleted before that log is truncated,
+//! so few are written twice.
 //!
-//! Rows need no log of their own, since the Raft log has them. That speeds up writes, and a replica applies up to 24
-//! MiB of entries again when it opens.
+//! Rebuildable rows need no write-ahead log, since they follow from the Raft log. That speeds up writes. In return, a replica applies up to
+//! 24 MiB of entries again when it opens.
 
 use std::{thread, time::Duration};
 
@@ -21,14 +21,14 @@ use super::{
     RocksStore,
 };
 
-/// The interval of the checks whether tables are written.
+/// The interval at which to check whether the tables are written.
 const PERSIST_WAIT: Duration = Duration::from_millis(1);
 
 impl RocksStore {
-    /// Starts to write all rows without a log to tables.
+    /// Starts to write all rows that bypass the write-ahead log to tables.
     pub(super) fn start_persisting(&mut self) -> Result<(), StoreError> {
         self.check_usable()?;
-        // RocksDB itself syncs only the logs that it has closed.
+        // Sync the current log, since RocksDB itself syncs only the logs that it has closed.
         let logged = self.db.flush_wal(true);
         self.note(Column::Log, logged)?;
         loop {
@@ -42,7 +42,7 @@ impl RocksStore {
         }
     }
 
-    /// Waits until these tables are written.
+    /// Waits until the tables that `start_persisting` has begun are written.
     pub(super) fn wait_until_persisted(&mut self) -> Result<(), StoreError> {
         self.check_usable()?;
         loop {
@@ -59,7 +59,7 @@ impl RocksStore {
         }
     }
 
-    /// Writes all rows in memory to tables, and waits for the end if `waits` is set.
+    /// Writes all rows in memory to tables. If `waits` is set, returns only when that is done.
     fn flush(&self, waits: bool) -> Result<(), rocksdb::Error> {
         let mut options = FlushOptions::default();
         options.set_wait(waits);

@@ -1,8 +1,8 @@
 //! Views of the shared state, as checkpoints of RocksDB.
 //!
-//! A checkpoint consists of hard links to tables, which never change. It costs a flush, but no copy. It is a database of its own,
-//! so another thread can read it for any time without an effect on the store. Its folder is removed when the view is dropped, or
-//! when the store is opened again.
+//! A checkpoint consists of hard links to tables, which never change. It costs a flush, but no copy. A checkpoint is a separate database,
+//! so another thread can read it for any length of time without affecting the store. The checkpoint's folder is removed when the view is
+//! dropped, or when the store is opened again.
 
 use std::{
     fs, io,
@@ -48,12 +48,12 @@ struct Folder(PathBuf);
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // After a failure, the next opening removes it.
+        // If this fails, the folder is removed when the store is opened again.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-/// See the module. The order of the fields matters: the database closes before its files are removed.
+/// A view as a checkpoint. The order of the fields matters: the database closes before its files are removed.
 pub(super) struct RocksView {
     db: Db,
     generation: Generation,

@@ -1,8 +1,8 @@
 //! Checks the write-ahead log for damage that RocksDB ignores, before RocksDB reads it.
 //!
 //! RocksDB verifies the checksum of each record. But it interprets a length beyond the end of the file, or zeros in place of a
-//! record, as a torn write, and drops everything after it. A torn write is at the end of the log, so data after it shows damage.
-//! Damage that extends to the end cannot be told from a torn write.
+//! record, as a torn write, and drops everything after that point. A torn write is always at the end of the log, so any later data
+//! shows damage. Damage that extends to the end of the log cannot be distinguished from a torn write.
 //!
 //! The format is described in RocksDB's wiki, "Write Ahead Log File Format". A log has blocks of 32 KiB with records: a masked
 //! CRC-32C of everything after the length (4 bytes), a length (2), a type (1) and the data. Fewer than 7 bytes at the end of a
@@ -20,7 +20,7 @@ const HEADER: usize = 7;
 /// Types of records that contain a batch or a part of one.
 const DATA_TYPES: std::ops::RangeInclusive<u8> = 1..=4;
 
-/// Whether this file name is that of a log.
+/// Whether `file` is named like a write-ahead log.
 pub(super) fn is_log(file: &Path) -> bool {
     let number = file.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
     let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
@@ -46,7 +46,7 @@ pub(super) fn check(folder: &Path) -> Result<(), Unusable> {
     Ok(())
 }
 
-/// The position of a missing record that is followed by others.
+/// The position of a missing record that is followed by other records.
 pub(crate) fn damage(log: &[u8]) -> Option<usize> {
     let end = readable_end(log);
     let has_later_record = (end + 1..log.len()).any(|at| holds_record(log, at));
@@ -57,7 +57,7 @@ pub(crate) fn damage(log: &[u8]) -> Option<usize> {
     }
 }
 
-/// The end of the log as RocksDB reads it, if all checksums are correct. RocksDB reports incorrect ones itself.
+/// The end of the log as RocksDB reads it, if all checksums are correct. RocksDB itself reports incorrect checksums.
 fn readable_end(log: &[u8]) -> usize {
     let mut at = 0;
     while let Some(header) = header(log, at) {

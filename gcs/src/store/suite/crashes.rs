@@ -1,7 +1,7 @@
 //! Checks of what a store contains after a crash.
 //!
-//! Invariants: a store contains a prefix of the applied batches, with all synced ones. The same holds for rebuildable batches and
-//! those that were persisted; and a rebuildable batch implies all batches before it.
+//! Invariants: a store contains a prefix of the applied batches, including all synced batches. It also contains a prefix of the
+//! rebuildable batches, including all persisted batches. If a rebuildable batch survives, all batches before it survive, too.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::store::{Batch, Column, Store};
 /// The key with the number of the last batch, in the first column of a history.
 const COUNT: &[u8] = b"count";
 
-/// The columns that batches change, of both kinds.
+/// The columns that the batches change: both shared columns and a replica's own columns.
 const COLUMNS: &[Column] = &[Column::Meta, Column::Tasks, Column::Log, Column::Raft];
 
 type Rows = BTreeMap<(Column, Bytes), Bytes>;
@@ -91,7 +91,7 @@ impl History {
         self.synced = self.len();
     }
 
-    /// Checks the content after a crash, and returns how many batches it has. The history continues from there.
+    /// Checks the store after a crash, and returns how many batches it contains. The history continues from there.
     ///
     /// # Panics
     /// If the content is not a prefix of the batches, or a synced batch is missing.
@@ -128,7 +128,7 @@ impl History {
 pub struct BothKinds {
     logged: History,
     rebuildable: History,
-    /// For each number of rebuildable batches, the number of logged ones before them.
+    /// For each number of rebuildable batches, the number of logged batches that were applied before the last of them.
     before: Vec<usize>,
     persisting: usize,
 }
