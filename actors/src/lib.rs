@@ -19,8 +19,8 @@
 //!
 //! # Layers
 //!
-//! This crate exports the modules of six crates. A module imports only from modules above it in this table. Between crates the compiler
-//! checks that, and within a crate `tests/tidy/layers.rs`. The node does not depend on the engine, so both compile at the same time.
+//! This crate exports the modules of six crates. A module imports only from modules above it in this table. The compiler checks this
+//! between crates, and `tests/tidy/layers.rs` within a crate. The node does not depend on the engine, so both compile at the same time.
 //!
 //! | crate | module | contents |
 //! |---|---|---|
@@ -52,20 +52,20 @@
 //! |---|---|
 //! | **component** of entities | a part of a host or client that works in steps, such as its journal or its clock |
 //! | **keeper** of hosts | the component of a driver that keeps one host on each node |
-//! | **life**, **keeper** of a plain Actix actor | one state with its context; the part of its host that decides which life may run |
+//! | **life**, **keeper** of a plain Actix actor | one state with its context; the part of a host that decides which life may run |
 //! | **tenure**, **epoch** | the use of a partition's rows by one host; the fencing token of that use |
-//! | **journal**, **ticket** | the group commit of a host; the position of a change in it |
+//! | **journal**, **ticket** | the group commit of a host; the position of a change in the journal |
 //! | **ledger** | the *outbox* (undelivered messages), the *receipts* (messages that have taken effect) and the reminders of a partition |
 //! | **suspect** | a message that may have crashed its process; suspects are retried one at a time |
 //! | **rehearsal** | a call of a workflow with made-up results, which checks that a changed function reaches the stored steps |
-//! | **seat** | the place from which a simulation runs the work of one replica, instead of its threads |
+//! | **seat** | the place from which a simulation runs the work of one replica, in place of the replica's threads |
 //! | **borrower** | a process that has a reference to an object of another owner (Ray) |
 //! | **anchor** | an intermediate result that its owner keeps on its own node, to shorten a recovery |
 //! | **package** | the uploaded folder of a submission, with its program and libraries |
-//! | **fencing** | a node that cannot renew its lease in the control store pauses its workers, and ends them if it was declared dead |
+//! | **fencing** | a node that cannot renew its lease in the control store pauses its workers, and ends them once it is declared dead |
 //! | **managing node** | the node that places and restarts an actor |
 //! | **takeover** | the change of a detached actor's managing node, after the former one is declared dead |
-//! | **session** | an ordered byte stream between two nodes or processes that outlives their connections; it is *suspended* while it has none |
+//! | **session** | an ordered byte stream between two nodes or processes that outlives their connections; *suspended* while disconnected |
 //! | **engine** | `Engine`: the state that the threads of one process share to run tasks |
 //! | **core worker** | `CoreWorker`: the part of a driver or worker that takes part in the cluster (Ray) |
 //! | **CPU permit** | the right of a thread to run tasks; a thread that blocks returns it |
@@ -78,16 +78,17 @@
 //! | **spilled demand** | a demand that a local scheduler gives to the global scheduler (Ray: spillback) |
 //! | **unschedulable** | no node of the cluster can serve the demand now, so it waits for a suitable node |
 //! | **infeasible** | no node can ever serve the demand, so it fails at once. Ray also uses the word for demands that wait for a suitable node |
-//! | **stateful edge** | the dependency of a call on the call before it on the same actor (Ray, OSDI 2018) |
-//! | **helping** | a thread that waits for a task runs it, if it has not started. If all tasks of a worker wait, the worker runs tasks that they have submitted |
+//! | **stateful edge** | the dependency of a call on the previous call of the same actor (Ray, OSDI 2018) |
+//! | **helping** | a thread that waits for an unstarted task runs it. If all tasks of a worker wait, the worker runs their subtasks |
 //! | **held answer** | the answer to a call of an actor with checkpoints, until the checkpoint that covers the call is saved |
-//! | **saved answer** | the results of a call, saved with the checkpoint that covers it. A retry of the call gets them |
-//! | **recipe** | what a task needs to run again: its function, options, small arguments, and the ids of its large ones |
-//! | **heir** | the process that has received a returned or queued reference, and serves its object after the loss of the owner. A *bequest* brings it the value or the call |
+//! | **saved answer** | the results of a call, saved with the checkpoint that covers the call. A retry of the call gets these results |
+//! | **recipe** | what a task needs to run again: its function, options, small arguments, and the ids of its large arguments |
+//! | **heir** | the process that has received a returned or queued reference, and serves its object after the loss of the owner |
+//! | **bequest** | a message that brings an heir the value of an object, or the call that computes the object |
 //! | **orphan** | an object of an owner that has ended |
 //! | **fingerprint** | a hash of the function and arguments of an object's task, or of the value of a `put`. It identifies the object in another run of its creator |
 //! | **locator** | the id, size, owner and first location of a remote object |
-//! | **abandoned lease** | a lease that tasks may still use after its owner is lost, or has lost the worker |
+//! | **abandoned lease** | a lease that tasks may still use after its owner is lost, or after the owner has lost the worker |
 //! | **retired worker** | a worker that gets no more tasks: its actor has ended, or its lease was abandoned. It exits when nothing needs it |
 //! | **shared mapping** | gives a process access to an object in the shared memory of another node on the same machine, without a copy |
 //! | **incarnation** | the number of times that an actor has been restarted; writes of an older incarnation are refused |

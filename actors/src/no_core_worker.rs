@@ -1,7 +1,7 @@
-//! Stands for the core worker without the feature `cluster`.
+//! Replaces the core worker in builds without the feature `cluster`.
 //!
-//! It lists what the API needs of a core worker, on types that have no values. [`CoreWorker::of`] always gives `None`, so the compiler
-//! removes the branches for a cluster, and those need no `cfg`.
+//! This module lists what the API needs of a core worker, on uninhabited types. [`CoreWorker::of`] always returns `None`, so the
+//! compiler removes the branches for a cluster, and those branches need no `cfg`.
 
 use std::{any::Any, io, num::NonZeroU64, sync::Arc, time::Duration};
 
@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// Gives a type without values these methods.
+/// Implements the given methods for an uninhabited type.
 macro_rules! unreachable_methods {
     ($name:ident { $(fn $method:ident($($parameter:ty),*) $(-> $result:ty)?;)* }) => {
         #[allow(clippy::must_use_candidate, clippy::missing_errors_doc)]
@@ -198,7 +198,7 @@ pub mod neighbours {
     }
 }
 
-/// No object is computed again, so none has a fingerprint.
+/// Without a cluster, no object is computed again, so no object has a fingerprint.
 #[derive(Default)]
 pub struct FingerprintHasher(std::hash::DefaultHasher);
 
@@ -236,7 +236,7 @@ impl FingerprintHasher {
     }
 }
 
-/// No thread reads from a node.
+/// Without a cluster, no thread reads from a node.
 pub mod user_code {
     #[inline]
     pub fn is_node_reader() -> bool {

@@ -1,4 +1,4 @@
-//! The keeper of an actor without a supervisor: it restarts the actor after its back-off, up to its limit.
+//! The keeper of an actor without a supervisor: restarts the actor after a back-off, up to the actor's limit of restarts.
 
 use std::{
     cell::{Cell, RefCell},
@@ -15,7 +15,7 @@ use crate::host::{Admission, Crash, Keeper, LifeStage, Wanted};
 pub(crate) struct Alone {
     restarts: RefCell<RestartCounter>,
     wanted: Cell<Wanted>,
-    /// The time of the first crash, from which the times of `restarts` count.
+    /// The time of the first crash. The times in `restarts` are relative to it.
     began: Cell<Option<Instant>>,
     backoff: RefCell<Option<Pin<Box<Sleep>>>>,
 }
@@ -56,7 +56,7 @@ impl Keeper for Alone {
         match crash.stage {
             LifeStage::Starting => restarts.on_failed_start(now),
             LifeStage::Started => {}
-            // A row of bad messages must not delay the good ones by a growing back-off.
+            // The back-off must not grow over a series of bad messages, since that would delay the good messages.
             LifeStage::InFirstMessage | LifeStage::HasServed => restarts.on_served(),
         }
         let Some(due) = restarts.on_crash(now) else {

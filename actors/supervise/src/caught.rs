@@ -7,7 +7,7 @@ use actix::{
 
 use crate::host;
 
-/// The result of a handler with [`catch_panic`]. `R` is the result that the handler had before.
+/// The result of a handler with [`catch_panic`]. `R` is the result type that the handler would have without `catch_panic`.
 #[derive(Debug)]
 pub struct Caught<R>(Option<R>);
 

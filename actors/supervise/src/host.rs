@@ -8,8 +8,8 @@
 //! | [`Keeper`] | decides which life may run: a counter of restarts, a supervisor, or the runtime of `actinic` |
 //! | `Body` | has the types of the actor: its state, context and mailbox |
 //!
-//! There are two bodies, because an Actix context closes its mailbox when it is dropped. An actor without a factory has one life, so
-//! `single` gives the mailbox to Actix. For an actor with a factory, `repeated` keeps the mailbox, and lends its messages to each life.
+//! There are two bodies, because an Actix context closes its mailbox when the context is dropped. An actor without a factory has one
+//! life, so `single` gives the mailbox to Actix. For an actor with a factory, `repeated` keeps the mailbox, and feeds each life from it.
 //!
 //! Invariants:
 //! - Any panic of the actor ends its life: in the factory, a hook, a handler, a timer or a stream. That is a *crash*.
@@ -47,7 +47,7 @@ pub use self::{
 /// How long the hook `stopping` can delay a requested stop with `Running::Continue`.
 const CONTINUE_MAX: Duration = Duration::from_secs(3);
 
-/// What a host needs of an actor, without its type. A method that runs code of the actor may panic.
+/// What a host needs of an actor, with the actor's type erased. A method that runs code of the actor may panic.
 trait Body {
     /// Creates the state and its context.
     fn begin(&mut self, is_restart: bool);
@@ -63,13 +63,13 @@ trait Body {
     fn discard(&mut self);
     /// Drops the state and its context as Actix does when its arbiter stops.
     fn abandon(&mut self);
-    /// Drops the waiting messages, and returns their number. `cx` is woken by the next one.
+    /// Drops the waiting messages, and returns their number. `cx` is woken by the next message.
     fn refuse_messages(&mut self, cx: &mut Context<'_>) -> usize;
-    /// Whether the actor has begun to end, and no other life is needed for that reason.
+    /// Whether the actor has begun to end, so that it needs no further life.
     fn is_stopping(&mut self) -> bool;
     fn has_address(&self) -> bool;
     fn has_messages(&self) -> bool;
-    /// Whether a `ctx.wait` keeps the actor from its mailbox.
+    /// Whether a `ctx.wait` keeps the actor from reading its mailbox.
     fn is_blocked(&self) -> bool;
 }
 
@@ -88,7 +88,7 @@ fn is_over(timer: &mut Timer, cx: &mut Context<'_>) -> bool {
     timer.as_mut().poll(cx).is_ready()
 }
 
-/// Runs the lives of one actor. It is ready when the actor has ended.
+/// Runs the lives of one actor. This future is ready when the actor has ended.
 pub struct Host {
     body: Box<dyn Body>,
     record: Arc<Record>,
@@ -133,20 +133,20 @@ impl Host {
         }
     }
 
-    /// Runs the factory before the first poll, so that its settings apply to the first messages.
+    /// Runs the factory before the first poll, so that the settings that the factory makes apply to the first messages.
     pub fn prepare(&mut self) {
         self.early_panic = self.keeper.run(&mut || self.body.begin(false)).err();
         self.phase = Phase::Prepared;
     }
 
-    /// Whether the actor has no message, and has answered all.
+    /// Whether no message is waiting, and the actor has answered every message that it has taken.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let is_blocked = self.body.is_blocked() && self.stops.pause.is_none();
         !is_blocked && !self.body.has_messages() && !self.keeper.has_open_answers()
     }
 
-    /// Whether a life runs that needs a poll only for its timers and sockets.
+    /// Whether a life is running and needs a poll only for its timers and sockets.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         let is_serving = self.has_life() && !self.record.has_crashed();
@@ -166,7 +166,7 @@ impl Host {
         self.body.has_messages()
     }
 
-    /// Whether the last life has crashed, and was not stopping on request.
+    /// Whether the last life has crashed, other than during a requested stop.
     #[must_use]
     pub fn has_failed(&self) -> bool {
         self.record.has_crashed() && self.grace.is_none()
@@ -241,7 +241,7 @@ impl Host {
         }
         let has_resumed = self.resume()?;
         if has_resumed {
-            // An actor that stops in `started` must not keep its thread.
+            // Yield instead of looping, so that an actor that stops in `started` cannot occupy its thread.
             cx.waker().wake_by_ref();
             return Ok(Poll::Pending);
         }
@@ -270,7 +270,7 @@ impl Host {
         Ok(has_resumed)
     }
 
-    /// Stops the context of a closed actor, once it has answered its messages. Returns whether that time has just come.
+    /// Stops the context of a closed actor, once the actor has answered its messages. Returns whether this call has begun the stop.
     fn begin_requested_stop(&mut self) -> bool {
         let is_due = self.grace.is_none() && self.keeper.is_closing() && self.is_idle();
         if is_due {
@@ -290,7 +290,7 @@ impl Host {
         Poll::Ready(())
     }
 
-    /// Ends the crashed life. Returns whether another one may be needed.
+    /// Ends the crashed life. Returns whether another life may be needed.
     fn on_crash(&mut self, panic: Option<Panic>) -> bool {
         let ends_at_stop = self.rules.runs_hooks_after_panic && matches!(self.rules.after_stop, AfterStop::End);
         if self.grace.is_some() || (ends_at_stop && self.body.is_stopping()) {
@@ -309,7 +309,7 @@ impl Host {
         if !self.record.has_started() && self.patience.is_none() {
             self.patience = self.rules.patience.map(|patience| Box::pin(sleep(patience)));
         }
-        // Without an address, messages may still be waiting. Each life that takes one makes progress.
+        // Even without an address, messages may still be waiting. Restarts continue as long as each life takes a message.
         let is_needed = self.rules.restarts_without_address || self.body.has_address();
         (is_needed && !self.keeper.is_closing()) || self.record.taken() > 0
     }
@@ -328,7 +328,7 @@ impl Host {
         self.keeper.on_life_over();
     }
 
-    /// Whether an actor without a state can end before its back-off does.
+    /// Whether an actor without a state can end without waiting for the end of its back-off.
     fn needs_no_further_life(&self) -> bool {
         let has_nothing_to_do = self.record.has_crashed() && !self.body.has_messages();
         self.keeper.is_closing() && (has_nothing_to_do || self.rules.is_relayed)
@@ -347,7 +347,7 @@ impl Host {
         }
     }
 
-    /// Runs code of the actor after which the state is dropped anyway.
+    /// Runs code of the actor, and only logs a panic, since the state is dropped afterwards anyway.
     fn contain(&mut self, place: &str, code: fn(&mut dyn Body)) {
         if let Err(panic) = self.keeper.run(&mut || code(&mut *self.body)) {
             self.warn(&format!("{panic} ({place})"));

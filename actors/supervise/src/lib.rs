@@ -68,7 +68,7 @@ pub use self::{
     supervisor::{Supervisor, SupervisorBuilder},
 };
 
-/// Starts an actor that ends in order after a panic. It takes the place of `actor.start()`.
+/// Starts an actor that ends in an orderly way after a panic. This function takes the place of `actor.start()`.
 ///
 /// Use it for an actor that cannot be created again, such as one that owns a socket. After a panic, `stopping` and `stopped` run, the actor
 /// ends, and each waiting `send` fails.
@@ -149,13 +149,13 @@ pub fn create<A: Actor<Context = Context<A>>>(create: impl FnOnce(&mut Context<A
 
 /// Starts an actor that restarts after a panic, with a new state from `factory`. The address and the waiting messages remain.
 ///
-/// The actor ends as in Actix: at `ctx.stop()`, with a stream, or without an address and a future. The [crate's page](crate) has an
-/// example.
+/// The actor ends as in Actix: at `ctx.stop()`, at the end of a stream, or when it has neither an address nor a future. The
+/// [crate's page](crate) has an example.
 ///
-/// Work that is ready at the same moment, such as a due timer and a `ctx.wait`, can run in another order than in Actix.
+/// Work that is ready at the same moment, such as a due timer and a `ctx.wait`, can run in a different order than in Actix.
 ///
-/// If `factory` or `started` panics, each waiting message is dropped, so its `send` fails at once. So are further messages until the
-/// next attempt, which follows after a [back-off](SpawnOptions::backoff).
+/// If `factory` or `started` panics, each waiting message is dropped, so its `send` fails at once. Further messages are dropped, too,
+/// until the next attempt, which follows after a [back-off](SpawnOptions::backoff).
 ///
 /// A subscription of `actix-broker` belongs to the address, and cannot be cancelled. So subscribe once, and not in `started`:
 ///
@@ -195,8 +195,8 @@ pub fn restartable<A: Actor<Context = Context<A>>>(factory: impl FnMut(&mut Cont
 
 /// Starts an actor that restarts after a panic and after `ctx.stop()`. It takes the place of `actix::Supervisor::start`.
 ///
-/// As in Actix, `ctx.stop()` and the end of a stream restart the actor with the same state, as long as it has an address. So this is
-/// for an actor that connects again, not for a session that must end.
+/// As in Actix, `ctx.stop()` and the end of a stream restart the actor with the same state, as long as it has an address. So use this
+/// function for an actor that reconnects, not for a session that must end.
 ///
 /// ```
 /// use actix::prelude::*;

@@ -16,7 +16,7 @@ use crate::{
     Supervisor,
 };
 
-/// Sets how often and how soon an actor restarts, and where it runs. By default it restarts after each panic, without a limit.
+/// Sets how often and how soon an actor restarts, and where it runs. By default an actor restarts after each panic, without a limit.
 ///
 /// ```
 /// use std::time::Duration;
@@ -69,7 +69,7 @@ impl SpawnOptions {
         Self::default()
     }
 
-    /// The maximum number of restarts after a panic; -1 means no limit. At the next panic the actor ends, and each `send` fails.
+    /// The maximum number of restarts after a panic; -1 means no limit. A panic beyond the limit ends the actor, and each `send` fails.
     pub fn max_restarts(mut self, times: impl Into<i64>) -> Self {
         self.max_restarts = ActorSpec::of_max_restarts(times.into()).limit.max_restarts;
         self
@@ -84,7 +84,7 @@ impl SpawnOptions {
     /// The kinds of end after which the actor restarts.
     ///
     /// With `Never`, a panic ends the actor. With `Never` or `OnFailure`, an actor of [`supervise`](Self::supervise) also ends at
-    /// `ctx.stop()`; its default is `Always`. The other functions never restart an actor that has stopped.
+    /// `ctx.stop()`; the default for such an actor is `Always`. The other functions never restart an actor that has stopped.
     pub fn restart_policy(mut self, policy: RestartPolicy) -> Self {
         self.policy = Some(policy);
         self
@@ -92,7 +92,7 @@ impl SpawnOptions {
 
     /// The wait before a restart. By default it doubles from 1 ms to 30 s while the actor panics before its first message.
     ///
-    /// If this is set, [`supervise`](Self::supervise) also waits after `ctx.stop()`. Otherwise it restarts at once then, as Actix does.
+    /// If this is set, [`supervise`](Self::supervise) also waits after `ctx.stop()`. Otherwise that restart is immediate, as in Actix.
     pub fn backoff(mut self, backoff: Backoff) -> Self {
         self.backoff = Some(backoff);
         self
@@ -179,7 +179,7 @@ fn spawn<A: Actor<Context = Context<A>>>(plan: Plan<A>, keeper: Box<dyn Keeper>)
 
 /// Starts an actor on another arbiter. [`SpawnOptions::in_arbiter`] returns it.
 ///
-/// Its closures run on that arbiter, so the actor itself need not be `Send`.
+/// The closures run on that arbiter, so the actor itself need not be `Send`.
 ///
 /// ```
 /// # use actix::prelude::*;

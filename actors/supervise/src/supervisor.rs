@@ -66,18 +66,18 @@ use self::{
 /// A supervisor allows five restarts within ten seconds. At the next panic it restarts all its actors, and after five such rounds it
 /// ends with them. If bad messages are ordinary, raise its [`limit`](SupervisorBuilder::limit).
 ///
-/// The actors may run on any arbiters, but only those of one arbiter stop and start in order. A group restarts once all its actors have
-/// stopped.
+/// The actors may run on any arbiters, but only actors on the same arbiter stop and start in order. A group restarts once all its actors
+/// have stopped.
 ///
-/// The tree itself is an Actix actor on the arbiter that has started its top supervisor, and all its actors end with that arbiter. A
-/// supervisor stays in its tree until it [is stopped](Self::stop), also after this value is dropped.
+/// The tree itself is an Actix actor on the arbiter that has started the top supervisor. All actors of the tree end with that arbiter.
+/// A supervisor stays in its tree until it [is stopped](Self::stop), even after this value is dropped.
 #[derive(Clone)]
 pub struct Supervisor {
     tree: Addr<Tree>,
-    /// Set by the tree, before it handles any message that was sent through this value.
+    /// The tree sets the id before it handles any message that was sent through this value.
     id: Arc<OnceLock<SupervisorId>>,
     alive: Weak<Alive>,
-    /// Its sender is dropped with `alive`.
+    /// The sender of this channel is dropped with `alive`.
     end: watch::Receiver<()>,
 }
 
@@ -135,12 +135,14 @@ impl SupervisorBuilder {
         self
     }
 
-    /// The number of restarts of its actors before the supervisor fails itself. The default is five within ten seconds.
+    /// How many restarts of its actors the supervisor allows before it fails. The default is five within ten seconds.
     ///
-    /// Its parent then restarts it with all its actors, and counts that towards its own limit. A top supervisor restarts in this way
-    /// at most five times within ten seconds, and never with a limit from [`RestartLimit::in_all`]. Then it [ends](Supervisor::ended).
+    /// A parent restarts a failed supervisor with all its actors, and counts that restart towards the parent's own limit. A top supervisor
+    /// restarts in this way at most five times within ten seconds, and then [ends](Supervisor::ended). With a limit from
+    /// [`RestartLimit::in_all`], a top supervisor ends at its first failure.
     ///
-    /// The back-off of an actor that never starts outgrows a short window. To give up on such an actor, use `RestartLimit::in_all`.
+    /// If an actor never starts, its growing back-off keeps it below the limit of a short window. To give up on such an actor, use
+    /// `RestartLimit::in_all`.
     pub fn limit(mut self, limit: RestartLimit) -> Self {
         self.spec.limit = limit;
         self

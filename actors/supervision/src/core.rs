@@ -10,8 +10,8 @@
 //! An event costs O(log n) in the number of actors, plus its effects. An idle actor needs one table entry, and shares its spec with
 //! its class.
 //!
-//! **Links and watches.** A link fires at each failure of its actor, and if the actor dies abnormally while it is down. The linked
-//! actor is stopped, counts as failed, and is treated by its own policy. If it traps exits, it is only notified. A stop that a
+//! **Links and watches.** A link fires at each failure of either actor, and if that actor dies abnormally while it is down. The linked
+//! actor is stopped, counts as failed, and is treated by its own policy. A linked actor that traps exits is only notified. A stop that a
 //! supervisor orders, for a restart or at the end, is not a failure. A watch reports the final death, once. Links and watches end
 //! with either actor.
 
@@ -64,7 +64,7 @@ pub struct SupervisionCore {
 }
 
 impl SupervisionCore {
-    /// Takes the ids of supervisors from the range with this index. So a supervisor of another core is unknown to this one.
+    /// Takes the ids of supervisors from the range with this index, so that this core does not mistake another core's ids for its own.
     #[must_use]
     pub fn with_id_range(mut self, index: u32) -> Self {
         self.tree.next += u64::from(index) << SupervisorId::RANGE_BITS;
@@ -97,7 +97,7 @@ impl SupervisionCore {
         actors
     }
 
-    /// The number of dead actors that are remembered. Older ones are unknown.
+    /// The number of dead actors that are remembered. Actors that died earlier are unknown.
     pub const GRAVES_MAX: usize = 65_536;
 
     /// An empty tree. The root restarts actors one for one, each within its own limit. `root.limit` is the number of failures that
@@ -205,7 +205,7 @@ impl SupervisionCore {
         }
     }
 
-    /// Links two actors: if one fails, the other one is stopped, or notified if it traps exits.
+    /// Links two actors: if one fails, the other is stopped, or only notified if it traps exits.
     ///
     /// # Errors
     /// If both are the same, or one is dead or unknown.
@@ -241,8 +241,8 @@ impl SupervisionCore {
         self.links.remove(one.min(other), one.max(other))
     }
 
-    /// Notifies `watcher` once of the death of `watched`, at once if it is dead already. Watching twice has no further effect. The
-    /// watcher may be an actor of another node, which is unknown here.
+    /// Notifies `watcher` once of the death of `watched`; immediately if `watched` is dead already. Watching twice has no further effect.
+    /// The watcher may be an actor of another node, and so unknown to this core.
     ///
     /// # Errors
     /// If both are the same, `watched` is unknown, or `watcher` is dead.
@@ -280,7 +280,7 @@ impl SupervisionCore {
     pub fn on_exit(&mut self, now: Duration, actor: MemberId, exit: Exit, effects: &mut Vec<Effect>) {
         let Some(member) = self.tree.members.get_mut(&actor) else { return };
         if member.phase == Phase::Starting {
-            // The time of a constructor that fails does not count as a life.
+            // The time spent in a failing constructor does not count as a life, so it does not reset the back-off.
             member.record.get_or_insert_default().streak.started(now);
         }
         match member.phase {
@@ -291,7 +291,7 @@ impl SupervisionCore {
         self.arm(effects);
     }
 
-    /// `actor` has completed a call since its last start: its next restart waits no longer than the first one.
+    /// `actor` has completed a call since its last start, so its back-off is reset.
     pub fn on_served(&mut self, actor: MemberId) {
         if let Some(member) = self.tree.members.get_mut(&actor) {
             member.record.get_or_insert_default().streak.end();
@@ -335,8 +335,8 @@ impl SupervisionCore {
         true
     }
 
-    /// Stops `actor` because of `origin`, an actor of another process. `actor` counts as failed, unless `origin` equals `actor`, which
-    /// means that its supervisor restarts its group.
+    /// Stops `actor` because of `origin`, an actor of another process. `actor` then counts as failed. As an exception, `origin == actor`
+    /// means that the actor's supervisor restarts the group, which is not a failure.
     pub fn stop_for(&mut self, actor: MemberId, origin: MemberId, effects: &mut Vec<Effect>) {
         if self.tree.members.get(&actor).is_some_and(|member| member.phase.is_up()) {
             self.request_stop(actor, Fate::Linked(origin), effects);
@@ -364,8 +364,8 @@ impl SupervisionCore {
         true
     }
 
-    /// The state of `actor` cannot be built, and a restart would fail in the same way: the actor ends for ever. Returns whether it was
-    /// alive.
+    /// The state of `actor` cannot be built, and a restart would fail in the same way: the actor ends for ever. Returns whether the actor
+    /// was alive.
     pub fn on_cannot_start(
         &mut self,
         now: Duration,
@@ -434,7 +434,7 @@ impl SupervisionCore {
         }
     }
 
-    /// Requests a timer if the next one is earlier than those requested before.
+    /// Requests a timer from the shell, unless a requested timer already fires in time for the next deadline.
     fn arm(&mut self, effects: &mut Vec<Effect>) {
         if let Some(at) = self.next_timer()
             && self.armed.is_none_or(|armed| at < armed)

@@ -26,7 +26,7 @@ pub struct SupervisorId(pub u64);
 impl SupervisorId {
     /// The root. It always exists, and supervises every actor without a supervisor of its own, one for one.
     pub const ROOT: Self = Self(0);
-    /// The bits of an id below the index of its range.
+    /// The number of low bits of an id. The bits above them hold the index of the id's range.
     pub(super) const RANGE_BITS: u32 = 40;
 
     /// Whether the id is from a core with this [range](super::SupervisionCore::with_id_range).
@@ -83,7 +83,7 @@ impl fmt::Display for Cause {
 /// What the shell must do, in the given order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Stop the actor, and report its end with `on_exit`, whatever it is.
+    /// Stop the actor, and report its end with `on_exit`, however it ends.
     Stop { actor: MemberId },
     /// Start the actor again, and report `on_restarted`, or `on_exit` if that fails.
     Restart {
@@ -103,7 +103,7 @@ pub enum Effect {
     Report {
         actor: MemberId,
         exit: Exit,
-        /// Whether it was stopped because of another actor.
+        /// Whether the actor was stopped because of another actor.
         is_requested: bool,
     },
     /// Notify `watcher` of the death of `watched`. Once for each watch.
@@ -121,10 +121,10 @@ pub enum Effect {
         /// How the first actor in the chain of links ended.
         exit: Exit,
     },
-    /// A supervisor has exceeded its limit and failed its parent. For logs and events.
+    /// A supervisor has exceeded its limit, and its failure has passed to its parent. For logs and events.
     Escalated {
         supervisor: SupervisorId,
-        /// The parent, which treats it as a failed child.
+        /// The parent, which treats `supervisor` as a failed child.
         parent: SupervisorId,
     },
     /// A supervisor directly below the root has exceeded its limit and is not restarted. Its actors are being stopped for ever.

@@ -1,4 +1,4 @@
-//! Supervision of actors: restarts, supervision trees, links and watches. The engine and `actinic-supervise` both decide with it.
+//! Supervision of actors: restarts, supervision trees, links and watches. The engine and `actinic-supervise` both use this crate.
 //!
 //! [`SupervisionCore`] is a deterministic state machine. The shell reports events (`on_exit`, `on_restarted`, `on_timer`) and
 //! carries out the returned [`Effect`]s. Time is an argument, and jitter is a function of seed, actor and attempt.

@@ -1,7 +1,7 @@
 //! Links and watches, as pairs of actors.
 //!
 //! Invariant: a failure stops or notifies each actor at most once, whatever the structure of the links. The whole chain is
-//! determined at the time of the failure, and an actor that is stopped by it does not fire its links again.
+//! determined at the time of the failure, and an actor that the failure stops does not fire its links again.
 
 use std::collections::{BTreeSet, VecDeque};
 

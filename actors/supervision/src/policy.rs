@@ -68,7 +68,7 @@ impl RestartPolicy {
 pub struct RestartLimit {
     /// The maximum number of restarts. `None` for no limit.
     pub max_restarts: Option<u32>,
-    /// The period in which they are counted. `None` for the whole life.
+    /// The period in which restarts are counted. `None` for the whole life.
     pub window: Option<Duration>,
 }
 
@@ -98,8 +98,9 @@ impl Default for RestartLimit {
 
 /// Exponential back-off with jitter.
 ///
-/// The `n`-th consecutive restart (from 0) waits `min(first · factorⁿ, max) · (1 − jitter · u)`, with a pseudo-random `u` in `[0,
-/// 1)`. So no wait exceeds `max`. After an actor has completed a call or message, or has run for `max` or for ten times its last wait, the next wait is `first` again.
+/// The `n`-th consecutive restart (from 0) waits `min(first · factorⁿ, max) · (1 − jitter · u)`, with a pseudo-random `u` in
+/// `[0, 1)`. So no wait exceeds `max`. The wait returns to `first` after an actor has completed a call or message, or has run for `max`
+/// or for ten times its last wait.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Backoff {
@@ -176,23 +177,23 @@ pub enum Strategy {
     RestForOne,
 }
 
-/// How an actor is supervised. The actors of a class share it (`Arc`).
+/// How an actor is supervised. The actors of a class share one spec, in an `Arc`.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct ActorSpec {
-    /// After which kinds of end it restarts.
+    /// The kinds of end after which the actor restarts.
     pub policy: RestartPolicy,
-    /// The limit of restarts for its own failures. Beyond it the actor is dead, and its siblings continue.
+    /// The limit of restarts for the actor's own failures. Beyond the limit the actor is dead, and its siblings continue.
     pub limit: RestartLimit,
     /// The wait before each restart.
     pub backoff: Backoff,
     /// Whether the actor is notified of a linked actor's failure instead of being stopped (OTP's `trap_exit`).
     pub trap_exits: bool,
-    /// Whether other processes take part in its supervision.
+    /// Whether other processes take part in the actor's supervision.
     pub role: Role,
 }
 
-/// The part of a process in the supervision of one of its actors.
+/// The role of a process in the supervision of one of its actors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Role {
@@ -225,7 +226,7 @@ impl ActorSpec {
 pub struct SupervisorSpec {
     /// Which children restart together with a failed one.
     pub strategy: Strategy,
-    /// The number of failures of its children before the supervisor fails itself.
+    /// How many failures of its children the supervisor tolerates before it fails.
     pub limit: RestartLimit,
     /// The wait before its parent restarts this supervisor with all its children.
     pub backoff: Backoff,

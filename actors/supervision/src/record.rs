@@ -1,12 +1,12 @@
 //! The restart history of an actor or supervisor, for limits and back-off.
 //!
-//! Invariant: it keeps at most as many times as the limit allows restarts, and none without a window.
+//! Invariant: a record stores no more restart times than the limit allows restarts, and stores none if the limit has no window.
 
 use std::{collections::VecDeque, time::Duration};
 
 use super::policy::{ActorSpec, Backoff, Exit, RestartLimit};
 
-/// The number of rapid restarts before each further one has to wait.
+/// The number of rapid restarts after which each further rapid restart has to wait.
 const RAPID_MAX: u32 = 16;
 
 /// A life that is shorter than this counts as rapid.
@@ -15,10 +15,10 @@ const RAPID_LIFE: Duration = Duration::from_millis(10);
 /// The wait before each further rapid restart, for any back-off: an actor that fails at once must not use a whole CPU.
 const RAPID_WAIT: Duration = Duration::from_millis(10);
 
-/// The back-off starts again after a life that is this many times as long as the wait before it.
+/// The back-off is reset by a life that lasts this many times as long as the preceding wait.
 const LIFE_FACTOR: u32 = 10;
 
-/// Consecutive restarts, from which the next wait follows.
+/// A series of consecutive restarts, which determines the next wait.
 #[derive(Clone, Debug, Default)]
 pub struct RestartStreak {
     count: u32,
@@ -50,7 +50,7 @@ impl RestartStreak {
         self.since = at;
     }
 
-    /// The actor has completed a call or message since its last start, so it does not fail in a row.
+    /// Ends the streak, since the actor has completed a call or message since its last start.
     pub fn end(&mut self) {
         self.count = 0;
         self.waited = Duration::ZERO;
@@ -60,12 +60,12 @@ impl RestartStreak {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Record {
-    /// All restarts of an actor.
+    /// The total number of restarts of an actor.
     pub(super) restarts: u32,
     /// Restarts that count towards the limit for the whole life.
     counted: u32,
     pub(super) streak: RestartStreak,
-    /// The failure of the last life, until the next one has started.
+    /// The failure of the last life, until the next life has started.
     pub(super) failure: Option<Exit>,
     /// The times of the restarts within the window, the oldest first.
     recent: VecDeque<Duration>,
@@ -105,7 +105,7 @@ impl Record {
     }
 }
 
-/// The restarts of an actor in all its workers, by the rules of a supervisor.
+/// Counts the restarts of an actor across all its workers, by the same rules as a supervisor.
 #[derive(Clone, Debug, Default)]
 pub struct RestartCounter {
     spec: ActorSpec,
@@ -129,7 +129,7 @@ impl RestartCounter {
         self.record.streak.end();
     }
 
-    /// The actor has not run since its last restart, so that time does not reset the back-off.
+    /// The actor has failed to start. The time since its last restart does not count as a life, so it does not reset the back-off.
     pub fn on_failed_start(&mut self, now: Duration) {
         self.record.streak.started(now);
     }

@@ -2,18 +2,18 @@
 //!
 //! A *round* restarts several children of a supervisor:
 //! 1. Running children are told to stop, the last started first.
-//! 2. A child that has stopped waits. With the policy `Never` it is dead.
-//! 3. When the last one has stopped and the back-off is over, all are started in their start order.
+//! 2. A child that has stopped waits. If its policy is `Never`, it is dead instead.
+//! 3. When the last child has stopped and the back-off is over, all children are started in their start order.
 //!
-//! A failure within a round extends or delays it. A failure further up replaces it. So rounds are never nested.
+//! A failure within a round extends or delays the round. A failure further up the tree replaces the round. So rounds are never nested.
 //!
-//! **Escalation.** A supervisor that exceeds its limit fails its parent. The parent counts this towards its own limit, and treats
-//! the supervisor like a failed child: its strategy determines what else restarts. The restart clears the failures that the
+//! **Escalation.** A supervisor that exceeds its limit fails. Its parent counts this failure towards the parent's own limit, and treats
+//! the supervisor like a failed child: the parent's strategy determines what else restarts. The restart clears the failures that the
 //! supervisor has counted within a window, but not those of its whole life.
 //!
 //! The root counts the failures of each supervisor directly below it separately. A supervisor that exceeds the limit of the root
-//! ends, with all actors below it. So does one with a limit for its whole life, since a restart would not help. Other
-//! children of the root are not affected.
+//! ends, with all actors below it. If such a supervisor has a limit for its whole life, it ends at its first failure, since a restart
+//! would not help. Other children of the root are not affected.
 
 use std::{sync::Arc, time::Duration};
 
@@ -44,7 +44,7 @@ impl SupervisionCore {
             return;
         }
         let within_limit = member.record.get_or_insert_default().allow(now, &spec.limit);
-        // If both limits are reached at once, that of the supervisor counts, so that the failure escalates.
+        // If the actor and its supervisor reach their limits at once, the supervisor's limit takes precedence, so the failure escalates.
         if !within_limit && (supervisor == SupervisorId::ROOT || self.has_room(now, supervisor)) {
             self.bury(actor, Cause::OverLimit, exit, fire, effects);
             return;
@@ -226,7 +226,7 @@ impl SupervisionCore {
         effects.push(Effect::Restart { actor, at });
     }
 
-    /// An actor has stopped as requested, or has failed just before.
+    /// An actor has stopped as requested, or has failed just before the requested stop.
     pub(super) fn stopped(
         &mut self,
         now: Duration,
@@ -252,7 +252,7 @@ impl SupervisionCore {
                 self.bury(actor, Cause::GroupRestart, Exit::Killed, true, effects);
             }
             Fate::Restart => {}
-            // Its supervisor in another process restarts it for a sibling. That is no failure of its own.
+            // The actor's supervisor, in another process, restarts it because of a sibling. That is not a failure of this actor.
             Fate::Linked(origin) if origin == actor && role == Role::Delegating => {
                 let exit = Exit::Failed("its supervisor has restarted its group".to_owned());
                 effects.push(Effect::Report { actor, exit, is_requested: true });
@@ -262,7 +262,7 @@ impl SupervisionCore {
                 self.fail(now, actor, exit, false, effects);
             }
             Fate::Kill => self.bury(actor, Cause::Killed, Exit::Killed, true, effects),
-            // Its last call failed.
+            // The actor's last call failed.
             Fate::End if matches!(exit, Exit::Failed(_)) => self.bury(actor, Cause::Ended, exit, true, effects),
             Fate::End => self.bury_unneeded(actor, effects),
             Fate::Close(cause) => {

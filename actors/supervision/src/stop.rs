@@ -1,7 +1,7 @@
 //! Final ends: stops actors for ever and closes supervisors.
 //!
 //! Invariants: a dead actor has no links or watches, so no effect names it again; each watcher is notified exactly once; a closing
-//! supervisor accepts no children, and is removed with its last one.
+//! supervisor accepts no children, and is removed with its last child.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ impl Graveyard {
 }
 
 impl SupervisionCore {
-    /// Tells a running actor to stop, or changes what follows the stop of one that is stopping.
+    /// Tells a running actor to stop. If the actor is already stopping, only changes its fate.
     pub(super) fn request_stop(&mut self, actor: MemberId, fate: Fate, effects: &mut Vec<Effect>) {
         let member = self.tree.member_mut(actor);
         let supervisor = member.supervisor;
@@ -75,7 +75,7 @@ impl SupervisionCore {
         }
     }
 
-    /// Ends an actor for ever that is down. `fire` tells whether its links fire after an abnormal end.
+    /// Ends an actor for ever. The actor must be down. `fire` tells whether its links fire after an abnormal end.
     pub(super) fn bury(&mut self, actor: MemberId, cause: Cause, exit: Exit, fire: bool, effects: &mut Vec<Effect>) {
         let strikes = if fire && exit.is_abnormal() { self.struck(actor) } else { Vec::new() };
         let Some(member) = self.tree.members.remove(&actor) else {
@@ -97,7 +97,7 @@ impl SupervisionCore {
         self.reap(member.supervisor, effects);
     }
 
-    /// Ends an actor that is down and no longer needed. If its last life has failed, the links have fired before.
+    /// Ends an actor that is down and no longer needed. The links do not fire: if the last life has failed, they have fired already.
     pub(super) fn bury_unneeded(&mut self, actor: MemberId, effects: &mut Vec<Effect>) {
         let exit = self.tree.member_mut(actor).take_failure().unwrap_or(Exit::Normal);
         self.bury(actor, Cause::Ended, exit, false, effects);

@@ -5,7 +5,7 @@
 //! - Start orders only grow.
 //! - The tree is at most [`DEPTH_MAX`] deep.
 //! - An actor is in at most one restart round.
-//! - A round counts exactly its actors that are still stopping.
+//! - The count of a round is exactly the number of its actors that are still stopping.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +29,7 @@ pub(super) enum Phase {
     Running,
     /// The shell was told to start the actor.
     Starting,
-    /// The shell was told to stop the actor. Contains what follows.
+    /// The shell was told to stop the actor. The `Fate` determines what follows the stop.
     Stopping(Fate),
     /// The actor is down, and will be started alone at this time.
     Waiting(Duration),
@@ -49,7 +49,7 @@ impl Phase {
 pub(super) enum Fate {
     /// It restarts with its group.
     Restart,
-    /// A linked actor failed. This one counts as failed, too.
+    /// A linked actor failed. The stopped actor counts as failed, too.
     Linked(MemberId),
     /// It was killed.
     Kill,
@@ -76,7 +76,7 @@ impl Member {
         self.record.as_ref().map_or(0, |record| record.restarts)
     }
 
-    /// Removes the failure after which the actor has not started again.
+    /// Removes and returns the failure of the last life, if the actor has not started again since.
     pub(super) fn take_failure(&mut self) -> Option<Exit> {
         self.record.as_mut()?.failure.take()
     }
@@ -106,21 +106,22 @@ pub(super) enum Life {
     Open,
     /// Its children are being stopped for ever.
     Closing,
-    /// Its children have ended. Only for the root, since others are removed.
+    /// Its children have ended. Only the root stays in this state, since other supervisors are removed.
     Closed,
 }
 
 /// A supervisor.
 #[derive(Clone, Debug)]
 pub(super) struct Branch {
-    /// Its parent and its start order there. `None` for the root.
+    /// The parent, and this supervisor's start order within the parent. `None` for the root.
     pub(super) parent: Option<(SupervisorId, u64)>,
     pub(super) depth: usize,
     pub(super) spec: SupervisorSpec,
-    /// By start order. The root can have millions of actors and never restarts them together, so it lists only its supervisors.
+    /// The children by start order. The root lists only its supervisors, since it can have millions of actors and never restarts them
+    /// together.
     pub(super) children: BTreeMap<u64, Child>,
     pub(super) record: Record,
-    /// Its own failures, if its parent is the root.
+    /// The failures of this supervisor itself. Used only if its parent is the root.
     pub(super) escalations: Record,
     pub(super) round: Option<Round>,
     pub(super) life: Life,
@@ -131,9 +132,9 @@ pub(super) struct Branch {
 pub(super) struct Tree {
     pub(super) members: BTreeMap<MemberId, Member>,
     pub(super) branches: BTreeMap<SupervisorId, Branch>,
-    /// Consecutive actors share equal specs.
+    /// The spec of the actor added last. If the next actor has an equal spec, both share this `Arc`.
     latest_spec: Arc<ActorSpec>,
-    /// The number of the next child. It is also the id of a supervisor.
+    /// The start order of the next child. If that child is a supervisor, the number is also its id.
     pub(super) next: u64,
 }
 
@@ -178,7 +179,7 @@ impl Tree {
         self.members.get_mut(&actor).expect("invariant: a supervisor's children are members")
     }
 
-    /// The supervisor with a restart round that includes the child of `supervisor` with this start order.
+    /// The supervisor that has a restart round covering the child at `order` of `supervisor`: `supervisor` itself or an ancestor.
     pub(super) fn covering(&self, supervisor: SupervisorId, order: u64) -> Option<SupervisorId> {
         let mut place = Some((supervisor, order));
         while let Some((supervisor, order)) = place {
@@ -191,8 +192,8 @@ impl Tree {
         None
     }
 
-    /// All actors below the children of `supervisor` from start order `from` on, in start order, and all supervisors among them,
-    /// each before its own children.
+    /// The actors and the supervisors in the subtrees of the children of `supervisor`, from start order `from` on. The actors are in start
+    /// order, and each supervisor precedes its own children.
     pub(super) fn below(&self, supervisor: SupervisorId, from: u64) -> (Vec<MemberId>, Vec<SupervisorId>) {
         let mut actors = Vec::new();
         let mut supervisors = Vec::new();

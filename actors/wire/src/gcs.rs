@@ -36,5 +36,5 @@ pub use self::{
     shard::{GcsShard, HoldAnswers, PeerLinks, ShardSetup, ShardStore, TakeView, TICK as REPLICA_TICK},
 };
 
-/// The label, with the value `true`, of a node that has a folder for the control store.
+/// A node that has a folder for the control store carries this label, with the value `true`.
 pub const FOLDER_LABEL: &str = "actinic/gcs-folder";

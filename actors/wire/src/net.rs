@@ -4,9 +4,9 @@
 //! caller ── TCP ──► listener ── at most 256 pending handshakes ── TLS 1.3 ── preamble, Handshake ── at most 1,024 connections
 //! ```
 //!
-//! All connections between machines open with the same `handshake`: those of replicas, clients, nodes, workers and operators. It
-//! states the [`Purpose`](frame::Purpose) of the connection. The result is a [`Stream`](stream::Stream), encrypted or not, which
-//! can move to another thread.
+//! All connections between machines open with the same `handshake`: those of replicas, clients, nodes, workers and operators. The
+//! handshake states the [`Purpose`](frame::Purpose) of the connection. The result is a [`Stream`](stream::Stream), encrypted or not,
+//! which can move to another thread.
 //!
 //! A cluster that other machines can reach is encrypted ([`tls`]). By default all nodes present one certificate, and the join token
 //! names its fingerprint. Within the connection, both ends prove that they have the token ([`proof`]).
@@ -96,7 +96,7 @@ pub struct NetLimits {
     pub handshake_max: Duration,
     /// How long the other end can leave data unread.
     pub stall_max: Duration,
-    /// How long the other end can send nothing.
+    /// How long the other end may stay silent.
     pub idle_max: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! Answers the requests of tools: on a Unix socket for those of this machine, and on the node's port for all with the token.
+//! Answers the requests of tools: on a Unix socket for tools of this machine, and on the node's port for any tool with the token.
 //!
 //! A connection has one request and its reply, and a thread of its own. An upload follows its request in frames, and an empty
 //! frame ends it.

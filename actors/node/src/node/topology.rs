@@ -1,4 +1,4 @@
-//! Decides which nodes stay connected, and which global scheduler serves a node. A core.
+//! The core that decides which nodes stay connected, and which global scheduler serves a node.
 //!
 //! A small cluster is a *mesh*: all nodes stay connected, and the head places all spilled demands. In a larger one, a node stays
 //! connected only to the *hubs*: the head and the nodes with a replica of the control store. Each hub receives all load reports, and
@@ -7,13 +7,13 @@
 //! # In a large cluster
 //!
 //! - A node stays connected to the hubs only. Two other nodes connect for their first message, and disconnect after ten idle seconds.
-//! - Each hub places the demands of a part of the nodes. If it is lost, the next one does.
-//! - Nodes without a connection learn of a killed node from the control store, after about three seconds.
-//! - A node that is not a hub receives 32 loads of other nodes a second. So its `available_resources` can be old, and its placement
-//!   groups can wait longer.
+//! - Each hub places the demands of a part of the nodes. If a hub is lost, the next hub takes over its part.
+//! - Nodes that are not connected to a killed node learn of its death from the control store, after about three seconds.
+//! - A node that is not a hub receives the loads of 32 other nodes per second. So its `available_resources` can be out of date, and its
+//!   placement groups can wait longer.
 //! - Some events go to all nodes: the end of a job, a state query, a drain, and each change of a placement group or a detached actor.
 //!   So run drivers and the dashboard on a hub, which has these connections already.
-//! - If a node cannot reach another one, it reports that through the hubs. Both then treat the link as failed.
+//! - If a node cannot reach another node, it reports the failure through the hubs. Both nodes then treat the link as failed.
 //! - The control store recognises the retries of its last 4,096 writers. Heartbeats do not count.
 //! - A node reports the end of a worker only to the nodes with which it has exchanged work or objects.
 
@@ -24,13 +24,13 @@ pub const MESH_NODES_MAX: u32 = 64;
 /// The interval at which a node requests loads of other nodes from its hub, in milliseconds.
 pub const LOADS_EVERY_MS: u64 = 500;
 
-/// The interval at which a node lists all nodes without a cause. It grows, so that all lists together are linear in their number.
+/// The interval at which a node lists all nodes unprompted. The interval grows with the cluster, so that the total cost stays linear.
 #[must_use]
 pub fn list_interval_ms(nodes: usize) -> u64 {
     300 * nodes.max(100) as u64
 }
 
-/// The number of load reports that a node skips even if its load changes. So a hub receives at most those of a thousand nodes.
+/// The number of load reports that a node skips even if its load changes. This caps the traffic of a hub at that of a thousand nodes.
 #[must_use]
 pub fn skipped_reports_min(nodes: usize) -> u32 {
     (nodes / 1_000) as u32
@@ -54,7 +54,7 @@ impl Topology {
         }
     }
 
-    /// The hubs that pass notices between two nodes. None if these stay connected.
+    /// The hubs that pass notices between two nodes. Empty if the two nodes stay connected.
     #[must_use]
     pub fn hubs_between(&self, one: NodeId, other: NodeId) -> &[NodeId] {
         match self {
@@ -63,7 +63,7 @@ impl Topology {
         }
     }
 
-    /// The node that places the spilled demands of `me`. Without a session to any candidate, that is `me`.
+    /// The node that places the spilled demands of `me`. If `me` has no session to any candidate, the result is `me`.
     #[must_use]
     pub fn scheduler_of(&self, me: NodeId, head: Option<NodeId>, has_session: impl Fn(NodeId) -> bool) -> NodeId {
         let found = match self {
@@ -78,7 +78,7 @@ impl Topology {
         found.unwrap_or(me)
     }
 
-    /// The nodes that receive each change of the load of a node with this scheduler.
+    /// The nodes to which a node reports each change of its load. `scheduler` is the scheduler of the reporting node.
     #[must_use]
     pub fn load_receivers<'a>(&'a self, scheduler: &'a NodeId) -> &'a [NodeId] {
         match self {

@@ -1,10 +1,10 @@
-//! The worker pool: starts worker processes, fetches their executables, forwards their output, and ends them. [`core`] decides;
-//! this actor has the processes.
+//! The worker pool: starts and ends worker processes, fetches their executables, and forwards their output. [`core`] decides;
+//! this actor owns the processes.
 //!
 //! A worker runs the executable of its job's driver, which is identified by its BLAKE3 hash.
 //!
 //! Invariants:
-//! - A worker ends with its node, however the node ends, because its standard input closes then.
+//! - A worker ends with its node, however the node ends, because the worker's standard input then closes.
 //! - The end of a process is reported once, with its exit status, after all its messages.
 
 pub mod core;
@@ -74,10 +74,10 @@ pub enum WorkerPoolEvent {
     Spread(NodeId, ExecutableHash, SpreadMessage),
     /// End a worker at once, for this reason.
     Kill(WorkerId, String),
-    /// Forward to a driver all that its workers on this node have written so far, then confirm.
+    /// Forward to a driver everything that its workers on this node have written so far, then confirm.
     Flush {
         driver: ProcessId,
-        /// The other nodes with the same request, if this node sent it.
+        /// If this node has sent the request, the other nodes that have received it too.
         others: Option<Vec<NodeId>>,
     },
 }
@@ -93,7 +93,7 @@ pub struct Processes;
 pub struct MissingExecutables;
 
 struct Running {
-    /// Dropping it ends the worker; sending ends it at once.
+    /// Dropping this sender ends the worker; sending on it ends the worker at once.
     stop: oneshot::Sender<()>,
     pid: u32,
 }
@@ -257,7 +257,7 @@ impl WorkerPool {
         });
     }
 
-    /// The connection to a worker has closed. If its process has ended before, its end is reported now.
+    /// The connection to a worker has closed. If the process has already ended, this reports its end.
     fn on_closed(&mut self, worker: WorkerId) {
         if let Some(reason) = self.exits.on_closed(worker) {
             self.shared.process_died(ProcessId { node: self.shared.spec.id, worker }, &reason);

@@ -1,4 +1,4 @@
-//! A chat of lines over TCP in plain Actix: one room, and a session for each connection.
+//! A line-based TCP chat in plain Actix: one room, and a session for each connection.
 //!
 //! It has two bugs on purpose: `/me` without a text panics in the session, and `/roll 0` panics in the room.
 //! The parent module supplies `start_room` and `start_session`, and so decides what follows a panic.
@@ -17,7 +17,7 @@ use tokio_util::codec::{FramedRead, LinesCodec, LinesCodecError};
 
 use super::{start_room, start_session};
 
-/// After a restart of the room, a client misses the lines until its next heartbeat.
+/// After a restart of the room, a client misses all lines until the next heartbeat of its session.
 const HEARTBEAT: Duration = Duration::from_millis(200);
 const LINE_BYTES_MAX: usize = 1024;
 
@@ -98,7 +98,7 @@ impl Handler<Request> for Room {
                 self.broadcast(&format!("* {name} has left"));
             }
             Request::Say { line } => self.broadcast(&line),
-            // The bug: a die can have no sides.
+            // The bug: `sides` can be 0.
             Request::Roll { name, sides } => self.broadcast(&format!("* {name} rolls {}", fastrand::u32(1..=sides))),
             Request::Count => {}
         }
@@ -118,7 +118,7 @@ pub(crate) struct Session {
 pub(crate) struct Line(String);
 
 impl Session {
-    /// Each heartbeat joins again, since a restarted room has no members.
+    /// The session joins again at each heartbeat, since a restarted room has no members.
     fn join(&mut self, ctx: &mut Context<Self>) {
         if self.room.connected() {
             self.room.do_send(Request::Join { name: self.name.clone(), session: ctx.address().recipient() });

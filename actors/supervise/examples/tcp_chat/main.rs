@@ -7,7 +7,7 @@ mod chat;
 
 use std::{error::Error, net::SocketAddr, time::Duration};
 
-// This line is the whole move. In bare Actix, both functions are `Actor::create`.
+// This import is the only change from bare Actix, where both functions are `Actor::create`.
 use actinic_supervise::{create as start_session, restartable as start_room};
 use futures::{SinkExt, StreamExt};
 use tokio::net::{TcpListener, TcpStream};

@@ -16,14 +16,14 @@ pub(super) type Running<A> = ContextFut<A, Context<A>>;
 
 /// Runs `stopping` and `stopped`, unless the context has stopped. No handler, timer or stream runs, whatever `stopping` returns.
 ///
-/// `blank` are new parts with the same mailbox.
+/// `blank` must be new context parts for the same mailbox.
 pub(super) fn run_last_hooks<A: Actor<Context = Context<A>>>(running: &mut Running<A>, blank: ContextParts<A>) {
     let ctx = running.ctx();
     if ctx.state() == ActorState::Stopped {
         return;
     }
     ctx.stop();
-    // After `Running::Continue`, Actix first polls the latest wait. A `terminate` from here would run `started` again.
+    // After `Running::Continue`, Actix first polls the latest wait. Calling `terminate` outside that wait would run `started` again.
     ctx.wait(fut::ready(()).map(|(), _, ctx: &mut Context<A>| {
         // Actix loops for ever in a terminated context that has a pending `cancel_future`.
         *ctx.parts() = blank;

@@ -1,4 +1,4 @@
-//! `Inbox`: the mailbox of an actor with a factory, which outlasts its lives. `TakeMessages` reads it within the context of a life.
+//! `Inbox`: the mailbox of an actor with a factory. It outlasts the actor's lives. `TakeMessages` reads it within the context of a life.
 
 use std::{
     cell::{Cell, RefCell},
@@ -19,7 +19,7 @@ use super::{Admission, Keeper, Record};
 /// The number of messages after which Actix lets the other actors of its arbiter run.
 pub(super) const MESSAGES_PER_POLL: usize = 256;
 
-/// The most messages that are dropped at once. Senders could keep that going for ever.
+/// The most messages that are dropped at once. Without a limit, senders could keep the loop running for ever.
 const REFUSED_MAX: usize = 100_000;
 
 pub(super) struct Inbox<A: Actor> {
@@ -34,9 +34,9 @@ pub(super) struct Inbox<A: Actor> {
 
 struct Queue<A: Actor> {
     receiver: AddressReceiver<A>,
-    /// A message that an ending life has left for the next one.
+    /// A message that an ending life has left for the next life.
     put_back: Option<Envelope<A>>,
-    /// Once the actor is closed: the messages that it has accepted before. Later ones are dropped.
+    /// Set once the actor is closed: the messages that it had accepted until then. Later messages are dropped.
     accepted: Option<VecDeque<Envelope<A>>>,
 }
 
@@ -104,11 +104,11 @@ impl<A: Actor<Context = Context<A>>> Inbox<A> {
     /// Whether the actor has no address and no message, so that only its own futures need it. `false` for a closed actor, since its futures
     /// may still be answering messages.
     pub(super) fn is_unused(&self) -> bool {
-        // In this order, since a sender adds its message before it drops its address.
+        // The address is checked first, since a sender adds its message before it drops its address.
         !self.has_address() && self.is_empty() && !self.keeper.is_closing()
     }
 
-    /// Handles messages while the life may. Returns whether it has found the mailbox empty.
+    /// Handles messages for as long as the life is allowed to. Returns whether the mailbox was found empty.
     fn handle_messages(&self, state: &mut A, ctx: &mut Context<A>, cx: &mut TaskContext<'_>) -> bool {
         let life = self.record.life();
         while self.budget.get() > 0 && !ctx.waiting() {
@@ -119,7 +119,7 @@ impl<A: Actor<Context = Context<A>>> Inbox<A> {
                 Admission::Over => return false,
             };
             let Some(mut message) = next else { return true };
-            // A kill or a restart, and then this message, can have followed the check above.
+            // Check again, since a kill or a restart may have occurred after the first check and before this message was sent.
             if self.keeper.admission(life) == Admission::Over {
                 queue.put_back(message);
                 return false;
@@ -151,7 +151,8 @@ impl<A: Actor<Context = Context<A>>> Inbox<A> {
     }
 }
 
-/// The first future of each context. Actix polls it where it would poll its own mailbox: after the waits, before timers and streams.
+/// The first future of each context. Actix polls this future where it would poll its own mailbox: after the waits, before timers and
+/// streams.
 pub(super) struct TakeMessages<A: Actor> {
     inbox: Rc<Inbox<A>>,
     /// Set if the last poll has found no message. `None` once a successor has taken over.
@@ -181,7 +182,7 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
         }
         if ctx.waiting() && ctx.state() == ActorState::Running {
             // Actix swaps a future that has begun a wait with the last future of the context. So a successor that is spawned now becomes
-            // the first one.
+            // the first future.
             let successor = Self { inbox: inbox.clone(), found_none: found_none.take() };
             ctx.spawn(successor);
         }

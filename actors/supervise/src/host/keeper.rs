@@ -12,7 +12,7 @@ use super::Crash;
 /// What a host must do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// Run the life with this number. The first one has 0.
+    /// Run the life with this number. The first life has the number 0.
     Life(u32),
     /// End the present life, and keep the mailbox.
     Wait,
@@ -24,9 +24,9 @@ pub enum Wanted {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
     Open,
-    /// Only those that the mailbox had when the actor was closed.
+    /// Only the messages that were in the mailbox when the actor was closed.
     Closing,
-    /// None, since this life must end.
+    /// No messages, since this life must end.
     Over,
 }
 
@@ -47,7 +47,7 @@ impl fmt::Display for Panic {
     }
 }
 
-/// Decides about the lives of one actor. It is used on the thread of the host, and dropped when the actor has ended.
+/// Decides about the lives of one actor. A keeper is used on the thread of the host, and dropped when the actor has ended.
 ///
 /// The first three methods are about restarts. The others let a runtime drain the actor, and observe it.
 pub trait Keeper {
@@ -57,7 +57,7 @@ pub trait Keeper {
     /// Checked before each message.
     fn admission(&self, life: u32) -> Admission;
 
-    /// The host begins no further life until [`Keeper::wanted`] has a higher number.
+    /// A life has crashed. The host begins no further life until [`Keeper::wanted`] returns a higher number.
     fn on_crash(&self, crash: Crash);
 
     fn on_life_begun(&self) {}
@@ -68,17 +68,17 @@ pub trait Keeper {
     /// Runs code of the actor.
     ///
     /// # Errors
-    /// Its panic.
+    /// If `code` panics.
     fn run(&self, code: &mut dyn FnMut()) -> Result<(), Panic> {
         catch(code)
     }
 
-    /// Calls `take`, which runs the handlers of waiting messages. It is called within [`Keeper::run`].
+    /// Calls `take`, which runs the handlers of waiting messages. This method is called within [`Keeper::run`].
     fn take_messages(&self, take: &mut dyn FnMut()) {
         take();
     }
 
-    /// Calls `handle`, which runs the handler of one message. If it does not, the message is dropped.
+    /// Calls `handle`, which runs the handler of one message. If an implementation does not call `handle`, the message is dropped.
     fn run_handler(&self, handle: &mut dyn FnMut()) {
         handle();
     }
@@ -98,7 +98,7 @@ pub trait Keeper {
         false
     }
 
-    /// The actor has no address, and is about to end. Returns `false` if a lookup has just created one.
+    /// The actor has no address, and is about to end. Returns `false` if a lookup has just created an address.
     fn confirm_no_address(&self) -> bool {
         true
     }

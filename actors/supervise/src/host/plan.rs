@@ -22,14 +22,14 @@ use super::{
 /// The default capacity of a mailbox in Actix.
 const CAPACITY_DEFAULT: usize = 16;
 
-/// How long the messages of `supervise` wait while each start fails.
+/// How long the messages to an actor started with `supervise` wait while each start fails.
 const SUPERVISE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// What follows when an actor with an address stops its context.
 #[derive(Clone, Copy, Debug)]
 pub enum AfterStop {
     End,
-    /// It starts again with the same state: after this back-off, or at once.
+    /// The actor starts again with the same state: after this back-off, or at once.
     Resume(Option<Backoff>),
 }
 
@@ -43,13 +43,13 @@ pub struct Rules {
     pub restarts_without_address: bool,
     /// How long messages wait while each start fails. `None` for no limit.
     pub patience: Option<Duration>,
-    /// Whether a proxy passes the messages on one at a time. Notifications then precede each message, and a closed actor needs no
-    /// further life.
+    /// Whether a proxy passes the messages on one at a time. If so, pending notifications run before each message, and a closed actor
+    /// needs no further life.
     pub is_relayed: bool,
 }
 
 impl Rules {
-    /// As after `Actor::start`.
+    /// The rules of an actor that is started with `Actor::start`.
     pub const LIKE_START: Self = Self {
         after_stop: AfterStop::End,
         runs_hooks_after_panic: true,
@@ -58,7 +58,7 @@ impl Rules {
         is_relayed: false,
     };
 
-    /// As after `actix::Supervisor::start`, except where the program has set an option.
+    /// The rules of `actix::Supervisor::start`, except where the program has set an option.
     #[must_use]
     pub fn like_supervisor(policy: Option<RestartPolicy>, backoff: Option<Backoff>) -> Self {
         let after_stop = match policy {
@@ -76,7 +76,7 @@ pub fn new_service<A: SystemService>(ctx: &mut Context<A>) -> A {
     service
 }
 
-/// The receiving end of an actor's addresses. Unlike a [`Plan`], it can move to another thread.
+/// The receiving end of an actor's addresses. Unlike a [`Plan`], a mailbox can move to another thread.
 pub struct Mailbox<A: Actor>(AddressReceiver<A>);
 
 impl<A: Actor> Mailbox<A> {
@@ -120,7 +120,7 @@ impl<A: Actor<Context = Context<A>>> Plan<A> {
         Self { origin: Origin::Value(Box::new(context.into_future(state)), blank), rules: Rules::LIKE_START }
     }
 
-    /// As [`Plan::single`], but each message passes [`Keeper::run_handler`]. The keeper must permit no second life.
+    /// As [`Plan::single`], but each message goes through [`Keeper::run_handler`]. The keeper must not permit a second life.
     pub fn single_with_inbox(mailbox: Mailbox<A>, create: impl FnOnce(&mut Context<A>) -> A) -> Self {
         let mut context = Context::new();
         *context.parts() = ContextParts::new(mailbox.0.sender_producer());
@@ -160,7 +160,7 @@ impl<A: Actor<Context = Context<A>>> Plan<A> {
         matches!(self.origin, Origin::Factory(..))
     }
 
-    /// Drops an actor that does not start, without a hook.
+    /// Drops an actor that will not be started, without running a hook.
     pub fn discard(self) {
         if let Origin::Value(running, _) = self.origin {
             context::discard(*running);

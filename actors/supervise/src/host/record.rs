@@ -1,6 +1,7 @@
 //! `Record`: how far the present life of an actor has come, and why it has crashed.
 //!
-//! The host shares it with response futures, which can end a life from outside of its context. Only the thread of the host writes it.
+//! The host shares the record with response futures, which can end a life from outside of the life's context. Only the thread of the
+//! host writes the record.
 
 use std::sync::{
     atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
@@ -14,10 +15,10 @@ use super::Panic;
 /// How far a life has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LifeStage {
-    /// In the factory, `restarting`, `started` or its `ctx.wait`.
+    /// In the factory, `restarting`, `started`, or a `ctx.wait` of the start.
     Starting,
     Started,
-    /// It has taken one message, and is not known to have answered it.
+    /// The life has taken one message, and is not known to have answered it.
     InFirstMessage,
     HasServed,
 }
@@ -44,7 +45,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// `actor` is the name of its type.
+    /// `actor` is the name of the actor's type.
     #[must_use]
     pub fn new(actor: &'static str) -> Arc<Self> {
         Arc::new(Self { actor, ..Self::default() })
@@ -63,7 +64,7 @@ impl Record {
         self.has_crashed.load(Relaxed)
     }
 
-    /// The panic of the life with this number. `None` if it had none, or a later life has crashed.
+    /// The panic of the life with this number. `None` if that life has not panicked, or a later life has crashed.
     pub fn panic_of(&self, life: u32) -> Option<Panic> {
         let (crashed, panic) = self.last_crash.lock().clone()?;
         (crashed == life).then_some(panic)
@@ -76,7 +77,7 @@ impl Record {
         }
     }
 
-    /// Ends the life with this number. `None` if it has ended before. The caller passes the result to the keeper, and wakes the host.
+    /// Ends the life with this number. `None` if it has already ended. The caller passes the result to the keeper, and wakes the host.
     #[must_use]
     pub fn crash(&self, life: u32, panic: Panic) -> Option<Crash> {
         if life != self.life() {

@@ -1,7 +1,7 @@
 //! The body of an actor with a factory. Each life has a new context, and takes its messages from the one [`Inbox`].
 //!
 //! Actix needs a mailbox in each context, and stops a context that has neither a future nor an address of that mailbox. So each life
-//! has an empty *stand-in* mailbox. The life holds an address of it, and drops that only to let Actix end an unused actor.
+//! has an empty *stand-in* mailbox. The life holds an address of the stand-in, and drops it only to let Actix end an unused actor.
 
 use std::{
     cell::Cell,
@@ -34,7 +34,7 @@ pub(super) struct Repeated<A: Actor<Context = Context<A>>> {
     inbox: Rc<Inbox<A>>,
     factory: Factory<A>,
     hooks: Option<SupervisedHooks<A>>,
-    /// The number of messages for each poll of the context, within one poll of the host.
+    /// One poll of the host polls the context once for each entry. The entry is the number of messages that this poll may take.
     budgets: &'static [usize],
     waker: RelayWaker,
 }
@@ -42,7 +42,7 @@ pub(super) struct Repeated<A: Actor<Context = Context<A>>> {
 struct Life<A: Actor<Context = Context<A>>> {
     running: Box<Running<A>>,
     stand_in: Option<Addr<A>>,
-    /// The flag of the context's [`TakeMessages`], which ends with that future.
+    /// The flag of the context's [`TakeMessages`]. The flag is dropped when that future ends.
     found_none: Weak<Cell<bool>>,
 }
 
@@ -61,7 +61,7 @@ impl<A: Actor<Context = Context<A>>> Life<A> {
         Pin::new(&mut *self.running).poll(cx)
     }
 
-    /// The actor has no address and no message. Lets Actix stop it if it has no future either.
+    /// Called when the actor has no address and no message. Lets Actix stop the actor if it has no future either.
     fn end_if_done(&mut self, inbox: &Inbox<A>, cx: &mut TaskContext<'_>) -> Poll<()> {
         // When a future ends, Actix moves the last future to its place. So `TakeMessages` ends in an extra poll, after the other futures
         // were polled in their order.
@@ -104,7 +104,7 @@ impl<A: Actor<Context = Context<A>>> Life<A> {
                 return Poll::Ready(());
             }
         }
-        // The actor may have created an address of itself after the last one was dropped.
+        // The actor may have created a new address of itself after its last address was dropped.
         let has_new_address = !self.takes_messages() && !inbox.is_unused();
         if has_new_address || inbox.budget.get() == 0 {
             cx.waker().wake_by_ref();
@@ -186,7 +186,7 @@ impl<A: Actor<Context = Context<A>>> Body for Repeated<A> {
 
     fn is_stopping(&mut self) -> bool {
         let Some(life) = &mut self.life else { return false };
-        // A life lacks its stand-in address only while Actix ends it.
+        // A life lacks its stand-in address only while Actix is ending that life.
         life.stand_in.is_none() || life.running.ctx().state().stopping()
     }
 

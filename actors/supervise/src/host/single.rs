@@ -1,7 +1,7 @@
-//! The body of an actor with one life. Its context has the mailbox, so it runs exactly as after `Actor::start`.
+//! The body of an actor with one life. The context owns the mailbox, so the actor runs exactly as after `Actor::start`.
 //!
-//! Actix does not show that mailbox. While the keeper watches, the body concludes that it is empty from two facts: the context has
-//! reached its spawned futures, which follow the messages, and has not requested another poll.
+//! Actix does not expose that mailbox. While the keeper watches, the body infers from two facts that the mailbox is empty: the context
+//! has polled its spawned futures, which come after the messages, and the context has not requested another poll.
 
 use std::{
     cell::Cell,
@@ -23,7 +23,7 @@ use super::{
 /// After this many polls with work, a closed actor counts as idle. Its addresses and streams could keep it busy for ever.
 const CLOSING_POLLS_MAX: u32 = 200;
 
-/// Creates new parts for a context, with its mailbox.
+/// Creates new parts for a context, with the same mailbox.
 pub(super) type BlankParts<A> = Box<dyn FnOnce() -> ContextParts<A>>;
 
 pub(super) struct Single<A: Actor<Context = Context<A>>> {
@@ -38,9 +38,9 @@ pub(super) struct Single<A: Actor<Context = Context<A>>> {
 #[derive(Default)]
 struct Watch {
     waker: RelayWaker,
-    /// Whether a future of this module waits in the context for its first poll.
+    /// Whether a marker future waits in the context for its first poll.
     has_marker: Rc<Cell<bool>>,
-    /// Whether the context has requested another poll during the last one.
+    /// Whether the context has requested another poll during the last poll.
     is_busy: bool,
     closing_polls: u32,
 }
@@ -80,7 +80,7 @@ impl<A: Actor<Context = Context<A>>> Body for Single<A> {
             }
         }
         let cx = &mut TaskContext::from_waker(watch.waker.for_poll(cx));
-        // The first poll does the work. The second one reaches the marker future, unless that work has left a `ctx.wait`.
+        // The first poll does the work. The second poll reaches the marker future, unless that work has left a `ctx.wait`.
         if Pin::new(&mut **running).poll(cx).is_ready() {
             return Poll::Ready(());
         }
@@ -127,7 +127,7 @@ impl<A: Actor<Context = Context<A>>> Body for Single<A> {
         0
     }
 
-    /// No life follows anyway, so the keeper gets each panic as a failure.
+    /// Always `false`: no life follows anyway, so each panic is reported to the keeper as a failure.
     fn is_stopping(&mut self) -> bool {
         false
     }

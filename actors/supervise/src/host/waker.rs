@@ -1,4 +1,4 @@
-//! `RelayWaker`: the waker of a context. It passes each wake-up on to the host, and records it.
+//! `RelayWaker`: the waker of a context. It records each wake-up, and passes the wake-up on to the host.
 
 use std::{
     cell::Cell,
@@ -13,7 +13,7 @@ thread_local! {
     static IS_MUTED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Drops `value`, and ignores the wake-ups of contexts that this causes.
+/// Drops `value`, and ignores any wake-up of a context that the drop causes.
 pub(super) fn drop_quietly<T>(value: T) {
     IS_MUTED.set(true);
     drop(value);

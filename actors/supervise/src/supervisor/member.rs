@@ -1,4 +1,4 @@
-//! The keeper of an actor with a supervisor. It reports the end of each life to the [tree](super::tree), which permits the next one.
+//! The keeper of an actor with a supervisor. It reports the end of each life to the [tree](super::tree), which permits the next life.
 
 use std::{
     cell::Cell,
@@ -16,7 +16,7 @@ use futures_util::task::AtomicWaker;
 use super::tree::{Alive, Event, Tree};
 use crate::host::{Admission, Crash, Keeper, LifeStage, Wanted};
 
-/// The flags of `Orders::word`, above the number of the latest permitted life.
+/// The flags of `Orders::word`. The lower 32 bits of the word hold the number of the latest permitted life.
 const MUST_WAIT: u64 = 1 << 32;
 const MUST_END: u64 = 1 << 33;
 
@@ -49,7 +49,7 @@ impl Orders {
     }
 }
 
-/// The tree's side of an actor. It begins with a permit for the first life, and its drop ends the actor.
+/// The tree's handle to an actor. A new `Permit` allows the first life, and dropping it ends the actor.
 pub(super) struct Permit(Arc<Orders>);
 
 impl Permit {
@@ -83,7 +83,7 @@ pub(crate) struct MemberKeeper {
     has_life: Cell<bool>,
     /// The latest life for which `Event::Exited` was sent to the tree.
     reported: Cell<Option<u32>>,
-    /// The supervisors above the actor end only after its host, also if the tree ends first or has never heard of the actor.
+    /// Makes the supervisors above the actor end only after the actor's host, even if the tree ends first or has never added the actor.
     _supervisor: Option<Arc<Alive>>,
 }
 
@@ -106,7 +106,7 @@ impl MemberKeeper {
         }
     }
 
-    /// Reports a requested stop once there is no state. The life may never have begun.
+    /// Reads the orders, and reports a requested stop to the tree once the actor has no state. The stopped life may never have begun.
     fn read_orders(&self) -> Wanted {
         let (wanted, life) = self.orders.read();
         if wanted == Wanted::Wait && !self.has_life.get() {

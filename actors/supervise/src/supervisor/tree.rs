@@ -12,7 +12,7 @@ use tokio::{sync::watch, time::Instant};
 use super::member::Permit;
 use crate::host::warn;
 
-/// Empty if the supervisor could not be added.
+/// Holds the id of a supervisor. The slot stays empty if the supervisor could not be added.
 type IdSlot = Arc<OnceLock<SupervisorId>>;
 
 pub(super) enum Event {
@@ -101,7 +101,7 @@ impl Tree {
             }
             Event::StopSupervisor(supervisor) => {
                 if let Some(supervisor) = supervisor.get() {
-                    // It may have ended before.
+                    // The error is ignored, since the supervisor may already have ended.
                     let _ = self.core.stop_supervisor(*supervisor, &mut self.effects);
                 }
             }

@@ -1,6 +1,6 @@
 //! The client of the control store for one process.
 //!
-//! Every thread reaches the control store through a [`GcsPort`]: that of its engine, or a [`RemoteGcs`](super::RemoteGcs) in a
+//! Every thread reaches the control store through a [`GcsPort`]: the port of its engine, or a [`RemoteGcs`](super::RemoteGcs) in a
 //! process without an engine. The [`GcsClient`] sends the requests to the shards, retries them, and combines the answers of several
 //! shards.
 //!
@@ -10,12 +10,12 @@
 //! ```
 //!
 //! The control store has the records of nodes, jobs, actors, checkpoints and placement groups, and the users' key-value pairs. No
-//! ordinary task needs it.
+//! ordinary task needs the control store.
 //!
 //! Invariants:
-//! - Client and shards exchange only the [`messages`]. So a shard can be in this process or another one, with one replica or
+//! - Client and shards exchange only the [`messages`]. So a shard can be in this or another process, and can have one replica or
 //!   several.
-//! - A thread waits only for requests that have an answer. A record costs it one push onto a queue.
+//! - A thread waits only for requests that have an answer. A *record*, a write without an answer, costs one push onto a queue.
 //! - The events of one thread take effect in their order within a shard. The rows of unnamed actors may be written later, but
 //!   always before a request that could read them.
 //! - An unnamed actor that starts and ends between two writes is not written, unless a request asks for it. The latest dead actors
@@ -60,7 +60,7 @@ pub use self::{
 
 /// The part of a process that a [`GcsClient`] serves.
 pub trait ClientHost: Send + Sync {
-    /// The node of an embedded runtime. Otherwise a unique id, by which the shards recognise repeated requests.
+    /// In an embedded runtime, the id of the node. Otherwise a unique id, by which the shards recognise repeated requests.
     fn id(&self) -> NodeId;
 
     /// The port from which the client receives its events.
@@ -76,7 +76,7 @@ pub trait ClientHost: Send + Sync {
     }
 }
 
-/// A random id, for one life of a node or client. It must be unique, but not secret.
+/// A random id, for one life of a node or client. It must be unique, but need not be secret.
 pub fn fresh_id() -> NodeId {
     use std::hash::{BuildHasher, RandomState};
     let half = |salt: u64| {
@@ -122,7 +122,7 @@ pub enum GcsError {
     /// could never arrive.
     #[error("a callback of a subscription cannot wait for the control store; hand the work to another thread")]
     Callback,
-    /// The answer does not match the request, as from a shard of another build.
+    /// The answer does not match the request, for example because the shard runs another build.
     #[error("the control store sent an unexpected answer to `{asked}`; does it run another version?")]
     UnexpectedReply {
         /// The request.

@@ -1,7 +1,7 @@
 //! The clock of a replica: the time of the system, without its backward steps.
 //!
 //! After a backward step this clock continues from its last time at the normal rate. If it stood still instead, no lease would
-//! expire until the system's clock has caught up. It also counts the time for which the machine is suspended, as a read lease requires.
+//! expire until the system's clock has caught up. This clock also runs while the machine is suspended, as a read lease requires.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -29,7 +29,7 @@ impl WallClock {
     }
 
     pub(super) fn now(&mut self) -> Millis {
-        // In this order. Otherwise each pause between the two calls would set this clock forward.
+        // The system time is read before the uptime. In the other order, each pause between the two calls would set this clock forward.
         let system = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         self.on_reading(system, uptime())
     }

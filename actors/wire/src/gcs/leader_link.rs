@@ -1,7 +1,7 @@
 //! `ShardLink`: finds the leader of a shard and stays connected to it.
 //!
-//! It has the same interface as the shard's own actor: it receives [`Ask`] and replies with [`Answers`]. The [`core`] decides which
-//! replica to use; the client repeats lost requests.
+//! The link has the same interface as the shard's own actor: it receives [`Ask`] and replies with [`Answers`]. The [`core`] decides
+//! which replica to use; the client repeats lost requests.
 //!
 //! Invariants: no handler blocks; queued frames go out in one write; a frame that is too large for the connection gives an error at
 //! once.
@@ -69,7 +69,8 @@ pub struct LinkSetup {
     pub client: ClientId,
     /// Receives the results of searches.
     pub news: Option<mpsc::Sender<LinkUpdate>>,
-    /// If this is set, the link connects on demand. All replicas that it knows may have left while it was dormant.
+    /// If this is set, the link connects on demand. The function finds new addresses, since all known replicas may leave while the link
+    /// is dormant.
     pub on_demand: Option<FindAddresses>,
 }
 
@@ -89,7 +90,7 @@ pub struct ShardLink {
     core: LinkCore,
     effects: Vec<LinkEffect>,
     answers: Option<Recipient<Answers>>,
-    /// By attempt: the connection to the leader, and that of a search.
+    /// The connections by attempt: one to the leader, and one for a search.
     lines: SortedMap<u64, ReplicaConnection>,
     timer: Option<(Millis, SpawnHandle)>,
     failure: Option<NetError>,
@@ -121,7 +122,7 @@ impl ShardLink {
     }
 
     fn carry_out(&mut self, ctx: &mut Context<Self>) {
-        // An effect may cause further ones.
+        // An effect may cause further effects.
         while !self.effects.is_empty() {
             for effect in std::mem::take(&mut self.effects) {
                 match effect {
@@ -147,7 +148,7 @@ impl ShardLink {
     }
 
     fn find_addresses(&mut self, ctx: &mut Context<Self>) {
-        // Taken, so that one request runs at a time.
+        // The function is taken out of `setup`, so that only one request runs at a time.
         let Some(find) = self.setup.on_demand.take() else { return };
         let found = spawn::blocking(move || (find(), find));
         ctx.spawn(found.into_actor(self).map(|found, this, ctx| {
@@ -160,7 +161,7 @@ impl ShardLink {
     fn notify(&self, what: LeaderUpdate) {
         actinic_actors_base::log!(debug, shard = self.setup.shard, ?what, "search for the leader of a shard");
         if let Some(news) = &self.setup.news {
-            // The channel is closed once the client is connected.
+            // The error is ignored, since the channel is closed once the client is connected.
             let _ = news.send(LinkUpdate { shard: self.setup.shard, what });
         }
     }
@@ -186,7 +187,7 @@ impl ShardLink {
         // A weak address, so that the link ends with its client.
         let link = ctx.address().downgrade();
         let connection = async move {
-            // The core has a deadline too; this one gives an error that names the address.
+            // The core has a deadline too, but this time limit gives an error that names the address.
             let within = Duration::from_millis(CONNECT_MS_MAX);
             match handshake::call(&address, &membership, purpose, within).await {
                 Ok((stream, addresses)) => {
@@ -230,7 +231,7 @@ impl ShardLink {
     /// Sets the timer for the core's deadline.
     fn arm(&mut self, ctx: &mut Context<Self>) {
         let deadline = self.core.deadline();
-        // A timer that fires too early is set again.
+        // An earlier timer is kept. It is set again when it fires.
         if self.timer.as_ref().is_some_and(|(at, _)| *at <= deadline) {
             return;
         }

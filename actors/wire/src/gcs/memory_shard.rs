@@ -1,7 +1,7 @@
 //! `MemoryShard`: the Actix actor of an embedded runtime's control store in memory.
 //!
-//! It has no replicas and no disk, so it needs no log: it passes each request to the [`ShardCore`] at once. Its only node is its own
-//! process, so it expires no lease.
+//! The shard has no replicas and no disk, so it needs no log: it passes each request to the [`ShardCore`] at once. The only node is the
+//! shard's own process, so the shard never expires a lease.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use super::{
 
 type Writes = Vec<(ClientId, RequestId, Write)>;
 
-/// It serves one client.
+/// A shard in memory that serves one client.
 pub struct MemoryShard {
     core: ShardCore<MemoryStore>,
     clock: WallClock,
@@ -36,7 +36,7 @@ impl Default for MemoryShard {
     }
 }
 
-/// The limits of a write are those of a replica, so that a program gets the same answers on a cluster.
+/// Checks a write against the limits of a replica, so that a program gets the same answers as on a cluster.
 fn check(write: &Write) -> Result<(), RequestError> {
     let encoded = record::encode(write).map_err(|_| RequestError::Unreadable)?;
     let bytes = encoded.len();
@@ -47,7 +47,7 @@ fn check(write: &Write) -> Result<(), RequestError> {
 }
 
 impl MemoryShard {
-    /// Consecutive writes are one group, which takes less time and memory.
+    /// Applies consecutive writes as one group, which takes less time and memory.
     fn on_frames(
         &mut self,
         client: ClientId,

@@ -1,6 +1,6 @@
 //! `RemoteGcs`: a [`GcsPort`] to a cluster's control store, for processes without an engine, such as nodes, tests and tools.
 //!
-//! It has a thread of its own, on which the [`GcsClient`] and the links to all shards run.
+//! A `RemoteGcs` has a thread of its own, on which the [`GcsClient`] and the links to all shards run.
 
 use std::{
     fmt,
@@ -26,7 +26,7 @@ use crate::net::{Membership, NetError};
 /// Time limit for the first search for the leaders.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
-/// Interval at which unanswered requests are checked. A node must renew its lease in time.
+/// Interval at which unanswered requests are checked. It is short, since a node must renew its lease in time.
 const CHECK: Duration = Duration::from_millis(250);
 
 struct Host {
@@ -93,7 +93,7 @@ impl RemoteGcs {
         let thread = thread.spawn(move || {
             let runner = System::new();
             runner.block_on(async { start_client(of_client, &membership, shards, &news) });
-            // The links have their own ends of the channel.
+            // The links have their own clones of this sender.
             drop(news);
             let _ = started.send(System::current());
             if let Err(error) = runner.run() {

@@ -1,6 +1,6 @@
 //! `RequestMap`: values by the number of their request, in order.
 //!
-//! Most requests are added after all others, and answered before all others. Both then take constant time, which a B-tree does not offer.
+//! Most requests are added at the back and removed at the front. Both operations then take constant time, unlike in a B-tree.
 
 use std::collections::VecDeque;
 

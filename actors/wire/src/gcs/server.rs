@@ -74,9 +74,9 @@ pub struct ShardSpec {
 pub struct ServerConfig {
     /// The address to listen on. Port 0 selects a free port.
     pub listen: SocketAddr,
-    /// The cluster. Beyond loopback it must be encrypted, and have a token or require certificates.
+    /// The cluster. If the server listens beyond loopback, the cluster must use encryption, and have a token or require certificates.
     pub membership: Membership,
-    /// The replicas, each of another shard.
+    /// The replicas, at most one for each shard.
     pub shards: Vec<ShardSpec>,
     pub limits: NetLimits,
 }
@@ -215,7 +215,7 @@ impl GcsServer {
         self.common.shards().remove(&index)
     }
 
-    /// Transfers the leadership where possible, and ends the server. So clients need not wait for an election timeout.
+    /// Transfers the leadership where possible, so that clients need not wait for an election timeout. Then ends the server.
     pub fn shut_down(self) {
         self.hand_over();
     }

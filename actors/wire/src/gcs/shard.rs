@@ -1,6 +1,6 @@
 //! The `GcsShard`: the Actix actor of one replica of one shard.
 //!
-//! It passes events to the [`ReplicaCore`], and the core's effects to the disk, the other replicas and the clients. The disk part
+//! The actor passes events to the [`ReplicaCore`], and the core's effects to the disk, the other replicas and the clients. The disk part
 //! of the replica runs on its own thread if it can block ([`disk`]), and inline if the rows are in memory. After a disk failure the
 //! actor opens the replica again.
 //!
@@ -8,7 +8,7 @@
 //!
 //! - The arbiter never waits for a disk.
 //! - Effects are carried out in their order.
-//! - All requests of one message, and of those queued during the previous write, share one log entry and one fsync.
+//! - The requests of one message share one log entry and one fsync with the requests that were queued during the previous write.
 //! - After a disk failure the replica is silent until it is open again. Its clients and peers are redirected.
 
 mod disk;
@@ -112,18 +112,18 @@ pub struct GcsShard {
     admin: Vec<oneshot::Sender<Result<(), AdminError>>>,
     ticks: Ticks,
     timer: Option<SpawnHandle>,
-    /// The number of the current opening. Reports of earlier ones are ignored.
+    /// The number of the current opening. Reports of earlier openings are ignored.
     opening: u64,
     /// Why the replica cannot write, until it has written again.
     failure: Option<String>,
     /// The index of the client that received the latest expired lease.
     judge: usize,
-    /// The number of [`HoldAnswers`] that last, and the answers that wait for their end.
+    /// The number of active [`HoldAnswers`]. While it is not zero, answers wait in `held`.
     holds: usize,
     held: Vec<(ClientId, Vec<AnswerFrame>)>,
 }
 
-/// The answers of one activation, by client.
+/// The answers of one handler run, by client.
 type Outbox = SortedMap<ClientId, Vec<AnswerFrame>>;
 
 impl GcsShard {
@@ -189,7 +189,7 @@ impl GcsShard {
         }));
     }
 
-    /// The disk has failed. Another replica takes over at once, if there is one. This one is opened again later.
+    /// The disk has failed. Another replica takes over at once, if there is one. This replica is opened again later.
     fn step_aside(&mut self, failure: &ReplicaFailed, ctx: &mut Context<Self>) {
         if matches!(failure, ReplicaFailed::Contradicted(_)) {
             actinic_actors_base::log!(error, shard = self.setup.index, error = %failure, "a replica of the control store ends");
@@ -198,7 +198,7 @@ impl GcsShard {
             return;
         }
         let failure = error::describe(failure);
-        // Repeated attempts may fail in the same way for a long time.
+        // Only a new failure is logged, since repeated attempts may fail in the same way for a long time.
         if self.failure.as_ref() != Some(&failure) {
             actinic_actors_base::log!(
                 error,
@@ -211,7 +211,7 @@ impl GcsShard {
         if let Some(mut core) = self.core.take() {
             self.effects.clear();
             core.transfer_leadership(None);
-            // Only messages are sent, since no disk can carry out other effects.
+            // Only messages are sent, since the other effects need the disk.
             let _ = core.poll(&mut self.effects);
             for effect in std::mem::take(&mut self.effects) {
                 if let ReplicaEffect::Send { to, message } = effect
@@ -277,7 +277,7 @@ impl GcsShard {
             self.effects = effects;
             self.hasten_ticks(ctx);
             let Some(disk) = &mut self.disk else { return };
-            // A store in memory has completed all jobs.
+            // A store in memory runs its jobs inline, and returns the report here.
             let Some(report) = disk.work() else { return };
             let is_open = self.take_report(report, ctx);
             if !is_open {
@@ -325,7 +325,7 @@ impl GcsShard {
                 }
             }
             ReplicaEffect::Client(effect) => {
-                // Each expired lease goes to the next client, since one of them may be paused.
+                // The clients receive expired leases in turn, since any one client may be paused.
                 let mut judge = None;
                 if matches!(effect, Effect::LeaseExpired { .. }) {
                     self.judge = self.judge.wrapping_add(1);

@@ -13,10 +13,10 @@ use tokio::{
 
 use super::{frame::Purpose, handshake, stream::Stream, Membership, NetError, NetLimits};
 
-/// Either end gives up if the other one sends or reads nothing for this time.
+/// Either end gives up if the other end sends or reads nothing for this time.
 pub const STALL_MAX: Duration = Duration::from_secs(120);
 
-/// All its errors have the kind `ConnectionAborted`, unlike those of a file.
+/// A blocking connection. All its errors have the kind `ConnectionAborted`, which tells them apart from the errors of a file.
 pub struct BlockingStream {
     stream: Stream,
     runtime: Runtime,

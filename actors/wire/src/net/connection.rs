@@ -63,7 +63,7 @@ impl FrameSender {
         Self(Arc::new(FrameWriter::with_frames_up_to(OUTGOING_BYTES_MAX, NODE_FRAME_BYTES_MAX)))
     }
 
-    /// Queues a frame, however many bytes are unsent.
+    /// Queues a frame, regardless of how many bytes are unsent.
     ///
     /// # Errors
     /// [`SendError`]; then nothing was sent.
@@ -85,7 +85,7 @@ impl FrameSender {
         self.0.len()
     }
 
-    /// Sends a frame from the calling thread if no other frame is queued. Without a limit for the queue.
+    /// Sends a frame from the calling thread if no other frame is queued. Otherwise queues the frame, without a limit for the queue.
     ///
     /// # Errors
     /// [`SendError`]; then nothing was sent.
@@ -163,7 +163,7 @@ impl Actor for Connection {
             let writing = async {
                 // A stopped process reads everything when it continues, so there is no time limit.
                 outgoing.write_to(&mut writing, None, Duration::MAX).await;
-                // The other process has ended. What it had sent before can still be read, and then the end.
+                // The other process has ended. Reading continues until everything that it had sent is consumed.
                 std::future::pending().await
             };
             let reason = tokio::select! {
@@ -215,7 +215,7 @@ pub fn connect_unix(socket: &Path, hello: &impl Serialize) -> io::Result<std::os
     Ok(stream)
 }
 
-/// Reads the first message of a caller, and nothing behind it.
+/// Reads the first message of a caller, and no bytes beyond that message.
 ///
 /// # Errors
 /// An invalid message, or none within the time limit.
@@ -239,7 +239,7 @@ pub async fn read_hello<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpi
     decode_hello(&body)
 }
 
-/// The version comes first: messages of another version cannot be decoded.
+/// Checks the version before decoding the rest, since a message of another version may not be decodable.
 fn decode_hello<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
     #[derive(serde::Deserialize)]
     struct Beginning {
@@ -255,7 +255,7 @@ fn decode_hello<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
     decode(body).map_err(|error| error.to_string())
 }
 
-/// Size limit of the first message. That of a driver contains the environment of its workers.
+/// Size limit of the first message. The first message of a driver contains the environment of its workers.
 const GREETING_BYTES_MAX: usize = 1 << 20;
 
 #[cfg(test)]

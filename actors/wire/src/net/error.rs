@@ -1,4 +1,4 @@
-//! Errors of connections and servers. Each names the address, and what to do if that is known.
+//! Errors of connections and servers. Each error names the address and, where one is known, the remedy.
 
 use std::{io, net::SocketAddr, time::Duration};
 

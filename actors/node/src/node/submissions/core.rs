@@ -1,11 +1,11 @@
 //! The core of the submission runner: what one node does about the unfinished submissions.
 //!
-//! Nodes exchange no messages for this. Each change replaces the record that it was decided on, or has no effect.
+//! Nodes exchange no messages for this. A change takes effect only if the stored record is still the one that the change is based on.
 //!
 //! Invariants:
-//! - A node starts a program only after the record names it.
-//! - Another attempt starts only after the node of the last one was declared dead.
-//! - The nodes with a replica keep the package of each unfinished upload, so it outlives any one node.
+//! - A node starts a program only after the record names that node.
+//! - Another attempt starts only after the node of the previous attempt was declared dead.
+//! - The nodes with a replica keep the package of each unfinished upload, so the package survives the loss of any one node.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use actinic_actors_wire::{
 };
 use actinic_gcs::NodeId;
 
-/// What a node knows at a pass.
+/// The state of a node and its cluster at the time of a pass.
 #[derive(Clone, Debug)]
 pub(super) struct RunnerView {
     pub(super) me: NodeId,
@@ -24,28 +24,28 @@ pub(super) struct RunnerView {
     pub(super) labels: BTreeMap<String, String>,
     pub(super) is_voter: bool,
     pub(super) is_draining: bool,
-    /// How many uploads it may run at a time.
+    /// How many uploaded programs this node may run at a time.
     pub(super) slots: usize,
     /// The nodes in the records that were declared dead.
     pub(super) dead: SortedSet<NodeId>,
-    /// Those of them that have left on request.
+    /// The nodes in `dead` that have left on request.
     pub(super) left: SortedSet<NodeId>,
-    /// The packages in the records that this node has.
+    /// The packages that the records name and that this node has.
     pub(super) present: SortedSet<ExecutableHash>,
     pub(super) now_us: u64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct RunnerPlan {
-    /// Each record with its replacement. One that changes to `Running` is started here.
+    /// Each record with its replacement. If a record changes to `Running`, this node starts its program.
     pub(super) changes: Vec<(Submission, Submission)>,
-    /// The packages to fetch and keep, each with a node that has had it.
+    /// The packages to fetch and keep, each with a node to fetch it from.
     pub(super) packages: SortedMap<ExecutableHash, NodeId>,
     /// The programs of this node that must end.
     pub(super) stops: Vec<u64>,
 }
 
-/// The record after a loss, if there was one.
+/// The replacement for `record`, if its node has died or its cluster was restored from a backup.
 fn after_loss(record: &Submission, view: &RunnerView) -> Option<Submission> {
     let lost = |why: &str| record.ended(SubmissionState::Lost, Some(why.to_owned()), view.now_us);
     if record.spec.cluster != view.cluster {
@@ -87,7 +87,7 @@ fn may_run_on(record: &Submission, view: &RunnerView) -> bool {
     }
 }
 
-/// `open` has the oldest first.
+/// `open` lists the unfinished submissions, the oldest first.
 pub(super) fn plan(view: &RunnerView, open: &[Submission]) -> RunnerPlan {
     let mut plan = RunnerPlan::default();
     let mut running = open.iter().filter(|record| record.node == Some(view.me) && record.spec.home.is_none()).count();

@@ -63,7 +63,7 @@ pub(super) fn record_of(
     }
 }
 
-/// Stores the upload and the record. Returns once the submission would survive the loss of this node, if the cluster can.
+/// Stores the upload and the record. If another voter is connected, waits until a second node has a copy of the package.
 pub(in crate::node) fn submit(
     shared: &NodeShared,
     request: &SubmissionRequest,
@@ -77,7 +77,7 @@ pub(in crate::node) fn submit(
     }
     let (package, _) = shared.exes.create(&mut |to| {
         package::write(&mut *upload, &request.launch, to)?;
-        // Only its end shows that an upload is complete.
+        // Read the upload to its end, since only the end shows that the upload is complete.
         io::copy(upload, &mut io::sink()).map(drop)
     })?;
     let me = shared.spec.id;
@@ -108,7 +108,7 @@ pub(in crate::node) fn stop(shared: &NodeShared, id: u64) -> io::Result<()> {
     table::change(&shared.gcs, id, |record| Some(record.stopping(now_us()))).map(drop)
 }
 
-/// The submission of this node that has started a process.
+/// The submission that runs on this node and has started the process `pid`.
 pub(in crate::node) fn submission_of(shared: &NodeShared, pid: i32) -> Option<u64> {
     let variables = fs::read(format!("/proc/{pid}/environ")).ok()?;
     let prefix = format!("{ID_VARIABLE}=s");
@@ -130,7 +130,7 @@ pub(in crate::node) fn adopt_driver(
     if let Some(package) = submission.and_then(|id| shared.submissions.package_of(id)) {
         let unpacked = shared.exes.unpacked(package)?.canonicalize()?;
         let launch = package::launch_in(&unpacked)?;
-        // The driver's own settings come later, and replace these.
+        // The driver's own variables come later in the list, so they override those of the submission.
         code.env.splice(..0, launch.env);
         if launch.place.is_none() {
             folder = Some((package, unpacked));
@@ -168,7 +168,8 @@ pub(in crate::node) fn adopt_driver(
     Ok(())
 }
 
-/// The folders from which a process has loaded libraries, except the system's and those of its package (proc(5), `/proc/PID/maps`).
+/// The folders from which a process has loaded libraries, except the system's folders and those inside `package`.
+/// Reads `/proc/PID/maps`; see proc(5).
 fn library_folders(pid: i32, package: Option<&Path>) -> String {
     let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
     let mut folders = SortedSet::new();

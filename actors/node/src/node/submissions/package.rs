@@ -1,14 +1,14 @@
-//! A package: the working folder of a submission as a tar archive. It takes the place of the executable of its jobs, so nodes fetch,
-//! keep and remove it like one.
+//! A package: the working folder of a submission as a tar archive. It takes the place of the executable in the submission's jobs, so
+//! nodes fetch, keep and remove it like an executable.
 //!
 //! | path | contents |
 //! |---|---|
 //! | `.actinic/launch.json` | the [`Launch`], with random bytes, so that no two submissions share a folder |
 //! | `.actinic/bin/` | the program, unless it is in the working folder |
-//! | `.actinic/lib/` | its shared libraries |
-//! | `.actinic/system/` | those from the system's folders. A node uses them only if it lacks its own |
+//! | `.actinic/lib/` | the program's shared libraries |
+//! | `.actinic/system/` | the shared libraries from the system's folders. A node uses one only if its own system lacks that library |
 //!
-//! Invariant: a package has only files and folders, with relative paths without `..`. So it writes nothing outside of its folder.
+//! Invariant: a package has only files and folders, with relative paths without `..`. So unpacking writes only into the target folder.
 
 use std::{
     ffi::OsStr,
@@ -31,7 +31,7 @@ const UNPACKED: &str = ".actinic/unpacked";
 pub(super) const PROGRAMS: &str = ".actinic/bin";
 pub(in crate::node) const LIBRARIES: &str = ".actinic/lib";
 pub(super) const SYSTEM_LIBRARIES: &str = ".actinic/system";
-/// A driver that was not uploaded, in a package for its workers.
+/// The path of a driver that was not uploaded, in the copy of the package that its workers get.
 pub(super) const DRIVER: &str = ".actinic/driver";
 
 pub(super) fn too_large() -> io::Error {
@@ -54,7 +54,7 @@ pub(in crate::node) fn is_in_system(path: &Path) -> bool {
         && path.file_name().is_some_and(is_system_library)
 }
 
-/// Appends a file with this size, or a folder.
+/// Appends a file or a folder. `file` is the size of the file and whether it is executable, or `None` for a folder.
 pub(super) fn append(
     to: &mut Builder<impl Write>,
     path: &Path,
@@ -74,7 +74,7 @@ pub(super) fn append(
     }
 }
 
-/// Calls `visit` with the path of each entry, the size of a file and whether it is executable, and its content.
+/// Calls `visit` with the path, `file` and content of each entry. `file` has the same meaning as in `append`.
 fn each_entry(
     archive: impl Read,
     mut visit: impl FnMut(&Path, Option<(u64, bool)>, &mut dyn Read) -> io::Result<()>,
@@ -95,7 +95,7 @@ fn each_entry(
                 Some((entry.size(), is_executable))
             }
             EntryType::Directory => None,
-            // `git archive` writes one.
+            // `git archive` writes such a header.
             EntryType::XGlobalHeader => continue,
             _ => {
                 return refused("is neither a file nor a folder; `tar --dereference --hard-dereference` replaces links")
@@ -130,7 +130,7 @@ pub(super) fn write(upload: impl Read, launch: &Launch, to: &mut dyn Write) -> i
     package.finish()
 }
 
-/// Writes a copy of a package that also has `driver`.
+/// Writes a copy of a package with `driver` added.
 pub(super) fn write_with_driver(package: &Path, driver: &Path, to: &mut dyn Write) -> io::Result<()> {
     let mut copy = Builder::new(to);
     let original = File::open(package)?;
@@ -169,7 +169,7 @@ fn make_folder(folder: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder)
 }
 
-/// Whether a file of an unpacked folder is as its package has it.
+/// Whether a file in `folder` is unchanged since the package was unpacked.
 pub(super) fn is_original(folder: &Path, file: &Path) -> bool {
     let changed = |path: &Path| fs::metadata(path).map(|meta| (meta.ctime(), meta.ctime_nsec())).ok();
     let Some(changed_at) = changed(&folder.join(file)) else { return false };

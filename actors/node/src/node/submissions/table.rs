@@ -2,12 +2,12 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `n` | the cluster that has given the last id, and that id |
+//! | `n` | the cluster that has assigned the last id, and that id |
 //! | `o` ID, `e` ID | the record of an unfinished or an ended submission: the byte [`FORMAT`], then JSON |
-//! | `l` ID `h` | the first and the last offset of its log |
+//! | `l` ID `h` | the start and end offsets of the submission's log |
 //! | `l` ID `p` NUMBER | a page of that log |
 //!
-//! Numbers have eight bytes, big-endian. These rows cannot be watched, so each change of a record also writes a key that can.
+//! Numbers have eight bytes, big-endian. These rows cannot be watched, so each change of a record also writes a watchable signal key.
 
 use std::{io, ops::Range};
 
@@ -22,7 +22,7 @@ use actinic_gcs::{
 };
 use bytes::Bytes;
 
-/// It is in the shard of the records, so a subscription begins before any later read of them.
+/// This namespace is in the same shard as the records, so a subscription is in effect before any later read of the records.
 const SIGNAL_NAMESPACE: &str = "actinic.submissions.changed";
 const SIGNAL: &[u8] = b"id";
 const FORMAT: u8 = 1;
@@ -32,10 +32,10 @@ const ENDED: u8 = b'e';
 
 const OPEN_MAX: usize = 1_000;
 const ENDED_MAX: usize = 1_000;
-/// The last page is written again as it fills.
+/// The size of a page of a log. The last page is written again as it fills.
 const PAGE_BYTES: u64 = 32 << 10;
 const LOG_BYTES_MAX: u64 = 32 << 20;
-/// The logs of all ended submissions.
+/// The limit for the logs of all ended submissions together.
 const LOGS_BYTES_MAX: u64 = 128 << 20;
 const READ_BYTES_MAX: u64 = 1 << 20;
 
@@ -82,7 +82,7 @@ fn value(gcs: &GcsPort, key: Bytes) -> io::Result<Option<Bytes>> {
     Ok(rows.pop().map(|(_, value)| value))
 }
 
-/// Writes if the row `guard` has the expected value. Returns whether it had.
+/// Writes only if the row `guard` has the expected value. Returns whether the write was applied.
 fn write(gcs: &GcsPort, guard: (Bytes, Option<Bytes>), deletes: Rows, puts: Rows) -> io::Result<bool> {
     let (guard, expected) = guard;
     let batch = KeyValueWrite::Batch { namespace: NAMESPACE.into(), guard, expected, deletes, puts };
@@ -130,7 +130,7 @@ pub(in crate::node) fn list(gcs: &GcsPort, id: Option<u64>) -> io::Result<Vec<Su
         Some(id) => only(key(kind, id)),
         None => all_of(kind),
     };
-    // In this order, so that one that ends meanwhile is not missed.
+    // The open records are read first, so that a submission that ends between the two reads is not missed.
     let mut all = records(gcs, range(OPEN))?;
     let ended = records(gcs, range(ENDED))?;
     all.retain(|record| ended.binary_search_by_key(&record.id, |ended| ended.id).is_err());
@@ -148,7 +148,7 @@ pub(super) fn add(gcs: &GcsPort, mut record: Submission) -> io::Result<Submissio
     let cluster = record.spec.cluster.0.to_be_bytes();
     loop {
         let last = value(gcs, counter.clone())?;
-        // A restored cluster does not know the ids that were given after its backup. It continues far beyond them, at the Unix time.
+        // A restored cluster has no record of the ids assigned after its backup. To avoid them, its ids jump to the Unix time.
         let is_restored = last.as_ref().is_some_and(|last| !last.starts_with(&cluster));
         let skipped = if is_restored { record.spec.submitted_at_us / 1_000_000 } else { 0 };
         let last_id = last.as_deref().map_or(0, number);
@@ -193,7 +193,7 @@ pub(super) fn change(
     }
 }
 
-/// Removes the logs and the records of the submissions that have ended first, beyond the limits.
+/// Removes the logs and records of ended submissions that exceed the limits, starting with those that ended earliest.
 fn prune(gcs: &GcsPort) -> io::Result<()> {
     let mut ended = records(gcs, all_of(ENDED))?;
     ended.order_by_key(|record| std::cmp::Reverse(record.ended_at_us));
@@ -237,7 +237,7 @@ fn head_of(offsets: &Range<u64>) -> Bytes {
     [offsets.start.to_be_bytes(), offsets.end.to_be_bytes()].concat().into()
 }
 
-/// Up to [`READ_BYTES_MAX`] of a log. It is empty only at the end.
+/// Up to [`READ_BYTES_MAX`] of a log. The part is empty only at the end of the log.
 pub(in crate::node) fn read_log(gcs: &GcsPort, id: u64, from: LogStart) -> io::Result<LogPart> {
     let kept = kept_offsets(gcs, id)?;
     let start = match from {
@@ -274,7 +274,7 @@ impl LogWriter {
         Ok(Self { id, head, page })
     }
 
-    /// After an error, the bytes may have been stored. A repetition of the call stores them once.
+    /// After an error, the bytes may have been stored. Repeating the call does not store them twice.
     pub(super) fn append(&mut self, gcs: &GcsPort, bytes: &[u8]) -> io::Result<()> {
         let before = offsets(self.head.as_deref());
         let end = before.end + bytes.len() as u64;

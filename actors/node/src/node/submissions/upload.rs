@@ -14,7 +14,7 @@ use super::package::{self, ENTRIES_MAX, LIBRARIES, PROGRAMS, SYSTEM_LIBRARIES, U
 /// The files and folders to upload.
 #[derive(Default)]
 pub struct Upload {
-    /// The path in the archive, and that on this machine.
+    /// For each entry, its path in the archive and its path on this machine.
     entries: Vec<(PathBuf, PathBuf)>,
     bytes: u64,
 }
@@ -27,7 +27,7 @@ fn unreadable(path: &Path) -> impl Fn(io::Error) -> io::Error + '_ {
 struct Exclusion<'a> {
     given: &'a Path,
     pattern: Option<glob::Pattern>,
-    /// Its place, if it is a path from the current folder.
+    /// The absolute form of `given`, if `given` can be resolved from the current folder.
     real: Option<PathBuf>,
     has_matched: bool,
 }
@@ -47,7 +47,7 @@ impl<'a> Exclusion<'a> {
         Self { given, pattern, real, has_matched: false }
     }
 
-    /// `path` is that in the archive, and `source` that on this machine.
+    /// `path` is the entry's path in the archive, and `source` is its path on this machine.
     fn matches(&mut self, path: &Path, source: &Path) -> bool {
         let name = Path::new(path.file_name().unwrap_or_default());
         let options = glob::MatchOptions { require_literal_separator: true, ..glob::MatchOptions::new() };
@@ -62,8 +62,8 @@ impl<'a> Exclusion<'a> {
 }
 
 impl Upload {
-    /// Lists `folder` without the names, paths and patterns in `excluded`. If `program` is the path of a file, it is added, and changed to its
-    /// path on the cluster.
+    /// Lists `folder` without the names, paths and patterns in `excluded`. If `program` is the path of a file, the file is added, and
+    /// `program` is changed to the file's path on the cluster.
     ///
     /// # Errors
     /// If a file cannot be read, or the upload is too large.
@@ -120,7 +120,7 @@ impl Upload {
         Ok(())
     }
 
-    /// `above` has the folders that are being listed, since a link can lead back to one.
+    /// `above` has the enclosing folders, so that a link that leads back to one of them is skipped.
     fn add_folder(
         &mut self,
         path: &Path,

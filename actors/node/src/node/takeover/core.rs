@@ -1,16 +1,16 @@
-//! Decides which detached actors this node takes over, which orphaned leases it ends, which executables it keeps, and where
-//! requests go. A core.
+//! The core that decides which detached actors this node takes over, which orphaned leases it ends, which executables it keeps, and
+//! where requests go.
 //!
 //! The shell works in *passes*: [`TakeoverCore::begin_pass`] names the requests for the control store, the answers follow as events,
-//! and [`TakeoverCore::end_pass`] comes last. A request without an answer is part of the next pass. A node without a control store
-//! ends itself, which bounds these retries.
+//! and [`TakeoverCore::end_pass`] comes last. An unanswered request is repeated in the next pass. A node that cannot reach the control
+//! store ends itself, which bounds these retries.
 //!
 //! Invariants:
 //!
 //! - At most one pass runs.
-//! - Every decision follows from a current answer of the control store, so a missed event only delays it.
-//! - A lease is abandoned only by a list that was requested after the lease became an orphan.
-//! - A takeover is repeated until it is settled. Once its write may be applied, no other node takes the actor.
+//! - Every decision follows from a current answer of the control store, so a missed event only delays the decision.
+//! - A lease is abandoned only on the basis of a list that was requested after the lease became an orphan.
+//! - A takeover is repeated until it is settled. Once its write may have been applied, no other node takes the actor.
 
 use actinic_actors_base::{
     sorted::{SortedMap, SortedSet},
@@ -26,10 +26,10 @@ use crate::node::actor_manager::core::UNKNOWN_MS_MAX;
 
 /// The minimum time between two passes.
 const PAUSE_MS: u64 = 200;
-/// After a long list, the pause has a millisecond for this number of actors. So lists take a bounded share of the time.
+/// A long list extends the pause to one millisecond per `LISTED_PER_MS` actors, so that listing takes a bounded share of the time.
 const LISTED_PER_MS: u64 = 10;
 
-/// The number of requests about the links of one actor that wait for its takeover.
+/// For each actor, the maximum number of link requests that may wait for the actor's takeover.
 const LINK_REQUESTS_MAX: usize = 16_384;
 
 /// A detached actor, as the control store lists it.
@@ -67,7 +67,7 @@ pub enum TakeoverEffect {
     Tell(ProcessId, ActorId, ActorStatus),
 }
 
-/// The requests for one actor. Of each process, one `Watch` and one `End` are kept.
+/// The requests for one actor. One `Watch` and one `End` are kept per process.
 struct WaitingRequests {
     since: Millis,
     /// Requests about links, in their order. At most [`LINK_REQUESTS_MAX`].
@@ -79,7 +79,7 @@ pub struct TakeoverCore {
     me: NodeId,
     /// Leases of detached actors on this node without a session to their managing node, with their workers.
     orphans: SortedMap<LeaseId, ProcessId>,
-    /// Orphans since the start of the last pass.
+    /// Leases that have become orphans since the start of the last pass.
     new_orphans: SortedMap<LeaseId, ProcessId>,
     kept: SortedSet<ExecutableHash>,
     /// Takeovers that are not settled, with the dead managing nodes.
@@ -168,7 +168,7 @@ impl TakeoverCore {
         Some(Pass { takeovers, lists: self.is_listing, rows: self.waiting.keys().copied().collect() })
     }
 
-    /// This node has taken over the actor, or the control store has refused that.
+    /// This node has taken over the actor, or the control store has refused the takeover.
     pub fn on_settled(&mut self, actor: ActorId) {
         self.taking.remove(&actor);
     }
@@ -192,7 +192,7 @@ impl TakeoverCore {
                 continue;
             }
             self.is_list_due = true;
-            // The node of the host continues the actor. Other actors are spread over all nodes.
+            // The node of the actor's host takes the actor over. Actors without a living host are spread over all nodes.
             let heir = match actor.host {
                 Some((host, _)) if living.contains(&host.node) => host.node,
                 _ if alive.is_empty() => continue,
@@ -216,7 +216,7 @@ impl TakeoverCore {
         }
     }
 
-    /// The row of an actor was read. Its requests go to its managing node, once that is connected.
+    /// The row of an actor was read. The waiting requests go to the actor's managing node, once that node is connected.
     pub fn on_row(
         &mut self,
         now: Millis,
@@ -242,7 +242,8 @@ impl TakeoverCore {
             effects.push(TakeoverEffect::Forward { to, from, request });
         }
         for ((from, is_end), request) in waiting.requests {
-            // A process that kills an actor writes its death itself, to free the name. The actor still runs then.
+            // `End` is forwarded even if the row is dead. A process that kills an actor writes the death itself, to free the name,
+            // so the actor may still be running.
             if let Some(to) = manager
                 && (is_end || !is_dead)
             {

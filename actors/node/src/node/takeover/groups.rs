@@ -1,4 +1,4 @@
-//! Takes over the detached placement groups of dead nodes. The oldest living node does that.
+//! Takes over the detached placement groups of dead nodes. This runs on the oldest living node.
 
 use actinic_actors_wire::{
     gcs::client::GcsError,
@@ -22,7 +22,7 @@ pub(super) fn take_over_all(shared: &NodeShared) -> Result<(), GcsError> {
         let info = shared.gcs.group(group)?;
         match info {
             Some(info) if info.state != PlacementGroupState::Removed => own.push((info, home.job)),
-            // It was removed while it had no home.
+            // The group was removed while it had no home.
             _ => {
                 shared.global(GlobalSchedulerEvent::GroupGone(group));
                 shared.group_frame(shared.spec.id, PlacementGroupMessage::Gone(group));
@@ -36,7 +36,7 @@ pub(super) fn take_over_all(shared: &NodeShared) -> Result<(), GcsError> {
     Ok(())
 }
 
-/// Makes this node the home of a group, if the former one is dead. `None` if another node is its home.
+/// Makes this node the home of a group, if the former home is dead. Returns `None` if another node is the group's home.
 fn claim(shared: &NodeShared, group: PlacementGroupId) -> Result<Option<GroupHome>, GcsError> {
     let Some(row) = shared.gcs.kv_get(NAMESPACE, GroupHome::key(group))? else { return Ok(None) };
     let Ok(former) = decode::<GroupHome>(&row) else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! The end of a tool: sends one request to a node of this machine, or of another one.
+//! The tool's side of a connection: sends one request to a node on this or another machine.
 
 use std::{
     io::{self, BufWriter, Read, Write},
@@ -23,7 +23,7 @@ use super::{send, write_frame, ToolReply, ToolRequest, SOCKET};
 use crate::node::{address::each_of, credentials, members, NodeError};
 
 const FRAME_BYTES: usize = 1 << 20;
-/// The limit for a reply, except to an upload. A node gathers a report within ten seconds.
+/// The time limit for a reply, except for the reply to an upload. A node gathers a report within ten seconds.
 const REPLY_MAX: Duration = Duration::from_secs(15);
 
 trait Duplex: Read + Write {}
@@ -72,7 +72,7 @@ impl ToolConnection {
     }
 
     /// # Errors
-    /// That of the connection or of `upload`. The request may have taken effect.
+    /// If the connection or `upload` fails. The request may have taken effect.
     pub fn exchange(mut self, request: &ToolRequest, upload: Option<WriteUpload<'_>>) -> io::Result<ToolReply> {
         send(&mut self.0, request)?;
         if let Some(upload) = upload {
@@ -90,7 +90,7 @@ impl ToolConnection {
 /// The nodes of a cluster, as a tool of another machine reaches them.
 pub struct RemoteNodes {
     membership: Membership,
-    /// The given addresses, then those of the replicas. The one that has answered last is first.
+    /// The given addresses, then those of the replicas. The address that answered most recently is moved to the front.
     addresses: Mutex<Vec<String>>,
 }
 
@@ -123,7 +123,7 @@ impl RemoteNodes {
         self.addresses.lock().clone()
     }
 
-    /// The node at this address has answered.
+    /// Moves the address of a node that has answered to the front, so that it is tried first.
     pub fn prefer(&self, address: &str) {
         self.addresses.lock().order_by_key(|other| other != address);
     }

@@ -2,17 +2,17 @@
 //!
 //! # Rules
 //!
-//! - A worker serves one lease at a time, and only leases of its own job with the variables that it was started with.
+//! - A worker serves one lease at a time. The lease must be of the worker's job and need the variables that the worker was started with.
 //! - An actor without resource demands has a worker of its own, up to a budget of the node. The next actor gets that worker once
-//!   nothing of the former one is left there. Beyond the budget, or on request, such actors share workers: per job there is one for
-//!   each CPU of the node, and the next actor goes to the one with the fewest.
+//!   nothing of the previous actor is left there. Beyond the budget, or on request, such actors share workers. A job has one shared
+//!   worker for each CPU of the node, and the next actor goes to the worker with the fewest actors.
 //! - An idle worker is used before a new one is started. One worker is started for each waiting lease, and some in advance when a
 //!   job arrives.
 //! - A worker that hosted an actor with resource demands gets no further lease. It ends once no other process needs its objects. The
 //!   same applies to a worker that may still run tasks of a lost owner, because the next task would wait for them.
-//! - A worker that has been idle for longer than the limit is asked whether it may exit, except as many as were started in advance. It
-//!   may not while other processes need its objects, or tasks, actors or placement groups that it created still exist. On a
-//!   drained node, each question lets it hand its objects over.
+//! - A worker that has been idle for longer than the limit is asked whether it may exit, but a job keeps as many idle workers as it
+//!   started in advance. A worker may not exit while other processes need its objects, or while tasks, actors or placement groups that
+//!   it created still exist. On a drained node, each question also lets the worker hand its objects over.
 //! - If [`FAILURES_MAX`] workers of a job in a row end before they are ready, the job gets no workers here for [`UNFIT_LOOKS`]
 //!   ticks, and its demands spill to other nodes.
 //! - While the driver's node is disconnected, no workers are started in advance. If the driver's node is dead, the job has ended.
@@ -20,7 +20,7 @@
 //! # Invariants
 //!
 //! - A lease has at most one worker, and a worker has at most one lease unless it hosts actors without resource demands.
-//! - The workers of a job end with the job. The job of a detached actor has no end: the pool forgets it when it has no workers.
+//! - The workers of a job end with the job. The job of a detached actor has no end: the pool forgets that job once it has no workers.
 //! - An executable is reported as unused when neither a job nor a detached actor needs it.
 
 mod assignment;
@@ -51,14 +51,14 @@ pub const FAILURES_MAX: u32 = 3;
 pub const UNFIT_LOOKS: u32 = 30;
 /// Interval at which a retired worker is asked whether it may exit.
 ///
-/// The ticks come once a second. With a full second, their jitter would skip every other question.
+/// The ticks come once a second. If this interval were a full second, the jitter of the ticks would skip every other question.
 const RETIRED_MS: u64 = 900;
 /// Why the demand of an ended job gets no worker.
 const JOB_ENDED: &str = "its job has ended";
 /// The maximum number of times that the pause of `UNFIT_LOOKS` ticks is doubled while starts keep failing.
 const ROUNDS_MAX: u32 = 5;
-/// Workers of a job that start at the same time, for each CPU of the node. Short tasks without a demand for CPUs then end in
-/// the first workers, and need no further ones.
+/// The maximum number of a job's workers that start at the same time, per CPU of the node. With this limit, short tasks without a
+/// demand for CPUs finish in the first workers, and need no further workers.
 pub const STARTING_MAX: usize = 4;
 
 /// Effects for the shell.
@@ -71,7 +71,7 @@ pub enum WorkerPoolEffect {
     Stop(WorkerId),
     /// Ask the worker whether it may exit, with a number for the question. [`WorkerPoolCore::on_may_end`] takes the answer.
     AskToExit(WorkerId, u64),
-    /// The same for a retired worker. Calls and tasks that still run there do not matter.
+    /// Like `AskToExit`, for a retired worker. Calls and tasks that still run in the worker do not prevent its exit.
     AskRetiredToExit(WorkerId, u64),
     /// Request the next chunk of an executable from a node.
     Fetch(ExecutableHash, NodeId),
@@ -87,7 +87,7 @@ pub enum WorkerPoolEffect {
     NoWorker(LeaseId, String),
     /// No job needs this executable any more.
     Unused(ExecutableHash),
-    /// The job has ended with its driver's node, which cannot report it.
+    /// The job has ended because its driver's node has died. That node cannot report the end itself.
     JobEnded(JobId),
 }
 
@@ -100,20 +100,20 @@ enum WorkerPhase {
     Hosting(LeaseId),
     /// Hosts one actor without resource demands.
     Alone(LeaseId),
-    /// Its actor without resource demands has ended. The actor's code may still run, or other processes may need its objects.
+    /// The worker's actor, which had no resource demands, has ended. Its code may still run, or other processes may need its objects.
     Clearing,
-    /// Hosts actors without resource demands; empty since this time.
+    /// Hosts actors without resource demands. If the set is empty, it has been empty since the given time.
     Sharing(SortedSet<LeaseId>, Millis),
-    /// Its actor has ended, or the owner of its tasks was lost. It was last asked at this time whether it may exit.
+    /// The worker's actor has ended, or the owner of its tasks was lost. The time is that of the last question whether it may exit.
     Retired(Millis),
 }
 
 struct Worker {
     job: JobId,
     phase: WorkerPhase,
-    /// In addition to those of the job.
+    /// The worker's variables, in addition to those of the job.
     variables: Variables,
-    /// Whether it has served a lease. Other processes may need objects that it owns.
+    /// Whether the worker has served a lease. If so, other processes may need objects that it owns.
     used: bool,
     /// The number of the unanswered question whether it may exit.
     asked: Option<u64>,
@@ -123,7 +123,7 @@ struct Job {
     code: JobCode,
     waiting: VecDeque<(LeaseId, Need)>,
     failures: u32,
-    /// Consecutive times that the job got no workers for a while.
+    /// How many times in a row the job was suspended.
     rounds: u32,
     ahead: usize,
     /// Why the job gets no workers, and for how many more ticks.
@@ -163,7 +163,7 @@ pub struct WorkerPoolCore {
     connected: SortedSet<NodeId>,
     /// Jobs that have ended lately.
     ended: Recent<JobId, (), 1_024>,
-    /// Whether the node is drained, so that no worker stays without a lease.
+    /// Whether the node is drained. If so, workers without a lease are not kept.
     is_draining: bool,
 }
 
@@ -247,7 +247,7 @@ impl WorkerPoolCore {
     ) {
         let need = need.into();
         if self.ended.contains(&code.job) && !code.driver.is_manager() {
-            // The demand of a worker that ends with its job.
+            // The demand comes from a worker that is about to end with its job.
             effects.push(WorkerPoolEffect::NoWorker(lease, JOB_ENDED.to_owned()));
             return;
         }
@@ -282,11 +282,11 @@ impl WorkerPoolCore {
         job_state.failures = 0;
         job_state.rounds = 0;
         self.serve(job, effects);
-        // More leases may wait than workers could start at the same time.
+        // More leases may be waiting, since only a limited number of workers start at the same time.
         self.start_missing(job, effects);
     }
 
-    /// A lease has ended. Its worker becomes idle or retires, or the lease no longer waits for one.
+    /// A lease has ended. Its worker becomes idle or retires. If the lease had no worker yet, it stops waiting.
     pub fn on_ended(&mut self, now: Millis, lease: LeaseId, end: LeaseEnd, effects: &mut Vec<WorkerPoolEffect>) {
         for job in self.jobs.values_mut() {
             job.waiting.retain(|(waiting, _)| *waiting != lease);
@@ -302,7 +302,7 @@ impl WorkerPoolCore {
         let is_spent = match worker.phase {
             // Another task or actor must not find state that the actor left in its process.
             WorkerPhase::Hosting(_) => true,
-            // Nor must another task or actor wait for abandoned tasks that still run in the worker.
+            // Another task or actor must not wait for abandoned tasks that still run in the worker.
             WorkerPhase::Serving(_) => end == LeaseEnd::Abandoned,
             _ => false,
         };
@@ -347,7 +347,7 @@ impl WorkerPoolCore {
     }
 
     /// A periodic list of the nodes that are alive, whether or not they are connected. If a driver's node is missing in two lists
-    /// and not connected, its jobs have ended. One list is not enough: it may be older than the node.
+    /// and not connected, its jobs have ended. One list is not enough, since that list may be older than the driver's node.
     pub fn on_alive(&mut self, alive: &SortedSet<NodeId>, effects: &mut Vec<WorkerPoolEffect>) {
         let Self { jobs, connected, node, .. } = self;
         let is_there = |at: &NodeId| at == node || connected.contains(at) || alive.contains(at);
@@ -368,7 +368,7 @@ impl WorkerPoolCore {
         let over = self.jobs.remove(&job);
         let of_job = self.workers.iter().filter(|(_, worker)| worker.job == job);
         effects.extend(of_job.map(|(id, _)| WorkerPoolEffect::Stop(*id)));
-        // Some of them may still wait for their executable.
+        // Some of the job's workers may still wait for their executable.
         self.forget_starts(|worker, code| worker.is_some() && code.job == job, effects);
         self.workers.retain(|_, worker| worker.job != job || worker.phase != WorkerPhase::Starting);
         let Some(over) = over else { return };
@@ -388,8 +388,8 @@ impl WorkerPoolCore {
         }
     }
 
-    /// Forgets the jobs of detached actors without workers. They begin anew with the next lease. After failed starts, a job
-    /// remains, because each further pause is longer.
+    /// Forgets each job of detached actors that has no workers. Such a job begins anew with its next lease. A job with failed starts is
+    /// kept, so that each further pause is longer.
     fn forget_detached(&mut self, effects: &mut Vec<WorkerPoolEffect>) {
         let mut over = Vec::new();
         for (id, job) in &self.jobs {
@@ -477,8 +477,8 @@ impl WorkerPoolCore {
         }
     }
 
-    /// A worker answered whether it may exit. It stays if it has received a lease since the question. If it may not exit, it is
-    /// asked again when it has been idle for that time once more.
+    /// A worker answered whether it may exit. The worker stays if it has received a lease since the question. If it may not exit, it is
+    /// asked again after another full idle period.
     pub fn on_may_end(
         &mut self,
         now: Millis,
@@ -511,7 +511,7 @@ impl WorkerPoolCore {
         }
     }
 
-    /// Number of workers to keep without waiting leases.
+    /// The number of workers to keep even if no lease waits.
     fn kept(&self, job: &Job) -> usize {
         let driver_node = job.code.driver.node;
         if !self.is_draining && (driver_node == self.node || self.connected.contains(&driver_node)) {

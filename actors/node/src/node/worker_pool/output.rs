@@ -32,7 +32,7 @@ pub(super) fn pipes_of(child: &Child) -> Vec<OwnedFd> {
     [stdout, stderr].into_iter().flatten().collect()
 }
 
-/// Waits until the pipes are empty, for a limited time, because a worker may write continuously.
+/// Waits until the pipes are empty. The wait is limited, because a worker may write continuously.
 pub(super) async fn until_empty(mut pipes: Vec<OwnedFd>) {
     let until = Instant::now() + FLUSH_MAX;
     while Instant::now() < until {
@@ -50,7 +50,7 @@ pub(super) struct Writer {
     pub(super) driver: ProcessId,
     job: JobId,
     log_label: Option<LogLabel>,
-    /// Of its standard output, and of its standard error.
+    /// The buffers of the worker's standard output and standard error.
     lines: [Mutex<LineBuffer>; 2],
 }
 
@@ -88,14 +88,14 @@ impl Writer {
         let lines = self.lines_of(stderr);
         let mut part = vec![0; OUTPUT_BYTES_MAX];
         while pipe.readable().await.is_ok() {
-            // Read only the bytes that were in the pipe before the label was read. Later ones may have another label.
+            // Read only the bytes that were in the pipe before the label was read. Later bytes may have another label.
             let unread = rustix::io::ioctl_fionread(&pipe).unwrap_or(0);
             let name = if unread > 0 { self.log_label.as_ref().and_then(LogLabel::look) } else { None };
             let most = usize::try_from(unread).unwrap_or(usize::MAX).clamp(1, OUTPUT_BYTES_MAX);
             match pipe.try_read(&mut part[..most]) {
                 Ok(0) => break,
                 Ok(read) if unread > 0 => lines.lock().add(name, &part[..read], |whole| self.forward(stderr, whole)),
-                // The bytes arrived between the two calls, so their task has not ended yet.
+                // The bytes arrived between `ioctl_fionread` and `try_read`, so the task that wrote them has not ended yet.
                 Ok(read) => {
                     let name = self.log_label.as_ref().and_then(LogLabel::look);
                     lines.lock().add(name, &part[..read], |whole| self.forward(stderr, whole));
@@ -150,7 +150,7 @@ impl LineBuffer {
         }
         self.name = name;
         self.begun.extend_from_slice(bytes);
-        // A progress line ends with a carriage return. One at the very end may be followed by a newline.
+        // A progress line ends with a carriage return. A carriage return at the very end waits, since a newline may follow.
         let last = self.begun.len() - 1;
         let ends_line = |(at, byte): (usize, &u8)| *byte == b'\n' || (*byte == b'\r' && at > 0 && at < last);
         let whole = match self.begun.iter().enumerate().rposition(ends_line) {

@@ -1,7 +1,7 @@
 //! One worker process, from its start to its end.
 //!
-//! Invariant: a worker leads a process group, and all processes of the group end with it, including those that its tasks started. A
-//! process that left the group (`setsid`, a daemon) continues.
+//! Invariant: a worker leads a process group, and all processes of the group end with the worker, including those that its tasks
+//! started. A process that left the group (`setsid`, a daemon) continues.
 
 use std::{
     ffi::OsString,
@@ -27,13 +27,13 @@ use super::output::Writer;
 use crate::node::{submissions::package::LIBRARIES, NodeShared};
 
 pub use actinic_actors_base::before_main::ROLE;
-/// Time for a worker to exit after its input was closed, before it is killed. Also the time for which a process that it has started can
-/// delay the report of its end.
+/// The time that a worker gets to exit after its input was closed, before it is killed. Also the longest time by which a child process
+/// of the worker can delay the report of the worker's end.
 pub(super) const GRACE: Duration = Duration::from_millis(500);
 
-/// In the variables of a job: the path of its executable within its package, if it has one.
+/// A variable of a job with a package: the path of the job's executable within that package.
 pub(in crate::node) const PACKAGED_PROGRAM: &str = "ACTINIC_PACKAGED_PROGRAM";
-/// In the variables of a job: the folders of its driver's libraries, separated by colons.
+/// A variable of a job: the folders of the driver's libraries, separated by colons.
 pub(in crate::node) const LIBRARY_PATH: &str = "ACTINIC_LIBRARY_PATH";
 
 /// Attempts to start an executable that is busy.
@@ -112,7 +112,8 @@ pub(super) fn start(
     Ok((child, log_label.ok()))
 }
 
-/// Starts a process. A recently forked child can hold its file open for writing until it executes its own program.
+/// Calls `spawn`, and retries while the executable is busy. A recently forked child can hold the executable open for writing until
+/// that child executes its own program.
 pub(in crate::node) fn when_not_busy<T>(mut spawn: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     for _ in 0..BUSY_MAX {
         match spawn() {
@@ -123,7 +124,8 @@ pub(in crate::node) fn when_not_busy<T>(mut spawn: impl FnMut() -> io::Result<T>
     spawn()
 }
 
-/// The search path of the loader, if a command needs another one: the libraries of its package, its own path, then `further`.
+/// The loader's search path for `command`: the libraries of the package, the command's own search path, then `further`.
+/// `None` if the search path needs no change.
 pub(in crate::node) fn library_path(
     command: &std::process::Command,
     package: Option<&Path>,
@@ -220,7 +222,7 @@ impl Drop for Group {
             && let Ok(pid) = i32::try_from(pid)
             && let Some(leader) = Pid::from_raw(pid)
         {
-            // If the group has ended, the kernel finds no process: ids are not reused so soon.
+            // If the group has already ended, the signal reaches no process, since ids are not reused that soon.
             let _ = kill_process_group(leader, Signal::KILL);
         }
     }
@@ -259,7 +261,7 @@ pub(super) async fn attend(
         }
     };
     drop(group);
-    // The rest of the output. A process that left the group can keep the pipes open.
+    // Wait for the rest of the output. The wait is limited, since a process that left the group can keep the pipes open.
     for output in outputs {
         let _ = timeout(GRACE, output).await;
     }

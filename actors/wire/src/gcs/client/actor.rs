@@ -1,10 +1,10 @@
 //! The `GcsClient`: the Actix actor that connects a process to the shards.
 //!
-//! It passes events, requests and answers between the [port](super::GcsPort), the [core](super::core), the [pending actor
-//! states](super::actor_states) and the shards. It also registers the node of an embedded runtime and renews its lease, and runs
+//! The actor passes events, requests and answers between the [port](super::GcsPort), the [core](super::core), the [pending actor
+//! states](super::actor_states) and the shards. It also registers the node of an embedded runtime, renews the node's lease, and runs
 //! the callbacks of subscriptions. A panic in a callback ends only that subscription.
 //!
-//! All events of one doorbell go to each shard in one message.
+//! The events that are drained at one `Doorbell` produce at most one message for each shard.
 
 use std::{
     sync::Arc,
@@ -38,7 +38,7 @@ use crate::gcs::client::ClientHost;
 pub(super) const LEASE_MS: u64 = 10_000;
 /// Interval of deferred writes.
 const LATER: Duration = Duration::from_millis(10);
-/// Limit of the actors in one deferred write. At about 20 µs each, they take a quarter of a processor.
+/// Limit of the actors in one deferred write. At about 20 µs per actor, deferred writes take at most a quarter of a processor.
 const LATER_LEN_MAX: usize = 128;
 /// Log lines per minute about records that could not be written.
 const LINES_MAX: u32 = 20;
@@ -223,7 +223,7 @@ impl GcsClient {
         match waiter {
             Waiter::Thread(answer) => answer.send(outcome),
             Waiter::Named(spec, answer) => {
-                // Before the caller gets the answer: its next event may concern this actor.
+                // Add the actor before the caller gets the answer, since the caller's next event may concern this actor.
                 if matches!(outcome, Ok(Reply::Registered { created: true, .. })) {
                     self.ledger.add_registered(&spec);
                 }
@@ -275,11 +275,11 @@ impl GcsClient {
 /// Whether the refusal of a record is to be expected when several processes write.
 fn is_harmless(refusal: &TableError) -> bool {
     match refusal {
-        // Another process has recorded the same, or the death of an actor that it has killed.
+        // Another process has recorded the same state, or has killed the actor and recorded its death.
         TableError::IllegalTransition { from, to, .. } => from == to || *from == ActorState::Dead,
         // Another process has removed the group.
         TableError::IllegalGroupTransition { from: PlacementGroupState::Removed, .. } => true,
-        // Both the creator of a detached group and its node record its first placement.
+        // The first placement of a detached group is recorded twice: by the group's creator and by its node.
         TableError::IllegalGroupTransition { from, to, .. } => from == to,
         // The node is alive after all.
         TableError::LeaseRenewed { .. } => true,

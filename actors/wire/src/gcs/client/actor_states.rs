@@ -1,11 +1,11 @@
 //! The states of this process's actors that the control store does not have yet.
 //!
-//! It stores the state and incarnation of each living actor, and what was written of them, and computes the writes that update the
-//! tables. A named actor is added only after the tables have accepted it.
+//! This module stores the state and incarnation of each living actor, both as they are and as they were last written. From these it
+//! computes the writes that update the tables. A named actor is added only after the tables have accepted it.
 //!
 //! Invariants:
 //! - The writes of one actor are in the order that the tables require, each with its incarnation.
-//! - Named and detached actors are written at once. Others are deferred, and not written at all if they die before.
+//! - Named and detached actors are written at once. The write of any other actor is deferred, and skipped if the actor dies first.
 //! - The latest [`DEAD_LEN_MAX`] dead actors are visible to reads. Older ones are deleted here and in the tables, so the number of
 //!   living actors bounds the memory.
 
@@ -47,7 +47,7 @@ struct Entry {
     /// The state in the tables.
     written_state: ActorState,
     due: bool,
-    /// `None` for a written actor without restarts and checkpoints, so that an idle one stays small.
+    /// `None` for a written actor without restarts and checkpoints, so that the entry of an idle actor stays small.
     details: Option<Box<Details>>,
 }
 
@@ -118,7 +118,7 @@ impl PendingActorStates {
         }
     }
 
-    /// An actor has changed. Ignored if it is unknown or dead. Adds writes to `out` only for actors that are deleted now.
+    /// An actor has changed. Ignored if the actor is unknown or dead. Adds writes to `out` only if this call deletes an old dead actor.
     pub(super) fn on(&mut self, actor: ActorId, happening: ActorTransition, out: &mut Vec<Write>) {
         let entry = match self.entries.get_mut(&actor) {
             Some(entry) if entry.state != ActorState::Dead => entry,
@@ -184,7 +184,7 @@ impl PendingActorStates {
     /// Adds the writes of up to `max` deferred actors, without those that died unwritten. Returns whether more are due.
     pub(super) fn take_later(&mut self, max: usize, out: &mut Vec<Write>) -> bool {
         let mut written = 0;
-        // Actors that need no write cost a little too.
+        // The number of iterations is limited, too, since even an actor that needs no write takes a little time.
         for _ in 0..max * 16 {
             if written == max {
                 break;

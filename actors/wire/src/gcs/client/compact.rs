@@ -1,6 +1,7 @@
-//! Reads the fixed layout in which processes of 5ac21ebe send reads and writes of users' values, and their replies.
+//! Decodes the fixed layout in which builds of commit 5ac21ebe send reads and writes of users' values, and the replies to them.
 //!
-//! This build sends only MessagePack. A rolling upgrade needs these decoders, as long as protocol 35 is accepted. Numbers are little-endian.
+//! This build sends only MessagePack. A rolling upgrade needs these decoders, as long as protocol 35 is accepted.
+//! Numbers are little-endian.
 //!
 //! ```text
 //! frame   MARKER  GET                  request (8)  namespace  key
@@ -44,14 +45,14 @@ fn field<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     rest.split_off(..length as usize)
 }
 
-/// Decodes the frames of one client. Consecutive ones share their namespace if it is the same.
+/// Decodes the frames of one client. Consecutive frames with the same namespace share one `Arc` for it.
 #[derive(Default)]
 pub struct FrameDecoder {
     namespace: Arc<str>,
 }
 
 impl FrameDecoder {
-    /// Decodes a frame in either form.
+    /// Decodes a frame in the fixed layout or in MessagePack.
     pub fn decode(&mut self, body: &[u8]) -> Result<Frame, FrameError> {
         match self.compact(body) {
             Some(frame) => Ok(frame),
@@ -83,7 +84,7 @@ impl FrameDecoder {
     }
 }
 
-/// Decodes an answer in either form.
+/// Decodes an answer in the fixed layout or in MessagePack.
 pub fn decode_answer(body: &[u8]) -> Result<AnswerFrame, FrameError> {
     match compact_answer(body) {
         Some(answer) => Ok(answer),

@@ -1,4 +1,4 @@
-//! Numbers, routes and retries of a client's requests. A core.
+//! The core that numbers, routes and retries the requests of a client.
 //!
 //! `W` identifies the waiter for an outcome.
 //!
@@ -7,12 +7,12 @@
 //! - At most [`WINDOW`] requests to one shard are in flight, and the newest is at most [`SPAN_MAX`] after the oldest. So the shard
 //!   still remembers the outcome of each. Further requests wait in order.
 //! - The values in flight to one shard exceed [`VALUE_BYTES_MAX`] by one request at most, so that a connection can hold them.
-//! - A heartbeat overtakes all requests that wait: a node that is late with it must end.
-//! - Of each incarnation of an actor, at most one checkpoint waits: the latest.
+//! - A heartbeat overtakes all waiting requests, since a node with a late heartbeat must end.
+//! - For each incarnation of an actor, only the latest unsent checkpoint waits.
 //! - Messages about subscriptions from before a shard was reopened are ignored ([`watches`]).
-//! - Each `W` is returned exactly once. Only that of a replaced checkpoint is dropped.
-//! - A request with a waiting caller ends after [`ATTEMPTS_MAX`] × [`RETRY_AFTER_MS`] without an answer. A record has no such limit:
-//!   without it, the tables would keep a state that is over, such as that of a dead actor.
+//! - Each `W` is returned exactly once, except that the `W` of a replaced checkpoint is dropped.
+//! - A request with a waiting caller ends after [`ATTEMPTS_MAX`] × [`RETRY_AFTER_MS`] without an answer. A record has no such limit,
+//!   since a lost record would leave an outdated state in the tables, such as a dead actor that is listed as alive.
 
 mod watches;
 
@@ -37,9 +37,9 @@ use super::{
 };
 use crate::gcs::request_map::RequestMap;
 
-/// Limit of the requests in flight to one shard: half of what a shard remembers of a client.
+/// Limit of the requests in flight to one shard: half the number of outcomes that a shard remembers per client.
 pub(crate) const WINDOW: usize = 512;
-/// Limit of the distance from the oldest request in flight to the newest: what a shard remembers of a client.
+/// Limit of the distance from the oldest request in flight to the newest: the number of outcomes that a shard remembers per client.
 pub(crate) const SPAN_MAX: u64 = 1_024;
 /// Limit of the values in the requests in flight to one shard: half of what a connection holds.
 pub(crate) const VALUE_BYTES_MAX: usize = 32 << 20;
@@ -89,7 +89,7 @@ enum Queued<W> {
         origin: Origin<W>,
         is_record: bool,
     },
-    /// The entry in [`Link::checkpoints`].
+    /// Stands for the entry with this key in [`Link::checkpoints`].
     Checkpoint(ActorId, u32),
     Frame(Frame),
 }
@@ -98,10 +98,10 @@ struct Link<W> {
     queue: VecDeque<Queued<W>>,
     /// The latest checkpoint of each incarnation of an actor, if it was not sent.
     checkpoints: FxHashMap<(ActorId, u32), (Write, W)>,
-    /// Frames to send again, before any new one.
+    /// Frames to send again, before any new frame.
     again: Vec<Frame>,
     in_flight: RequestMap<InFlight<W>>,
-    /// The size of the values in these requests.
+    /// The size of the values in the requests in flight.
     value_bytes: usize,
     /// The number of requests sent, without retries.
     sent: u64,
@@ -123,7 +123,7 @@ impl<W> Link<W> {
         Some(taken)
     }
 
-    /// Removes the waiting requests with a caller if records without an answer block the queue. They could wait for ever.
+    /// If unanswered records block the queue, removes the queued requests that have a caller. Those callers could otherwise wait for ever.
     fn take_blocked(&mut self) -> Vec<Origin<W>> {
         if self.has_room() || self.in_flight.values().any(|waiting| waiting.attempts < ATTEMPTS_MAX) {
             return Vec::new();
@@ -139,7 +139,7 @@ impl<W> Link<W> {
     }
 }
 
-/// The size of the values in a request that may contain large ones.
+/// The size of the values in a request. Only the kinds of request that may contain large values are counted.
 fn value_bytes(request: &Request) -> usize {
     let len = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
     match request {
@@ -181,8 +181,8 @@ impl<W> ClientCore<W> {
         Self { links, calls: FxHashMap::default(), watches: Watches::default(), next_request: 1, next_call: 1 }
     }
 
-    /// Queues a write without a waiting caller. It is sent until it is answered. A checkpoint replaces the unsent one of its
-    /// actor.
+    /// Queues a write without a waiting caller. The write is repeated until it is answered. A checkpoint replaces the unsent checkpoint
+    /// of its actor.
     pub(crate) fn record(&mut self, write: Write, waiter: W) {
         let Write::History(HistoryWrite::Checkpoint { actor, incarnation, .. }) = write else {
             self.put(write, waiter, true);
@@ -389,7 +389,7 @@ impl<W> ClientCore<W> {
         self.send_again(now, shard, Millis(u64::MAX), effects);
     }
 
-    /// Time has passed: sends requests without an answer again, or ends them.
+    /// Time has passed: sends unanswered requests again, or gives them up.
     pub(crate) fn on_tick(&mut self, now: Millis, effects: &mut Vec<ClientEffect<W>>) {
         let Some(before) = now.0.checked_sub(RETRY_AFTER_MS) else { return };
         for shard in 0..self.links.len() {
@@ -400,7 +400,7 @@ impl<W> ClientCore<W> {
         }
     }
 
-    /// Sends all requests again that were last sent at `before` or earlier, in the order of their numbers.
+    /// Resends all requests that were last sent at `before` or earlier, in the order of their numbers.
     fn send_again(&mut self, now: Millis, shard: usize, before: Millis, effects: &mut Vec<ClientEffect<W>>) {
         let link = &mut self.links[shard];
         let is_reopened = before == Millis(u64::MAX);
@@ -410,7 +410,7 @@ impl<W> ClientCore<W> {
                 given_up.push(request);
                 continue;
             }
-            // Reopening a shard does not count as an attempt: it does not mean that the shard failed to answer.
+            // A resend after a reopening does not count as an attempt, since the shard has not failed to answer.
             if !is_reopened {
                 waiting.attempts += 1;
                 waiting.sent_at = now;

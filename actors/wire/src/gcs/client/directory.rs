@@ -18,7 +18,7 @@ use bytes::Bytes;
 
 use super::{actor_states::ActorTransition, port::GcsEvent, GcsError, GcsPort};
 
-/// The version of a detached actor's record, with its checkpoint, logged calls and answers. The root has the mark.
+/// The format version of a detached actor's record, with its checkpoint, logged calls and answers. It is stored in the record's root.
 const DETACHED_FORMAT: FormatVersion = FormatVersion(1);
 
 pub fn hostname() -> String {
@@ -41,8 +41,8 @@ macro_rules! expect_reply {
 pub(super) use expect_reply;
 
 impl GcsPort {
-    /// Registers an actor. Without a name it is always new, and the call does not wait. With a name the call waits. If a living
-    /// actor has the name and `if_exists` allows it, that actor is returned.
+    /// Registers an actor. An actor without a name is always new, and the call does not wait. For a named actor the call waits. If a
+    /// living actor has the name and `if_exists` allows it, that actor is returned.
     ///
     /// Returns the actor's id and whether it is new. If `max_restarts` applies to a time window, it does not limit the total: pass
     /// [`Unlimited`].
@@ -107,7 +107,7 @@ impl GcsPort {
         self.push(GcsEvent::Happened(actor, ActorTransition::Checkpoint(calls, state)));
     }
 
-    /// An actor, also a dead one while it is still listed.
+    /// Looks up an actor. A dead actor is found as long as it is still listed.
     ///
     /// # Errors
     /// [`GcsError`].
@@ -135,7 +135,8 @@ impl GcsPort {
         self.all_pages(ActorRead::List, |reply| expect_reply!(reply, "list actors", Reply::Actors(page) => page))
     }
 
-    /// The living detached actors that have a record. One of a newer format is reported and left out, so no node changes it.
+    /// The living detached actors that have a record. An actor with a record of a newer format is logged and left out, so that no node
+    /// changes the record.
     pub fn detached_actors(&self) -> Result<Vec<DetachedActor>, GcsError> {
         let page = |reply| expect_reply!(reply, "list detached actors", Reply::DetachedActors(page) => page);
         let mut actors = self.all_pages(ActorRead::Detached, page)?;
@@ -156,7 +157,7 @@ impl GcsPort {
         Ok((root, parts.into_iter().collect()))
     }
 
-    /// A node, also a dead one.
+    /// Looks up a node, alive or dead.
     ///
     /// # Errors
     /// [`GcsError`].
@@ -181,7 +182,7 @@ impl GcsPort {
         self.all_pages(JobRead::List, |reply| expect_reply!(reply, "list jobs", Reply::Jobs(page) => page))
     }
 
-    /// A placement group, also a removed one while it is still listed.
+    /// Looks up a placement group. A removed group is found as long as it is still listed.
     ///
     /// # Errors
     /// [`GcsError`].

@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //!
-//! - A listing that is read page by page contains every row that exists throughout exactly once. So a merged page ends at the
-//!   latest where the first shard with more rows has stopped.
+//! - If a row exists during the whole of a paged listing, the listing contains it exactly once. So a merged page does not extend
+//!   beyond the lowest key at which a shard with more rows has stopped.
 //! - The answer for each id is at the place of the id in the request.
 
 use actinic_actors_base::sorted::OrderBy;
@@ -116,7 +116,7 @@ fn in_place<T>(places: &[Vec<usize>], parts: Vec<Vec<T>>) -> Option<Vec<T>> {
     whole.into_iter().collect()
 }
 
-/// Merges one page of each shard. Rows with the same key (events) stay on one page, so it can be slightly longer than requested.
+/// Merges one page of each shard. Rows with the same key (events) stay on one page, so a page can be slightly longer than requested.
 pub(super) fn merge_pages<T>(pages: Vec<Page<T>>, asked: &PageRequest, row: impl Fn(&T) -> Bytes) -> Page<T> {
     let horizon = pages.iter().filter_map(|page| page.next.clone()).min();
     let mut rows: Vec<(Bytes, T)> =

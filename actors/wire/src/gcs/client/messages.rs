@@ -82,9 +82,9 @@ pub enum AnswerFrame {
     Subscribed {
         /// The number of the subscription.
         subscription: SubscriptionId,
-        /// The number of the latest change that is not sent.
+        /// The number of the last change before the subscription. Only changes after this number are sent.
         sequence: u64,
-        /// Whether the shard no longer has all changes since the latest one that the client has received.
+        /// Whether the client has missed changes that the shard no longer has.
         missed: bool,
     },
     /// The client has too many subscriptions.
@@ -107,8 +107,8 @@ pub enum AnswerFrame {
         /// The end of its lease.
         lease_until: Millis,
     },
-    /// The shard was reopened, in this process or by another leader. The client renews its subscriptions and repeats all requests
-    /// without a reply.
+    /// The shard was reopened, in this process or by another leader. The client renews its subscriptions and repeats all unanswered
+    /// requests.
     Reopened,
     /// This replica is not the leader. Unanswered requests and all subscriptions must go to the leader.
     NotLeader {
@@ -119,7 +119,7 @@ pub enum AnswerFrame {
     Members(Vec<String>),
 }
 
-/// The client and the frame for an effect. Expired leases go to `judge`.
+/// The frame for an effect, and the client that receives it. Expired leases go to `judge`.
 pub(crate) fn addressed(effect: Effect, judge: Option<&ClientId>) -> Option<(ClientId, AnswerFrame)> {
     Some(match effect {
         Effect::Reply { client, request, outcome, .. } => (client, AnswerFrame::Reply { request, outcome }),

@@ -36,14 +36,14 @@ const UNANSWERED_MAX: usize = 4_096;
 
 /// Counts the unanswered requests. Callers and the client write separate cache lines, since they often run at the same time.
 struct Unanswered {
-    /// The requests that can be made without a look at `answered`.
+    /// The number of requests that can be made without checking `answered`.
     room: CachePadded<Mutex<usize>>,
     answered: CachePadded<Answered>,
 }
 
 #[derive(Default)]
 struct Answered {
-    /// The answers that are not part of the room yet.
+    /// The number of answers that have not been added to `room` yet.
     count: Mutex<usize>,
     has_some: Condvar,
 }
@@ -71,7 +71,7 @@ impl Unanswered {
     }
 }
 
-/// The place of one outcome. It is much smaller than a channel.
+/// The slot for one outcome. A slot is much smaller than a channel.
 struct OutcomeSlot {
     outcome: Mutex<Option<Result<Reply, GcsError>>>,
     is_filled: Condvar,
@@ -84,9 +84,9 @@ impl fmt::Debug for OutcomeSlot {
     }
 }
 
-/// The way to a thread that waits for an answer. If it is dropped, the thread gets [`GcsError::Closed`].
+/// Delivers an answer to a waiting thread. If it is dropped unsent, the thread gets [`GcsError::Closed`].
 pub(super) struct Answer {
-    /// `None` once it is filled.
+    /// `None` once the slot is filled.
     slot: Option<Arc<OutcomeSlot>>,
 }
 
@@ -142,7 +142,7 @@ pub(super) enum GcsEvent {
     GroupRemoved(PlacementGroupId),
     Subscribe(SubscriptionId, Filter, OnChange),
     Unsubscribe(SubscriptionId),
-    /// Answered once everything before it is written.
+    /// Answered once all earlier events are written.
     Flush(Answer),
     /// The port was closed.
     Closed,
@@ -161,7 +161,7 @@ pub struct GcsPort {
 }
 
 impl GcsPort {
-    /// Writes without waiting, however many requests are unanswered. So an actor can call this. While the control store has no
+    /// Writes without waiting, regardless of how many requests are unanswered. So an actor can call this. While the control store has no
     /// leader, the records wait in memory. Errors are logged.
     pub fn record(&self, write: impl Into<Write>) {
         self.push(GcsEvent::Record(write.into()));
@@ -175,7 +175,7 @@ impl GcsPort {
         self.wait(|answer| GcsEvent::Ask(Request::Write(write.into()), answer))
     }
 
-    /// Reads and waits for the answer. It includes everything that this thread has written before.
+    /// Reads and waits for the answer. The answer reflects all earlier writes of this thread.
     ///
     /// # Errors
     /// [`GcsError`].
@@ -190,7 +190,7 @@ impl GcsPort {
     }
 
     /// Calls `on_change` for each later change that matches `filter`, in order. The callback runs on the client's thread and must
-    /// not block. A request to the control store from there fails with [`GcsError::Callback`].
+    /// not block. A request to the control store from within the callback fails with [`GcsError::Callback`].
     pub fn subscribe(&self, filter: Filter, on_change: impl Fn(Change) + Send + Sync + 'static) -> SubscriptionId {
         let earlier = self.next_subscription.fetch_add(1, Ordering::Relaxed);
         let subscription = SubscriptionId(earlier + 1);

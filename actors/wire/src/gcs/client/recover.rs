@@ -42,7 +42,7 @@ pub enum FolderError {
         /// The system's error.
         source: std::io::Error,
     },
-    /// The store refuses the end of the earlier run.
+    /// The store refuses a write that closes the records of the earlier run.
     #[error("the control store refuses to close the records of the program's earlier run: {0}")]
     Refused(#[from] RequestError),
     /// The store gives an unexpected answer.
@@ -100,7 +100,7 @@ impl<S: Store> PreviousRun<S> {
             let cause = NodeDeath::ConnectionLost;
             NodeWrite::MarkDead { node, cause, lease_until: None }.into()
         };
-        // Before the nodes: afterwards, their jobs are listed as finished although the rows are not.
+        // Jobs are finished before nodes, since the jobs of a dead node are listed as finished even if their rows say otherwise.
         let jobs = self.all(
             |page| JobRead::List(page).into(),
             |reply| match reply {

@@ -44,7 +44,7 @@ impl GcsPort {
         expect_reply!(reply, "delete a value", Reply::Deleted(deleted) => deleted)
     }
 
-    /// Replaces the value by `new` if it equals `expected`; `None` means that the key does not exist. Returns whether it did.
+    /// Replaces the value by `new` if it equals `expected`; `None` means that the key does not exist. Returns whether it was replaced.
     ///
     /// # Errors
     /// [`GcsError`].

@@ -1,4 +1,4 @@
-//! Sends and receives on one connection of a link, until the connection ends. It reads no more than the link can handle.
+//! Sends and receives on one connection of a link, until the connection ends. Frames are read no faster than the link handles them.
 
 use std::{io::ErrorKind, time::Duration};
 

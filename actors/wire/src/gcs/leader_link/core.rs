@@ -1,4 +1,4 @@
-//! Decides which replica of a shard a client uses. A core.
+//! The core that decides which replica of a shard a client uses.
 //!
 //! ```text
 //!              ┌────────────── the process ended, or is no longer the leader ───────────────┐
@@ -9,32 +9,32 @@
 //!              └─ silent for much longer ───── leading, and searching among the other replicas
 //! ```
 //!
-//! The *probe* is a read. Only a leader that a majority confirms can answer it. Frames that arrive while there is no leader are
-//! held. The client counts its attempts, so the link asks it to repeat requests only once there is a leader.
+//! The *probe* is a read that only a leader confirmed by a majority can answer. Frames that arrive while there is no leader are
+//! held. The client counts its attempts, so the link asks the client to repeat requests only once there is a leader.
 //!
 //! # When the link leaves a leader
 //!
-//! - If the process ends, its connections are reset, and the link notices at once.
-//! - A paused, isolated or slow process is only silent, and these cases look alike from here. Any fixed timeout would be too long
-//!   for some and too short for others. But the group elects another leader exactly when a majority misses the old one. So after a
-//!   short silence the link also probes the other replicas from time to time, and keeps its connection. The first one to answer
-//!   takes over. If the silent leader sends anything before that, the search ends.
+//! - If the leader's process ends, its connections are reset, and the link notices at once.
+//! - A paused, isolated or slow leader is only silent, and the link cannot tell these cases apart. Any fixed timeout would be too long
+//!   for some cases and too short for others. But the group elects another leader exactly when a majority misses the old leader. So
+//!   after a short silence the link keeps its connection, and also probes the other replicas from time to time. The first replica to
+//!   answer the probe takes over. If the silent leader sends anything before that, the search ends.
 //!
-//! So a slow leader is never left while it leads. A lost one is left as soon as it has a successor: a client waits for the election
-//! timeout, not for another timeout of its own.
+//! So the link never leaves a slow leader that still leads. It leaves a lost leader as soon as there is a successor: a client waits for
+//! the election timeout, not for another timeout of its own.
 //!
 //! Silence refers to the connection, not to a request. While requests are unanswered, the link sends pings. The connection's actor
-//! answers them without waiting for a disk, so a long fsync does not count as silence.
+//! answers pings without waiting for a disk, so a long fsync does not count as silence.
 //!
-//! A link *on demand* is dormant until its first request, and again after [`IDLE_MS`] without one. So idle processes of a cluster
+//! A link *on demand* is dormant until its first request, and again after [`IDLE_MS`] without a request. So idle processes of a cluster
 //! cost the leader nothing. A subscription ends this mode.
 //!
 //! Invariants:
-//! - Unless the link is dormant, there is a leader or a search; both only while the leader is silent. So at most two connections are
-//!   open. Each has the number of its attempt, and messages from earlier ones are ignored.
+//! - Unless the link is dormant, it has a leader or a search. It has both only while the leader is silent. So at most two connections
+//!   are open. Each connection has the number of its attempt, and messages from earlier attempts are ignored.
 //! - After a switch the client receives [`AnswerFrame::Reopened`] before anything from the new leader. Frames held until then are
 //!   dropped, since the client sends them again.
-//! - The number of held frames has a limit. Beyond it, all are dropped and requested again.
+//! - The number of held frames has a limit. Beyond the limit, all held frames are dropped and requested again.
 //! - The next step happens at [`LinkCore::deadline`] at the latest, so no silence lasts forever.
 
 mod addresses;
@@ -67,7 +67,7 @@ struct Demand {
     place: usize,
 }
 
-/// To be carried out in this order.
+/// The shell must carry out the effects in the order in which they are returned.
 #[derive(Debug)]
 pub(super) enum LinkEffect {
     /// Open another connection, identified by the number of the attempt.
@@ -91,7 +91,7 @@ pub(super) enum LinkEffect {
     Deliver(Vec<AnswerFrame>),
     /// Report the address of the leader.
     Found(String),
-    /// Report that no address has led to a leader.
+    /// Report that no leader was found at any address.
     NoLeader,
 }
 
@@ -113,7 +113,7 @@ impl LinkCore {
         Self { book, leader: None, search, held: Vec::new(), stale: false, demand: None }
     }
 
-    /// Makes a new link one on demand.
+    /// Switches a new link to connect on demand.
     pub(super) fn on_demand(self) -> Self {
         Self { search: None, demand: Some(Demand { used_at: Millis(0), place: 0 }), ..self }
     }
@@ -168,7 +168,7 @@ impl LinkCore {
             return;
         }
         if self.stale {
-            // The client will repeat them.
+            // The frames are dropped, since the client will repeat them.
             return;
         }
         if self.held.len() + frames.len() > HELD_MAX {
@@ -212,7 +212,7 @@ impl LinkCore {
         }
     }
 
-    /// Frames have arrived; none if it was only a keepalive.
+    /// Frames have arrived. `frames` is empty if only a keepalive has arrived.
     pub(super) fn on_answers(
         &mut self,
         now: Millis,

@@ -1,7 +1,7 @@
 //! The addresses of the replicas in each shard's group, as far as this process knows them.
 //!
 //! A local replica records the members of its group. The listener records the addresses of replicas that connect. The node adds
-//! the addresses that it has, since a replica that was removed learns no further change. All lists have limits.
+//! the addresses that it has, since a replica that was removed from its group learns of no further change. All lists have limits.
 
 use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::replica::{Addresses, ReplicaId};
@@ -28,7 +28,7 @@ impl ReplicaAddresses {
         self.0.lock().members.insert(shard, members.clone());
     }
 
-    /// The members of a shard's group, as its local replica has them.
+    /// The members of a shard's group, as the local replica has recorded them.
     pub(crate) fn members(&self, shard: usize) -> Addresses {
         self.0.lock().members.get(&shard).cloned().unwrap_or_default()
     }
@@ -48,7 +48,7 @@ impl ReplicaAddresses {
         known
     }
 
-    /// Records the addresses of a shard's replicas, as the node has them.
+    /// Records the addresses that the node has for a shard's replicas.
     pub(crate) fn set_known(&self, shard: usize, addresses: Vec<String>) {
         self.0.lock().received.insert(shard, addresses);
     }

@@ -43,7 +43,7 @@ pub enum AdminRequest {
         shard: usize,
         change: MembershipChange,
     },
-    /// The addresses of the first shard's replicas, as far as this process knows them. That shard lists the others.
+    /// The addresses of the first shard's replicas, as far as this process knows them. The first shard lists the other shards.
     Contacts,
 }
 
@@ -80,7 +80,7 @@ pub struct ReplicaSummary {
     pub voters: Vec<ReplicaId>,
     /// The members that do not vote.
     pub learners: Vec<ReplicaId>,
-    /// Only at the leader: the index up to which each replica's log matches.
+    /// Set only at the leader: for each replica, the index up to which its log matches the leader's log.
     pub matched: Vec<(ReplicaId, u64)>,
     /// The work since the replica was opened.
     #[serde(default)]

@@ -1,13 +1,13 @@
 //! `ServerConnection`: an accepted connection of a client or of another replica.
 //!
-//! It runs on the arbiter of its shard, so that received frames reach the shard without a change of thread.
+//! The actor runs on the arbiter of its shard, so that received frames reach the shard without a change of thread.
 //!
 //! Invariants:
 //! - Nothing more is read while the shard has not taken the previous frames, or while many bytes are unsent.
 //! - A connection is closed if its other end does not read, is silent for too long, or sends invalid data.
-//! - A client determines the number of replies by its requests, but not that of changes. So replies have a higher limit.
-//! - The end of a client or replica is reported to the shard once, and not if it has a newer connection. Frames that remain on an
-//!   older connection of a client are ignored, since their answers would go there.
+//! - A client controls the number of replies through its requests, but not the number of changes. So replies have a higher limit.
+//! - The end of a client or replica is reported to the shard once, unless that peer has a newer connection. Frames that remain on an
+//!   older connection of a client are ignored, since their answers would go to the older connection.
 
 use std::{
     rc::Rc,
@@ -46,7 +46,7 @@ use crate::{
 /// Unsent bytes above which nothing more is read.
 const PAUSE_BYTES: usize = 1 << 20;
 
-/// The limit of unsent replies, in relation to that of changes. A client may request 512 values at once, each of 1 MiB.
+/// The limit of unsent replies, as a multiple of the limit of unsent changes. A client may request 512 values at once, each of 1 MiB.
 const REPLIES_FACTOR: usize = 16;
 
 /// The other end of a connection.
@@ -64,7 +64,7 @@ pub(crate) struct NewestConnections {
 }
 
 impl NewestConnections {
-    /// Registers a connection. Returns its number, and whether it replaces another one.
+    /// Registers a connection. Returns its number, and whether it replaces an older connection.
     fn enter(&self, key: (usize, PeerKind)) -> (u64, bool) {
         let number = self.last.fetch_add(1, Ordering::Relaxed) + 1;
         let replaces = self.numbers.lock().insert(key, number).is_some();

@@ -1,7 +1,7 @@
-//! Removes the replicas of a process from their groups before it ends.
+//! Removes the replicas of a process from their groups before the process ends.
 //!
-//! Otherwise the other replicas would need a majority that includes an ended process until the leader removes it. In a group of two,
-//! the other one alone could not even do that.
+//! Otherwise the ended replica would count towards the size of the majority until the leader removes it. In a group of two, the
+//! remaining replica has no majority alone, so it could not even remove the ended replica.
 
 use std::{
     sync::mpsc,
@@ -18,9 +18,9 @@ use crate::{
     net::Membership,
 };
 
-/// How long a process that ends waits for other replicas to take its place.
+/// How long an ending process waits for other replicas to take its place.
 pub const HAND_OVER_MAX: Duration = Duration::from_secs(60);
-/// It stops waiting if no other voter has had a leader for this time. The group has lost its majority then.
+/// An ending process stops waiting if no other voter has had a leader for this time. The group has then lost its majority.
 const LEADERLESS_MAX: Duration = Duration::from_secs(2);
 /// Pause before the search for the leader is repeated.
 const AGAIN: Duration = Duration::from_millis(20);
@@ -37,17 +37,17 @@ struct Leaving {
 /// The next step of a replica that leaves its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeaveStep {
-    /// The other process does not have the leader: try the next one.
+    /// The other process does not have the leader: try the next process.
     FindLeader,
     /// The other process has the leader: request the removal from it.
     Remove,
-    /// The majority needs the replica until the leader has removed another one, or that has caught up.
+    /// The majority needs the replica until the leader has removed a lagging voter, or that voter has caught up.
     Wait,
     /// The group has removed the replica.
     Done,
 }
 
-/// Decides by the replicas of another process how `leaving` leaves the group of `shard`.
+/// Decides how `leaving` leaves the group of `shard`, given the status of the replicas in another process.
 fn next_step(replicas: &[ReplicaSummary], shard: usize, leaving: ReplicaId) -> LeaveStep {
     let is_leader = |replica: &&ReplicaSummary| replica.shard == shard && replica.leader == Some(replica.id);
     match replicas.iter().find(is_leader) {
@@ -94,11 +94,11 @@ impl GcsServer {
 }
 
 impl Leaving {
-    /// Returns false if the time was not enough.
+    /// Returns false if the replica could not leave in time.
     fn leave(&self, membership: &Membership, until: Instant) -> bool {
         let mut led_at = Instant::now();
         while Instant::now() < until && led_at.elapsed() < LEADERLESS_MAX {
-            // Another replica that ends may have handed its leadership over to this one.
+            // The transfer is repeated, since another ending replica may have handed its leadership over to this replica.
             self.own.do_send(TransferLeadership(None));
             let mut is_alone = true;
             for address in &self.others {

@@ -196,7 +196,7 @@ impl Admission {
                 Err(refusal) => refusal,
             },
         };
-        // A caller that names no cluster only asks for the id of this one. Members look for a replica also while it starts or moves.
+        // A caller that names no cluster only asks for this cluster's id. Members also look for a replica while it starts or moves.
         let is_routine = matches!(refusal, Refusal::Cluster { asked: 0, .. } | Refusal::Shard(_));
         if !is_routine {
             self.note(address, &refusal.to_string());

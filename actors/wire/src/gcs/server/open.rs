@@ -1,5 +1,5 @@
-//! Opens replicas after the start, and changes the groups of local replicas. For the node that manages the replicas. Each call has
-//! a time limit.
+//! Opens replicas after the server has started, and changes the groups of local replicas. The node that manages the replicas calls
+//! these methods. Each call has a time limit.
 
 use actinic_gcs::replica::{Addresses, MembershipChange, ReplicaId, ReplicaStatus};
 
@@ -55,12 +55,12 @@ impl GcsServer {
         changed.map_err(|error| error.to_string())
     }
 
-    /// Sets the addresses that callers receive for a shard, after those of a replica in this process.
+    /// Sets further addresses of a shard's replicas. Callers receive them after the addresses that a local replica has recorded.
     pub fn set_known(&self, index: usize, addresses: Vec<String>) {
         self.common.replica_addresses.set_known(index, addresses);
     }
 
-    /// The members of a shard's group with their addresses, as the local replica has them.
+    /// The members of a shard's group with their addresses, as the local replica has recorded them.
     #[must_use]
     pub fn members(&self, index: usize) -> Addresses {
         self.common.replica_addresses.members(index)

@@ -1,7 +1,7 @@
-//! The outgoing connections of a replica to the others of its group.
+//! The outgoing connections of a replica to the other replicas of its group.
 //!
 //! There is one connection for each member; the answers arrive on the other replicas' own connections (see [`super::connection`]).
-//! All connections run on the shard's arbiter, so that a message changes no thread on its way out.
+//! All connections run on the shard's arbiter, so that an outgoing message stays on one thread.
 //!
 //! Invariants:
 //!
@@ -50,7 +50,7 @@ pub(crate) struct TcpLinks {
     me: ReplicaId,
     membership: Membership,
     gone: Recipient<PeerGone>,
-    /// The address of this replica, once its group has it.
+    /// The address of this replica, once the list of members contains it.
     address: Option<String>,
     replica_addresses: Arc<ReplicaAddresses>,
     lines: SortedMap<ReplicaId, PeerLink>,
@@ -70,7 +70,7 @@ impl Drop for PeerLink {
 }
 
 impl TcpLinks {
-    /// `gone` is the shard of this replica. It is told when a connection ends.
+    /// `gone` is the shard actor of this replica, which is notified when a connection ends.
     #[must_use]
     pub(crate) fn new(
         shard: usize,
@@ -100,7 +100,7 @@ impl TcpLinks {
 impl PeerLinks for TcpLinks {
     fn send(&mut self, to: ReplicaId, message: PeerMessage) {
         if !self.lines.contains_key(&to) {
-            // A replica that has just joined does not know the addresses of the others. It uses those of the replicas that have
+            // A replica that has just joined has no addresses of members yet. It uses the addresses of the replicas that have
             // connected to it.
             let Some(address) = self.replica_addresses.caller(self.shard, to) else { return };
             let line = self.line(to, &address);
@@ -159,14 +159,14 @@ impl PeerConnector {
                 }
                 Err(error) => Self::complain(&error, &mut said),
             }
-            // Raft sends newer messages instead of these.
+            // The unsent messages are dropped, since Raft sends newer ones.
             self.outgoing.clear();
             sleep(self.jittered(pause)).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 
-    /// Writes until the connection ends. The other end sends nothing; reading only detects its end.
+    /// Writes until the connection ends. The other side sends nothing; reading only detects the end of the connection.
     async fn talk(&self, stream: Stream) {
         let (mut reader, mut writer) = stream.split();
         let mut unheeded = [0; 64];
@@ -193,7 +193,7 @@ impl PeerConnector {
             return;
         }
         match error {
-            // The node of a new member starts its replica at the same time.
+            // This is expected: the node of a new member may still be starting its replica.
             NetError::Refused { refusal: crate::net::frame::Refusal::Shard(_), .. } => {
                 actinic_actors_base::log!(debug, %error, "a replica of the control store has not started yet");
             }

@@ -1,7 +1,7 @@
-//! The server's own thread: starts and ends its parts.
+//! The server's own thread, which starts and ends the parts of the server.
 //!
-//! The listener starts before the replicas are open, so that replicas that start together can reach each other. When the thread has
-//! ended, so have those of its shards.
+//! The listener starts before the replicas are open, so that replicas that start together can reach each other. The server's thread
+//! ends only after the threads of its shards have ended.
 
 use std::{
     io,

@@ -1,6 +1,6 @@
 //! The disk part of a replica, and its thread.
 //!
-//! A store that can block runs on a thread of its own. Jobs that are queued during one round form the next one and share its fsync.
+//! A store that can block runs on a thread of its own. Jobs that are queued during one round form the next round, and share one fsync.
 //! A store in memory runs inline.
 //!
 //! Invariants:
@@ -115,7 +115,7 @@ impl Disk {
                     && let Some(jobs) = jobs
                 {
                     let queued = std::mem::take(&mut self.queue);
-                    // A thread that has ended has already reported why.
+                    // The error is ignored: a thread that has ended has already reported why.
                     let _ = jobs.send(DiskWork::Jobs(queued));
                 }
                 None

@@ -9,7 +9,7 @@ use actinic_gcs::{JobId, Millis, WorkerId};
 
 use super::{Worker, WorkerPhase, WorkerPoolCore, WorkerPoolEffect, STARTING_MAX};
 
-/// Idle workers of a job with variables of their own, for each CPU of the node. Each task may have other ones.
+/// The limit for a job's idle workers with variables of their own, per CPU of the node. Each task may have different variables.
 const SPECIAL_IDLE_MAX: usize = 4;
 
 /// The kind of worker that a lease needs.
@@ -28,7 +28,7 @@ impl From<LeaseFor> for Need {
 }
 
 impl Worker {
-    /// The number of actors that share it.
+    /// The number of actors that share this worker; `None` if it is not a shared worker.
     fn sharers(&self) -> Option<usize> {
         match &self.phase {
             WorkerPhase::Sharing(leases, _) => Some(leases.len()),
@@ -63,7 +63,7 @@ impl WorkerPoolCore {
         }
     }
 
-    /// The number of actors that share a worker; 0 if it is not one for sharing.
+    /// The number of actors that share a worker; 0 if it is not a shared worker.
     #[must_use]
     pub fn sharers_of(&self, worker: WorkerId) -> usize {
         self.workers.get(&worker).and_then(Worker::sharers).unwrap_or(0)
@@ -105,7 +105,7 @@ impl WorkerPoolCore {
         used.or_else(|| self.fresh_worker(job, variables))
     }
 
-    /// The worker for an actor that shares one: an idle worker while the job may have more hosts, or else the emptiest host.
+    /// The worker for a sharing actor: an idle worker if the job may have more hosts, or else the host with the fewest actors.
     fn shared_worker(&self, job: JobId, variables: &Variables) -> Option<WorkerId> {
         let hosts = self.count_suitable(job, variables, |worker| worker.sharers().is_some());
         if hosts < self.hosts_max
@@ -154,7 +154,7 @@ impl WorkerPoolCore {
         Some(id)
     }
 
-    /// The variables of each worker that a job lacks.
+    /// The workers that a job still needs, each given by its variables.
     fn missing(&self, job: JobId) -> Vec<Variables> {
         let Some(job_state) = self.jobs.get(&job) else { return Vec::new() };
         if job_state.suspended.is_some() {
@@ -162,7 +162,7 @@ impl WorkerPoolCore {
         }
         let none = Variables::new();
         let mut budget = self.budget_left();
-        // The numbers of leases that need a whole worker, and of those that share one.
+        // For each set of variables: the number of leases that need a whole worker, and the number that share a worker.
         let mut waiting = SortedMap::from([(&none, (0, 0))]);
         for (_, need) in &job_state.waiting {
             let (whole, shared) = waiting.entry(&need.variables).or_insert((0_usize, 0_usize));

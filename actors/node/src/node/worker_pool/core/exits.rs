@@ -1,14 +1,14 @@
 //! Ended workers with unread messages.
 //!
-//! A process can end before the node has read its last messages, such as results. The end is reported after them, so that the owner of
-//! a task that is done does not run it again.
+//! A process can end before the node has read its last messages, such as results. The end is reported after these messages, so that
+//! an owner does not run a finished task again.
 //!
 //! Invariant: each end is reported once.
 
 use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::WorkerId;
 
-/// The reasons of ends that are not reported yet.
+/// The workers with an end that is not reported yet, each with the reason for the end.
 #[derive(Debug, Default)]
 pub struct Exits(SortedMap<WorkerId, String>);
 
@@ -23,8 +23,8 @@ impl Exits {
         None
     }
 
-    /// The connection to a worker is read to its end, or was open for too long after the end of the worker. Returns the reason if the
-    /// end must be reported now.
+    /// The connection to a worker was read to its end, or stayed open for too long after the worker ended. Returns the reason if the
+    /// worker's end must be reported now.
     #[must_use]
     pub fn on_closed(&mut self, worker: WorkerId) -> Option<String> {
         self.0.remove(&worker)

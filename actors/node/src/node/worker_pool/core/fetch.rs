@@ -1,12 +1,12 @@
 //! Chooses the nodes from which to fetch missing executables. The shell receives the chunks.
 //!
-//! The driver's node has the executable, and [names a source](super::spread). If that fails, the nodes of all drivers with this
-//! executable are next, and then any node that may have run the job's tasks.
+//! The driver's node has the executable, and [names a source](super::spread). If that source fails, the nodes of all drivers with this
+//! executable are asked next, and then any node that may have run the job's tasks.
 //!
 //! Invariants:
-//! - One node at a time is asked for an executable, and no node again after it refused.
-//! - If no connected node has it, no worker remains in the starting phase. The job tries again when the driver's node or another
-//!   one connects, or when the executable arrives.
+//! - One node at a time is asked for an executable. A node that has refused is not asked again.
+//! - If no connected node has the executable, no worker remains in the starting phase. The job tries again when the driver's node or
+//!   another node connects, or when the executable arrives.
 //! - The executable of a detached actor is requested until it is here, since a driver can bring it to any node.
 
 use actinic_actors_base::sorted::SortedMap;
@@ -28,7 +28,7 @@ pub(super) struct Fetch {
 }
 
 impl Fetch {
-    /// Frees the source for other nodes.
+    /// Reports the end of this fetch to the chooser, which frees the source for other nodes.
     fn report_end(&self, exe: ExecutableHash, has_copy: bool, effects: &mut Vec<WorkerPoolEffect>) {
         if let Some(chooser) = self.chooser {
             effects.push(WorkerPoolEffect::Spread(chooser, exe, SpreadMessage::Ended { has_copy }));
@@ -39,16 +39,16 @@ impl Fetch {
 /// The executable of detached actors.
 pub(super) struct KeptExecutable {
     code: JobCode,
-    /// The calls of `on_keep` without an `on_release`.
+    /// The number of calls of `on_keep` that no `on_release` has undone.
     holds: usize,
-    /// Why the last fetch has failed, and the ticks until the next one.
+    /// Why the last fetch has failed, and the ticks until the next fetch.
     failure: Option<(String, u32)>,
 }
 
 const NO_SOURCE: &str =
     "no connected node has it; start a node that has it, or connect a driver with the same executable";
 
-/// The workers to start when the executable is complete; `None` only stores it.
+/// The workers to start when the executable is complete. An entry with `None` needs the executable stored, but starts no worker.
 type Starts = Vec<(Option<WorkerId>, JobCode)>;
 
 impl WorkerPoolCore {
@@ -223,7 +223,7 @@ impl WorkerPoolCore {
         }
     }
 
-    /// Removes starts from all fetches, and ends those fetches that are not needed any more.
+    /// Removes the starts that match `is_over` from all fetches, and ends the fetches that have no start left.
     pub(super) fn forget_starts(
         &mut self,
         is_over: impl Fn(Option<WorkerId>, &JobCode) -> bool,
@@ -252,10 +252,10 @@ impl WorkerPoolCore {
         }
         fetch.report_end(exe, false, effects);
         effects.push(WorkerPoolEffect::DropPieces(exe));
-        // In a large cluster, the pause grows with the number of requests.
+        // The pause is one tick for each node that has refused, so it is longer in a large cluster.
         self.set_failure(exe, Some((NO_SOURCE.to_owned(), without.len() as u32)));
         match of_drivers().find_map(|node| without.get(&node)) {
-            // The driver's node must have the executable, but does not.
+            // The driver's node should have the executable, but has refused.
             Some(why) => {
                 let why = why.clone();
                 self.no_code(fetch.starts, &why, effects);

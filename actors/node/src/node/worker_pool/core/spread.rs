@@ -1,7 +1,7 @@
-//! Chooses the sources of the nodes that fetch the executable of a driver of this node.
+//! Chooses a source for each node that fetches the executable of a driver on this node.
 //!
-//! Each copy serves [`FETCHES_PER_COPY`] nodes at a time, and a node that has fetched it serves the next ones. So the number of copies
-//! grows exponentially.
+//! Each copy serves [`FETCHES_PER_COPY`] nodes at a time, and a node that has fetched the executable serves further nodes. So the number
+//! of copies grows exponentially.
 //!
 //! Invariants:
 //! - A node waits only while no source is free.
@@ -20,7 +20,7 @@ const FETCHES_PER_COPY: usize = 2;
 
 #[derive(Default)]
 struct Tree {
-    /// A node once for each further fetch that it can serve.
+    /// The free sources. A node appears once for each further fetch that it can serve.
     free: VecDeque<NodeId>,
     waiting: VecDeque<NodeId>,
     /// The source of each node that fetches.

@@ -21,7 +21,7 @@ pub struct PeerGone(pub ReplicaId);
 #[rtype(result = "Result<(), AdminError>")]
 pub struct ChangeMembers(pub MembershipChange);
 
-/// Transfers the leadership to this replica, or to the one with the most recent log.
+/// Transfers the leadership to the given replica; with `None`, to the replica with the most recent log.
 #[derive(Message, Clone, Copy, Debug)]
 #[rtype(result = "()")]
 pub struct TransferLeadership(pub Option<ReplicaId>);

@@ -1,6 +1,6 @@
 //! The known addresses of a shard's replicas, each with a fixed index.
 //!
-//! The configured addresses stay. The number of learned ones is limited, and new ones replace the oldest.
+//! The configured addresses stay. The number of learned addresses is limited, and a new address replaces the oldest learned one.
 
 /// Limit of the addresses, unless more were configured.
 pub(super) const ADDRESSES_MAX: usize = 32;
@@ -27,7 +27,8 @@ impl KnownAddresses {
         self.all[place].clone()
     }
 
-    /// The index of an address, and whether it replaces another one. An address in `used` is never replaced.
+    /// The index of `address`, which is added if it is new, and whether it has replaced another address. An index in `used` is never
+    /// replaced.
     pub(super) fn place_of(&mut self, address: String, used: [Option<usize>; 2]) -> Option<(usize, bool)> {
         if let Some(known) = self.all.iter().position(|known| *known == address) {
             return Some((known, false));

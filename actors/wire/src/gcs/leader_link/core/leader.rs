@@ -9,13 +9,14 @@ use crate::gcs::{client::messages::Frame, request_map::RequestMap};
 /// Silence before a ping while requests are unanswered: a fifth of the shortest time in which a group notices the loss of its
 /// leader.
 pub(super) const PING_WAITING_MS: u64 = 40;
-/// Silence before a ping otherwise. Servers close a connection only after a longer silence.
+/// Silence before a ping while no request is unanswered. Servers close a connection only after a longer silence.
 pub(super) const PING_IDLE_MS: u64 = 2_000;
 /// Silence after a ping before the other replicas are probed.
 pub(super) const ASK_OTHERS_MS: u64 = 60;
-/// Each false alarm doubles that silence, so many times at most. The handshakes of probes would keep a busy leader silent.
+/// Each false alarm doubles `ASK_OTHERS_MS`, up to this number of times. Otherwise the handshakes of probes would keep a busy leader
+/// silent.
 const DOUBLINGS_MAX: u64 = 4;
-/// One doubling is undone in this time.
+/// The time after which one doubling is undone.
 const CALM_MS: u64 = 10_000;
 /// Silence after a ping before the connection is closed. After that time TCP retransmits so rarely that a new connection is faster.
 pub(crate) const SILENCE_MS_MAX: u64 = 2_000;
@@ -75,7 +76,7 @@ impl Leader {
             return None;
         }
         match self.doubt {
-            // The time counts from now on, so that a delay of this process does not count as silence of the leader.
+            // The silence is measured from now, so that a delay of this process does not count as silence of the leader.
             Doubt::No => {
                 self.doubt = Doubt::Pinged(now);
                 Some(Due::Ping)

@@ -24,13 +24,13 @@ use crate::gcs::client::messages::Frame;
 pub(crate) const CONNECT_MS_MAX: u64 = 500;
 /// Time limit for a probe.
 pub(super) const PROBE_MS_MAX: u64 = 1_000;
-/// The first pauses. An election after the end of a process takes about as long.
+/// The length of the first pauses, which cover an election after the end of a process.
 pub(super) const PAUSE_MS_MIN: u64 = 5;
-/// The number of these pauses.
+/// The number of pauses of `PAUSE_MS_MIN`.
 const SHORT_PAUSES: u32 = 8;
-/// The next pauses, for an election after a timeout. A search beside a silent leader starts with them.
+/// The length of the next pauses, which cover an election after a timeout. A search beside a silent leader starts with these pauses.
 pub(super) const PAUSE_MS_USUAL: u64 = 20;
-/// The number of these pauses. Together they take three times the usual election timeout. After that the pauses double.
+/// The number of pauses of `PAUSE_MS_USUAL`. Together they take three times the usual election timeout. After that the pauses double.
 const USUAL_PAUSES: u32 = 40;
 /// The longest pause.
 pub(super) const PAUSE_MS_MAX: u64 = 500;
@@ -49,7 +49,7 @@ impl Book {
         Self { addresses: KnownAddresses::new(addresses), attempts: 0, seed }
     }
 
-    /// Between half and all of this round's pause, so that clients do not connect at the same time.
+    /// A random time between half and all of this round's pause, so that clients do not connect at the same time.
     fn pause(&mut self, rounds: u32) -> u64 {
         let doublings = rounds.saturating_sub(SHORT_PAUSES + USUAL_PAUSES).min(16);
         let usual = (PAUSE_MS_USUAL << doublings).min(PAUSE_MS_MAX);
@@ -78,7 +78,7 @@ pub(super) struct Search {
     tried: SortedSet<usize>,
     tips: usize,
     rounds: u32,
-    /// A silent leader that may still lead. It is not probed, and tips that name it are ignored.
+    /// The index of a silent leader that may still lead. That leader is not probed, and tips that name it are ignored.
     beside: Option<usize>,
 }
 
@@ -120,7 +120,7 @@ impl Search {
         matches!(self.state, State::Waiting { .. })
     }
 
-    /// Another address has replaced the one at this index.
+    /// The address at this index was replaced, so the index counts as untried.
     pub(super) fn forget(&mut self, place: usize) {
         self.tried.remove(&place);
     }
