@@ -72,7 +72,7 @@ pub(super) async fn signal_workers(shared: &NodeShared, signal: Signal) {
 async fn unknown_of(shared: &NodeShared) -> Vec<(usize, usize)> {
     let cluster_view = shared.cluster_view();
     let connected: Vec<_> = shared.sessions.connected().into_iter().chain([shared.spec.id]).map(replica_of).collect();
-    // All at once: the workers must pause before the lease ends.
+    // All nodes are probed concurrently, since the workers must pause before the lease ends.
     let shards = cluster_view.row.voters.iter().map(|voters| async {
         let others = voters.iter().filter(|(replica, _)| !connected.contains(replica));
         let have_ended = join_all(others.map(|(_, address)| has_ended(address))).await;
@@ -82,7 +82,7 @@ async fn unknown_of(shared: &NodeShared) -> Vec<(usize, usize)> {
     join_all(shards).await
 }
 
-/// Whether the machine at an address refuses the connection, so that no process listens there.
+/// Whether the machine at `address` refuses the connection, which proves that no process listens there.
 pub(super) async fn has_ended(address: &str) -> bool {
     match timeout(CALL_MAX, TcpStream::connect(address)).await {
         Ok(Err(error)) => error.kind() == std::io::ErrorKind::ConnectionRefused,

@@ -54,7 +54,7 @@ use super::{lifecycle::Fenced, restart::NodeFolder, state_server::StateEvent, No
 const LOOK: Duration = Duration::from_millis(200);
 /// The row's key in the key-value table, next to values of users.
 const KEY: &[u8] = b"gcs";
-/// The version of a row with several shards. A build that would use only the first shard refuses it.
+/// The format version of a row with several shards. A build that would use only the first shard refuses this version.
 const SHARDED: u8 = 2;
 
 /// The largest number of shards.
@@ -76,7 +76,7 @@ pub(super) enum VotersError {
     Damaged(rmp_serde::decode::Error),
 }
 
-/// The replicas of the control store, as stored in it.
+/// The replicas of the control store, as the row of voters lists them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GcsMembers {
     /// Intended number of replicas of each shard.
@@ -144,12 +144,12 @@ pub(super) fn shard_folder(folder: &Path, shard: usize) -> PathBuf {
     folder.join(format!("shard-{shard}"))
 }
 
-/// The shards of which a node's folder has a replica.
+/// The shards that have a replica in a node's folder.
 pub(super) fn shards_in(folder: &Path) -> impl Iterator<Item = usize> + '_ {
     (0..SHARDS_MAX as usize).filter(|shard| shard_folder(folder, *shard).exists())
 }
 
-/// The place and the settings of a node's replicas.
+/// The location and the settings of a node's replicas.
 pub(super) struct ReplicaHome {
     /// Holds a folder for each replica.
     pub(super) folder: PathBuf,
@@ -206,7 +206,7 @@ pub(super) struct LocalReplicas {
     home: ReplicaHome,
     /// The folder of `home`, if it outlives the node.
     kept: Option<NodeFolder>,
-    /// The node that has had this folder before.
+    /// The node that used this folder before.
     predecessor: Option<NodeId>,
     /// By shard: held while its replica is being started.
     opening: [Mutex<()>; SHARDS_MAX as usize],
@@ -282,7 +282,7 @@ pub(super) fn hold(shared: &Arc<NodeShared>, shard: usize) {
     });
 }
 
-/// If the only vote of a shard would end with this node, waits until another node has one.
+/// If this node is the only voter of a shard and its replica would be lost, waits until another node is a voter.
 pub(super) async fn hand_over(shared: &NodeShared) {
     if shared.replicas.kept.is_some() {
         return;
@@ -307,11 +307,11 @@ fn is_only_voter(shared: &NodeShared) -> bool {
     replicas.into_values().flatten().any(|status| status.voters == [status.id])
 }
 
-/// What a node keeps about the group of a shard. Only the leader's node uses `core`.
+/// The state that a node keeps for the Raft group of a shard. Only the leader's node uses `core`.
 #[derive(Default)]
 struct LedGroup {
     core: GcsMembershipCore,
-    /// Since when the group has a learner, or the time of the latest warning about that.
+    /// The time since which the group has had a learner, or the time of the latest warning about a slow learner.
     learning_since: Option<Instant>,
     /// The latest term in which this replica has had a leader.
     led_term: Option<u64>,
@@ -320,7 +320,7 @@ struct LedGroup {
     changing_until: Option<u64>,
 }
 
-/// The membership thread. It ends when this is dropped.
+/// The handle of the membership thread. The thread ends when the handle is dropped.
 pub(super) struct GcsMembership {
     _end: mpsc::Sender<()>,
 }
@@ -348,7 +348,7 @@ pub(super) fn start(shared: Arc<NodeShared>) -> std::io::Result<GcsMembership> {
     Ok(GcsMembership { _end: end })
 }
 
-/// Looks how the replicas of this node fare.
+/// Updates the health reports of this node's replicas.
 fn report_progress(shared: &NodeShared, server: &GcsServer, groups: &mut SortedMap<usize, LedGroup>) {
     let mut reports = Vec::new();
     if (0..SHARDS_MAX as usize).any(|shard| server.shard(shard).is_some()) {
@@ -427,14 +427,15 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
     }
     let is_written = write_down(shared, server, shard);
     if needs_permit {
-        // A change without an answer in time may still be committed.
+        // A change that has timed out may still be committed.
         group.changing_until = Some(server.replica(shard).map_or(status.last, |after| after.last));
     } else if is_written && group.changing_until.is_some_and(|last| status.applied >= last) {
         group.changing_until = None;
     }
 }
 
-/// Each replica records an election, so the event outlives the leader. A new follower has not seen the election of its first leader.
+/// Records an election as an event. Each replica does so, so that the event outlives the leader. A new follower skips its first leader,
+/// since it has not seen that election.
 fn record_election(
     shared: &NodeShared,
     server: &GcsServer,
@@ -460,7 +461,7 @@ fn record_election(
     }
 }
 
-/// Writes the voters to the control store if they have changed. Returns whether this node has read them there.
+/// Writes the voters to the control store if they have changed. Returns whether this node's cluster view already lists them.
 fn write_down(shared: &NodeShared, server: &GcsServer, shard: usize) -> bool {
     let Some(status) = server.replica(shard).filter(|status| status.leads) else { return false };
     let voters = voters_of(&status, server.members(shard));

@@ -38,12 +38,12 @@ pub enum GlobalSchedulerEvent {
     Spilled(Box<SpilledDemand>),
     /// A node reported its load.
     Load(NodeId, NodeLoad),
-    /// A node requests the loads of others.
+    /// A node requests the loads of other nodes.
     LoadsAfter {
         from: NodeId,
         after: NodeId,
     },
-    /// The answer of a hub to such a request.
+    /// The answer of a hub to `LoadsAfter`.
     Loads(Vec<(NodeId, NodeLoad)>),
     /// A node connected.
     Node(Box<NodeSpec>),

@@ -43,7 +43,7 @@ pub(super) struct Lifecycle {
     pub(super) drains: Mutex<DrainObservers>,
     /// The nodes that are drained, possibly including this one.
     pub(super) draining: Mutex<SortedSet<NodeId>>,
-    /// Whether the node ends after its grace time, whatever its drain has reached.
+    /// Whether the node ends after its grace time, even if its drain has not finished.
     pub(super) is_terminating: AtomicBool,
 }
 

@@ -72,7 +72,7 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Reads the first message. The answer may take longer than a handshake is allowed to.
+/// Reads the first message. A separate task answers it, since the answer may take longer than the time limit of a handshake.
 async fn greet(mut stream: UnixStream, shared: Arc<NodeShared>) {
     let read_hello = read_hello(&mut stream).await;
     spawn::local(answer(stream, read_hello, shared));
@@ -173,7 +173,7 @@ fn known_worker(shared: &NodeShared, worker: WorkerId) -> Admitted {
 }
 
 /// The executable of the driver with this process id, even if its file was replaced in the meantime. Falls back to the path that the driver
-/// has `sent`: a driver in another container may have no id here, and under qemu the id leads to the emulator.
+/// has `sent`: a driver in another container may have no process id here, and under qemu the process id leads to the emulator.
 fn executable_of(pid: Option<i32>, sent: &str) -> PathBuf {
     if let Some(pid) = pid
         && pid > 0
@@ -231,7 +231,7 @@ async fn driver(
 /// Maximum number of workers that start in advance for a new job.
 const AHEAD_MAX: usize = 16;
 
-/// Registers a job, and sets its id and, unless the driver named one, its namespace.
+/// Registers a job and sets its id in `code`. Also sets the namespace, unless the driver named one.
 fn enter_job(shared: &NodeShared, code: &mut JobCode, entrypoint: String, pid: Option<i32>) -> Result<(), GcsError> {
     let reply = shared.gcs.write(JobWrite::NextId)?;
     let Reply::JobId(job) = reply else { return Err(GcsError::Closed) };

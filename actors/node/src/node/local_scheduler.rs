@@ -35,7 +35,7 @@ use crate::node::takeover::TakeoverEvent;
 
 /// Minimum interval between load reports.
 const REPORT: Duration = Duration::from_millis(50);
-/// Reports that are skipped while the load does not change.
+/// Maximum number of reports that are skipped while the load does not change.
 const SAME_MAX: u32 = 20;
 
 /// Events for the local scheduler.
@@ -68,7 +68,7 @@ pub enum LocalSchedulerEvent {
     Worker(LeaseId, ProcessId),
     /// The worker pool has no worker for a lease, for this reason.
     NoWorker(LeaseId, String),
-    /// Workers of a job fail to start on this node, for this reason; or they start again (`None`).
+    /// Workers of a job fail to start on this node, for this reason. `None` means that they can start again.
     CannotRunJob(JobId, Option<String>),
     /// Workers of a job fail to start on another node.
     NodeCannotRunJob(NodeId, JobId),
@@ -88,7 +88,7 @@ pub enum LocalSchedulerEvent {
     DeclaredDead(SortedSet<NodeId>),
     /// The drain of a node begins or is cancelled.
     Draining(NodeId, bool),
-    /// What the drain of this node waits for.
+    /// The obstacles that the drain of this node waits for.
     DrainObstacles(Vec<String>),
 }
 
@@ -107,7 +107,7 @@ pub struct Describe;
 #[rtype(result = "Vec<Served>")]
 pub struct Leases;
 
-/// Requests the room and the missing leases of this node.
+/// Requests the available resources and the missing leases of this node.
 #[derive(Message, Debug)]
 #[rtype(result = "NodeDemand")]
 pub(super) struct GetDemand;
@@ -183,7 +183,7 @@ impl LocalScheduler {
                     self.shared.router.to_process(owner, NodeToWorker::ProbeOwner { lease, worker });
                 }
                 LocalSchedulerEffect::Vacate(owner, lease) => {
-                    // A lease outlasts its manager only if this node takes the actor over.
+                    // If the actor's manager is lost, the lease still exists only because this node takes the actor over.
                     let is_lost = !self.shared.router.has_node(owner.node);
                     let manager = if is_lost { ProcessId::manager(self.shared.spec.id) } else { owner };
                     self.shared.router.to_process(manager, NodeToWorker::Vacate(lease));
@@ -277,7 +277,7 @@ impl LocalScheduler {
         load
     }
 
-    /// Reports a change of the free resources to one node. The others get the next regular report.
+    /// Reports a change of the free resources to one node. The other nodes get the change with the next regular report.
     fn report_at_once(&mut self, node: NodeId) {
         let load = self.load();
         if load.free == self.reported.free {
@@ -292,8 +292,8 @@ impl LocalScheduler {
         }
     }
 
-    /// Reports the load of this node: to the global schedulers in charge if it has changed. In a mesh, one other node in turn gets it
-    /// too, since it may have to take over. So the number of messages does not grow with the number of nodes.
+    /// Reports the load of this node to the global schedulers in charge, if it has changed. In a mesh, each call also sends the load to one
+    /// other node in turn, since any node may have to take over. So the number of messages does not grow with the number of nodes.
     fn report(&mut self) {
         let load = self.load();
         let me = self.shared.spec.id;
@@ -331,7 +331,7 @@ impl Ticking for LocalScheduler {
     }
 
     fn is_busy(&self) -> bool {
-        // Each node of a mesh gets the latest load in its turn.
+        // After an event, the ticks stay fast until each node of a mesh has had its turn to get the latest load.
         self.quiet_ticks <= super::topology::MESH_NODES_MAX
             || self.reported.waiting > 0
             || !self.reported.holders.is_empty()
@@ -402,7 +402,7 @@ impl Handler<LocalSchedulerEvent> for LocalScheduler {
             LocalSchedulerEvent::Stranger(node) => self.core.on_stranger(node),
             LocalSchedulerEvent::Peer(node, has) => {
                 self.core.on_peer(node, has);
-                // The new node has no report of this one yet.
+                // The new node has no load report of this node yet.
                 if self.shared.cluster_view().topology.load_receivers(&node).contains(&node) {
                     self.reported_to = None;
                 }

@@ -1,9 +1,9 @@
 //! The log file of a node that runs without a terminal.
 //!
 //! Invariants:
-//! - Only the user can read it, because it contains the output of detached actors.
-//! - It needs at most twice [`LOG_BYTES_MAX`]: the current file and the previous one (`.old`).
-//! - The node holds a lock on it while it runs. Of the logs of ended nodes, the newest [`ENDED_MAX`] remain.
+//! - Only the user can read the log, because it contains the output of detached actors.
+//! - The log needs at most twice [`LOG_BYTES_MAX`]: the current file and the previous one (`.old`).
+//! - A running node holds a lock on its log. Of the logs of ended nodes, the newest [`ENDED_MAX`] remain.
 
 use std::{
     fs::{self, File},
@@ -45,7 +45,7 @@ impl LogFile {
     pub fn open(run: &Path) -> io::Result<Self> {
         remove_old(run);
         let path = path_of(run, std::process::id());
-        // The log of a predecessor in this process has the reason for its end.
+        // Keep the log of an earlier node in this process, since that log tells why the node ended.
         let _ = fs::rename(&path, old(&path));
         let log = Self::at(path, LOG_BYTES_MAX)?;
         rustix::stdio::dup2_stderr(&log.file)?;
@@ -53,7 +53,7 @@ impl LogFile {
     }
 
     fn at(path: PathBuf, bytes_max: u64) -> io::Result<Self> {
-        // An earlier node with the same process id may have left one.
+        // An earlier node with the same process id may have left a file at this path.
         let _ = fs::remove_file(&path);
         let file = files::create_private(&path)?;
         let _ = file.try_lock();

@@ -3,8 +3,8 @@
 //! A thread registers the node in the control store, renews its lease every second, and follows the list of nodes ([`core`]). Of
 //! two nodes that stay connected, the one with the smaller id connects to the other.
 //!
-//! A node is declared dead when its lease has expired. The node that leads the first shard declares it dead
-//! earlier, if it has not been connected there for [`UNCONNECTED_MAX`] and its process has provably ended.
+//! A node is declared dead when its lease has expired. The leader of the first shard declares a node dead earlier if that node has not
+//! been connected to the leader's node for [`UNCONNECTED_MAX`] and its process has provably ended.
 //!
 //! Invariant: a node that was declared dead ends itself.
 
@@ -58,12 +58,12 @@ const LOOK: Duration = Duration::from_millis(200);
 const FRESH: Duration = Duration::from_millis(2_000);
 /// Time without a connection to the leader's node, after which the leader checks whether a node's process has ended.
 const UNCONNECTED_MAX: Duration = Duration::from_secs(3);
-/// The leader starts no further check of this kind after this time, because the same thread renews the node's lease.
+/// Time limit for one round of checks for ended processes, because the same thread renews the node's lease. No check starts later.
 const CHECKS_MAX: Duration = Duration::from_millis(500);
-/// A new node waits no longer than this for connections to the other nodes. Some may be dead without being declared so.
+/// A new node waits no longer than this for connections to the other nodes, since some may have died without being declared dead yet.
 const ACQUAINTED_MAX: Duration = Duration::from_secs(1);
 
-/// The membership thread. It ends when this is dropped.
+/// The handle of the membership thread. The thread ends when the handle is dropped.
 pub(super) struct Members {
     wake: mpsc::Sender<Wake>,
 }
@@ -81,7 +81,7 @@ enum Wake {
     End,
 }
 
-/// The living nodes to which this one is not connected.
+/// The living nodes to which this node is not connected.
 #[derive(Default)]
 struct Unconnected {
     since: SortedMap<NodeId, Instant>,
@@ -104,7 +104,7 @@ pub(super) fn discover(nodes: &str, credentials: &Membership) -> Result<(u128, V
                 // That node lists no replicas yet: it has only begun to found the cluster, or to join it.
                 starting.get_or_insert((cluster, vec![vec![node.to_owned()]]));
             }
-            // The refusal of a running node is more useful than the absence of another one.
+            // A refusal by a running node is a more useful error than an unreachable node.
             Err(NodeError::Net(NetError::Io { .. })) if failed.is_some() => {}
             Err(error) => failed = Some(error),
         }
@@ -118,7 +118,7 @@ pub(super) fn discover(nodes: &str, credentials: &Membership) -> Result<(u128, V
     }
 }
 
-/// The id of a node's cluster. `None` if the node still waits for one.
+/// The id of a node's cluster. `None` if the node has no cluster id yet.
 pub(super) fn cluster_at(node: &str, credentials: &Membership) -> Result<Option<u128>, NetError> {
     match ask_admin(node, credentials, &AdminRequest::Status) {
         Err(NetError::Refused { refusal: Refusal::Cluster { here, .. }, .. }) => Ok(Some(here)),
@@ -138,8 +138,8 @@ fn discover_at(node: &str, credentials: &Membership) -> Result<(u128, Vec<Vec<St
     }
 }
 
-/// Prepares the control store of a new cluster, with these voters. A restored one has the nodes of its old cluster, which are
-/// declared dead.
+/// Prepares the control store of a new cluster, with these voters. A restored control store still lists the nodes of its old cluster,
+/// which are declared dead here.
 pub(super) fn found(
     gcs: &RemoteGcs,
     settings: ClusterSettings,
@@ -165,8 +165,8 @@ pub(super) fn start(shared: Arc<NodeShared>, arbiter: ArbiterHandle) -> Result<M
     shared.gcs.write(register).map_err(|error| NodeError::Refused(error.to_string()))?;
     shared.lifecycle.on_renewed(sent);
     if let Some(node) = shared.replicas.predecessor() {
-        // The predecessor is declared dead only after this node has registered, so that their replica always belongs to a living node.
-        // After an error, the predecessor's lease expires.
+        // The predecessor is declared dead only after this node has registered, so that the replica that both use always belongs to a
+        // living node. If this write fails, the predecessor's lease expires instead.
         let _ = shared.gcs.write(NodeWrite::MarkDead { node, cause: NodeDeath::ConnectionLost, lease_until: None });
     }
     let (wake, woken) = mpsc::channel();
@@ -318,8 +318,8 @@ fn keep(
                 shared.submissions.catch_up(shared.gcs.missed());
                 let cluster_view = shared.cluster_view();
                 look(shared, arbiter, &cluster_view, &mut unconnected);
-                // Without a renewed lease, the list may be outdated. Two reports must be apart in time, because the worker pool
-                // compares them.
+                // Without a renewed lease, the list may be outdated. Two reports of the living nodes must be apart in time, because
+                // the worker pool compares them.
                 if renewed_at.elapsed() < FRESH && reported_at.elapsed() >= LOOK {
                     reported_at = Instant::now();
                     shared.pool(WorkerPoolEvent::Alive(cluster_view.nodes.iter().map(|info| info.spec.id).collect()));

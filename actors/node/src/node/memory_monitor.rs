@@ -30,7 +30,7 @@ const PAGE_BYTES: u64 = 4_096;
 /// Runs as long as the node.
 pub(super) async fn keep(shared: Arc<NodeShared>, threshold: f64) {
     let mut core = MemoryCore::new(threshold);
-    // The processes of the worker that was killed last. A child frees its memory after its worker has ended.
+    // The processes of the worker that was killed last. A child process may free its memory only after the worker has ended.
     let mut killed: Vec<u32> = Vec::new();
     loop {
         tokio::time::sleep(LOOK).await;

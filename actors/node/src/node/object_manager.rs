@@ -4,10 +4,9 @@
 //! [`Locator`](actinic_actors_wire::protocol::Locator) and read the object in place.
 //!
 //! - To write, a process requests a reservation, writes into a writable mapping, and seals the object.
-//! - To read, a process requests a pin and maps the segment read-only. A stray write through a view ends only the process that made
-//!   it.
-//! - If an object is on another machine, the node pulls a copy in chunks ([`pull`]). If it is on another node of the same machine,
-//!   the node reads it through a shared mapping ([`local_objects`]).
+//! - To read, a process requests a pin and maps the segment read-only. A stray write through a view ends only the writing process.
+//! - If an object is on another machine, the node pulls a copy in chunks ([`pull`]). If the object is on another node of the same
+//!   machine, the node reads it through a shared mapping ([`local_objects`]).
 //!
 //! [`LocalObjectsCore`] and [`PullCore`] decide; this actor carries out the effects. Slow work (spilling, restoring, touching new
 //! memory) runs on other threads.
@@ -76,7 +75,7 @@ const CHUNKS_MAX: usize = 16;
 /// Free memory that is touched in advance, so that writes are fast.
 const PRETOUCH_BYTES_MAX: usize = 256 << 20;
 
-/// The configuration of a node's store. Without an explicit size, it is that of the embedded runtime.
+/// The configuration of a node's store. Without an explicit size, the store has the default size of the embedded runtime.
 #[must_use]
 pub fn store_config(object_store_memory: Option<f64>) -> StoreConfig {
     let default = StoreConfig::default();
@@ -105,7 +104,7 @@ pub struct ObjectManager {
     upkeep: Upkeep,
 }
 
-/// The work that no message causes.
+/// The state of the background work, which no message triggers.
 #[derive(Default)]
 struct Upkeep {
     ticks: Ticks,
@@ -195,7 +194,7 @@ impl ObjectManager {
                 self.on_message(None, frame, ctx);
                 return;
             }
-            // The owner can receive a result after the notice that its node was lost. It must not wait for that copy.
+            // The owner can receive a result after the notice that the result's node was lost. The owner must not wait for that copy.
             ObjectRequest::ForNode { node, frame: ObjectMessage::Claim { stored, by } }
                 if self.shared.sessions.is_lost(node) =>
             {
@@ -290,7 +289,7 @@ impl ObjectManager {
         if is_short && bytes <= stats.capacity_bytes {
             let mut effects = Vec::new();
             self.table.on_memory_shortage(bytes as u64, &mut effects);
-            // At once, so that the reservation finds the memory free.
+            // These effects bypass the queue, so that the reservation finds the memory free.
             for effect in effects {
                 self.carry_out_object(effect, ctx);
             }
@@ -340,7 +339,7 @@ impl ObjectManager {
 
     // --- effects ---------------------------------------------------------------------------------------------------
 
-    /// Carries out effects, and all that follow from them.
+    /// Carries out `effects`, and all further effects that follow from them.
     fn carry_out(&mut self, effects: Vec<impl Into<Effect>>, ctx: &mut Context<Self>) {
         self.hasten_ticks(ctx);
         let is_outermost = self.effects.add(effects);

@@ -57,7 +57,7 @@ impl ProcessTable {
         self.codes.write().insert(worker, Arc::new(code.clone()));
     }
 
-    /// Removes a process that has ended. Returns its job, the first time.
+    /// Removes a process that has ended. Returns its job, or `None` if the process was already removed.
     pub(super) fn remove(&self, worker: WorkerId) -> Option<Arc<JobCode>> {
         let code = self.codes.write().remove(&worker)?;
         self.addresses.write().remove(&worker);
@@ -103,7 +103,7 @@ impl ProcessTable {
         self.ended.lock().insert(job, ());
     }
 
-    /// The first messages to a node that has connected. Jobs may have ended while it was not connected, and it may run their tasks.
+    /// The first messages to a node that has connected. They list ended jobs, since that node may have missed an end and still run tasks.
     pub(super) fn first_messages(&self) -> Vec<NodeToNode> {
         self.ended.lock().keys().map(NodeToNode::JobEnded).collect()
     }

@@ -1,16 +1,17 @@
 //! Sends messages to the processes of this node and to other nodes. All components of a node share it.
 //!
 //! - A message for a process of another node goes through that node.
-//! - If a relayed message from one process to another cannot be delivered, its sender is notified that the receiver is gone. It may
-//!   have sent the message after the first notice.
+//! - If a relayed message from one process to another cannot be delivered, its sender is notified that the receiver is gone. The
+//!   notice is repeated because the sender may have sent the message after the first notice.
 //! - Tasks and calls to a node that was lost are undeliverable until their sender has confirmed the loss ([`core`]).
 //! - A segment of a session that cannot be delivered is answered with a reset.
-//! - A node that requests a source from an owner that has ended gets this answer. It may have joined after the owner's end.
+//! - If a node requests a source from an owner that has ended, the router answers that the owner has ended. The node may have joined
+//!   after the owner's end, and so have missed the notice.
 //! - All other undeliverable messages are dropped, because the loss of the receiver is reported anyway.
 //! - If a receiver reads too slowly, tasks and calls return to their senders, and the output of workers is dropped. All other
 //!   messages wait, because their receiver would wait for them for ever.
-//! - The end of a process is not reported over a session that was never used. Its first use reports the latest ends. A
-//!   [broadcast](NodeToNode::is_broadcast) does not count as a use.
+//! - The end of a process is not reported over a session that was never used. At the first use of the session, the latest ends are
+//!   reported. A [broadcast](NodeToNode::is_broadcast) does not count as a use.
 
 pub mod core;
 
@@ -36,10 +37,10 @@ use tokio::sync::oneshot;
 
 use self::core::UnconfirmedLosses;
 
-/// The number of ended processes that the first use of a session reports.
+/// Maximum number of ended processes that are reported at the first use of a session.
 const ENDS_MAX: usize = 1_024;
 
-/// The sessions that have carried at most broadcasts.
+/// The sessions that have carried nothing but broadcasts so far.
 #[derive(Default)]
 struct UnusedSessions {
     /// The nodes with an unused session. The sender is dropped at the first message to that node, which wakes the session.
@@ -102,7 +103,8 @@ impl Router {
         self.nodes.write().insert(node, sender);
     }
 
-    /// Marks the next session with this node as unused: it has no connection. The receiver completes at the first message to the node.
+    /// Marks the next session with `node` as unused, which means that it has no connection. The receiver completes at the first message
+    /// to the node.
     pub(super) fn mark_unused(&self, node: NodeId) -> oneshot::Receiver<()> {
         let (signal, first_use) = oneshot::channel();
         self.unused.lock().nodes.insert(node, Some(signal));
@@ -123,7 +125,7 @@ impl Router {
         Some(sender)
     }
 
-    /// A session gets its first connection. The other node may have opened its end as unused.
+    /// A session gets its first connection. Sends `Uses` unless the session is unused here, since the other node may count it as unused.
     pub(super) fn on_session_started(&self, node: NodeId) {
         if !self.unused.lock().nodes.contains_key(&node) {
             self.to_node(node, &NodeToNode::Uses);
@@ -223,7 +225,7 @@ impl Router {
         }
     }
 
-    /// There is no room for a message. The sender of a task or call gets it back.
+    /// There is no room for a message. A task or call is returned to its sender.
     fn on_refused(&self, to: ProcessId, frame: NodeToWorker, error: SendError) {
         match frame {
             NodeToWorker::Relay { from, body, is_refusable: true } => {
@@ -234,7 +236,7 @@ impl Router {
         }
     }
 
-    /// The receiver has ended. The process that sent a relayed message gets this notice, and a reader of its objects an error.
+    /// The receiver has ended. The sender of a relayed message gets `notice`. A node that reads the receiver's objects gets an error.
     fn on_unreachable(&self, to: ProcessId, frame: &NodeToWorker, notice: NodeToWorker) {
         match frame {
             NodeToWorker::Relay { from, .. } => self.to_process(*from, notice),

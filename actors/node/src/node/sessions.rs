@@ -6,9 +6,9 @@
 //! - The control store has declared the other node dead.
 //! - The other machine refuses connections to the node's port, so the process has ended.
 //! - The other node sends a reset or invalid data.
-//! - The session was suspended for [`SUSPENDED_MS_MAX`], or a longer lease, while this node reached the control store.
+//! - The session was suspended for [`SUSPENDED_MS_MAX`] (or for the lease, if that is longer) while this node reached the control store.
 //!
-//! Unless the [topology](super::topology) keeps two nodes connected, their session is *dormant* without traffic: it has no connection.
+//! Unless the [topology](super::topology) keeps two nodes connected, an idle session between them is *dormant*: it has no connection.
 //! The node with the next message connects. If that fails, the hubs notify the other node, so that both suspend the session.
 //!
 //! Invariant: all received messages are handled before the end of their session.
@@ -53,17 +53,17 @@ use super::{
     fence, NodeShared,
 };
 
-/// The reason for the end of a session if the other node was stopped in order.
+/// The reason for the end of a session if the other node was stopped gracefully.
 pub(super) const LEFT: &str = actinic_actors_base::error::KnownCause::LeftCluster.mark();
 /// Time limit for connecting to another node.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
-/// Pause after the first attempt to resume a session. It doubles after each further one.
+/// Pause after the first attempt to resume a session. It doubles after each further attempt.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 const TICK: Duration = Duration::from_secs(1);
-/// A node reaches the control store if it has renewed its lease within this time.
+/// A node counts as reaching the control store if it has renewed its lease within this time.
 const RENEWED_MS_MAX: u64 = 3_000;
-/// After this time of a suspension, the node with the larger id also connects, if the other end may be dormant.
+/// Once a suspension has lasted this long, the node with the larger id also connects, if the other end may be dormant.
 const BOTH_CONNECT_AFTER: Duration = Duration::from_secs(3);
 
 /// What a session does next.
@@ -141,12 +141,12 @@ impl NodeSessions {
         }
     }
 
-    /// A node has ended in order. [`NodeSessions::on_declared_dead`] follows.
+    /// A node has ended gracefully. [`NodeSessions::on_declared_dead`] follows.
     pub(super) fn on_left(&self, node: NodeId) {
         self.0.lock().send(node, SessionStep::End(LEFT.to_owned()));
     }
 
-    /// All messages of a session are handled. Returns why it has ended, unless a message was the cause.
+    /// All messages of a session are handled. Returns why the session has ended, unless a message was the cause.
     pub(super) fn on_ended(&self, node: NodeId) -> Option<String> {
         let mut table = self.0.lock();
         table.core.on_ended(node);
@@ -174,7 +174,7 @@ pub(super) async fn open(shared: Arc<NodeShared>, other: NodeSpec) {
     table.lock().connecting.remove(&node);
 }
 
-/// Opens the first session with a node, without a connection. It has no buffers until its first use.
+/// Opens the first session with a node, without a connection. The session has no buffers until its first use.
 pub(super) async fn open_dormant(shared: Arc<NodeShared>, other: NodeSpec) {
     let mut steps = {
         let mut table = shared.sessions.0.lock();
@@ -329,7 +329,7 @@ impl NodeSession {
                         return Ok(SessionStep::End(error.to_string()));
                     }
                 }
-                // After an error, the last messages of a node that has ended can still be read.
+                // A send error does not end the loop, so that the last messages of a node that has ended can still be read.
                 sent = send(&mut writing, &mut outgoing), if is_sending && can_send => {
                     is_sending = sent.is_err();
                     can_send = sent.is_ok();
@@ -376,7 +376,8 @@ impl NodeSession {
         }
     }
 
-    /// If both nodes connect at once, each may close the other's connection. Then the one with the smaller id tries first.
+    /// Connects a dormant session. If both nodes connect at once, each may close the other's connection. Then the node with the smaller id
+    /// retries first.
     async fn wake(&mut self) -> SessionStep {
         self.core.on_new_path();
         tokio::select! {
@@ -395,7 +396,7 @@ impl NodeSession {
             let mut pause = PAUSE_MIN;
             let began = Instant::now();
             while !fence::has_ended(&other.address).await {
-                // Before the attempt: a node that is starting accepts connections and closes them.
+                // The pause precedes the attempt, because a node that is starting accepts connections and closes them.
                 sleep(pause).await;
                 pause = (pause * 2).min(PAUSE_MAX);
                 let is_caller =
@@ -418,7 +419,7 @@ impl NodeSession {
             let mut left = limit;
             while !left.is_zero() {
                 sleep(TICK).await;
-                // Without the control store the whole node waits, and the fence limits that.
+                // Time without the control store does not count: the whole node waits then, and the fence limits that wait.
                 if shared.now().since(shared.lifecycle.renewed()) < RENEWED_MS_MAX {
                     left = left.saturating_sub(TICK);
                 } else {
@@ -442,7 +443,8 @@ fn may_sleep(shared: &NodeShared, other: &NodeSpec) -> bool {
     !shared.cluster_view().topology.keeps_connected(shared.spec.id, other.id)
 }
 
-/// Notifies the other node through the hubs. If its end of the session is dormant, it would not notice late messages or the end.
+/// Notifies the other node through the hubs. If the session is dormant on that node, the node would otherwise not notice delayed messages
+/// or the end of the session.
 fn report_unreachable(shared: &NodeShared, other: &NodeSpec) {
     let from = shared.spec.id;
     let to = other.id;
@@ -451,7 +453,7 @@ fn report_unreachable(shared: &NodeShared, other: &NodeSpec) {
     }
 }
 
-/// Cancelling this loses no bytes.
+/// Cancelling this future loses no bytes.
 async fn send(socket: &mut Writing, outgoing: &mut BytesMut) -> io::Result<()> {
     socket.write_all_buf(outgoing).await?;
     socket.flush().await

@@ -18,15 +18,15 @@ pub struct NodeSettings {
     pub tls: NodeTls,
     /// The address to listen on; port 0 for any free port. [`NodeSettings::listen_by_default`] suits most clusters.
     pub listen: SocketAddr,
-    /// The address at which other nodes can reach this one, if it is not `listen`. For `0.0.0.0` and `[::]`, the default is this
-    /// machine's address on the route to the nodes in `join`, or on the default route.
+    /// The address at which other nodes can reach this node, if that differs from `listen`. If `listen` is `0.0.0.0` or `[::]`, the default
+    /// is this machine's address on the route to the nodes in `join`, or on the default route.
     pub advertise: Option<String>,
     /// Resources by name. Missing ones are detected.
     pub resources: BTreeMap<String, f64>,
     /// Labels, in addition to the detected ones.
     pub labels: BTreeMap<String, String>,
-    /// The folder for this node's replicas of the control store; `None` for a temporary folder. If a node has run with it, this one
-    /// returns to that node's cluster, with its address and token.
+    /// The folder for this node's replicas of the control store; `None` for a temporary folder. If an earlier node has used the folder,
+    /// this node rejoins the earlier node's cluster, with the same address and token.
     pub gcs_folder: Option<PathBuf>,
     /// The folder in which the node writes task events and output, so that they outlive the cluster; `None` for memory only.
     #[serde(default)]
@@ -36,14 +36,14 @@ pub struct NodeSettings {
     pub dashboard: Option<SocketAddr>,
     /// Used only by the head of a new cluster.
     pub cluster: ClusterSettings,
-    /// What workers may use.
+    /// The limits of the workers' memory and CPU use.
     pub limits: WorkerLimits,
-    /// How long a worker may be idle before it ends, except as many as were started in advance. [`IDLE_WORKER_TIMEOUT`] suits most
-    /// programs.
+    /// How long a worker may be idle before it ends. Each job keeps as many idle workers as were started in advance for it.
+    /// [`IDLE_WORKER_TIMEOUT`] suits most programs.
     pub idle_worker_timeout: Duration,
     /// Whether the node ends when its standard input closes.
     pub attached: bool,
-    /// Whether nodes on the same machine transfer objects as if they were on different ones; for tests and benchmarks of the
+    /// Whether nodes on the same machine transfer objects as if they were on different machines; for tests and benchmarks of the
     /// network.
     pub apart: bool,
 }
@@ -96,8 +96,8 @@ impl NodeOptions {
         self.lease.as_millis() as u64
     }
 
-    /// How long the node waits for a majority of the control store. The default is longer with folders, since their replicas can return
-    /// after a reboot.
+    /// How long the node waits for a majority of the control store. The default is longer if replicas have folders, since such replicas can
+    /// return after a reboot.
     pub(super) fn gcs_wait(&self, has_folders: bool) -> Duration {
         let default = if has_folders { super::restart::MAJORITY_WAIT_MAX } else { Duration::from_secs(60) };
         self.gcs_wait.unwrap_or(default)
@@ -124,12 +124,12 @@ fn check_time(name: &str, value: Duration, min: Duration, max: Duration) -> Resu
     Ok(())
 }
 
-/// The settings of a whole cluster. By default it has one replica.
+/// The settings of a whole cluster. By default, the control store has one replica.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct ClusterSettings {
     /// Intended number of replicas of the control store, once there are enough nodes; an odd number.
     pub gcs_replicas: u32,
-    /// Up to this number, all nodes stay connected to each other. Beyond it, most connect on demand.
+    /// Up to this number of nodes, all nodes stay connected to each other. In a larger cluster, most nodes connect on demand.
     pub mesh_nodes_max: u32,
 }
 
@@ -139,7 +139,7 @@ impl Default for ClusterSettings {
     }
 }
 
-/// How a node keeps its workers from using too much.
+/// How a node limits the resources that its workers use.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct WorkerLimits {
     /// The fraction of the memory of this machine, or of the node's cgroup, that may be in use before the node ends a worker; from
@@ -163,7 +163,7 @@ const UNITS_MAX: f64 = 1e15;
 /// Checks the name and the units of a resource.
 ///
 /// # Errors
-/// The reason why they are invalid.
+/// The reason why the name or the units are invalid.
 pub fn check_resource(name: &str, units: f64) -> Result<(), String> {
     check_name(name)?;
     if !(0.0..=UNITS_MAX).contains(&units) {
@@ -175,7 +175,7 @@ pub fn check_resource(name: &str, units: f64) -> Result<(), String> {
 /// Checks the key of a label or the name of a resource.
 ///
 /// # Errors
-/// The reason why it is invalid.
+/// The reason why the name is invalid.
 pub fn check_name(name: &str) -> Result<(), String> {
     if name.trim().is_empty() {
         return Err("there is no name before '='".to_owned());

@@ -3,7 +3,7 @@
 //! It has a thread of its own, since it scans up to 100,000 events and writes files.
 //!
 //! Invariants:
-//! - Batches and output that wait for it have a bound. Further ones are dropped, so no other component waits for it.
+//! - The batches and output that wait for the server are bounded. The excess is dropped, so no other component waits for the server.
 //! - A request is answered within [`NODES_WAIT_MAX`] and [`GCS_WAIT_MAX`]. The answer names each process and node that is missing.
 
 use std::{
@@ -60,7 +60,7 @@ const LAST_FLUSH_MAX: Duration = Duration::from_millis(150);
 /// The time between SIGTERM and SIGKILL for the driver of a job that is stopped.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
-/// Output has a lower limit than batches, since requests wait behind it in the mailbox.
+/// Output has a lower limit than batches, since requests wait behind the output in the mailbox.
 const OUTPUT_BACKLOG_BYTES_MAX: usize = 4 << 20;
 const OPEN_REQUESTS_MAX: usize = 128;
 const LINE_BYTES_MAX: usize = 4 << 10;
@@ -163,7 +163,7 @@ struct ServerState {
     last_line: Cell<(u64, u64)>,
     /// Whether the tables are being saved, and whether they must be saved again afterwards.
     saving: Cell<(bool, bool)>,
-    /// Whether the last tables are written. A save that ends later would show the node and its jobs as running again.
+    /// Whether the final save is done. A save that finished after it would show the node and its jobs as running again.
     has_saved_last: Cell<bool>,
 }
 
@@ -340,14 +340,14 @@ impl ServerState {
             if !must_save {
                 break;
             }
-            // The actors of a job that has ended are dead by then.
+            // After this pause, the actors of a job that has ended are dead.
             sleep(Duration::from_millis(250)).await;
             self.save(false).await;
         }
         self.saving.set((false, false));
     }
 
-    /// With `is_last`, the rows show this node and the jobs of its drivers as ended. The control store learns that later.
+    /// With `is_last`, the saved rows show this node and the jobs of its drivers as ended. The control store records these ends later.
     async fn save(&self, is_last: bool) {
         if self.archive.borrow().is_none() {
             return;
@@ -525,7 +525,7 @@ impl ServerState {
         Some(demand)
     }
 
-    /// Returns whether the request is a command, and this node has its subject.
+    /// Carries out `want` if it is a command. Returns whether the command has stopped this node or one of its jobs.
     fn carry_out(self: &Rc<Self>, want: &Want) -> bool {
         let shared = self.shared.clone();
         match *want {
@@ -536,7 +536,7 @@ impl ServerState {
             }
             Want::StopNode(node) if node == shared.spec.id => {
                 spawn::local(async move {
-                    // The answer leaves first.
+                    // The pause lets the answer leave before the node stops.
                     sleep(Duration::from_millis(100)).await;
                     shared.lifecycle.stop();
                 });
@@ -607,7 +607,7 @@ impl ServerState {
     }
 }
 
-/// The rows of this node's replicas. It blocks.
+/// The rows of this node's replicas. This function blocks.
 fn shard_rows(shared: &NodeShared) -> Vec<ShardRow> {
     let Some(server) = shared.replicas.server() else { return Vec::new() };
     let mut rows = Vec::new();
@@ -621,7 +621,7 @@ fn shard_rows(shared: &NodeShared) -> Vec<ShardRow> {
     rows
 }
 
-/// `None` for a replica that its group has removed. It gets no further entry, so its own list of voters can be outdated.
+/// `None` for a replica that its group has removed. Such a replica gets no further entry, so its own list of voters can be outdated.
 fn shard_row(shared: &NodeShared, shard: usize, status: &ReplicaStatus) -> Option<ShardRow> {
     let is_voter = shared.cluster_view().row.voters.get(shard).is_some_and(|voters| voters.contains_key(&status.id));
     let is_joining = status.voters.is_empty() && status.leader.is_some();

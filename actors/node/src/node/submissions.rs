@@ -1,7 +1,7 @@
 //! `SubmissionRunner`: runs submitted programs as drivers, and starts them again after the loss of their node. `core` decides.
 //!
-//! Every node has one, on a thread of its own, since it waits for the control store. It makes a pass over the unfinished records
-//! after each change of a record or of the nodes, and has no timer.
+//! Every node has a runner. It runs on a thread of its own, since it waits for the control store. The runner has no timer: it makes a pass
+//! over the unfinished records after each change of a record or of the nodes.
 
 mod attempt;
 mod core;
@@ -56,11 +56,11 @@ struct Run {
     group: OnceLock<Pid>,
     must_stop: AtomicBool,
     has_ended: AtomicBool,
-    /// Why the node has killed it.
+    /// Why the node has killed the attempt.
     failure: OnceLock<String>,
 }
 
-/// What other components of the node share with the runner.
+/// The state that other components of the node share with the runner.
 #[derive(Default)]
 pub(super) struct Submissions {
     runner: OnceLock<Addr<SubmissionRunner>>,
@@ -68,10 +68,10 @@ pub(super) struct Submissions {
     /// The unfinished records of the last pass.
     open: Mutex<Vec<Submission>>,
     is_pass_due: AtomicBool,
-    /// The count of missed changes at the last pass, or `u64::MAX` if that has failed.
+    /// The count of missed changes at the last pass, or `u64::MAX` if that pass has failed.
     missed: AtomicU64,
     is_closed: AtomicBool,
-    /// The conditions of the queued submissions that no node meets. One node with a replica lists them.
+    /// The conditions of the queued submissions that no node meets. Only the first node with a voting replica lists them.
     unplaceable: Mutex<Vec<ClassSpec>>,
     history: OnceLock<SubmissionArchive>,
 }
@@ -112,7 +112,7 @@ impl Submissions {
         }
     }
 
-    /// Requests a pass if the last one has failed, or if the subscription has missed changes since then.
+    /// Requests a pass if the last pass has failed, or if the subscription has missed changes since then.
     pub(super) fn catch_up(&self, missed: u64) {
         if self.missed.load(SeqCst) != missed {
             self.wake();
@@ -142,7 +142,7 @@ impl Submissions {
         }
     }
 
-    /// Kills the attempts of a package. They fail for this reason.
+    /// Kills the attempts of a package. They fail with the reason `why`.
     pub(super) fn fail_runs_of(&self, package: ExecutableHash, why: &str) {
         for run in self.runs.lock().values().filter(|run| run.package == package) {
             run.failure.get_or_init(|| why.to_owned());
@@ -180,7 +180,7 @@ struct SubmissionRunner {
     kept: SortedSet<ExecutableHash>,
 }
 
-/// The packages of the unfinished submissions. It blocks.
+/// The packages of the unfinished submissions. This function blocks.
 pub(super) fn open_packages(shared: &NodeShared) -> io::Result<Vec<ExecutableHash>> {
     let open = table::open(&shared.gcs)?;
     Ok(open.into_iter().map(|record| record.spec.package).collect())
@@ -222,7 +222,7 @@ impl SubmissionRunner {
         for (before, after) in plan.changes {
             table::change(&shared.gcs, before.id, |stored| if *stored == before { Some(after.clone()) } else { None })?;
         }
-        // A claim causes the next pass, which starts the program. So a claim with an unknown outcome is started, too.
+        // A claim causes the next pass, which starts the program. So the program starts even if the outcome of the claim was unknown.
         shared.submissions.runs.lock().retain(|id, _| open.iter().any(|record| record.id == *id));
         for record in open.iter().filter(|record| record.node == Some(view.me)) {
             self.start_attempt(record)?;
@@ -241,7 +241,7 @@ impl SubmissionRunner {
         let mut dead = SortedSet::new();
         let mut left = SortedSet::new();
         for node in named.copied().collect::<SortedSet<NodeId>>() {
-            // The list may lack a node that has just joined.
+            // An unlisted node is looked up in the control store, since the list may lack a node that has just joined.
             if living.nodes.binary_search_by_key(&node, |info| info.spec.id).is_ok() {
                 continue;
             }
@@ -341,7 +341,7 @@ impl Handler<RunnerEvent> for SubmissionRunner {
     fn handle(&mut self, event: RunnerEvent, _: &mut Context<Self>) {
         let shared = self.shared.clone();
         if let RunnerEvent::Received(package) = event {
-            // The next pass releases it, unless a record needs it.
+            // The next pass releases the package, unless a record needs it.
             self.keep(package, shared.spec.id);
             shared.submissions.wake();
             return;

@@ -1,17 +1,17 @@
 //! Decides what a node does while it cannot renew its lease.
 //!
 //! If a node does not renew its lease, the control store declares it dead when the lease expires, and other nodes take over its
-//! work. Its workers must not run by then. The node cannot distinguish a network partition from a control store without a majority, so
-//! it pauses them until the control store answers. They keep running only if no other node can lead the control store: that is so
-//! if a majority of replicas are on nodes to which it is connected or that have provably ended.
+//! work. Its workers must have stopped by then. The node cannot distinguish a network partition from a control store without a majority,
+//! so it pauses its workers until the control store answers. The workers keep running only if no unreachable node can lead the control
+//! store. That is the case if a majority of the replicas are on nodes that are connected to this node or have provably ended.
 //!
 //! Invariant: the workers of a node are paused before it can be declared dead, unless the node itself was paused.
 
 use actinic_gcs::Millis;
 
-/// The workers are paused so long before the lease expires.
+/// The workers are paused this long before the lease expires.
 const MARGIN_MS: u64 = 1_000;
-/// A longer time between two checks is a pause of the node, by Ctrl-Z or a debugger, and no wait for the control store.
+/// A longer gap between two checks means that the node was paused, by Ctrl-Z or a debugger. The excess does not count as waiting time.
 const CHECK_MS_MAX: u64 = 2_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,10 +54,10 @@ impl FenceCore {
         self.checked.since(self.renewed) + MARGIN_MS >= self.lease_ms
     }
 
-    /// `shards` has the number of voting replicas of each shard, and how many of them are on nodes in an unknown state. It matters
-    /// only if the lease is overdue.
+    /// `shards` has, for each shard, the number of voting replicas and how many of them are on nodes in an unknown state. `shards`
+    /// matters only if the lease is overdue.
     pub(crate) fn judge(&mut self, wait_ms_max: u64, shards: &[(usize, usize)]) -> LeaseHealth {
-        // One shard stores the leases. Which one is not known here, so all must be without a possible majority.
+        // One shard stores the leases, but this code cannot tell which. So the node is safe only if no shard can have a leader.
         let may_have_leader = shards.is_empty() || shards.iter().any(|(voters, unknown)| *unknown > voters / 2);
         self.was_cut_off = self.is_overdue() && (self.was_cut_off || may_have_leader);
         if !self.is_overdue() {

@@ -1,25 +1,26 @@
 //! Decides which nodes hold the replicas of a shard. It sees the Raft group as its leader does, and the list of live nodes.
 //!
-//! A node is *fit* for a replica if it has a folder. Only while no live node has one, every node is fit that is not ending. A voter is
-//! *absent* if its node has ended and has left a folder, from which it can return.
+//! A node is *fit* for a replica if it has a folder. While no live node has a folder, every node that is not ending is fit. A voter is
+//! *absent* if its node has ended and has left a folder, from which the voter can return.
 //!
 //! The first rule that applies gives the next change:
 //!
 //! 1. A voter is removed if its node has ended without a folder.
 //! 2. A learner is removed if it is not fit or not needed. It becomes a voter once it has caught up. If it never answers, another
 //!    node takes its place.
-//! 3. If there are too few fit voters, or if it is the shard's turn to move one (`spread`), a fit node without a replica starts one,
-//!    which is added as a learner. It is the oldest among the nodes with the fewest votes.
-//! 4. A voter on a node that is not fit is removed. So is an absent one that was replaced, and a surplus one on a node with the most votes.
-//! 5. The leadership goes to the voter that should have it.
+//! 3. If there are too few fit voters, or if it is the shard's turn to move a voter (`spread`), a fit node without a replica starts one.
+//!    The replica is added as a learner. The chosen node is the oldest among those with the fewest votes.
+//! 4. A voter on a node that is not fit is removed. So is an absent voter that was replaced, and a surplus voter on a node with the
+//!    most votes.
+//! 5. The leadership goes to the intended leader (`spread`).
 //!
 //! The intended number of voters is odd. Two replicas would be less available than one.
 //!
 //! Invariants:
 //! - Once all voters have folders, no node without one gets a vote.
-//! - A voter with a folder keeps its vote until another one has replaced it. So the order in which nodes stop does not matter.
+//! - A voter with a folder keeps its vote until another voter has replaced it. So the order in which nodes stop does not matter.
 //! - A replica becomes a voter only after it has caught up with the leader.
-//! - A voter is removed only if most of the others have all committed entries.
+//! - A voter is removed only if a majority of the other voters have all committed entries.
 //! - Without a list of nodes, nothing changes.
 
 mod health;
@@ -41,19 +42,19 @@ pub use self::{
 /// Entries that a learner may lack when it becomes a voter.
 const BEHIND_MAX: u64 = 64;
 
-/// Rounds without an answer after which a learner without entries is removed: 30 s. A replica does not answer while it installs a
-/// snapshot, either.
+/// The number of rounds (30 s) after which a silent learner without entries is removed. A replica is also silent while it installs a
+/// snapshot.
 const SILENT_ROUNDS_MAX: u32 = 150;
 
-/// Rounds without another step before a leader passes its role on: 2 s. A node that hands its shards over has ended by then.
+/// The number of rounds without a step (2 s) before a leader passes its role on. A node that hands its shards over has ended by then.
 const CALM_ROUNDS: u32 = 10;
 
-/// The replica id of a node, the same for all shards. A restarted node has that of its predecessor, with its replica.
+/// The replica id of a node, the same for all shards. A restarted node takes over the replica of its predecessor, and so has the same id.
 pub fn replica_of(node: NodeId) -> ReplicaId {
     ReplicaId((node.0 as u64).max(1))
 }
 
-/// The intended number of voters if so many nodes can have one.
+/// The intended number of voters if `nodes` nodes can hold a replica.
 #[must_use]
 pub fn voters_for(wanted: usize, nodes: usize) -> usize {
     let most = wanted.min(nodes).max(1);
@@ -70,7 +71,7 @@ pub struct Roster<'a> {
     pub wanted: usize,
     /// The live nodes with their addresses, the oldest first.
     pub nodes: &'a [(NodeId, String)],
-    /// The replica ids of all nodes with a folder, also of dead ones.
+    /// The replica ids of all nodes with a folder, including dead nodes.
     pub in_folders: &'a SortedSet<ReplicaId>,
     /// Whether the leader's node waits to end.
     pub is_ending: bool,
@@ -81,7 +82,7 @@ pub struct Roster<'a> {
 /// A step towards the intended group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipStep {
-    /// Request a node to start its replica. No effect if it runs.
+    /// Request a node to start its replica. No effect if the replica already runs.
     Hold(NodeId),
     /// Change the members of the group.
     Change(MembershipChange),
@@ -92,7 +93,7 @@ pub enum MembershipStep {
 #[derive(Default)]
 pub struct GcsMembershipCore {
     requested: SortedSet<NodeId>,
-    /// The learner that has no entries and does not answer, and the number of rounds for which this is so.
+    /// The learner that has no entries and does not answer, and the number of rounds for which it has been silent.
     silent: Option<(ReplicaId, u32)>,
     /// The last log index before the learner was added. A matched index up to this one can be from an earlier membership of that replica.
     added_after: u64,
@@ -108,7 +109,7 @@ impl GcsMembershipCore {
         *self = Self::default();
     }
 
-    /// Whether a learner does not answer for too long.
+    /// Whether a learner has been silent for too long.
     fn is_lost(&mut self, learner: ReplicaId, is_silent: bool) -> bool {
         let rounds = match self.silent.take() {
             Some((silent, rounds)) if silent == learner => rounds + 1,
@@ -197,13 +198,13 @@ impl GcsMembershipCore {
     }
 }
 
-/// The members of a group beside the nodes of the cluster.
+/// The members of a Raft group, together with the nodes of the cluster.
 struct RaftGroup<'a> {
     status: &'a ReplicaStatus,
     roster: &'a Roster<'a>,
     has_folders: bool,
-    /// One node for each replica: a restarted node is listed beside its predecessor for a moment. The nodes with the fewest votes in
-    /// other shards come first, and among them the oldest.
+    /// The fit nodes, one for each replica id, although a restarted node is briefly listed together with its predecessor. The nodes with
+    /// the fewest votes in other shards come first, and among them the oldest.
     fit: Vec<&'a (NodeId, String)>,
 }
 
@@ -258,7 +259,7 @@ impl<'a> RaftGroup<'a> {
         can_lead.then_some(leader)
     }
 
-    /// Whether one of the voters should move to another node. Only votes in folders move, since an ending node loses the others.
+    /// Whether one of the voters should move to another node. Only voters with a folder move, since any other voter ends with its node.
     fn moves_a_voter(&self) -> bool {
         let fit: Vec<ReplicaId> = self.fit.iter().map(|(node, _)| replica_of(*node)).collect();
         let Roster { spread, wanted, .. } = self.roster;
@@ -289,12 +290,12 @@ impl<'a> RaftGroup<'a> {
         fit_voters < self.aim() || self.moves_a_voter()
     }
 
-    /// The voters of which one should be removed, in the order of preference.
+    /// The candidates for removal among the voters, in the order of preference.
     fn surplus(&self) -> Vec<ReplicaId> {
         let is_unfit = |voter: &ReplicaId| self.fit_node(*voter).is_none() && !self.is_absent(*voter);
         let mut surplus: Vec<ReplicaId> = self.voters().filter(is_unfit).collect();
         let others = self.status.voters.len() - surplus.len();
-        // A group of two keeps its second copy.
+        // A group of two voters keeps both, so that a second copy of the data exists.
         let voters_to_keep = self.aim().max(2).min(self.roster.wanted);
         if others > voters_to_keep {
             surplus.extend(self.voters().filter(|voter| self.is_absent(*voter)));
@@ -305,14 +306,14 @@ impl<'a> RaftGroup<'a> {
             let other_votes = |replica: &ReplicaId| self.roster.spread.other_votes(*replica);
             let most = busiest.first().map(other_votes);
             busiest.retain(|replica| Some(other_votes(replica)) == most);
-            // The leader leaves only if no other voter is as busy, and never before an absent one.
+            // The leader is removed only if no other voter is as busy, and never before an absent voter.
             let is_alone = busiest.len() == 1 && surplus.is_empty();
             surplus.extend(busiest.into_iter().filter(|replica| *replica != self.status.id || is_alone));
         }
         surplus
     }
 
-    /// The step towards the removal of a voter; `None` while the majority needs it.
+    /// The step towards the removal of a voter; `None` while the majority needs that voter.
     fn removal(&self, voter: ReplicaId) -> Option<MembershipStep> {
         let status = self.status;
         if voter == status.id {

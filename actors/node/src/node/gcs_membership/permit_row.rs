@@ -20,7 +20,7 @@ fn is_dead(shared: &NodeShared, node: NodeId) -> bool {
     }
 }
 
-/// Applies `change` to the permits of living nodes, until no other node has changed the row meanwhile.
+/// Drops the permits of dead nodes and applies `change` to the rest. Retries if another node has changed the row meanwhile.
 fn update<T>(
     shared: &NodeShared,
     change: impl Fn(&mut Permits, &ClusterView) -> Result<T, VotersError>,
@@ -60,7 +60,7 @@ pub(in crate::node) fn request_leave(shared: &NodeShared) -> Result<(), Hindranc
     verdict.unwrap_or(Err(Hindrance::NoMajority))
 }
 
-/// Returns whether this node has no permit to leave any more.
+/// Gives back this node's permit to leave. Returns whether that succeeded.
 pub(in crate::node) fn return_leave(shared: &NodeShared) -> bool {
     let returned = update(shared, |permits, _| {
         permits.return_leave(shared.spec.id);
@@ -74,7 +74,7 @@ pub(super) fn request_change(shared: &NodeShared) -> bool {
     update(shared, |permits, _| Ok(permits.request_change(shared.spec.id))).unwrap_or(false)
 }
 
-/// Returns whether this node has no permit to change voters any more.
+/// Gives back this node's permit to change voters. Returns whether that succeeded.
 pub(super) fn return_change(shared: &NodeShared) -> bool {
     let returned = update(shared, |permits, _| {
         permits.return_change(shared.spec.id);

@@ -8,14 +8,14 @@
 //!
 //! - Each lease of a demand goes to the node where its tasks would start soonest ([`cost`]): the waiting time there, plus the
 //!   transfer time of missing inputs.
-//! - If the owner's node can serve the demand itself, another node must be faster. A demand that has waited there is expected to
-//!   wait as long again, so that it does not starve.
+//! - If the owner's node can serve the demand itself, another node gets a lease only if it is faster. A demand that has waited on the
+//!   owner's node is expected to wait as long again, so that the demand does not starve.
 //! - Demands with the spread strategy go to all nodes in turn.
 //! - Leases that queue on a full node move to nodes with free resources, unless they queue for large inputs.
-//! - If a node reports that it has long granted no lease of a demand, these move in any case.
+//! - If a node reports that it has granted no lease of a demand for a long time, the leases move in any case.
 //! - Hard label constraints exclude nodes; soft ones prefer nodes with free resources.
-//! - If no node meets the labels of a demand, its first fallback applies that a node meets.
-//! - Leases for which no node is faster also queue where other jobs hold resources to which their job has a claim.
+//! - If no node meets the labels of a demand, the demand uses the first fallback that some node meets.
+//! - If no node is faster, leases also queue on nodes where other jobs hold resources that the demand's job may claim.
 //! - A demand that no node can hold waits until such a node joins. The owner is notified once.
 //! - In a large cluster, most passes compare only a sample of the nodes (`effort.rs`).
 //!
@@ -23,7 +23,7 @@
 //!
 //! - A node is never promised more free resources than it reported, except for leases that are meant to queue there.
 //! - Demands are placed on live nodes only.
-//! - The leases placed for a demand never exceed its number.
+//! - A demand never has more placed leases than it requests.
 
 pub mod cost;
 mod effort;
@@ -52,7 +52,7 @@ use self::{
 };
 use crate::node::placement_groups::ReportedResources;
 
-/// Leases of one demand that are placed at the same time; more would only queue.
+/// Maximum number of leases of one demand that are placed at the same time; more would only queue.
 pub const PLACED_MAX: u32 = 65_536;
 /// A demand expires if its node does not repeat it within this time.
 pub const FORGET_MS: u64 = 3_500;
@@ -82,17 +82,17 @@ pub(super) struct PendingDemand {
     received_at: Millis,
     /// First arrival at this scheduler.
     since: Millis,
-    /// Since when no node can serve it.
+    /// Since when no node can serve the demand.
     unschedulable_since: Option<Millis>,
     notified_unschedulable: bool,
-    /// Since when its workers fail to start on every suitable node.
+    /// Since when the job's workers fail to start on every suitable node.
     start_failed_since: Option<Millis>,
     placed: SortedMap<NodeId, u32>,
     /// Whether to repeat the demand to its nodes, where it would expire otherwise.
     due: bool,
     /// Whether the labels in `last` are those of a fallback, which the owner's node does not serve by itself.
     has_fallen_back: bool,
-    /// Whether it was repeated since queued leases last moved to free nodes.
+    /// Whether the demand was repeated after queued leases last moved to free nodes.
     may_shift: bool,
 }
 
@@ -102,7 +102,7 @@ impl PendingDemand {
         self.last.spec.strategy == SchedulingStrategy::Spread || self.has_fallen_back
     }
 
-    /// Whether it may be placed on a node.
+    /// Whether this demand may be placed on a node.
     fn may_use(&self, known: &NodeEstimate) -> bool {
         let is_home = known.id() == self.last.owner.node;
         if is_home && !self.needs_placement_at_home() {
@@ -156,7 +156,7 @@ impl GlobalSchedulerCore {
         }
     }
 
-    /// Whether a report has more of some resource than the last one.
+    /// Whether `load` has more of some free resource than the node's last report.
     #[must_use]
     pub fn is_freer(&self, node: NodeId, load: &NodeLoad) -> bool {
         self.nodes.get(&node).is_some_and(|known| !known.load.free.covers(&load.free))
@@ -172,14 +172,14 @@ impl GlobalSchedulerCore {
         }
     }
 
-    /// A process has ended. Its own node notifies the nodes on which its demands were placed.
+    /// A process has ended. The node of that process notifies the nodes on which its demands were placed.
     pub fn on_process_died(&mut self, process: ProcessId) {
         self.asked.retain(|(owner, _), _| *owner != process);
     }
 
     /// A demand has spilled, or is repeated.
     pub fn on_spilled(&mut self, now: Millis, mut spilled: SpilledDemand) {
-        // A blocked holder may wait for any task of its job, such as one that an actor on another node has submitted.
+        // A blocked lease holder may wait for any task of its job, even a task that an actor on another node has submitted.
         let reported = self
             .inheriting
             .iter()
@@ -213,7 +213,7 @@ impl GlobalSchedulerCore {
 
     // --- decisions -------------------------------------------------------------------------------------------------
 
-    /// One pass over the demands: by priority, then those with the fewest placed leases, then the oldest.
+    /// One pass over the demands, ordered by priority, then by fewest placed leases, then by age.
     /// Call it once after a batch of events.
     pub fn place(&mut self, now: Millis, effects: &mut Vec<GlobalSchedulerEffect>) {
         let mut planned = Vec::new();
@@ -275,14 +275,14 @@ impl GlobalSchedulerCore {
         self.nodes.values().map(|known| (&known.spec, &known.load))
     }
 
-    /// The loads of some nodes, after this one in a cyclic order.
+    /// The loads of up to `LOADS_MAX` nodes that follow `after` in a cyclic order.
     #[must_use]
     pub fn loads_after(&self, after: NodeId) -> Vec<(NodeId, NodeLoad)> {
         let next = self.nodes.range((Excluded(after), Unbounded)).chain(self.nodes.range(..=after));
         next.take(LOADS_MAX).map(|(node, known)| (*node, known.load.clone())).collect()
     }
 
-    /// The reported resources of each node. Demands that were placed since do not count, because a group comes before them.
+    /// The reported resources of each node. Demands placed since the report do not count, because placement groups take precedence.
     #[must_use]
     pub fn resources(&self) -> SortedMap<NodeId, ReportedResources> {
         self.nodes
@@ -307,7 +307,7 @@ impl GlobalSchedulerCore {
     }
 }
 
-/// Sends a demand to the nodes with a changed number of leases, or to all of its nodes if it is due.
+/// Sends a demand to each node on which its number of leases has changed, or to all of its nodes if a repetition is due.
 fn notify_nodes(
     asked: &mut PendingDemand,
     before: &SortedMap<NodeId, u32>,
@@ -318,7 +318,7 @@ fn notify_nodes(
     let is_spread = asked.last.spec.strategy == SchedulingStrategy::Spread;
     if due && is_spread && asked.last.want > 0 && !asked.last.owner.is_manager() {
         let nodes = place::spread_nodes(asked, nodes);
-        // Before the nodes are notified: the owner learns of the others before the first lease.
+        // This precedes the `Place` effects, so that the owner receives the list of nodes before its first lease.
         effects.push(GlobalSchedulerEffect::SpreadNodes(asked.last.owner, asked.last.class, nodes));
     }
     if !due && *before == asked.placed {
@@ -371,7 +371,7 @@ fn note_unschedulable(
     effects.push(GlobalSchedulerEffect::Unschedulable(asked.last.owner, asked.last.class, text));
 }
 
-/// Replaces labels that no node meets by the first fallback that one does. Withdraws leases from the nodes of a later fallback.
+/// If no node meets the labels, uses the first fallback that some node meets. Withdraws leases from the nodes of a later fallback.
 fn fall_back(asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) {
     let SchedulingStrategy::LabelFallback(fallbacks) = &asked.last.spec.strategy else { return };
     if !is_met(&asked.last.spec, nodes) {

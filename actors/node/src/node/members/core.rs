@@ -3,7 +3,7 @@
 //! All nodes are listed once. After that, a subscription delivers each change, so the traffic grows with the number of nodes, not
 //! with its square. The nodes are listed again if changes were missed, and after [`list_interval_ms`] as a precaution.
 //!
-//! A node joins once and dies once. So listings and changes can arrive in any order: the more final state is the newer one.
+//! A node joins once and dies once. So listings and changes can arrive in any order: the state "dead" is always newer than "alive".
 //!
 //! Invariant: a node that is known to be dead never counts as alive again.
 
@@ -64,8 +64,8 @@ impl NodeList {
     }
 }
 
-/// The order in which to check silent nodes, which are sorted by id. It begins after the node that was checked last, since there may
-/// not be enough time for all.
+/// Orders the silent nodes for checking; `silent` must be sorted by id. The order begins after the node that was checked `last`, since
+/// there may not be enough time for all nodes.
 pub(crate) fn in_turn(mut silent: Vec<&NodeInfo>, last: Option<NodeId>) -> Vec<&NodeInfo> {
     let first = silent.partition_point(|info| Some(info.spec.id) <= last);
     silent.rotate_left(first);

@@ -5,7 +5,7 @@
 //!
 //! Ray considers small workers, too; ending one of them frees too little.
 //!
-//! Invariant: while a worker is ending, no other one is ended, for at most [`END_MS_MAX`].
+//! Invariant: while a worker is ending, no other worker is ended. This pause lasts at most [`END_MS_MAX`].
 
 use actinic_actors_base::{sorted::SortedMap, store::machine_memory::Memory};
 use actinic_actors_wire::protocol::ProcessId;
@@ -50,7 +50,7 @@ impl MemoryCore {
     }
 
     /// Memory is short: returns the worker to end and the reason for its owner. `has_ending` tells whether a process of the
-    /// last such worker still runs.
+    /// previously killed worker still runs.
     pub(crate) fn on_memory_shortage(
         &mut self,
         now: Millis,

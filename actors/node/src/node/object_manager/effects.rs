@@ -1,8 +1,8 @@
 //! The effects that the object manager has to carry out, in the order of the decisions.
 //!
-//! To carry out an effect often leads to the next decision: memory that is free at once admits the next pull. The effects of that
-//! decision are queued and not carried out inside of the first one. So any number of pulls and readers can follow from one event
-//! without growing the stack, and no effect overtakes an earlier one about the same object.
+//! Carrying out an effect often leads to the next decision: for example, freed memory admits the next pull at once. The effects of that
+//! decision are queued, not carried out inside of the first effect. So any number of pulls and readers can follow from one event
+//! without growing the stack, and no effect overtakes an earlier effect on the same object.
 
 use std::collections::VecDeque;
 
@@ -48,7 +48,7 @@ impl<E> EffectQueue<E> {
         !was_draining
     }
 
-    /// The next effect to carry out. The call that gets `None` is done.
+    /// The next effect to carry out. After `None`, the caller must stop draining the queue.
     pub(super) fn pop(&mut self) -> Option<E> {
         let next = self.waiting.pop_front();
         self.is_draining = next.is_some();

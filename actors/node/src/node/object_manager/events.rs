@@ -67,9 +67,9 @@ pub(super) struct WaitingReservations {
     pulls: usize,
 }
 
-/// Waiting reservations of all processes and pulls.
+/// Maximum number of waiting reservations of all processes and pulls.
 const RESERVING_MAX: usize = 4_096;
-/// Waiting reservations of pulls. The pool has 512 threads, and a pull can wait for long.
+/// Maximum number of waiting reservations of pulls. The pool has 512 threads, and a pull can wait for a long time.
 const PULLS_RESERVING_MAX: usize = 128;
 
 impl WaitingReservations {
@@ -116,7 +116,7 @@ pub(super) enum NoRoom {
     Busy(String),
     /// Everything in the store has been in use for too long.
     Full(String),
-    /// It can never succeed.
+    /// The reservation can never succeed.
     Never(String),
 }
 
@@ -145,8 +145,8 @@ pub(super) struct ViewFound {
     pub(super) view: Result<SharedView, String>,
 }
 
-/// A read has found the file of a spilled object missing or damaged. If a process has asked, the read fails afterwards,
-/// and that process asks again.
+/// A read has found the file of a spilled object missing or damaged. If a reader has requested the read, the second field is its failed
+/// result. The reader gets that result after the loss is handled, and then asks again.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct FileLost(pub(super) StoredId, pub(super) Option<ViewFound>);
@@ -212,7 +212,7 @@ impl Handler<ObjectEvent> for ObjectManager {
                 self.carry_out(pulling, ctx);
                 self.table.on_node_died(now, node, &mut effects);
                 self.carry_out(std::mem::take(&mut effects), ctx);
-                // After all messages about objects in that node's memory.
+                // `Unmap` must follow all messages about objects in the lost node's memory.
                 self.shared.router.to_all_processes(&NodeToWorker::Object(ObjectUpdate::Unmap));
             }
         }

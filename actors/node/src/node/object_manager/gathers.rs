@@ -1,5 +1,5 @@
 //! The order in which tasks collect several large arguments.
 //!
-//! [`core`] decides; the object manager carries it out.
+//! [`core`] decides; the object manager carries out the decisions.
 
 pub mod core;

@@ -53,7 +53,7 @@ impl SharedMappings {
 impl ObjectManager {
     // --- other nodes read here --------------------------------------------------------------------------------------
 
-    /// The location for a reader. For another node, it includes the lock file for its processes.
+    /// The location for a reader. If the reader is another node, the location includes the lock file for that node's processes.
     pub(super) fn for_reader(&mut self, place: SegmentLocation, reader: Reader) -> Result<SegmentLocation, String> {
         let Reader::Loan(SharedMapping { to, .. }) = reader else { return Ok(place) };
         if !self.loans.mapping_locks.contains_key(&to) {

@@ -1,7 +1,7 @@
 //! The mapping locks of this node's processes: which processes still map memory after they have disconnected.
 //!
-//! A driver that shuts its runtime down goes on with the views that it holds, and perhaps with a `put` that is being written. So
-//! each process has a lock file beside its socket, which it locks while it maps any memory of this node or of its neighbours.
+//! A driver that shuts its runtime down keeps using the views that it holds, and may still be writing a `put`. So each process has a
+//! lock file beside its socket. The process locks that file while it maps any memory of this node or of the node's neighbours.
 
 use std::path::PathBuf;
 
@@ -14,12 +14,12 @@ use actinic_actors_wire::protocol::ProcessId;
 #[derive(Debug, Default)]
 pub(super) struct ProcessLocks {
     locks: SortedMap<ProcessId, MappingLock>,
-    /// Processes that have disconnected, and mapped memory at the last check.
+    /// Processes that have disconnected, but still mapped memory at the last check.
     left: SortedSet<ProcessId>,
 }
 
 impl ProcessLocks {
-    /// A process is about to map memory. Without its lock file, it cannot.
+    /// A process is about to map memory. Creates the lock file that the process needs for that.
     pub(super) fn on_mapping(&mut self, process: ProcessId, socket: impl FnOnce() -> PathBuf) {
         if self.locks.contains_key(&process) {
             return;
@@ -34,8 +34,8 @@ impl ProcessLocks {
         }
     }
 
-    /// A process has disconnected. Returns whether it still maps memory. If so, [`ProcessLocks::take_unmapped`] reports the end
-    /// of that.
+    /// A process has disconnected. Returns whether it still maps memory. If so, [`ProcessLocks::take_unmapped`] returns the process once
+    /// it has unmapped the memory.
     pub(super) fn on_disconnected(&mut self, process: ProcessId) -> bool {
         let maps = self.locks.get(&process).is_some_and(|lock| !lock.is_unused());
         if maps {

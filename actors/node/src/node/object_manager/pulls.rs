@@ -145,7 +145,7 @@ impl ObjectManager {
         }
     }
 
-    /// The file of a copy is complete. Meanwhile its readers may have left, and later ones may have begun another pull.
+    /// The file of a copy is complete. Meanwhile the readers of the object may have left, and later readers may have begun another pull.
     fn on_checksum(
         &mut self,
         stored: StoredId,

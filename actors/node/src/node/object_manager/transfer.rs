@@ -84,7 +84,7 @@ pub struct Job {
     pub then: Box<dyn FnOnce(Chunk, bool) + Send>,
 }
 
-/// The number of threads that send and receive objects. One encrypts about 9 Gbit/s, so a link of 25 Gbit/s needs three.
+/// The number of threads that send and receive objects. One thread encrypts about 9 Gbit/s, so a link of 25 Gbit/s needs three.
 fn stream_threads() -> usize {
     std::thread::available_parallelism().map_or(0, usize::from).clamp(2, STREAMS)
 }
@@ -108,7 +108,7 @@ impl TransferConnections {
         }
     }
 
-    /// Sends objects over a connection of another node.
+    /// Sends objects over a connection that another node has opened.
     pub fn serve(&self, stream: Stream, served: &Arc<Served>) {
         let served = served.clone();
         let turn = Arc::strong_count(&served) % self.threads.len().max(1);
@@ -121,7 +121,7 @@ impl TransferConnections {
         });
     }
 
-    /// The connections to a node. `start` opens them on these threads.
+    /// The connections to a node. If there are none yet, `start` opens them on the transfer threads.
     pub fn client_of(
         &mut self,
         node: NodeId,
@@ -140,10 +140,10 @@ impl TransferConnections {
     }
 }
 
-/// The connections to one source. They are closed when this is dropped.
+/// The connections to one source. Dropping the client closes them.
 pub struct TransferClient {
     jobs: mpsc::UnboundedSender<Job>,
-    /// The connections are closed when this is dropped, also during a transfer.
+    /// Dropping this sender closes the connections, even during a transfer.
     _open: watch::Sender<()>,
 }
 
@@ -216,7 +216,7 @@ impl TransferStream {
                 }
                 Err(error) => {
                     actinic_actors_base::log!(info, source = self.address, %error, "cannot fetch a chunk of an object");
-                    // The source may be busy or may have ended, and the number of attempts is limited.
+                    // Pause, because the source may be busy or may have ended, and the number of attempts is limited.
                     if is_open.has_changed().is_ok() {
                         tokio::time::sleep(PAUSE).await;
                     }
@@ -314,7 +314,7 @@ async fn fetch_by(
     Ok(())
 }
 
-/// Answers requests until the peer closes the connection or sends an invalid one.
+/// Answers requests until the peer closes the connection or sends an invalid request.
 pub async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, served: Arc<Served>) {
     loop {
         let mut ask = [0; ASK_BYTES];
@@ -336,7 +336,7 @@ async fn answer(
 ) -> io::Result<()> {
     let ask = ChunkRequest::decoded(ask);
     if ask.bytes > CHUNK_BYTES {
-        // Before anything is pinned for it.
+        // The request is refused before the object is pinned.
         in_time(stream.write_all(&[TOO_MUCH])).await?;
         return in_time(stream.flush()).await;
     }
@@ -364,8 +364,8 @@ async fn answer(
     in_time(stream.flush()).await
 }
 
-/// Pins the object while a chunk is sent. A spilled object is sent from its file: to restore it for each chunk would spill
-/// others.
+/// Pins the object while a chunk is sent. A spilled object is sent from its file, since restoring it for each chunk would spill
+/// other objects.
 async fn view_of(sealed: Arc<SealedObject>, ask: ChunkRequest, served: &Served) -> Option<SharedView> {
     if let Some(view) = sealed.view_now() {
         return Some(view);

@@ -1,7 +1,7 @@
 //! Detached groups, which belong to the cluster.
 //!
-//! The control store names the node that places each of them. After the end of that node, another one takes the group over with the
-//! bundles that its row lists. The creator of such a group may end at any time, so its node writes that row.
+//! The control store names the node that places each detached group. After the end of that node, another node takes the group over,
+//! with the bundles that the group's row lists. The creator of such a group may end at any time, so the placing node writes that row.
 
 use actinic_actors_base::sorted::SortedSet;
 use actinic_actors_wire::protocol::{
@@ -42,7 +42,7 @@ impl PlacementGroupCore {
         self.send_locations(id, effects);
     }
 
-    /// A group that was taken over can have bundles on nodes that have disconnected before.
+    /// Handles the loss of the `dead` nodes, since a group that was taken over can have bundles on nodes that disconnected earlier.
     pub fn on_declared_dead(&mut self, now: Millis, dead: &SortedSet<NodeId>, effects: &mut Vec<PlacementGroupEffect>) {
         let places = self.groups.values().flat_map(|group| group.at.iter().copied().flatten());
         let lost: SortedSet<NodeId> = places.filter(|node| dead.contains(node)).collect();

@@ -1,9 +1,9 @@
 //! Moves bundles away from drained nodes.
 //!
-//! Such a bundle counts as missing, but keeps its node until another one has reserved it. So a group without room elsewhere works on.
-//! The former node frees the bundle when its tasks have ended and its actors have moved.
+//! Such a bundle counts as missing, but stays on its node until another node has reserved it. So a group without room elsewhere keeps
+//! working. The former node frees the bundle when the bundle's tasks have ended and its actors have moved.
 //!
-//! Invariant: an attempt places lost bundles or moves others, never both. Lost bundles come first.
+//! Invariant: an attempt either places lost bundles or moves bundles from drained nodes, never both. Lost bundles come first.
 
 use actinic_actors_base::sorted::SortedSet;
 use actinic_gcs::{Millis, NodeId, PlacementGroupId};
@@ -20,7 +20,7 @@ impl Group {
         }
     }
 
-    /// The nodes of the other bundles, with repetitions.
+    /// The nodes of the bundles that are not missing, with repetitions.
     pub(super) fn staying(&self) -> Vec<NodeId> {
         let missing = self.missing();
         self.at.iter().enumerate().filter(|(index, _)| !missing.contains(index)).filter_map(|(_, at)| *at).collect()
@@ -42,7 +42,7 @@ impl Group {
 }
 
 impl PlacementGroupCore {
-    /// The drain of a node begins or is cancelled. It may be this one.
+    /// The drain of a node begins or is cancelled. `node` may be this node.
     pub fn on_draining(&mut self, node: NodeId, is_draining: bool, effects: &mut Vec<PlacementGroupEffect>) {
         if is_draining {
             self.draining.insert(node);
@@ -72,14 +72,14 @@ impl PlacementGroupCore {
     }
 }
 
-/// Other nodes have reserved the bundles that were at these places.
+/// Records a move and releases the `former` places of the bundles, after other nodes have reserved the bundles.
 pub(super) fn leave(
     id: PlacementGroupId,
     former: Vec<(usize, NodeId)>,
     nodes: Vec<NodeId>,
     effects: &mut Vec<PlacementGroupEffect>,
 ) {
-    // Its creator may have ended, so this node writes the row.
+    // The group's creator may have ended, so this node writes the row.
     if let Some(&(_, from)) = former.first() {
         effects.push(PlacementGroupEffect::RecordMove { group: id, from, nodes });
     }

@@ -11,7 +11,7 @@ use actinic_gcs::{JobId, NodeId, PlacementGroupId, ResourceSet};
 
 use super::{Group, PlacementGroupEffect, ReportedResources};
 
-/// The groups of a job that one pass examines, once one has got notices.
+/// Maximum number of a job's groups that one pass examines, once a group of that job has got notices.
 const NOTICE_TRIES_MAX: u32 = 8;
 
 type Reports = SortedMap<NodeId, ReportedResources>;
@@ -80,7 +80,7 @@ impl Notices {
 }
 
 impl Group {
-    /// `None` unless the group would fit after recalls.
+    /// The needs of the group on each node; `None` unless the group would fit after recalls.
     fn needs_of_tasks(&self, nodes: &Reports) -> Option<Needs> {
         let has_tasks = nodes.values().any(|known| known.after_recalls != known.free);
         if !has_tasks {
@@ -90,17 +90,17 @@ impl Group {
         self.needs(nodes, &[&no_job])
     }
 
-    /// `None` unless the group would fit after the end of all work without a higher priority.
+    /// The needs of the group on each node; `None` unless the group would fit after the end of all work without a higher priority.
     fn needs_of_any_work(&self, nodes: &Reports) -> Option<Needs> {
-        // Nodes with tasks come first, then those with actors and bundles of other jobs, then those with the job's own.
+        // Nodes with tasks come first, then nodes with actors and bundles of other jobs, then nodes with those of the group's own job.
         let no_job = |_: JobId| false;
         let other_jobs = |job: JobId| job != self.asker.job.id;
         let all_jobs = |_: JobId| true;
         self.needs(nodes, &[&no_job, &other_jobs, &all_jobs])
     }
 
-    /// The resources that the missing bundles would take on each node. `may_end` has the choices of jobs with ending actors and
-    /// bundles, best first.
+    /// The resources that the missing bundles would take on each node. Each predicate of `may_end` selects the jobs that are assumed to
+    /// end their actors and bundles. The predicates are tried in order.
     fn needs(&self, nodes: &Reports, may_end: &[&dyn Fn(JobId) -> bool]) -> Option<Needs> {
         if let Some(needs) = self.needs_within(nodes, may_end, ReportedResources::attainable) {
             return Some(needs);
@@ -112,7 +112,7 @@ impl Group {
         self.needs_within(nodes, may_end, |known| known.total.clone())
     }
 
-    /// As [`Group::needs`], with at most `limit` of each node.
+    /// As [`Group::needs`], but uses at most `limit` of each node's resources.
     fn needs_within(
         &self,
         nodes: &Reports,
@@ -135,7 +135,7 @@ impl Group {
         None
     }
 
-    /// The resources of a node that the group can claim, if the actors and bundles of the jobs that `may_end` have ended.
+    /// The resources of a node that the group can claim, once the jobs selected by `may_end` have ended their actors and bundles.
     fn usable_on(&self, known: &ReportedResources, may_end: &dyn Fn(JobId) -> bool) -> ResourceSet {
         let priority = self.asker.job.share.priority;
         let mut usable = known.claimable(priority);

@@ -1,8 +1,8 @@
 //! Keeps relayed tasks and calls in order across the end of a session. A core.
 //!
 //! A message to a node without a session is dropped, and its sender gets a notice of the loss. If the next session begins before the
-//! sender has read this notice, a later call could overtake the dropped one. So nothing passes until the sender confirms the notice.
-//! After that, the sender starts again with its oldest call without an answer.
+//! sender has read this notice, a later call could overtake the dropped call. So the sender's tasks and calls to that node are dropped
+//! until it confirms the notice. After that, the sender starts again with its oldest unanswered call.
 
 use actinic_actors_base::sorted::SortedSet;
 use actinic_gcs::{NodeId, WorkerId};

@@ -1,12 +1,12 @@
 //! Decides which session a new connection between two nodes belongs to. A core.
 //!
 //! Both nodes count the sessions between them that have ended. The caller states its count in the handshake. So a repeated attempt
-//! names the same session, whether or not the other node has seen the first one.
+//! names the same session, whether or not the other node has seen the first attempt.
 //!
 //! Invariants:
 //!
-//! - Two nodes have at most one session. The next one opens after the end of the former was handled.
-//! - A session that has ended is never resumed, and a dead node gets no further one.
+//! - Two nodes have at most one session. The next session opens only after the end of the previous session was handled.
+//! - A session that has ended is never resumed, and a dead node gets no further session.
 
 use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::NodeId;
@@ -16,7 +16,7 @@ use actinic_gcs::NodeId;
 pub(super) enum ConnectionUse {
     Open,
     Resume,
-    /// Its session has ended here: send a reset.
+    /// The connection's session has ended here: send a reset.
     Reset,
     /// The other node has ended the open session: end it here, too, and close the connection. The caller connects again.
     EndFormer,
@@ -64,7 +64,7 @@ impl NodeSessionsCore {
         self.nodes.get(&node).map_or(0, |count| count.ended)
     }
 
-    /// False also for a new node that has not connected yet.
+    /// Whether the last session with `node` has ended, or the node was declared dead. False for a new node that has not connected yet.
     pub(super) fn is_lost(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|count| !count.is_open)
     }

@@ -1,9 +1,9 @@
 //! One attempt of a submission: starts its program, writes its output to the control store, and records its end.
 //!
 //! Invariants:
-//! - The program leads a process group. All processes of the group end with it, and with the node, however that ends.
-//! - The record ends after the log is complete.
-//! - An end that the end of the node has caused is not recorded, so the attempt counts as lost.
+//! - The program leads a process group. All processes of the group end with the program, and with the node, even if the node crashes.
+//! - The record shows the attempt as ended only after the log is complete.
+//! - If an attempt ends because the node ends, its end is not recorded, so the attempt counts as lost.
 
 use std::{
     collections::VecDeque,
@@ -40,14 +40,14 @@ use crate::node::{
 
 /// The interval between two writes to the log, and between checks of the process.
 pub(super) const POLL: Duration = Duration::from_millis(50);
-/// With [`POLL`], it bounds the load of a log on the control store. A faster program waits.
+/// With [`POLL`], this limit bounds the load that a log puts on the control store. A program that writes faster must wait.
 const WRITE_BYTES_MAX: usize = 512 << 10;
 /// The time between SIGTERM and SIGKILL.
 pub(in crate::node) const STOP_GRACE: Duration = Duration::from_secs(5);
-/// How long a process that has left the group can delay the end by keeping the output open.
+/// How long a process that has left the group can delay the end of the attempt by keeping the output open.
 const OUTPUT_GRACE: Duration = Duration::from_secs(1);
 
-/// Kills a process group when its standard input closes.
+/// A shell script that kills a process group when the shell's standard input closes.
 const GUARD: &str = r#"read -r _; kill -s KILL -- "-$0""#;
 
 /// The end of the output of one attempt.
@@ -77,7 +77,7 @@ pub(super) fn run(shared: &NodeShared, record: &Submission, run: &Run) {
         Some(why) => Err(why.clone()),
         None => code,
     };
-    // The history is written first, so that it has each submission that a tool has seen end.
+    // The history is written first, so that a submission is in the history before any tool can see its end.
     if let Some(history) = shared.submissions.history.get() {
         let stored = if shared.submissions.is_closed() { None } else { stored_record(shared, record.id) };
         let ended = match stored {
@@ -111,7 +111,7 @@ fn record_end(shared: &NodeShared, record: &Submission, code: &Result<u8, String
             None
         }
     };
-    // The job is finished first, so that a tool finds it failed once the submission is.
+    // The job is finished first, so that a tool that sees the submission as failed also sees the job as failed.
     if let Some(stored) = stored_record(shared, record.id)
         && let Some(ended) = exited(&stored)
         && let Some(&job) = ended.jobs.last()
@@ -220,7 +220,7 @@ fn attend(shared: &NodeShared, record: &Submission, run: &Run, tail: &mut LogTai
     let _ = kill_process_group(group, Signal::KILL);
     let ended_at = Instant::now();
     loop {
-        // Three copies empty the buffers on the way, which hold less than two writes.
+        // Three copies empty the buffers between the program and the log, since these buffers hold less than two writes.
         let mut is_open = true;
         for _ in 0..3 {
             let may_have_more = copy_output(shared, &output, &mut log, tail);
@@ -258,7 +258,7 @@ fn read_in_thread(mut output: PipeReader) -> io::Result<Receiver<Vec<u8>>> {
     Ok(received)
 }
 
-/// Writes what has arrived. Returns whether more can follow.
+/// Writes the output that has arrived to the log. Returns whether more output can follow.
 fn copy_output(shared: &NodeShared, output: &Receiver<Vec<u8>>, log: &mut LogWriter, tail: &mut LogTail) -> bool {
     let mut bytes = Vec::new();
     let is_open = loop {
@@ -287,7 +287,7 @@ fn stop_jobs(shared: &NodeShared, id: u64) {
     }
 }
 
-/// Kills a process group when it is dropped, or when this process ends. The latter needs a shell.
+/// Kills a process group when the guard is dropped, or when this process ends. The second case needs a shell.
 struct GroupGuard(Pid, Option<Child>);
 
 impl GroupGuard {

@@ -1,7 +1,7 @@
 //! Judges which replicas of the control store are healthy. The status, the checks, the metrics and each drain use this one judgement.
 //!
 //! Each replica reports whether it works, and the leader reports the replicas that do not keep up. A voter is *healthy* if its node is
-//! connected, and neither report objects. So a full disk and a frozen process count as a loss, although their node is connected.
+//! connected and neither report shows a problem. So a replica with a full disk or a frozen process counts as lost, even if connected.
 
 use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_actors_wire::protocol::ReplicaReport;
@@ -9,10 +9,10 @@ use actinic_gcs::replica::{ReplicaId, ReplicaStatus};
 
 /// The rounds for which a replica may lack a leader or committed entries: 2 s. An election or a slow write takes less.
 const PATIENCE_ROUNDS: u32 = 10;
-/// The rounds for which a replica must stay open after a failure: 5 s. One with a full disk opens, and fails again a second later.
+/// The rounds for which a replica must stay open after a failure: 5 s. A replica with a full disk opens, and fails again a second later.
 const RECOVERY_ROUNDS: u32 = 25;
 
-/// The entry that a follower must reach next, and the rounds for which it has not.
+/// The log index that a follower must reach next, and the number of rounds for which the follower has failed to reach it.
 #[derive(Default)]
 struct Goal {
     index: u64,
@@ -24,7 +24,7 @@ struct Goal {
 pub struct ProgressWatch {
     leaderless_rounds: u32,
     recovery_rounds_left: u32,
-    /// At the leader.
+    /// The goal of each follower. Empty unless this replica leads.
     goals: SortedMap<ReplicaId, Goal>,
 }
 
@@ -71,7 +71,7 @@ impl ProgressWatch {
     }
 }
 
-/// The healthy replicas of a shard. `connected` has the latest reports of this node, and of each living node that it reaches.
+/// The healthy replicas of a shard. `connected` has the latest reports of this node, and of each live node that this node can reach.
 #[must_use]
 pub fn healthy_replicas(shard: usize, connected: &[(ReplicaId, &[ReplicaReport])]) -> SortedSet<ReplicaId> {
     let of_shard = connected.iter().flat_map(|(_, reports)| *reports).filter(|report| report.shard == shard);

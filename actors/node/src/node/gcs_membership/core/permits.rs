@@ -1,11 +1,11 @@
 //! Decides whether a node may leave the cluster, without harm to the control store.
 //!
-//! One row of the control store has all *permits*, and changes only by compare-and-swap. A node needs a permit to end its drain, and a
-//! leader needs one to give or take a vote. A permit expires with its node.
+//! One row of the control store has all *permits*, and changes only by compare-and-swap. A node needs a permit to finish its drain, and a
+//! leader needs one to add or remove a voter. A permit expires with its node.
 //!
 //! Invariants:
-//! - Each shard has a majority of healthy voters without the nodes that may leave.
-//! - No vote is given to a living node, or taken from one, while a node may leave.
+//! - Each shard has a majority of healthy voters, not counting the nodes that have a permit to leave.
+//! - While any node has a permit to leave, no voter is added or removed on a live node.
 
 use actinic_actors_base::sorted::SortedSet;
 use actinic_gcs::{
@@ -21,7 +21,7 @@ use super::{replica_of, Roster};
 pub struct Permits {
     /// The nodes that may leave.
     leaving: Vec<NodeId>,
-    /// The nodes with a leader that may change voters. They keep the permit until the list of voters has the change.
+    /// The nodes on which a leader may change voters. Each keeps its permit until the list of voters shows the change.
     changing: Vec<NodeId>,
 }
 
@@ -40,7 +40,7 @@ pub enum Hindrance {
 }
 
 impl Hindrance {
-    /// Whether the majority is safer if a node waits that must end soon in any case.
+    /// Whether a node that must end soon in any case makes the majority safer by waiting.
     #[must_use]
     pub fn is_worth_waiting(self) -> bool {
         !matches!(self, Self::NoMajority | Self::TooFewVoters)
@@ -65,7 +65,7 @@ impl Quorums<'_> {
     /// Whether each shard keeps a majority without `node`, and without the `leaving` nodes.
     ///
     /// # Errors
-    /// The most lasting hindrance.
+    /// The hindrance that is expected to last longest.
     pub fn can_spare(&self, node: NodeId, leaving: &[NodeId]) -> Result<(), Hindrance> {
         let own = replica_of(node);
         // A node that has just started knows no voters yet.
@@ -96,7 +96,7 @@ impl Permits {
         self.changing.retain(|node| keeps(*node));
     }
 
-    /// Grants the permit to leave, or confirms it. A refusal ends it. `quorums` must be read after this row.
+    /// Grants or confirms the permit to leave. A refusal withdraws an existing permit. `quorums` must be read after this row.
     ///
     /// # Errors
     /// Why the node must stay.
@@ -132,7 +132,7 @@ impl Permits {
 }
 
 impl Roster<'_> {
-    /// Whether a change of a group with these voters could leave it without a majority once a permitted node has left.
+    /// Whether `change` could cost a group with these `voters` its majority, once a node with a permit has left.
     #[must_use]
     pub fn needs_permit(&self, change: &MembershipChange, voters: &[ReplicaId]) -> bool {
         match change {

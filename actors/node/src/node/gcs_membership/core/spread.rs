@@ -1,17 +1,17 @@
 //! Spreads the voters and the leaders of several shards over the nodes.
 //!
-//! The leader of each shard decides alone, from the same list of all voters. So they agree without a message.
+//! The leader of each shard decides alone, from the same list of all voters. So the leaders agree without exchanging messages.
 //!
 //! Invariants:
 //! - A vote moves only while all shards have all their voters, and only one at a time.
 //! - A vote moves only to a node with at least two fewer votes. So the moves come to an end, and with one shard no vote moves.
-//! - The intended leaders follow from the voters alone, so a restart of a node changes none.
+//! - The intended leaders follow from the voters alone, so a restart of a node does not change them.
 
 use std::cmp::Reverse;
 
 use actinic_gcs::replica::{Addresses, ReplicaId};
 
-/// One shard beside the voters of all.
+/// One shard, together with the voters of all shards.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Spread<'a> {
     pub shard: usize,
@@ -24,7 +24,7 @@ fn votes(replica: ReplicaId, shards: &[Addresses]) -> usize {
 }
 
 impl Spread<'_> {
-    /// Whether the list is current for this shard.
+    /// Whether the control store lists exactly `voters` for this shard.
     pub(super) fn lists(&self, voters: &[ReplicaId]) -> bool {
         let Some(listed) = self.voters.get(self.shard) else { return false };
         listed.len() == voters.len() && voters.iter().all(|id| listed.contains_key(id))
@@ -36,7 +36,7 @@ impl Spread<'_> {
         votes(replica, self.voters) - votes(replica, own)
     }
 
-    /// Whether this shard evens out the most by moving a vote to another of the `fit` nodes.
+    /// Whether this is the shard that best evens out the votes by moving one vote to another of the `fit` nodes.
     pub(super) fn is_next_to_move(&self, fit: &[ReplicaId], wanted: usize) -> bool {
         for voters in self.voters {
             let is_whole = voters.len() == wanted && voters.keys().all(|voter| fit.contains(voter));
@@ -53,7 +53,7 @@ impl Spread<'_> {
         widest_gap.is_some_and(|(_, shard)| shard == self.shard)
     }
 
-    /// How many more votes the busiest of `voters` has than the least busy other `fit` node. `None` if a move would not even them out.
+    /// How many more votes the busiest of `voters` has than the least busy other `fit` node. `None` if a move would not narrow the gap.
     fn gap(&self, voters: &Addresses, fit: &[ReplicaId]) -> Option<usize> {
         let most = voters.keys().map(|voter| votes(*voter, self.voters)).max()?;
         let free = fit.iter().filter(|node| !voters.contains_key(node));
@@ -71,7 +71,7 @@ impl Spread<'_> {
         for (shard, voters) in self.voters.iter().enumerate().take(self.shard + 1) {
             let rank = |voter: &ReplicaId| {
                 let led = leaders.iter().filter(|leader| *leader == voter).count();
-                // The first shard has the leases and the actors, too. A node that votes in later shards can lead one of those.
+                // The first shard also stores the leases and the actors. A node that votes in later shards can still lead one of them.
                 let leads_first_shard = leaders.first() == Some(voter);
                 let later_votes = votes(*voter, &self.voters[shard + 1..]);
                 (led, leads_first_shard, later_votes, Reverse(*voter))

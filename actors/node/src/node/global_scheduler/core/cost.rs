@@ -13,7 +13,7 @@ use actinic_actors_wire::protocol::{
 };
 use actinic_gcs::{resources::GPU, spec::NodeSpec, JobId, NodeId, Quantity, ResourceSet};
 
-/// In bytes per second; used until a node has measured its own.
+/// In bytes per second; used until a node has measured its own bandwidth.
 pub const BANDWIDTH_DEFAULT: u64 = 1 << 30;
 
 /// Transfer time in microseconds, for a bandwidth in bytes per second (0 if unknown).
@@ -58,19 +58,19 @@ impl NodeEstimate {
         self.promised_count += 1;
     }
 
-    /// Whether the node's total resources and labels suffice for a class, and it is not drained.
+    /// Whether the node's total resources and labels suffice for a class, and the node is not draining.
     #[must_use]
     pub fn can_hold(&self, spec: &ClassSpec) -> bool {
         self.spec.resources.covers(&spec.demand) && spec.admits(&self.spec.labels) && self.load.draining.is_none()
     }
 
-    /// Whether workers of a job can start there.
+    /// Whether workers of a job can start on this node.
     #[must_use]
     pub fn is_fit(&self, job: JobId) -> bool {
         !self.load.start_failures.contains_key(&job) && self.load.draining.is_none()
     }
 
-    /// Reported free resources minus those promised since.
+    /// The reported free resources, minus the resources promised since the report.
     #[must_use]
     pub fn free(&self) -> ResourceSet {
         let mut free = self.load.free.clone();
@@ -118,7 +118,7 @@ impl NodeEstimate {
         Some(queued_us / self.slots(demand).max(1))
     }
 
-    /// Waiting leases, in thousandths of the leases that the node can serve at the same time.
+    /// The number of waiting leases, in thousandths of the number of leases that the node can serve at the same time.
     #[must_use]
     pub fn queue(&self, demand: &ResourceSet) -> u64 {
         let waiting = u64::from(self.load.waiting) + u64::from(self.promised_count);
@@ -188,7 +188,7 @@ impl Inputs {
     }
 }
 
-/// How many times `demand` fits into these quantities.
+/// How many times `demand` fits into the quantities that `of` returns for each resource name.
 fn slots(of: impl Fn(&str) -> Quantity, demand: &ResourceSet) -> u64 {
     let by_resource = demand.iter().map(|(name, asked)| of(name).0 / asked.0.max(1));
     by_resource.min().unwrap_or(u64::from(u32::MAX))

@@ -1,8 +1,8 @@
 //! Limits the work of a pass in a large cluster, so that a placement costs the same for any number of nodes.
 //!
-//! A demand that has arrived is compared with a *sample* of the nodes, as in Sparrow (Ousterhout et al., SOSP 2013, 3.3). It gets
-//! only free resources that way. *Reviews* handle all demands, and compare a few of them in turn with all nodes. Their interval grows
-//! with the number of nodes.
+//! A demand that has arrived is compared with a *sample* of the nodes, as in Sparrow (Ousterhout et al., SOSP 2013, 3.3). From a sample,
+//! a demand gets only free resources. A periodic *review* handles all demands, and compares a few of them in turn with all nodes. The
+//! interval between reviews grows with the number of nodes.
 
 use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_gcs::{Millis, NodeId};
@@ -11,11 +11,11 @@ use super::{cost::NodeEstimate, DemandKey, PendingDemand};
 
 /// Up to this number of nodes, each pass compares all demands with all nodes.
 const EXACT_NODES_MAX: usize = 64;
-/// The interval of reviews is a millisecond for this number of nodes.
+/// The interval between reviews is one millisecond for every `NODES_PER_MS` nodes.
 const NODES_PER_MS: usize = 20;
 /// The number of demands that a review compares with all nodes.
 const COMPARED_MAX: usize = 16;
-/// A sample has one node for each missing lease, and this number of further ones.
+/// A sample has one node for each missing lease, plus this many nodes.
 const SAMPLE_NODES: usize = 32;
 
 /// The nodes with which a pass compares a demand.
@@ -36,7 +36,7 @@ pub(super) struct Effort {
 }
 
 impl Effort {
-    /// The first node is that of the scheduler. So several schedulers begin with different samples.
+    /// Samples begin at the first node that is added, which is the scheduler's own. So different schedulers begin with different samples.
     pub(super) fn on_node(&mut self, node: NodeId) {
         self.cursor.get_or_insert(node);
     }
@@ -71,7 +71,7 @@ impl Effort {
         all
     }
 
-    /// The nodes with inputs of a demand, and the next ones in a cyclic order.
+    /// The nodes that store inputs of `demand`, plus the next nodes in a cyclic order.
     pub(super) fn sample(
         &mut self,
         demand: &PendingDemand,

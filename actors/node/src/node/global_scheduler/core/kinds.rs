@@ -1,7 +1,7 @@
-//! What one pass has found out about demands with equal requirements. So a pass compares the nodes once for a thousand equal
+//! Caches the results of one pass for demands with equal requirements. So a pass compares the nodes once for a thousand equal
 //! demands, not for each of them.
 //!
-//! This holds until the end of the pass, because nodes are only promised further leases meanwhile.
+//! The results stay valid until the end of the pass, because a pass changes the nodes only by promising further leases.
 
 use actinic_actors_base::sorted::SortedMap;
 use actinic_actors_wire::protocol::{workload::InputBytes, ClassSpec};
@@ -35,7 +35,7 @@ impl Service {
     }
 }
 
-/// A demand with missing leases for which no node was worth it.
+/// A demand for which no worthwhile node was found, although it lacks leases.
 struct Unplaced {
     spec: ClassSpec,
     job: JobId,
@@ -66,7 +66,7 @@ impl Kinds {
         service
     }
 
-    /// No node was worth it for the remaining leases of a demand.
+    /// Records that no worthwhile node was found for the remaining leases of a demand.
     pub(super) fn on_unplaced(&mut self, asked: &PendingDemand) {
         if self.unplaced.len() < KINDS_MAX {
             let last = &asked.last;

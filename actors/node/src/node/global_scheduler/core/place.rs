@@ -1,7 +1,7 @@
 //! Places the missing leases of a demand, each on the node where its tasks would start soonest.
 //!
 //! Costs per demand: one look at each node, plus the logarithm of the number of nodes for each lease. If an equal demand has found
-//! no node in the same pass, it costs one comparison.
+//! no node in the same pass, the cost is one comparison.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
@@ -19,7 +19,7 @@ use super::{
     PendingDemand, SPREAD_NODES_MAX,
 };
 
-/// Minimum advantage over the owner's node for a node without free resources, because estimates are rough.
+/// A node without free resources must be faster than the owner's node by this margin, because estimates are rough.
 const MARGIN_US: u64 = 10_000;
 
 /// A demand claims resources of other jobs after this time.
@@ -72,7 +72,7 @@ pub(super) fn grow(
     }
 }
 
-/// Moves leases for tasks that queue on full nodes to nodes with free resources, such as one that has joined.
+/// Moves queued leases of tasks from full nodes to nodes with free resources, such as a node that has just joined.
 pub(super) fn shift(asked: &mut PendingDemand, nodes: &mut SortedMap<NodeId, NodeEstimate>) {
     let SpilledDemand { owner, code, spec, work, .. } = &asked.last;
     let is_spread = spec.strategy == SchedulingStrategy::Spread;
@@ -143,7 +143,7 @@ pub(super) fn move_unserved(asked: &mut PendingDemand, nodes: &mut SortedMap<Nod
     }
 }
 
-/// An estimate of how many of the leases that are placed on a node wait there. The last one stays, since it may be granted.
+/// Estimates how many of the leases `placed` on a node wait there. The reported queue never counts the last lease, which may be granted.
 fn queued_on(known: &NodeEstimate, spec: &ClassSpec, placed: u32) -> u32 {
     let beyond_total = u64::from(placed).saturating_sub(known.slots(&spec.demand)) as u32;
     let reported = if known.has_room(&spec.demand) { 0 } else { known.load.waiting.min(placed.saturating_sub(1)) };
@@ -174,7 +174,7 @@ pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &SortedMap<No
     let missing = asked.missing();
     let mut claimed = 0;
     let movable = missing + donors.iter().map(|(_, surplus)| surplus).sum::<u32>();
-    // Each actor has a class of its own, and begins at another node.
+    // Each actor has a class of its own, so each actor's search begins at a different node.
     let first = asked.last.class.0 as usize % nodes.len().max(1);
     // The owner's node gets an inherited priority only with a placed demand.
     let may_be_own = asked.needs_placement_at_home() || asked.last.inherited_priority.is_some();
@@ -206,8 +206,8 @@ pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &SortedMap<No
     }
 }
 
-/// Whether a demand has more leases than fit on a node. Only then does it claim resources of actors and bundles: these may never end,
-/// so a few tasks must not wait for them.
+/// Whether a demand has more leases than fit on a node. Only then does the demand claim resources of actors and bundles. Actors and
+/// bundles may never end, so a demand of a few tasks must not wait for them.
 fn has_backlog(known: &NodeEstimate, asked: &PendingDemand) -> bool {
     u64::from(asked.last.want) > known.slots(&asked.last.spec.demand)
 }
@@ -233,7 +233,7 @@ fn surplus_on(known: &NodeEstimate, asked: &PendingDemand, placed: u32) -> Optio
 pub(super) struct WaitingActors(SortedMap<(JobId, Option<NodeId>), u32>);
 
 impl WaitingActors {
-    /// A job keeps so many waiting on each node that it shares with others.
+    /// A job keeps this many actors waiting on each node that it shares with other jobs.
     const ON_NODE: u32 = 2;
 
     fn key(asked: &PendingDemand) -> Option<(JobId, Option<NodeId>)> {
@@ -260,7 +260,7 @@ impl WaitingActors {
         self.0.get(&(job, node)).copied().unwrap_or(0)
     }
 
-    /// Moves an actor from a long queue to a node with other jobs. A node gives shares only to the jobs that wait on it.
+    /// Moves an actor from a long queue to a node with other jobs, because a node gives shares only to the jobs that wait on it.
     ///
     /// An actor in a short queue moves only to a node with a better [`Prospect`].
     pub(super) fn spread(&mut self, now: Millis, asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) {
@@ -304,9 +304,9 @@ impl WaitingActors {
 enum Prospect {
     /// The tasks of other jobs do not hold enough, or have a higher priority.
     NothingToRecall,
-    /// Its job has its share of the node.
+    /// The actor's job already has its share of the node.
     AtShare,
-    /// Its job holds nothing there, or the node would recall a lease of another job for it.
+    /// The actor's job holds nothing on the node, or the node would recall a lease of another job for the actor.
     BelowShare,
 }
 
@@ -339,7 +339,7 @@ fn held_share(known: &NodeEstimate, job: JobId) -> u128 {
     holdings.map(|(_, share, held)| share.dominant_share(held, &known.spec.resources)).sum()
 }
 
-/// The number of leases that would be the share of a demand's job on a node. Zero if no other job would have to return any.
+/// The share of a demand's job on a node, as a number of leases. Zero if no other job would have to return a lease.
 /// `with_pinned` includes the resources of actors and bundles.
 fn claimable(known: &NodeEstimate, asked: &PendingDemand, with_pinned: bool) -> u32 {
     let job = asked.last.code.job;
@@ -361,7 +361,7 @@ fn claimable(known: &NodeEstimate, asked: &PendingDemand, with_pinned: bool) -> 
     leases.reduce(f64::min).map_or(0, |leases| leases.ceil() as u32)
 }
 
-/// The nodes on which a demand is placed, and others that have room for it; no more than [`SPREAD_NODES_MAX`].
+/// The nodes on which a demand is placed, and other nodes that have room for the demand; no more than [`SPREAD_NODES_MAX`].
 pub(super) fn spread_nodes(asked: &PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) -> Vec<NodeId> {
     let spec = &asked.last.spec;
     let with_room = nodes.iter().filter(|(id, known)| {
@@ -394,7 +394,7 @@ fn rank(asked: &PendingDemand, inputs: &Inputs, known: &NodeEstimate) -> Rank {
     (is_unpreferred, cost, queue, blocks_gpus, u64::MAX - free, known.id())
 }
 
-/// Estimated time until the tasks would start on the owner's node; `None` if it can never serve them.
+/// Estimated time until the tasks would start on the owner's node; `None` if that node can never serve them.
 fn home_us(
     now: Millis,
     asked: &PendingDemand,

@@ -1,13 +1,16 @@
 //! Decides whether a job may get a further actor or bundle while other jobs wait.
 //!
-//! The resources of actors and bundles are *pinned*: no recall frees them. If each new one took the place of an ended one, a wider
-//! demand would wait for ever. So new ones leave the free resources to a waiting demand or group of another job. Tasks may still use them.
+//! The resources of actors and bundles are *pinned*: no recall frees them. If a new actor or bundle replaced each one that ends, a wider
+//! demand would wait for ever. So new actors and bundles leave the free resources to a waiting demand or group of another job. Tasks
+//! may still use those resources.
 //!
-//! - The waiting job has a higher priority, or an equal one and less [use](super::past_use).
-//! - An actor may never end, or may wait for a new one. So the missing resources must belong to tasks, or to *recent* actors and bundles.
-//! - These are recent for [`EXPECT_MS_MAX`], or as long as the node has [learned](super::patience). During a reservation of [`starvation`], so are all since the previous one.
-//! - A group gets free resources only after a round trip to its global scheduler. So even tasks leave them to it for a moment.
-//! - Older work is *lasting*. The node reports it, since a group that waits for it gains nothing from idle resources elsewhere.
+//! - The waiting job must have a higher priority, or an equal priority and less [past use](super::past_use).
+//! - An actor may never end, or may wait for a new actor. So the missing resources must belong to tasks, or to *recent* actors and bundles.
+//! - Actors and bundles are recent for [`EXPECT_MS_MAX`], or for a longer time that the node has [learned](super::patience). During a
+//!   reservation of [`starvation`], all that began since the previous reservation are recent, too.
+//! - A group gets free resources only after a round trip to its global scheduler. So even tasks leave these resources free for a moment.
+//! - Older work is *lasting*. The node reports lasting work, since a group that waits for such work gains nothing from idle resources
+//!   on other nodes.
 
 use actinic_actors_base::placement::starvation;
 use actinic_actors_wire::protocol::{
@@ -37,7 +40,7 @@ pub(super) struct WaitingGroup {
     /// When the resources were first free. The group may still wait for other nodes.
     fits_since: Option<Millis>,
     is_blocked_elsewhere: bool,
-    /// How long a hold may help it.
+    /// How long resources may be held for the group.
     patience_ms: u64,
     pub(super) expires: Millis,
 }
@@ -98,7 +101,7 @@ impl LocalSchedulerCore {
         actors.chain(self.groups.pinned())
     }
 
-    /// The pinned resources of each job and those that its blocked tasks keep, for global schedulers.
+    /// For global schedulers: the pinned resources of each job, plus the resources that its blocked tasks keep.
     pub(super) fn pinned_by_job(&self) -> Vec<(JobId, JobShare, ResourceSet)> {
         let pinned = self.pinned().map(|pinned| (pinned.job, pinned.share, pinned.resources));
         let blocked = self.leases.values().filter(|lease| {
@@ -117,7 +120,7 @@ impl LocalSchedulerCore {
         self.recalls.pinned_patience.ms(EXPECT_MS_MAX).min(PATIENCE_MS_MAX)
     }
 
-    /// The resources of lasting work. That includes tasks long after their recall.
+    /// The resources of lasting work. That includes tasks that still run long after their recall.
     pub(super) fn lasting(&self, now: Millis) -> ResourceSet {
         let mut lasting = ResourceSet::new();
         for pinned in self.pinned() {
@@ -135,12 +138,12 @@ impl LocalSchedulerCore {
         lasting
     }
 
-    /// Whether a rival has a better claim than a job. Both come with their priority.
+    /// Whether `rival` has a better claim than `job`. Each is paired with its priority.
     fn precedes(&self, (rival, rival_priority): (JobId, i32), (job, priority): (JobId, i32), pins: bool) -> bool {
         rival_priority > priority || (rival_priority == priority && self.recalls.total_use.precedes(rival, job, pins))
     }
 
-    /// The demands and groups of other jobs for which this job must leave room. `pins` is false for its tasks.
+    /// The demands and groups of other jobs for which `job` must leave room. `pins` is true for a new actor or bundle, false for tasks.
     pub(super) fn protected_from(&self, now: Millis, job: JobId, priority: i32, pins: bool) -> Vec<ResourceSet> {
         let mut waiters = Vec::new();
         let mut has_urgent_group = false;
@@ -179,14 +182,15 @@ impl LocalSchedulerCore {
             expected.covers(&self.lacking(demand)) && !stays_fragmented
         });
         let mut protected: Vec<ResourceSet> = waiters.into_iter().map(|(_, demand, _)| demand.clone()).collect();
-        // All free resources are protected then, since further groups of a higher priority are announced only after the urgent one.
+        // An urgent group protects all free resources, since further groups of a higher priority are announced only after that group.
         if has_urgent_group && let Some(node) = self.placement.node(self.node) {
             protected.push(node.free().clone());
         }
         protected
     }
 
-    /// Whether a hold may help a group. After a long wait without new actors or bundles here, other nodes probably keep it waiting.
+    /// Whether holding resources may help a group. If the group has waited long and this node has no new actors or bundles, other nodes are
+    /// probably the cause of the wait.
     fn is_promising(&self, now: Millis, job: JobId, group: &WaitingGroup) -> bool {
         if group.is_blocked_elsewhere {
             return false;
@@ -206,7 +210,7 @@ impl LocalSchedulerCore {
         node.free().of(GPU) >= demand.of(GPU) && node.largest_free(GPU).is_some_and(|largest| largest < demand.of(GPU))
     }
 
-    /// The resources that other jobs will probably free for a job that has waited so long.
+    /// The resources that other jobs will probably free for a job that has waited for `waited_ms`.
     fn expected_by(&self, now: Millis, (job, priority): (JobId, i32), waited_ms: u64) -> ResourceSet {
         let since_previous_reservation_ms = match starvation::reserved_since(waited_ms) {
             Some(reserved_since_ms) => waited_ms - reserved_since_ms / 2,
@@ -237,14 +241,14 @@ impl LocalSchedulerCore {
         expected
     }
 
-    /// Whether a demand would take free resources that another one needs.
+    /// Whether `demand` would take free resources that `other` needs.
     pub(super) fn takes_from(&self, demand: &ResourceSet, other: &ResourceSet) -> bool {
         let mut both = other.clone();
         both.add(demand);
         self.lacking(&both).iter().any(|(name, _)| !demand.of(name).is_zero() && !other.of(name).is_zero())
     }
 
-    /// Whether a new actor or group may cause recalls. It may not if only jobs with a better claim run tasks on the missing resources.
+    /// Whether a new actor or group may cause recalls. False if only jobs with a better claim run tasks on the missing resources.
     pub(super) fn may_displace_tasks(&self, job: JobId, priority: i32, demand: &ResourceSet) -> bool {
         let lacking = self.lacking(demand);
         let mut has_holders = false;

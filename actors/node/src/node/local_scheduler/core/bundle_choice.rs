@@ -1,8 +1,9 @@
-//! Chooses the bundle for a demand without a bundle index: of those with room, the one with the least [`misfit`].
+//! Chooses the bundle for a demand without a bundle index: among the bundles with room, the one with the least [`misfit`].
 //!
 //! All nodes with a suitable bundle get the demand. A task runs on any of them, but an actor keeps its bundle for life. So a node
-//! leaves an actor to the nodes with better bundles, until each has listed it as unserved in its load. A node that starts a worker
-//! cannot tell yet, and lists [`undecided`]. A node that lists neither for [`LOST_MS_MAX`] counts as full: it may run an older release.
+//! leaves an actor to the nodes with better bundles, until each of these nodes has listed the actor as unserved in its load report.
+//! A node that is starting a worker cannot tell yet whether it has room, and lists [`undecided`] instead. A node that lists neither
+//! for [`LOST_MS_MAX`] counts as full, since it may run an older release.
 
 use actinic_actors_base::{
     placement::{misfit, Lease, Misfit},
@@ -20,13 +21,13 @@ use super::{
 pub(super) struct BundleChoices {
     /// The other nodes that have no room for an actor.
     full: SortedSet<(DemandKey, NodeId)>,
-    /// Actors with a new lease, and the time at which it got its worker. If another node was faster, the lease returns at once.
+    /// Actors with a new lease, and the time at which the lease got its worker. If another node was faster, the lease is returned at once.
     starting: SortedMap<(PlacementGroupId, DemandKey), Option<Millis>>,
     /// When other nodes have last listed [`undecided`].
     undecided_at: SortedMap<NodeId, Millis>,
 }
 
-/// The entry among the unserved demands of a node while such actors start there. It names no demand.
+/// The entry that a node lists among its unserved demands while it starts actors without a bundle index. The entry names no real demand.
 fn undecided(node: NodeId) -> (ProcessId, ClassId) {
     (ProcessId::manager(node), ClassId(u32::MAX))
 }
@@ -54,7 +55,7 @@ impl BundleChoices {
         is_undecided.then(|| undecided(node))
     }
 
-    /// Whether an actor waits for any bundle, and no lease of its group is about to return.
+    /// Whether an actor has waited for an arbitrary bundle of its group, and no lease of that group is about to be returned.
     pub(super) fn has_no_room(&self, now: Millis, wanted: &ClassDemand) -> bool {
         let Some((group, None)) = group_of(wanted) else { return false };
         let has_waited = wanted.unmet_since.is_some_and(|since| now.since(since) >= LOCALITY_MS);

@@ -1,6 +1,6 @@
-//! Frees resources within a bundle for a demand that others keep from starting, as [`room`](super::room) does outside of bundles.
+//! Frees resources within a bundle for a demand that other demands starve, as [`room`](super::room) does outside of bundles.
 //!
-//! During each reservation of [`starvation`], leases of the bundle are recalled, and only the starving demand gets a new one there.
+//! During each reservation of [`starvation`], leases of the bundle are recalled, and only the starving demand gets a new lease there.
 
 use actinic_actors_base::{
     placement::starvation,
@@ -58,7 +58,7 @@ impl LocalSchedulerCore {
         leases
     }
 
-    /// The leases after which a demand fits into a bundle. Those that were recalled before `begin` do not count: their tasks may be long.
+    /// The leases that must end so that `demand` fits into a bundle. Leases recalled before `begin` do not count: their tasks may be long.
     fn leases_to_end(
         &self,
         place: PlacementGroupId,

@@ -28,15 +28,16 @@ use super::{
 
 /// Prepared bundles are released if they are not committed within this time.
 pub(super) const PREPARED_MS_MAX: u64 = actinic_actors_wire::net::session::DELAY_MS_MAX;
-/// After the release of a bundle, its requester gets each change of the load for this time. The leases of the bundle end meanwhile.
+/// For this time after the release of a bundle, the node that requested the release gets each change of the load at once. The leases of
+/// the bundle end meanwhile.
 const HANDOVER_MS: u64 = 20;
 /// Number of removed groups that are remembered.
 pub(super) const GONE_MAX: usize = 4_096;
 
 pub(super) struct Bundle {
-    /// Its id in the placement core.
+    /// The id of the bundle in the placement core.
     place: PlacementGroupId,
-    /// The node of the global scheduler that requested it.
+    /// The node of the global scheduler that requested the bundle.
     home: NodeId,
     job: GroupJob,
     resources: ResourceSet,
@@ -59,12 +60,13 @@ pub(super) struct Groups {
     handover: Option<(NodeId, Millis)>,
     pub(super) room: Option<RoomRequest>,
     pub(super) waiting: SortedMap<JobId, WaitingGroup>,
-    /// The bundles that are kept for a starving demand until a time, by their id in the placement core.
+    /// The bundles that are kept for a starving demand, by their id in the placement core, with the demand and the end of the reservation.
     pub(super) kept: SortedMap<PlacementGroupId, (DemandKey, Millis)>,
 }
 
 impl Groups {
-    /// The ids in the placement core of one committed bundle of a group, or of all. The best one for `demand` is first.
+    /// The placement core's ids of a group's committed bundles, or only of the bundle with the given index. The best fit for `demand`
+    /// is first.
     pub(super) fn places(
         &self,
         (group, bundle): (PlacementGroupId, Option<u32>),
@@ -151,7 +153,7 @@ impl LocalSchedulerCore {
     ) {
         match frame {
             PlacementGroupMessage::Prepare { group, round, bundles, job } => {
-                // The request may be older than the drain, which may be about to end the node.
+                // The request may have been sent before the drain began, and the drain may be about to end the node.
                 let is_admitted = if self.is_draining() {
                     false
                 } else if self.keeps_room_for_group(group) {
@@ -185,8 +187,8 @@ impl LocalSchedulerCore {
                 }
             }
             PlacementGroupMessage::Where(site) => {
-                // A group's home sends no location after the removal of the group. So if it counts as gone here, only the connection was
-                // lost.
+                // A group's home sends no location after the removal of the group. So if the group counts as gone here, only the connection
+                // was lost.
                 self.groups.gone.remove(&site.group);
                 self.groups.end_wait(site.group);
                 if site.is_detached {
@@ -207,7 +209,8 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// The bundles of a detached group outlast the connection to its home, which may have changed, or have placed them elsewhere.
+    /// Adjusts the bundles of a detached group to its new `site`. The bundles outlast the connection to the group's home. Meanwhile
+    /// the home may have changed, or may have placed the bundles elsewhere.
     fn follow_site(&mut self, now: Millis, site: &Site) {
         for key in self.groups.committed(site.group) {
             let (_, index) = key;
@@ -253,7 +256,7 @@ impl LocalSchedulerCore {
         let mut taken = Vec::new();
         for (index, demand) in bundles {
             let key = (group, *index);
-            // Reserved by an earlier attempt that failed.
+            // An earlier attempt that failed may have left this bundle reserved.
             self.release_bundle(now, key);
             let place = PlacementGroupId(u128::from(self.number()));
             let bundles = vec![demand.clone()];
@@ -379,7 +382,7 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// The number of leases to request from each node of the group, in proportion to those that its bundles can hold.
+    /// The number of leases to request from each node of the group, in proportion to the number of leases that the node's bundles can hold.
     ///
     /// # Errors
     /// No bundle can ever serve the demand.

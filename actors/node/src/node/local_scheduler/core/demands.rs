@@ -12,17 +12,17 @@ use actinic_gcs::{JobId, Millis};
 use super::{ClassDemand, DemandKey};
 
 impl ClassDemand {
-    /// Whether neither time nor messages from other nodes change it.
+    /// Whether the demand is unaffected by time and by messages from other nodes.
     fn is_at_rest(&self) -> bool {
         self.unmet() == 0 && self.held > 0 && self.spilled.is_empty()
     }
 
-    /// Whether it can be removed.
+    /// Whether the demand can be removed.
     fn is_over(&self) -> bool {
         self.want == 0 && self.held == 0 && self.spilled.is_empty()
     }
 
-    /// Whether it requests leases, but was not repeated in time.
+    /// Whether the demand requests leases, but was not repeated in time.
     fn is_late(&self, now: Millis) -> bool {
         self.want > 0 && self.until.is_some_and(|until| now >= until)
     }
@@ -47,14 +47,14 @@ impl Demands {
         self.all.get(key)
     }
 
-    /// For changes; marks the demand as active.
+    /// Returns a demand for modification, and marks it as active.
     pub(super) fn change(&mut self, key: &DemandKey) -> Option<&mut ClassDemand> {
         let wanted = self.all.get_mut(key)?;
         self.active.insert(*key);
         Some(wanted)
     }
 
-    /// For changes; marks the demand as active, and inserts it if necessary.
+    /// Returns a demand for modification, and marks it as active. Inserts the result of `make` if the demand is missing.
     pub(super) fn change_or(&mut self, key: DemandKey, make: impl FnOnce() -> ClassDemand) -> &mut ClassDemand {
         self.active.insert(key);
         self.all.entry(key).or_insert_with(|| {
@@ -167,7 +167,7 @@ impl Demands {
         self.timed.iter().filter_map(|key| self.all.get_key_value(key))
     }
 
-    /// Placed demands that were not repeated in time need no more leases. They are removed once they hold none.
+    /// Stops granting leases to placed demands that were not repeated in time. Such a demand is removed once it holds no lease.
     pub(super) fn forget_late(&mut self, now: Millis) {
         let late: Vec<DemandKey> =
             self.active().filter(|(_, wanted)| wanted.is_late(now)).map(|(key, _)| *key).collect();
@@ -178,7 +178,7 @@ impl Demands {
         }
     }
 
-    /// After a pass: removes finished demands, and marks those at rest as inactive.
+    /// After a pass: removes finished demands, and marks the demands at rest as inactive.
     pub(super) fn settle(&mut self) {
         let over: Vec<DemandKey> = self.active().filter(|(_, wanted)| wanted.is_over()).map(|(key, _)| *key).collect();
         for key in &over {

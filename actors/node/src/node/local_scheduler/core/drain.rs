@@ -9,7 +9,7 @@ use actinic_gcs::{Millis, NodeId};
 use super::{bundles::group_of, ClassDemand, LocalSchedulerCore, LocalSchedulerEffect};
 
 impl LocalSchedulerCore {
-    /// The drain of a node begins or is cancelled. It may be this one.
+    /// The drain of a node begins or is cancelled. `node` may be this node.
     pub fn on_draining(&mut self, node: NodeId, is_draining: bool) {
         self.peers.set_draining(node, is_draining);
     }

@@ -6,8 +6,9 @@
 //! 4. The node frees the resources, and recalls all leases of the owner.
 //!
 //! Invariants:
-//! - The worker of an expired lease serves no other one until the owner has returned it. So the owner loses no task and no result.
-//! - An owner with an expired lease gets no new one.
+//! - The worker of an expired lease serves no other lease until the owner has returned the expired one. So the owner loses no task and
+//!   no result.
+//! - An owner with an expired lease gets no new lease.
 
 use actinic_actors_base::sorted::SortedMap;
 use actinic_actors_wire::protocol::{LeaseEnd, LeaseId, ProcessId};
@@ -36,7 +37,8 @@ impl Expiry {
 }
 
 impl LocalSchedulerCore {
-    /// Call it several times a second. It probes without a waiting demand, too: other nodes send none to a full node.
+    /// Probes the leases; call this several times a second. Leases are probed even if no demand waits, since other nodes send no demand
+    /// to a full node.
     pub fn probe(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
         if now < self.recalls.expiry.next_probe {
             return;
@@ -56,7 +58,7 @@ impl LocalSchedulerCore {
         effects.push(LocalSchedulerEffect::ProbeOwner { owner: granted.key.owner, worker, lease });
     }
 
-    /// The worker of a probed lease accepts no more tasks under it.
+    /// The worker of a probed lease accepts no more tasks under that lease.
     pub fn on_expired(&mut self, now: Millis, lease: LeaseId, effects: &mut Vec<LocalSchedulerEffect>) {
         let Some(granted) = self.leases.get(&lease.number) else { return };
         let Some(worker) = granted.worker else { return };
@@ -75,7 +77,7 @@ impl LocalSchedulerCore {
         self.recalls.expiry.workers.insert((owner, lease.number), worker);
     }
 
-    /// Ends the expired leases for which `end_of` returns an end. It gets the number, the owner and the worker.
+    /// Ends the expired leases for which `end_of` returns `Some`. `end_of` gets the lease number, the owner and the worker.
     pub(super) fn end_expired(
         &mut self,
         end_of: impl Fn(u64, ProcessId, ProcessId) -> Option<LeaseEnd>,

@@ -2,19 +2,22 @@
 //! Fairness*, NSDI 2011).
 //!
 //! The *dominant share* of a job is the largest fraction that it holds of any resource, divided by its weight. Lent CPUs do not
-//! count. The job with the highest priority, then the smallest dominant share, then the least [past use](super::past_use) has the best *claim*.
+//! count. The job with the highest priority, then the smallest dominant share, then the least [past use](super::past_use) has the
+//! best *claim*.
 //!
-//! - For tasks, a job without a running task counts as holding nothing. So its actors cannot starve its tasks.
-//! - If a demand has waited for [`RECALL_AFTER_MS`], the node recalls leases of jobs that would have a worse claim even without them. It
-//!   keeps their resources for that demand. No task is interrupted.
-//! - The worker of such a lease *yields*: a task that waits for its children lends its CPUs, instead of running them itself.
-//! - The tasks of a job without a running one can claim even the last lease of a job of equal priority. So the jobs take turns.
-//!   A lease that equal shares leave over changes its job, too ([`ROTATION_MS`]).
-//! - While children of a job wait for resources, its demands with blocked leases are *deferred*. Otherwise its share would go to further
-//!   parents, which block, too. A blocked task may need one of those, so each deferral ends after a time ([`DEFERRAL_MS`]).
+//! - When tasks compete, a job without a running task counts as holding nothing. So a job's actors cannot starve its tasks.
+//! - If a demand has waited for [`RECALL_AFTER_MS`], the node recalls leases of jobs that would have a worse claim even without these
+//!   leases. The node keeps the freed resources for that demand. No task is interrupted.
+//! - The worker of such a lease *yields*: a task that waits for its children lends its CPUs, instead of running the children itself.
+//! - A job without a running task can claim even the last lease of a job of equal priority. So the jobs take turns at running tasks.
+//!   A lease that is left over after an equal division rotates among the jobs, too ([`ROTATION_MS`]).
+//! - While child tasks of a job wait for resources, the job's demands with blocked leases are *deferred*. Otherwise the job's share
+//!   would go to further parent tasks, which would block, too. A blocked task may wait for one of these parents, so each deferral ends
+//!   after a time ([`DEFERRAL_MS`]).
 //! - While another job waits, a demand with more blocked leases than CPUs is deferred for [`STILL_MS`].
-//! - If a blocked lease holds what a higher priority lacks, its job *inherits* that priority. So its children can run. On each node,
-//!   this applies to one task at a time, and to one new actor in [`INHERITED_ACTOR_MS`]. Global schedulers pass it to other nodes with the job's demands.
+//! - If a blocked lease holds resources that a job of higher priority lacks, the job of the lease *inherits* that priority, so that its
+//!   child tasks can run. On each node, this applies to one task at a time, and to one new actor per [`INHERITED_ACTOR_MS`]. Global
+//!   schedulers pass the priority to other nodes with the job's demands.
 //! - A node with one job computes no shares.
 //!
 //! Without yielding, one recursion could keep its leases for hours. An inherited priority is not broadcast, since that
@@ -22,19 +25,22 @@
 //!
 //! # Consequences
 //!
-//! - **Shares are whole tasks on each node.** Each job of one priority gets one if there is room. So weights of 1 and 3 share two CPUs
-//!   equally.
-//! - **Jobs that do not fit together take turns**, of 100 ms to 30 s, by past use and weight. The start of a worker counts as use.
-//! - **A wide task keeps resources idle** until enough have returned: for up to ten seconds at a time, or a minute for a higher
+//! - **Shares are whole tasks on each node.** Among jobs of equal priority, each runs a task if there is room. So weights of 1 and 3
+//!   share two CPUs equally.
+//! - **Jobs that do not fit together take turns.** A turn lasts 100 ms to 30 s, depending on past use and weight. The start of a worker
+//!   counts as use.
+//! - **A wide task keeps resources idle** until enough are free: for up to ten seconds at a time, or a minute if the task has a higher
 //!   priority.
-//! - **A suspended driver loses its leases** within two seconds after their tasks. Tasks that wait for its objects keep their GPUs.
-//! - **Priorities are inherited.** If a blocked task or actor holds what a higher priority lacks, its job gets that priority. On each
-//!   node, this covers one task at a time and one new actor a second, but no new placement group.
-//! - The node expects an actor to end within ten seconds, and learns longer times, up to an hour, from those that end. So a stream of
-//!   long trials delays a wider group by up to three of their lives.
-//! - While a group waits for one resource, its others stay idle. That ends if it waits for an older actor, or a minute for one task.
-//! - An actor that loses its worker competes again, unless it is in a placement group. The children of a task in a group are outside of
-//!   it, unless it captures them.
+//! - **A suspended driver loses its leases** within two seconds after their tasks end. Tasks that wait for the driver's objects keep
+//!   their GPUs.
+//! - **Priorities are inherited.** If a blocked task or actor holds resources that a job of higher priority lacks, the holder's job gets
+//!   that priority. On each node, this covers one task at a time and one new actor a second, but no new placement group.
+//! - The node expects an actor to end within ten seconds, and learns longer times, up to an hour, from actors that end. So a stream of
+//!   long trials delays a wider group by up to three times the length of a trial.
+//! - While a group waits for one resource, the other resources that it needs stay idle. That ends if the group waits for an older actor,
+//!   or has waited a minute for one task.
+//! - An actor that loses its worker competes again, unless it is in a placement group. The children of a task in a group run outside
+//!   of the group, unless the group captures them.
 
 use std::{cell::LazyCell, cmp::Reverse};
 
@@ -51,9 +57,9 @@ use super::{
 pub(super) const EXPECT_MS_MAX: u64 = 10_000;
 /// As `EXPECT_MS_MAX`, if the recalled lease has a lower priority than the waiting demand.
 pub(super) const URGENT_EXPECT_MS_MAX: u64 = 60_000;
-/// The time between two leases of a deferred demand, for each of its blocked leases and divided by the number of CPUs.
+/// The time between two leases of a deferred demand is this value, times the demand's blocked leases, divided by the node's CPUs.
 const DEFERRAL_MS: u64 = 1_000;
-/// A job with running tasks takes a leftover lease once its past use is behind the holder's by its own share times this duration.
+/// A job with running tasks takes a leftover lease once its past use trails the holder's by the job's own share times this duration.
 const ROTATION_MS: u128 = 1_000;
 /// The time between two new actors with an inherited priority.
 const INHERITED_ACTOR_MS: u64 = 1_000;
@@ -88,12 +94,12 @@ impl Rank {
 struct Usage {
     share: JobShare,
     held: ResourceSet,
-    /// Its leases for tasks that are not blocked.
+    /// The number of the job's task leases that are not blocked.
     running: usize,
-    /// Whether any of its leases is blocked.
+    /// Whether any lease of the job is blocked.
     lends: bool,
     has_waiting_tasks: bool,
-    /// Whether any of its tasks, actors or groups waits.
+    /// Whether any task, actor or group of the job waits.
     waits: bool,
     past_use: u128,
     /// Whether an actor has got resources within [`INHERITED_ACTOR_MS`].
@@ -105,7 +111,7 @@ struct Usage {
 }
 
 impl Usage {
-    /// The priority of its next actor or task.
+    /// The priority of the job's next actor or task.
     fn next_priority(&self, is_actor: bool) -> i32 {
         let may_inherit = if is_actor { !self.has_new_actor } else { self.running == 0 };
         let inherited = self.priority_from_holders.max(self.priority_from_demands);
@@ -116,7 +122,7 @@ impl Usage {
     }
 }
 
-/// Resources that only one job and those of a higher priority may take.
+/// Resources that only `job` and jobs of a higher priority may take.
 #[derive(Clone)]
 struct Reservation {
     job: JobId,
@@ -155,7 +161,7 @@ impl Shares {
         self.jobs.entry(job).or_insert_with(|| Usage { share, ..Usage::default() })
     }
 
-    /// Whether the job competes with others, and has no running or blocked task. Then only the loans of other jobs would delay it.
+    /// Whether the job competes with others, and has no running or blocked task. Then any delay for lent CPUs would be due to other jobs.
     pub(super) fn has_no_tasks(&self, job: JobId) -> bool {
         self.jobs.get(&job).is_some_and(|usage| usage.running == 0 && !usage.lends)
     }
@@ -186,7 +192,7 @@ impl Shares {
         self.jobs.get(&job)?.priority_from_holders
     }
 
-    /// The same for all jobs, for a load report.
+    /// The priorities that jobs inherit through their blocked leases, for a load report.
     pub(super) fn inheriting(&self) -> Vec<(JobId, i32)> {
         self.jobs
             .iter()
@@ -227,7 +233,7 @@ impl Shares {
         }
     }
 
-    /// The resources that a job must leave to another one.
+    /// The resources that `job` must leave to another job.
     pub(super) fn reserved_against(&self, job: JobId, is_actor: bool) -> Option<&ResourceSet> {
         let reserved = self.reserved.as_ref()?;
         let must_leave = reserved.job != job && reserved.priority >= self.next_priority(job, is_actor);
@@ -235,7 +241,7 @@ impl Shares {
     }
 }
 
-/// The total of each job, for a load report.
+/// Sums the resources of each job, for a load report.
 pub(super) fn summed_by_job<'a>(
     held: impl Iterator<Item = (JobId, JobShare, &'a ResourceSet)>,
 ) -> Vec<(JobId, JobShare, ResourceSet)> {
@@ -256,7 +262,7 @@ struct Victim<'a> {
 }
 
 impl Victim<'_> {
-    /// Whether it holds a resource of which `demand` needs more than is `available`.
+    /// Whether this lease holds a resource of which `demand` needs more than is `available`.
     fn holds_lacking(&self, demand: &ResourceSet, available: &ResourceSet) -> bool {
         self.demand.iter().any(|(name, _)| available.of(name) < demand.of(name))
     }
@@ -400,7 +406,7 @@ impl LocalSchedulerCore {
         summed_by_job(held.map(|wanted| (wanted.code.job, wanted.code.share, &wanted.spec.demand)))
     }
 
-    /// Recalls the blocked leases with resources that a higher priority lacks, and passes that priority to their jobs.
+    /// Recalls the blocked leases that hold resources which a job of higher priority lacks. The jobs of these leases inherit that priority.
     fn inherit_priorities(&mut self, now: Millis, shares: &mut Shares, effects: &mut Vec<LocalSchedulerEffect>) {
         for (job, inherited) in self.wanted.inherited_priorities(now) {
             shares.jobs.entry(job).and_modify(|usage| usage.priority_from_demands = Some(inherited.priority));
@@ -481,7 +487,7 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// The resources that a demand can claim, and the leases that must end for it. `None` if no lease must or may.
+    /// The resources that a demand can claim, and the leases that must end to free them. `None` if no recall is needed or allowed.
     fn plan(&self, now: Millis, key: &DemandKey, mut shares: Shares) -> Option<(Reservation, Vec<u64>)> {
         let wanted = self.wanted.get(key)?;
         let job = wanted.code.job;

@@ -4,7 +4,8 @@
 //! - The CPUs of a lease are allocated separately from its other resources, on the same node or in the same bundle, so that the
 //!   lease can lend them.
 //! - Leases that wait to get their CPUs back come before new ones.
-//! - A lease on a spare CPU, or on the CPUs of actors, waits for a CPU of its own, like a lease after a loan. So it is recalled soon.
+//! - A lease on a spare CPU, or on the CPUs of actors, waits for a CPU of its own, like a lease after a loan. So the lease is
+//!   recalled soon.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
@@ -23,10 +24,10 @@ use super::{
 /// A placement group, and optionally one of its bundles.
 type Group = (PlacementGroupId, Option<u32>);
 
-/// The place of a demand among those of its job: its ticket if it is blocking, its number of leases, and its ticket.
+/// The sort key of a demand among the demands of its job: its ticket if the demand is blocking, its number of leases, and its ticket.
 type Turn = Reverse<(Reverse<Option<u64>>, u32, u64, DemandKey)>;
 
-/// Number of different demands that are remembered in a pass as too large for the free resources.
+/// Maximum number of different demands that a pass remembers as too large for the free resources.
 const KINDS_MAX: usize = 16;
 
 /// Number of an owner's leases that are searched for missing resources.
@@ -60,14 +61,14 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// Whether so many CPUs of the node would not be free if blocked leases did not lend theirs. Bundles are not considered.
+    /// Whether a lease of `cpus` CPUs would need CPUs that blocked leases have lent. Bundles are not considered.
     pub(super) fn needs_loan(&self, cpus: Quantity) -> bool {
         let free = self.placement.node(self.node).map_or(Quantity::default(), |node| node.free().of(CPU));
         let lent = self.loans.cpus();
         lent > Quantity::default() && free.0 < lent.0 + cpus.0
     }
 
-    /// The highest priority of a demand that waits for CPUs of tasks, if several jobs compete.
+    /// If several jobs compete: the highest priority of a demand that waits for CPUs that tasks hold.
     fn top_waiting_priority(&self, now: Millis) -> Option<i32> {
         let node = self.placement.node(self.node)?;
         if !self.wanted.has_several_jobs() {
@@ -105,9 +106,10 @@ impl LocalSchedulerCore {
         });
     }
 
-    /// Ends the excess use of CPUs after a loan. An owner keeps a lease as long as it has tasks, so no CPU would become free.
+    /// Ends the excess use of CPUs after a loan. An owner keeps a lease while it has tasks, so only a recall frees a CPU.
     ///
-    /// If a lease for tasks runs without its CPUs, it is recalled. If an actor does, a lease for tasks that holds CPUs is recalled instead.
+    /// If a lease for tasks runs without its CPUs, that lease is recalled. If an actor runs without its CPUs, a lease for tasks that holds
+    /// CPUs is recalled instead.
     pub(super) fn recall_for_debts(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
         for number in self.loans.take_overdue(now) {
             let Some(debtor) = self.leases.get(&number) else { continue };
@@ -130,7 +132,8 @@ impl LocalSchedulerCore {
         may_yield && lease.cpus.is_some() && lease.bundle == debtor.bundle
     }
 
-    /// Grants free resources: to the job with the best claim; within it, to the unmet demand with the fewest leases, then to the oldest.
+    /// Grants free resources to the job with the best claim. Within that job, the unmet demand with the fewest leases is first, then the
+    /// oldest demand.
     pub(super) fn grant_in_turn(&mut self, now: Millis, shares: &mut Shares, effects: &mut Vec<LocalSchedulerEffect>) {
         let awaited_max = AWAITED_MAX * self.total_cpus().0.div_ceil(Quantity::UNIT).max(1);
         let needs_more = |wanted: &ClassDemand| wanted.unmet() > 0 && u64::from(wanted.awaited) < awaited_max;
@@ -140,11 +143,11 @@ impl LocalSchedulerCore {
         let mut queues: SortedMap<(JobId, bool), BinaryHeap<Turn>> = SortedMap::new();
         for (key, wanted) in unmet.filter(|(key, _)| !shares.is_deferred(key)) {
             let queue = queues.entry((wanted.code.job, key.owner.is_manager())).or_default();
-            // The newest blocking demand is the deepest one.
+            // The newest blocking demand is the deepest in the recursion.
             let blocking_ticket = if self.is_blocking(key, wanted) { Some(wanted.ticket) } else { None };
             queue.push(Reverse((Reverse(blocking_ticket), wanted.held, wanted.ticket, *key)));
         }
-        // If a demand does not fit, an equal one does not fit either, unless resources are kept for it.
+        // If a demand does not fit, an equal demand does not fit either, unless resources are kept for that second demand.
         let mut too_large: Vec<(Option<Group>, ResourceSet)> = Vec::new();
         let mut protected: SortedMap<(JobId, bool), Vec<ResourceSet>> = SortedMap::new();
         loop {
@@ -200,8 +203,8 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// Whether a demand has no lease on any node, while its owner lends CPUs of this one. A worker with tasks to spread probably waits
-    /// for a lease on each node.
+    /// Whether a demand has no lease on any node, while its owner lends CPUs of this node. A worker that has tasks to spread probably waits
+    /// for a lease on each node, so its placed demands count as blocking, too.
     pub(super) fn is_blocking(&self, key: &DemandKey, wanted: &ClassDemand) -> bool {
         if wanted.held > 0 || wanted.elsewhere > 0 || !self.is_lending() {
             return false;
@@ -245,8 +248,8 @@ impl LocalSchedulerCore {
         false
     }
 
-    /// Whether ordinary tasks may run in place of a blocked lease of their job in a bundle, which may wait for them. They may if no
-    /// other tasks run outside of bundles. The embedded runtime has the same rule.
+    /// Whether ordinary tasks may run in place of a blocked lease of their job in a bundle, since that lease may wait for them. This is
+    /// allowed if no other tasks run outside of bundles. The embedded runtime has the same rule.
     fn has_spare_cpu_for(&self, key: DemandKey) -> bool {
         let may_need = self.loans.has_lenders() && self.groups.bundle_count() > 0 && !key.owner.is_manager();
         if !may_need {
@@ -264,8 +267,8 @@ impl LocalSchedulerCore {
         blocked_in_bundles.any(|lease| self.job_of(&lease.key) == Some(wanted.code.job))
     }
 
-    /// For a child in the group of its parent: a bundle in which no task computes, and it lacks only CPUs. It may use those of the
-    /// actors there: see [`Ancestors`](actinic_actors_base::options::Ancestors).
+    /// For a child task in the group of its parent: a bundle in which no task computes and the child lacks only CPUs. The child may use the
+    /// CPUs of the actors in that bundle: see [`Ancestors`](actinic_actors_base::options::Ancestors).
     fn idle_bundle_for(&self, key: DemandKey) -> Option<PlacementGroupId> {
         let wanted = self.wanted.get(&key)?;
         let spec = &wanted.spec;
@@ -460,8 +463,8 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// Notifies owners of demands that have no lease and do not fit, if their other leases hold the missing resources. Some of
-    /// these leases may be idle.
+    /// Notifies the owner of each demand that has no lease and does not fit, if the owner's other leases hold the missing resources. Some
+    /// of these leases may be idle.
     pub(super) fn notify_of_shortage(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
         let mut over = Vec::new();
         let mut short = Vec::new();
@@ -477,7 +480,7 @@ impl LocalSchedulerCore {
             let is_due = wanted.shortage_sent_at.is_none_or(|sent_at| now.0 >= sent_at.0 + SHORT_AGAIN_MS);
             if is_due && self.is_for_here(now, key, wanted) {
                 let demand = &wanted.spec.demand;
-                // The free resources of the node are not those of a bundle.
+                // The free resources of the node say nothing about a bundle, so for a group the whole demand counts as lacking.
                 let lacking = if group_of(wanted).is_some() { demand.clone() } else { self.lacking(demand) };
                 if lacking.is_empty() {
                     continue;
@@ -544,7 +547,7 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// The lease that must end for a starving demand, if any may.
+    /// The lease to recall for a starving demand; `None` if no lease may be recalled.
     fn lease_to_recall_for(&self, now: Millis, key: DemandKey, shares: &Shares) -> Option<u64> {
         let own_job = self.job_of(&key);
         let own_rank = own_job.map(|job| shares.rank(job, false));
@@ -558,7 +561,7 @@ impl LocalSchedulerCore {
             let holder = self.wanted.get(&granted.key);
             let job = holder.map(|holder| holder.code.job);
             let rank = job.map(|job| shares.rank(job, false));
-            // Another job without a worse claim would get the lease back at once.
+            // Another job loses a lease only if it has a worse claim. Otherwise that job would get the lease back at once.
             let loses_turn = rank > own_rank && now >= granted.turn_ends() && !is_ahead;
             if job == own_job || loses_turn {
                 let held = holder.map_or(0, |holder| holder.held);
@@ -568,7 +571,7 @@ impl LocalSchedulerCore {
         richest.map(|(.., Reverse(number))| number)
     }
 
-    /// Recalls the leases of demands with a fallback that a global scheduler has withdrawn. A node with better labels may have joined.
+    /// Recalls the leases of withdrawn demands that have a label fallback. A node with better labels may have joined.
     pub(super) fn recall_from_fallbacks(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
         let withdrawn = self.wanted.active().filter(|(key, wanted)| {
             let has_fallback = matches!(wanted.spec.strategy, SchedulingStrategy::LabelFallback(_));

@@ -1,7 +1,7 @@
 //! Ends the leases of removed placement groups.
 //!
 //! The node recalls the leases at once, and owners return the idle ones. Whatever still runs after [`DOOMED_MS`] ends with its
-//! worker, as in Ray. If other processes need objects of that worker, it cancels the tasks instead.
+//! worker, as in Ray. If other processes need objects of that worker, the worker cancels the tasks instead.
 //!
 //! The lease of an actor belongs to its actor manager, which ends the actor and returns the lease. So a worker
 //! that several actors share is not ended for one of them.
@@ -53,7 +53,7 @@ impl LocalSchedulerCore {
         });
     }
 
-    /// The worker of a revoked lease still runs its tasks, and no other process needs it.
+    /// The worker of a revoked lease still runs its tasks, and no other process needs that worker.
     pub fn on_expendable(&mut self, lease: LeaseId, effects: &mut Vec<LocalSchedulerEffect>) {
         if let Some(granted) = self.leases.get(&lease.number)
             && let Some(worker) = granted.worker

@@ -1,7 +1,7 @@
 //! Which leases lend their CPUs, wait to get them back, or can be recalled.
 //!
-//! Lent CPUs go to the tasks of their lender first. A breadth-first recursion would hold a process for each blocked
-//! task.
+//! Lent CPUs go to the tasks of their lender first. Otherwise a recursion would run breadth-first, and would hold a process for each
+//! blocked task.
 
 use actinic_actors_base::{
     recent::Recent,
@@ -18,7 +18,7 @@ use super::{
 /// The number of jobs for which the order of turns is kept.
 const JOBS_MAX: usize = 1_024;
 
-/// Workers without a lease. The next leases of their job get them and need no further process.
+/// Workers without a lease. The next leases of the same job reuse these workers, so no further process starts.
 #[derive(Default)]
 pub(super) struct SpareWorkers {
     workers: SortedMap<JobId, SortedSet<ProcessId>>,
@@ -27,7 +27,7 @@ pub(super) struct SpareWorkers {
 }
 
 impl SpareWorkers {
-    /// Whether the next lease of the job gets one of them.
+    /// Whether a spare worker is left for the next lease of the job.
     fn has_one(&self, job: JobId) -> bool {
         let spare = self.workers.get(&job).map_or(0, SortedSet::len);
         spare > self.awaited.get(&job).copied().unwrap_or(0)
@@ -51,7 +51,7 @@ impl SpareWorkers {
         }
     }
 
-    /// The lease of a worker has ended, and it can get another one.
+    /// The lease of a worker has ended, and the worker can get another lease.
     pub(super) fn insert(&mut self, job: JobId, worker: ProcessId) {
         self.workers.entry(job).or_default().insert(worker);
     }
@@ -68,9 +68,9 @@ impl SpareWorkers {
 /// The state of a lease that runs without its CPUs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Debt {
-    /// No pass has seen it yet.
+    /// No pass has seen the debt yet.
     New,
-    /// At this time it has lasted for [`OWED_MS_MAX`].
+    /// The time at which the debt will have lasted for [`OWED_MS_MAX`].
     Until(Millis),
     Overdue,
 }
@@ -80,17 +80,17 @@ enum Debt {
 pub(super) struct CpuLoans {
     /// The number of leases that lend their CPUs.
     lent: usize,
-    /// Their CPUs, except those of bundles.
+    /// The CPUs that these leases lend, except CPUs of bundles.
     cpus: Quantity,
     /// Blocked leases that keep their CPUs, because [`LENT_MAX`] others already lend theirs.
     keeping: SortedSet<u64>,
-    /// The other resources of ended leases, by the retired worker that may still use them.
+    /// The resources of ended leases other than CPUs, by the retired worker that may still use them.
     pub(super) of_retired: SortedMap<ProcessId, actinic_actors_base::placement::Lease>,
     /// Leases that wait to get their CPUs back.
     owed: SortedMap<u64, Debt>,
-    /// When the next lease may be granted on lent CPUs, if it needs another process.
+    /// The earliest time for the next grant on lent CPUs that needs another process.
     next_grant: Millis,
-    /// The same for a blocking demand.
+    /// As `next_grant`, for a blocking demand.
     next_blocking_grant: Millis,
     /// Whether a lender has continued or ended since the last grant on lent CPUs that needed another process.
     is_moving: bool,
@@ -109,7 +109,7 @@ impl CpuLoans {
         self.keeping.insert(lease);
     }
 
-    /// The next lease that lends its CPUs, if there may be another one.
+    /// The next blocked lease that should lend its CPUs, if the limit of lenders allows another.
     pub(super) fn next_lender(&mut self) -> Option<u64> {
         if self.lent < LENT_MAX {
             self.keeping.pop_first()
@@ -118,7 +118,7 @@ impl CpuLoans {
         }
     }
 
-    /// The lease lends its CPUs from now on, including those that it waits for.
+    /// The lease lends its CPUs from now on, including any CPUs that it still waits to get back.
     pub(super) fn on_lent(&mut self, lease: u64, cpus: Quantity) {
         self.owed.remove(&lease);
         self.lent += 1;
@@ -159,12 +159,12 @@ impl CpuLoans {
         self.next_blocking_grant
     }
 
-    /// The time until which no lease is granted that needs another process.
+    /// The earliest time at which a lease that needs another process may be granted.
     pub(super) fn next_grant(&self) -> Millis {
         self.next_grant.min(self.still_since.after(STILL_MS))
     }
 
-    /// A job is about to get a lease on lent CPUs, on a node with this total.
+    /// A job is about to get a lease on lent CPUs. The node has `total` CPUs.
     pub(super) fn on_grant(&mut self, now: Millis, job: JobId, total: Quantity) {
         if self.spare.has_one(job) {
             return;
@@ -176,7 +176,7 @@ impl CpuLoans {
         let pause = if has_moved || self.is_machine_busy {
             (LENT_PAUSE_MS * lent * lent / (cpus * cpus)).min(MOVING_PAUSE_MS_MAX)
         } else {
-            // The blocked tasks may all wait for one that has no worker yet.
+            // The blocked tasks may all wait for a task that has no worker yet.
             shortest
         };
         self.next_grant = now.after(pause);
@@ -207,7 +207,7 @@ impl CpuLoans {
         self.owed.insert(lease, Debt::New);
     }
 
-    /// Offers CPUs to the leases that wait for them, in their order. `waits` tells whether a lease still does.
+    /// Offers CPUs to the leases that wait for them, in their order. `waits` makes the offer, and returns whether the lease still waits.
     pub(super) fn give_back(&mut self, mut waits: impl FnMut(u64) -> bool) {
         self.owed.retain(|lease, _| waits(*lease));
     }
@@ -246,7 +246,7 @@ impl CpuLoans {
         }
     }
 
-    /// Asserts that this is consistent with the leases that wait for their CPUs, and with those that lend them.
+    /// Asserts that this state matches the leases that wait for their CPUs (`owed`) and the leases that lend them (`lending`).
     pub(super) fn sanity_check(&self, owed: &[u64], lending: &[u64]) {
         assert!(owed.iter().eq(self.owed.keys()), "`owed` lists the leases that wait for their CPUs");
         assert!(
@@ -257,18 +257,19 @@ impl CpuLoans {
     }
 }
 
-/// The recalls of leases for demands that have none.
+/// The recalls of leases in favor of demands that have no lease.
 #[derive(Default)]
 pub(super) struct Recalls {
     /// Leases that can be recalled.
     candidates: SortedSet<u64>,
     /// Recalled leases that hold CPUs, with the time of the recall.
     pending: SortedMap<u64, Millis>,
-    /// The latest lease of each job. Of jobs with equal claims, the one with the oldest has the next turn.
+    /// The latest lease of each job. Among jobs with equal claims, the job that got its latest lease first has the next turn.
     pub(super) latest_leases: Recent<JobId, u64, JOBS_MAX>,
-    /// The past use that decides between tasks. It counts only the time in which a job runs tasks, so its actors cannot starve them.
+    /// The past use that decides between tasks. It counts only the time in which a job runs tasks, so that a job's actors cannot starve
+    /// its tasks.
     pub(super) task_use: PastUse,
-    /// Decides about new actors and bundles.
+    /// The past use that decides between new actors and bundles.
     pub(super) total_use: PastUse,
     pub(super) expiry: Expiry,
     /// How long actors and bundles are expected to live.
@@ -298,7 +299,7 @@ impl Recalls {
         self.pending.values().map(|recalled| Millis(recalled.0 + RECALL_AGAIN_MS)).filter(|at| *at > now).min()
     }
 
-    /// The next time at which no resources are kept in expectation of a recalled lease.
+    /// The next time at which the node stops keeping resources idle for the end of a recalled lease.
     pub(super) fn next_expired(&self, now: Millis) -> Option<Millis> {
         self.pending.values().map(|recalled| recalled.after(EXPECT_MS_MAX)).filter(|at| *at > now).min()
     }
@@ -319,7 +320,7 @@ impl Recalls {
         self.pending.remove(&lease);
     }
 
-    /// Asserts that this is consistent with the leases that can be recalled, and with the recalled ones that hold CPUs.
+    /// Asserts that this state matches the leases that can be recalled (`candidates`) and the recalled leases that hold CPUs (`pending`).
     pub(super) fn sanity_check(&self, candidates: &[u64], pending: &[u64]) {
         assert!(candidates.iter().eq(&self.candidates), "`candidates` lists the leases that can be recalled");
         assert!(pending.iter().eq(self.pending.keys()), "`pending` lists the recalled leases that hold CPUs");

@@ -1,7 +1,7 @@
 //! The resources that competing jobs have used on this node. Among jobs with equal shares, the one with less past use comes first.
 //!
 //! The *past use* of a job is its weighted dominant share, integrated over time. A new job begins with the
-//! past use of a running one (Goyal et al., *Start-time Fair Queueing*, SIGCOMM 1996). So an idle job saves up nothing.
+//! past use of a running job (Goyal et al., *Start-time Fair Queueing*, SIGCOMM 1996). So an idle job saves up nothing.
 //!
 //! Present shares alone would starve short, wide work. Past use alone would recall leases all the time.
 
@@ -10,21 +10,21 @@ use actinic_gcs::{JobId, Millis};
 
 /// A job that neither runs nor waits for this time counts as new.
 const IDLE_MS_MAX: u64 = 1_000;
-/// The lead of a job is at most the use of a rival during this time. So the turn of that rival lasts no longer.
+/// A job's lead in past use is capped at what a rival uses in this time. So the rival's turn to catch up lasts no longer than this.
 const LEAD_MS_MAX: u128 = 30_000;
 /// The time for which a job is expected to keep its present share.
 const HORIZON_MS: u128 = 4_000;
-/// A job that has held nothing may fill the node for this time. Each change of turns leaves resources idle.
+/// A job that has held nothing may fill the node for this time. Turns are this long because each change of turns leaves resources idle.
 const TURN_MS: u64 = 2_000;
 
 /// The state of a job between two passes.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Activity {
     pub(super) priority: i32,
-    /// Its weighted dominant share.
+    /// The job's weighted dominant share.
     pub(super) share: u128,
     pub(super) waits: bool,
-    /// Whether it runs tasks outside of bundles, or waits for that.
+    /// Whether the job has running or waiting tasks outside of bundles.
     pub(super) has_tasks: bool,
 }
 
@@ -39,7 +39,7 @@ struct Account {
     /// In units of a share times milliseconds.
     used: u128,
     active_at: Millis,
-    /// When it has last held nothing.
+    /// The last time at which the job held nothing.
     unserved_at: Millis,
 }
 
@@ -60,7 +60,7 @@ impl PastUse {
     pub(super) fn advance(&mut self, now: Millis) {
         let elapsed = u128::from(now.since(self.updated));
         self.updated = now;
-        // By priority: the limit of past use. A running job that also waits sets it, if there is one.
+        // By priority: the limit of past use. If a job both runs and waits, such a job sets the limit.
         let mut limits: SortedMap<i32, (bool, u128)> = SortedMap::new();
         for account in self.accounts.values_mut().filter(|account| account.activity.is_active()) {
             account.used = account.used_after(elapsed);
@@ -102,14 +102,14 @@ impl PastUse {
         if let Some(account) = self.accounts.get(&job) {
             return account.used;
         }
-        // A job that does not both run and wait can be far behind the others.
+        // A new job starts from a rival that both runs and waits, if there is one. Any other job can be far behind.
         let rival = self
             .with_priority(priority)
             .min_by_key(|rival| (rival.activity.share == 0, !rival.activity.waits, rival.used));
         rival.map_or(0, |rival| rival.used)
     }
 
-    /// Whether a job runs no task, since it is the turn of another one.
+    /// Whether `job` runs no task because another job has the turn.
     pub(super) fn is_ahead(&self, job: JobId) -> bool {
         let Some(own) = self.accounts.get(&job) else { return false };
         if own.activity.share > 0 {
@@ -119,11 +119,11 @@ impl PastUse {
         rivals.any(|rival| rival.activity.share > 0 && rival.activity.waits && rival.used < own.used)
     }
 
-    /// Whether a rival of the same priority has a better claim than this job. `pins` is true for a new actor or bundle of it.
+    /// Whether a `rival` of the same priority has a better claim than `job`. `pins` is true if `job` requests a new actor or bundle.
     pub(super) fn precedes(&self, rival: JobId, job: JobId, pins: bool) -> bool {
         let Some(rival) = self.accounts.get(&rival) else { return false };
         let Some(own) = self.accounts.get(&job) else { return false };
-        // The tasks of a job would take the same resources, so waiting would not reduce its lead.
+        // If the job also has tasks, they would take the same resources. Then holding back its actor or bundle would not reduce its lead.
         let is_useful = !pins || !own.activity.has_tasks || rival.activity.share < own.activity.share;
         let has_used_less = rival.used_after(HORIZON_MS) < own.used_after(HORIZON_MS);
         let is_own_turn = pins && self.has_turn(own, rival);
@@ -133,7 +133,7 @@ impl PastUse {
         is_useful && !is_own_turn && (keeps_turn || has_used_less)
     }
 
-    /// Whether a job has got resources within [`TURN_MS`], while the other one holds none.
+    /// Whether the job of `one` has got resources within [`TURN_MS`], while the job of `other` holds none.
     fn has_turn(&self, one: &Account, other: &Account) -> bool {
         one.activity.share > 0 && other.activity.share == 0 && self.updated.since(one.unserved_at) < TURN_MS
     }

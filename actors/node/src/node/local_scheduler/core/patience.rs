@@ -1,15 +1,15 @@
 //! `Patience`: how long the node expects running work to last, learned from work that has ended.
 //!
-//! A short limit would let a stream of long actors starve a wider demand. A long one would keep resources idle for an actor that never
-//! ends. So the limit is short, until work has ended after a longer time while another job waited.
+//! A short limit would let a stream of long actors starve a wider demand. A long limit would keep resources idle for an actor that never
+//! ends. So the limit starts short, and grows when longer work ends while another job waits.
 
 use actinic_gcs::Millis;
 
 #[derive(Default)]
 pub(super) struct Patience {
-    /// The earliest beginning of the work that has ended since the last pass.
+    /// The earliest start time of the work that has ended since the last pass.
     ended: Option<Millis>,
-    /// Since when a demand or group waits. Only that part of a duration counts.
+    /// Since when a demand or group has been waiting. Only the time after that counts towards the duration of work.
     waits_since: Option<Millis>,
     learned_ms: u64,
     /// When `learned_ms` is forgotten.
@@ -40,7 +40,7 @@ impl Patience {
         }
     }
 
-    /// Twice the longest recent duration, or `least_ms`.
+    /// Twice the longest recent duration, but at least `least_ms`.
     pub(super) fn ms(&self, least_ms: u64) -> u64 {
         self.learned_ms.max(least_ms)
     }

@@ -17,8 +17,8 @@ pub(super) struct Peers {
     connected: SortedMap<NodeId, ResourceSet>,
     /// Nodes on the same machine. Their objects are read through shared mappings.
     neighbours: SortedSet<NodeId>,
-    /// Nodes that may connect soon, with the time of the disconnection. For a node that has never been connected, this is the time of
-    /// the first demand for it: a node registers in the control store before it connects to the others.
+    /// Nodes that may connect soon, with the time of the disconnection. A node that has never been connected has the time of the first
+    /// demand for it. Such a demand is possible because a node registers in the control store before it connects to other nodes.
     lost: SortedMap<NodeId, Millis>,
     /// Nodes that were declared dead.
     dead: SortedSet<NodeId>,

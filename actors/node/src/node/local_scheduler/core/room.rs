@@ -1,10 +1,10 @@
-//! Frees resources for a placement group that waits behind tasks, or for a demand that smaller ones keep from starting.
+//! Frees resources for a placement group that waits behind tasks, or for a demand that smaller demands starve.
 //!
 //! An owner keeps its leases as long as it has tasks, so their resources would never be reported as free. On request, the node recalls
-//! leases, and keeps the resources from other demands until the group is placed. Jobs with a higher priority are not affected.
+//! leases, and withholds the freed resources from other demands until the group is placed. Jobs with a higher priority are not affected.
 //!
-//! A running task may wait for one that is held back. So after [`HOLD_MS_MIN`], and each time that the waiting time has doubled,
-//! one pass grants leases as usual; to lower priorities only after [`URGENT_EXPECT_MS_MAX`].
+//! A running task may wait for a task that is held back. So after [`HOLD_MS_MIN`], and each time that the waiting time has doubled,
+//! one pass grants leases as usual. Such a pass serves jobs of a lower priority only after [`URGENT_EXPECT_MS_MAX`].
 //! For a demand, [`starvation`] decides when resources are kept.
 
 use actinic_actors_base::{placement::starvation, sorted::OrderBy};
@@ -41,14 +41,14 @@ pub(super) struct RoomRequest {
 }
 
 impl RoomRequest {
-    /// The resources that new bundles of this priority must leave.
+    /// The resources that new bundles of this priority must leave free.
     pub(super) fn kept_against(&self, priority: i32) -> Option<&ResourceSet> {
         (self.priority > priority).then_some(&self.resources)
     }
 }
 
 impl LocalSchedulerCore {
-    /// The node serves one request at a time. One with a higher priority replaces it.
+    /// The node serves one request at a time. A request with a higher priority replaces the current one.
     pub(super) fn on_room_request(
         &mut self,
         now: Millis,
@@ -79,7 +79,7 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// A request for the oldest demand without a lease that would fit if smaller leases ended.
+    /// A request for the oldest demand that has no lease and would fit if smaller leases ended.
     fn starving_demand(&self, now: Millis) -> Option<RoomRequest> {
         let waiting = self.wanted.active().filter(|(_, wanted)| wanted.held == 0 && wanted.unmet() > 0);
         let mut due = Vec::new();
@@ -110,7 +110,7 @@ impl LocalSchedulerCore {
         Some(RoomRequest { claimant, resources, priority, since, expires, next_exception: expires, is_ignored: false })
     }
 
-    /// Whether the job of a demand for tasks shares the node, and has a lease that is large enough. Other jobs then keep theirs.
+    /// Whether a demand is for tasks, and its job shares the node and already has a large enough lease. Other jobs then keep their leases.
     fn fits_in_share(&self, key: &DemandKey, demand: &ResourceSet) -> bool {
         if key.owner.is_manager() {
             return false;
@@ -127,7 +127,7 @@ impl LocalSchedulerCore {
             || self.groups.kept.values().any(|(starving, _)| *starving == key)
     }
 
-    /// Whether smaller leases hold what the demand lacks. Those that were recalled before `begin` do not count: their tasks may be long.
+    /// Whether smaller leases hold the resources that `demand` lacks. Leases recalled before `begin` do not count: their tasks may be long.
     fn is_overtaken(&self, demand: &ResourceSet, begin: Millis) -> bool {
         let mut held = ResourceSet::new();
         let mut has_smaller = false;
@@ -142,7 +142,7 @@ impl LocalSchedulerCore {
         has_smaller && held.covers(&self.lacking(demand))
     }
 
-    /// The resources that would be free after a recall of all leases, and the end of retired workers.
+    /// The resources that would be free after a recall of all leases and after the end of all retired workers.
     pub(super) fn recallable(&self) -> ResourceSet {
         let mut all = ResourceSet::new();
         for (_, _, demand) in self.recallable_leases() {
@@ -183,7 +183,7 @@ impl LocalSchedulerCore {
         self.lacking(&both).iter().any(|(name, _)| !demand.of(name).is_zero())
     }
 
-    /// Recalls as many leases as the request needs. Those that were recalled long ago do not count: they may have long tasks.
+    /// Recalls as many leases as the request needs. Leases that were recalled long ago do not count: their tasks may be long.
     pub(super) fn make_room(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
         self.groups.room.take_if(|request| now >= request.expires || matches!(request.claimant, Claimant::Demand(_)));
         if self.groups.room.is_none() {

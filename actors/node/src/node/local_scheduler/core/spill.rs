@@ -1,9 +1,8 @@
 //! Decides which demands this node serves, and which spill to a global scheduler.
 //!
 //! If another node stores most of a demand's inputs, and their transfer would take about a millisecond or longer at the measured
-//! bandwidth, the demand waits up to [`LOCALITY_MS`] for that node. The same holds for preferred labels, and for work
-//! without a GPU on a node with one. After that, this node
-//! serves it.
+//! bandwidth, the demand waits up to [`LOCALITY_MS`] for that node. A demand also waits if it prefers labels that this node lacks, or if
+//! it needs no GPU and this node has one. After the wait, this node serves the demand.
 //!
 //! Invariant: every demand that this node can serve is served here in the end, if no other node serves it.
 
@@ -23,14 +22,14 @@ use super::{
 };
 use crate::node::global_scheduler::core::cost::fetch_us;
 
-/// A demand without a lease is reported as unserved after this time, and the time for a slow transfer of its inputs.
+/// A demand without a lease is reported as unserved after this time, plus the time for a slow transfer of its inputs.
 const UNSERVED_MS: u64 = 1_000;
 const UNSERVED_BYTES_PER_MS: u64 = 100_000;
 
 /// A shorter transfer is not worth a request to the node that stores the inputs.
 const FETCH_US_MIN: u64 = 900;
 
-/// What was last requested from other nodes for one demand.
+/// The latest request to other nodes for one demand.
 pub(super) struct SpillRecord {
     /// The number of leases requested from a global scheduler.
     leases: u32,
@@ -38,7 +37,7 @@ pub(super) struct SpillRecord {
     shares: SortedMap<NodeId, u32>,
     /// The time of the last request.
     at: Millis,
-    /// The demand has changed since, and an update is due.
+    /// Whether the demand has changed since the last request, so that an update is due.
     owed: bool,
 }
 
@@ -72,13 +71,13 @@ impl SpillRecord {
         !self.owed
     }
 
-    /// Sets the number of leases to request from each node, and returns the previous ones.
+    /// Sets the number of leases to request from each node, and returns the previous numbers.
     pub(super) fn set_shares(&mut self, now: Millis, shares: SortedMap<NodeId, u32>) -> SortedMap<NodeId, u32> {
         self.at = now;
         std::mem::replace(&mut self.shares, shares)
     }
 
-    /// No global scheduler can be reached.
+    /// Forgets the requested leases, when no global scheduler can be reached.
     pub(super) fn clear(&mut self) {
         self.leases = 0;
     }
@@ -121,7 +120,7 @@ impl LocalSchedulerCore {
     }
 
     /// Whether the demand has most of its inputs on another connected node, prefers labels that this node does not have, or would
-    /// block its GPUs.
+    /// block the GPUs of this node.
     fn would_rather_be_elsewhere(&self, wanted: &ClassDemand) -> bool {
         if self.peers.is_empty() {
             return false;
@@ -142,7 +141,7 @@ impl LocalSchedulerCore {
         prefers_other_labels || self.spares_gpus(wanted)
     }
 
-    /// Whether a node without GPUs could serve the demand in place of this one. Inputs on this node and affinity come first.
+    /// Whether a node without GPUs could serve the demand in place of this node. Inputs on this node and affinity take precedence.
     fn spares_gpus(&self, wanted: &ClassDemand) -> bool {
         let ClassSpec { demand, strategy, .. } = &wanted.spec;
         let blocks = self.placement.node(self.node).is_some_and(|node| blocks_gpus(node.total(), demand));
@@ -168,7 +167,7 @@ impl LocalSchedulerCore {
             || self.is_turned_away(wanted)
     }
 
-    /// The other node to which a demand is bound, if it is connected. With soft affinity, only if that node can serve the demand.
+    /// The other node to which a demand is bound, if that node is connected. With soft affinity, the node must be able to serve the demand.
     pub(super) fn bound_to(&self, wanted: &ClassDemand) -> Option<NodeId> {
         let spec = &wanted.spec;
         let SchedulingStrategy::NodeAffinity { node, soft } = spec.strategy else { return None };
@@ -255,13 +254,13 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// When the next pass is due, as of the last one.
+    /// When the next pass is due, as the last pass has computed.
     #[must_use]
     pub fn deadline(&self) -> Option<Millis> {
         self.due
     }
 
-    /// The next deadline after this pass. Overdue demands have none: only an event can change their situation.
+    /// The next deadline after this pass. Overdue demands have no deadline: only an event can change their situation.
     pub(super) fn next_due(&self, now: Millis) -> Option<Millis> {
         let room_expires = self.groups.room.as_ref().map(|request| request.expires);
         let deadlines = [self.next_revoked(), self.next_unbound(now), room_expires, self.loans.next_overdue()];
@@ -303,7 +302,7 @@ impl LocalSchedulerCore {
                     }
                 }
                 if wanted.held == 0 {
-                    // Also the time after which this node serves a demand that prefers another one.
+                    // This also covers the time after which this node serves a demand that prefers another node.
                     wake_at(since.0 + RECALL_AFTER_MS.min(LOCALITY_MS));
                     if let Some(next) = next_recall {
                         wake_at(next.0);

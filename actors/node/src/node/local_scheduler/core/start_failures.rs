@@ -1,8 +1,8 @@
 //! Demands that cannot be served although resources would suffice: workers of the job fail to start on this node, or the demand is
 //! bound to a node that is missing or too small.
 //!
-//! Workers fail for reasons of the node (a full disk, another architecture, a missing library). So demands of the job spill to
-//! other nodes, and global schedulers avoid this one, until workers start again. The owner receives an error only if the demand is
+//! Workers can fail for reasons specific to the node (a full disk, another architecture, a missing library). So demands of the job spill
+//! to other nodes, and global schedulers avoid this node, until workers start again. The owner receives an error only if the demand is
 //! bound to this node, or if no node can start the workers.
 
 use actinic_actors_base::options::SchedulingStrategy;
@@ -12,7 +12,7 @@ use actinic_gcs::{JobId, Millis, NodeId, ResourceSet};
 use super::{bundles::group_of, ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect};
 
 impl LocalSchedulerCore {
-    /// Workers of a job fail to start on this node, for this reason; or they start again (`None`).
+    /// Workers of a job fail to start on this node, for the reason `why`. `None` means that they can start again.
     pub fn on_start_failure(&mut self, job: JobId, why: Option<String>) {
         if let Some(why) = why {
             self.start_failures.insert(job, why);
@@ -46,7 +46,7 @@ impl LocalSchedulerCore {
         effects.push(LocalSchedulerEffect::Infeasible(key.owner, key.class, why));
     }
 
-    /// Workers of a job fail to start on another node, on which this one placed a demand with soft affinity.
+    /// Workers of a job fail to start on `node`, where this node has placed a demand with soft affinity.
     pub fn on_peer_start_failure(&mut self, now: Millis, node: NodeId, job: JobId) {
         self.peers.on_start_failure(now, node, job);
     }
@@ -102,10 +102,10 @@ impl LocalSchedulerCore {
             }
             let Some(why) = self.start_failures.get(&wanted.code.job) else { continue };
             match wanted.spec.strategy {
-                // Only this node may serve it.
+                // Only this node may serve the demand.
                 SchedulingStrategy::NodeAffinity { soft: false, .. } => infeasible.push((*key, why.clone())),
                 _ if group_of(wanted).is_some() => infeasible.push((*key, why.clone())),
-                // The owner's node placed it here and can choose another node.
+                // The owner's node placed the demand here and can choose another node.
                 SchedulingStrategy::NodeAffinity { .. } => elsewhere.push((*key, wanted.code.job)),
                 _ => {}
             }
@@ -121,7 +121,7 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// The next time at which a disconnected node is given up, if a demand is bound to it.
+    /// The next time at which a demand stops waiting for the disconnected node to which it is bound.
     pub(super) fn next_unbound(&self, now: Millis) -> Option<Millis> {
         let waiting = self.wanted.active().filter(|(key, wanted)| !key.placed && wanted.unmet() > 0);
         let deadlines = waiting.filter_map(|(_, wanted)| match wanted.spec.strategy {

@@ -88,7 +88,7 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// Whether a load report lists a placed demand as one for which this node has no room.
+    /// Whether the load report must list a placed demand as unserved, which means that this node has no room for it.
     fn is_unserved(&self, now: Millis, key: &DemandKey, wanted: &ClassDemand) -> bool {
         if key.owner.is_manager() {
             self.groups.choices.has_no_room(now, wanted)
@@ -135,7 +135,7 @@ impl LocalSchedulerCore {
             .collect()
     }
 
-    /// The missing leases of this node's processes that are bound to no node and no placement group.
+    /// The missing leases of this node's processes, except for demands that are bound to a node or a placement group.
     #[must_use]
     pub fn unmet(&self) -> Vec<(ClassSpec, u32)> {
         let is_bound = |wanted: &ClassDemand| {
@@ -146,7 +146,7 @@ impl LocalSchedulerCore {
         own.map(|(_, wanted)| (wanted.spec.clone(), wanted.unmet())).collect()
     }
 
-    /// The leases for placed demands that wait for a worker.
+    /// The leases that wait for a worker and belong to placed demands.
     #[must_use]
     pub fn starting(&self) -> Vec<(ClassSpec, u32)> {
         let placed = self.wanted.iter().filter(|(key, wanted)| key.placed && wanted.awaited > 0);
@@ -199,7 +199,7 @@ impl LocalSchedulerCore {
             assert!(!granted.lends || granted.cpus.is_none(), "a lease does not hold CPUs that it lends");
         }
     }
-    /// Asserts that the indices over the leases are consistent with them.
+    /// Asserts that the indices match the leases.
     fn check_leases(&self) {
         let owed = self.lease_numbers(|lease| lease.cpus.is_none() && !lease.lends && !lease.cpu_demand.is_empty());
         let lending = self.lease_numbers(|lease| lease.lends);

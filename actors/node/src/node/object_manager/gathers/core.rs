@@ -1,19 +1,21 @@
-//! Decides in which order the processes of a node pin the arguments of tasks that take several large ones.
+//! Decides in which order the processes of a node pin arguments, for tasks that take several large arguments.
 //!
 //! A *gather* is the set of large arguments of one task: all of them must be in memory before the task starts. Two gathers that
 //! fit into the store one after the other, but not together, could each pin a part and wait for the rest for ever. So gathers
-//! are admitted in the order in which they arrive, and only as many at a time as fit together. The pins of the others are
-//! deferred, but not those of running tasks. Once its last argument is pinned, a gather counts no more: its task runs, and
+//! are admitted in the order in which they arrive, and only as many at a time as fit together. The pins of the other gathers are
+//! deferred, but pins for running tasks never are. Once its last argument is pinned, a gather no longer counts: its task runs, and
 //! returns the memory when it ends.
 //!
-//! **Invariants:** the admitted gathers that are not complete fit into the store together, or there is one; no pin is deferred
-//! for an admitted gather; each deferred pin is released once, or its process has ended.
+//! Invariants:
+//! - The admitted gathers that are not complete fit into the store together, unless there is only one.
+//! - No pin is deferred for an admitted gather.
+//! - Each deferred pin is released once, unless its process has ended.
 
 use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_actors_wire::protocol::{ProcessId, StoredId};
 use actinic_gcs::Millis;
 
-/// Time limit for the process of an admitted gather to request its pins: the task may have failed before.
+/// Time limit for the process of an admitted gather to request its pins, since the task may have failed before the request.
 pub const REQUEST_MS_MAX: u64 = 2_000;
 
 /// A process's request to read an object.
@@ -21,7 +23,7 @@ pub const REQUEST_MS_MAX: u64 = 2_000;
 pub struct PinRequest {
     /// The process.
     pub process: ProcessId,
-    /// Its number for the request.
+    /// The process's number for the request.
     pub request: u64,
     /// The object.
     pub stored: StoredId,
@@ -37,7 +39,7 @@ struct Gather {
     bytes: u64,
     /// Arguments that are not pinned.
     missing: SortedSet<StoredId>,
-    /// Those of them for which a pin was requested.
+    /// The missing arguments for which a pin was requested.
     requested: SortedSet<StoredId>,
     admitted: Option<Millis>,
 }
@@ -67,8 +69,8 @@ impl GatherCore {
         Self { capacity_bytes, gathers, by_object, deferred, admitted_bytes: 0, first_waiting: 0, next: 0 }
     }
 
-    /// A process is about to request pins of these objects for one task. They take `bytes` of the store. Call this before
-    /// [`GatherCore::on_pin`] for them. Objects that the process has pinned already are left out.
+    /// A process is about to request pins of the `missing` objects for one task. The objects take `bytes` of the store. Call this before
+    /// [`GatherCore::on_pin`] for these objects. `missing` leaves out objects that the process has pinned already.
     pub fn on_gather(
         &mut self,
         now: Millis,
@@ -88,7 +90,7 @@ impl GatherCore {
         self.admit(now, released);
     }
 
-    /// A process requests a pin of an argument: whether it is granted now. If not, it is released later.
+    /// A process requests a pin of an argument. Returns whether the pin is granted now. If not, the request is released later.
     #[must_use]
     pub fn on_pin(&mut self, pin: PinRequest) -> bool {
         let gathers = self.gathers_of(pin.process, pin.stored);
@@ -106,9 +108,9 @@ impl GatherCore {
 
     /// A process was told where an object is, or why it cannot be read.
     pub fn on_answered(&mut self, now: Millis, process: ProcessId, stored: StoredId, released: &mut Vec<PinRequest>) {
-        // While the process has deferred pins of the object, the answer is to an earlier pin, and its gathers still wait for theirs.
-        // Otherwise all its pins of the object are granted, also those for gathers that are not admitted. If a gather has
-        // requested none yet, the answer is to a running task.
+        // While the process has deferred pins of the object, this answer belongs to an earlier pin, and the gathers keep waiting.
+        // Otherwise all of the process's pins of the object are granted, including pins for gathers that are not admitted. If a gather
+        // has not requested a pin of the object yet, the answer belongs to a running task.
         if !self.deferred.contains_key(&(process, stored)) {
             for number in self.gathers_of(process, stored) {
                 if self.gathers.get(&number).is_some_and(|gather| gather.requested.contains(&stored)) {
@@ -119,13 +121,13 @@ impl GatherCore {
         self.admit(now, released);
     }
 
-    /// Whether a gather waits for the end of others.
+    /// Whether a gather waits for other gathers to end.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
         self.gathers.range(self.first_waiting..).next().is_some()
     }
 
-    /// The transfers of these objects have stalled. Other gathers do not wait for them.
+    /// The transfers of these objects have stalled. The objects count as answered, so that other gathers do not wait for them.
     pub fn on_stalled(&mut self, now: Millis, stalled: &SortedSet<StoredId>, released: &mut Vec<PinRequest>) {
         if stalled.is_empty() {
             return;
@@ -148,7 +150,7 @@ impl GatherCore {
         self.admit(now, released);
     }
 
-    /// Time has passed: arguments for which no pin was requested in time are not waited for.
+    /// Time has passed: stops waiting for arguments for which no pin was requested in time.
     pub fn on_time(&mut self, now: Millis, released: &mut Vec<PinRequest>) {
         let mut late = Vec::new();
         for (number, gather) in self.gathers.range(..self.first_waiting) {
@@ -212,7 +214,7 @@ impl GatherCore {
     /// Asserts every invariant.
     ///
     /// # Panics
-    /// If one does not hold.
+    /// If an invariant does not hold.
     pub fn sanity_check(&self) {
         let admitted: Vec<&Gather> = self.gathers.values().filter(|gather| gather.admitted.is_some()).collect();
         assert_eq!(admitted.iter().map(|gather| gather.bytes).sum::<u64>(), self.admitted_bytes);

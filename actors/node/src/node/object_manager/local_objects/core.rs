@@ -2,10 +2,12 @@
 //! memory.
 //!
 //! An object that was sealed on this node is *primary*. It stays as long as a process *holds* it: first the process that created
-//! it, then the owner of the object. The creator *passes* the object to the owner, and the owner *claims* it. Both messages take
-//! different ways and arrive in any order, so the core counts them separately. A copy from another node stays until its owner frees
-//! it or memory is short. If the node where the object was created is lost, the copy may be the last one. It is *kept*: it is
-//! spilled when memory is short, and only its owner frees it. A *pinned* object stays as long as it is read.
+//! it, then the owner of the object. The creator *passes* the object to the owner, and the owner *claims* it. The two messages take
+//! different routes and arrive in any order, so the core counts them separately.
+//!
+//! A copy from another node stays until its owner frees it or memory is short. If the node where the object was created is lost, the
+//! copy may be the last one. Such a copy is *kept*: it is spilled when memory is short, and only its owner frees it. A *pinned* object
+//! stays as long as it is read.
 //!
 //! An object of another node on the same machine is not copied but read through a *shared mapping*. That node pins it until the
 //! mapping is returned, [`LOAN_IDLE_MS`] after the last read. If that node is lost, current readers continue, because mapped memory
@@ -13,8 +15,8 @@
 //!
 //! Invariants:
 //! - An object is freed once, when no process holds or pins it and no pass is pending.
-//! - The holds, reservations, pins and requests of a process end with it. If it disconnects but still maps memory, its pins and
-//!   reservations stay until it does not.
+//! - The holds, reservations, pins and requests of a process end with the process. If a process disconnects but still maps memory, its
+//!   pins and reservations stay until it unmaps the memory.
 //! - A pass from a dead process expires after [`PASS_MS_MAX`] if it is not claimed.
 //! - An object that is read through a shared mapping is not shared further.
 //! - Each shared mapping is returned once, unless the other node is lost.
@@ -94,11 +96,11 @@ pub enum LocalObjectsEffect {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LocalObjectPhase {
-    /// A process is writing it.
+    /// A process is writing the object.
     Reserved,
     /// A pull is in progress.
     Pulling,
-    /// It can be read.
+    /// The object can be read.
     Sealed,
 }
 
@@ -126,9 +128,9 @@ struct Entry {
     waiting: Vec<(Reader, u64)>,
     /// The owner has freed this copy.
     unneeded: bool,
-    /// The original of this copy is lost, so a shortage of memory does not free it.
+    /// The original of this copy is lost, so a shortage of memory does not free the copy.
     is_kept: bool,
-    /// Its pull needs no reader, and the copy will be kept.
+    /// The pull of this copy continues even without a reader, and the copy will be kept.
     is_adopted: bool,
     /// Set if the object is in another node's memory.
     borrowed: Option<MappedObject>,
@@ -155,7 +157,7 @@ impl Entry {
         }
     }
 
-    /// Whether it is sealed, and no reader pins it.
+    /// Whether the object is sealed, and no reader pins it.
     fn is_unread(&self) -> bool {
         self.phase == LocalObjectPhase::Sealed && self.pins.is_empty()
     }
@@ -169,7 +171,7 @@ pub struct LocalObjectsCore {
     indices: Indices,
     /// Pins of objects in the memory of lost nodes.
     orphans: SortedMap<(StoredId, ProcessId), u32>,
-    /// Objects that were sealed here, and have lost their files. For this node they count as objects of another one.
+    /// Objects that were sealed here, and have lost their files. This node treats them like objects of another node.
     lost: SortedSet<StoredId>,
     gone: DeadProcesses,
     /// The processes in `gone` that still map shared memory.
@@ -282,7 +284,7 @@ impl LocalObjectsCore {
         self.free_if_done(stored, effects);
     }
 
-    /// The file of a spilled object is missing or damaged. Its holders learn that this node has no copy.
+    /// The file of a spilled object is missing or damaged. Notifies the holders of the object that this node has no copy.
     pub fn on_file_lost(&mut self, stored: StoredId, effects: &mut Vec<LocalObjectsEffect>) {
         let Some(entry) = self.entries.get(&stored) else { return };
         if entry.phase != LocalObjectPhase::Sealed {
@@ -293,7 +295,7 @@ impl LocalObjectsCore {
         effects.extend(owners.into_iter().map(|owner| LocalObjectsEffect::Dropped { stored, owner }));
     }
 
-    /// A read of an object with a lost file has ended. The last one frees the object, so that no drain waits for it.
+    /// A read of an object with a lost file has ended. After the last read, the object is freed, so that no drain waits for it.
     pub fn forget_lost(&mut self, stored: StoredId, effects: &mut Vec<LocalObjectsEffect>) {
         if let Some(entry) = self.entries.get(&stored) {
             if !entry.is_unread() {
@@ -423,8 +425,8 @@ impl LocalObjectsCore {
         self.end_process(now, process, effects);
     }
 
-    /// A process has disconnected but still maps memory, as a driver after the shutdown of its runtime. What it reads and writes
-    /// stays until [`LocalObjectsCore::on_process_died`].
+    /// A process has disconnected but still maps memory, as a driver does after the shutdown of its runtime. The objects that the process
+    /// reads or writes stay until [`LocalObjectsCore::on_process_died`].
     pub fn on_process_left(&mut self, now: Millis, process: ProcessId, effects: &mut Vec<LocalObjectsEffect>) {
         self.mapping.insert(process);
         self.end_process(now, process, effects);
@@ -522,7 +524,7 @@ impl LocalObjectsCore {
         }
     }
 
-    /// The original of a copy is lost.
+    /// Marks a copy as kept, since it may be the last copy of the object.
     fn keep(&mut self, stored: StoredId, effects: &mut Vec<LocalObjectsEffect>) {
         let Some(entry) = self.entries.get_mut(&stored) else { return };
         let is_copy = entry.phase == LocalObjectPhase::Sealed && entry.borrowed.is_none();

@@ -1,6 +1,6 @@
-//! Measures the rate at which objects arrive. The global scheduler estimates transfer times from it.
+//! Measures the rate at which objects arrive. The global scheduler estimates transfer times from this rate.
 //!
-//! A sample covers all chunks of a period in which at least one was under way, so that parallel pulls do not appear slow.
+//! A sample covers all chunks of a period in which at least one chunk was under way, so that parallel pulls do not appear slow.
 
 /// Minimum size of a sample. A smaller one would measure the round trip, not the link.
 pub const MEASURED_BYTES_MIN: u64 = 1 << 20;

@@ -2,23 +2,23 @@
 //!
 //! The life of a pull:
 //!
-//! 1. It waits until it is admitted. Admitted pulls need at most [`PullLimits::admitted_bytes_max`] of memory, or are a single one,
-//!    so that they never request more than the store can provide.
-//! 2. It reserves memory, and asks the owner of the object for a source.
-//! 3. It fetches the chunks. All pulls share [`PullLimits::chunks_max`] requests in turn.
-//! 4. If the source is lost, it asks for another one and continues with the missing chunks.
-//! 5. When it is complete, the owner is notified, and this node becomes a source itself. So a broadcast spreads as a tree.
+//! 1. The pull waits until it is admitted. Admitted pulls together need at most [`PullLimits::admitted_bytes_max`] of memory, unless
+//!    there is only one. So they never request more than the store can provide.
+//! 2. The pull reserves memory, and asks the owner of the object for a source.
+//! 3. The pull fetches the chunks. All pulls share [`PullLimits::chunks_max`] requests in turn.
+//! 4. If the source is lost, the pull asks for another source and continues with the missing chunks.
+//! 5. When the pull is complete, the owner is notified, and this node becomes a source itself. So a broadcast spreads as a tree.
 //!
-//! A stopped process does not answer. If others wait for memory, a pull without a source returns its memory after
-//! [`SILENCE_MS_MAX`]. When the owner answers, the pull waits for memory again, in its old place.
+//! An owner that is a stopped process does not answer. So if other requests wait for memory, a pull without a source returns its memory
+//! after [`SILENCE_MS_MAX`]. When the owner answers, the pull waits for memory again, at its old position in the queue.
 //!
 //! An object on another node of the same machine (a *neighbour*) needs neither memory nor a transfer: the pull requests a shared
-//! mapping first. If that is refused, the neighbour is a source like any other. A request to the owner lists the neighbours. If one
-//! of them is already fetching the object, this pull waits for its copy, so an object is transferred to each machine once.
+//! mapping first. If that is refused, the neighbour is a source like any other. A request to the owner lists the neighbours. If a
+//! neighbour is already fetching the object, this pull waits for the neighbour's copy, so an object is transferred to each machine once.
 //!
 //! Invariants:
 //! - Each chunk is fetched until it has arrived once, and never twice at the same time.
-//! - A pull reports a failed source before it gets another one.
+//! - A pull reports a failed source before it gets another source.
 //! - A shared mapping that is granted too late is returned.
 
 use actinic_actors_base::sorted::{SortedMap, SortedSet};
@@ -29,13 +29,13 @@ use crate::node::object_manager::local_objects::core::MappingSource;
 
 /// Bytes per chunk, except the last one.
 pub const CHUNK_BYTES: u64 = 4 << 20;
-/// Consecutive lost sources, without a received chunk, after which a pull fails.
+/// A pull fails after it has lost this many sources in a row without receiving a chunk.
 pub const FAILURES_MAX: u32 = 32;
-/// Pause before the third source in a row. It doubles for each further one.
+/// Pause before the third source in a row. It doubles for each further source.
 pub const PAUSE_MS_MIN: u64 = 10;
-/// Maximum pause. The sum is long enough for a disconnected node to return or to be declared dead.
+/// Maximum pause. The sum of all pauses is long enough for a disconnected node to return or to be declared dead.
 pub const PAUSE_MS_MAX: u64 = 1_000;
-/// Time for an owner to name a source while others wait for memory.
+/// Time limit for an owner to name a source while other requests wait for memory.
 pub const SILENCE_MS_MAX: u64 = 2_000;
 /// Number of neighbours that a request to an owner lists.
 pub const NEAR_MAX: usize = 16;
@@ -102,7 +102,7 @@ struct Pull {
     owner: ProcessId,
     bytes: u64,
     source: Option<NodeId>,
-    /// When a tick first found the latest request to the owner without an answer.
+    /// The time of the first tick at which the latest request to the owner was still unanswered.
     asked: Option<Millis>,
     /// The memory was returned, because the owner does not answer.
     is_silent: bool,
@@ -113,7 +113,7 @@ struct Pull {
     /// Offsets of chunks that are missing and not under way.
     missing: SortedSet<u64>,
     under_way: SortedMap<u64, NodeId>,
-    /// Sources lost since a chunk arrived, and the last of them.
+    /// The number of sources lost since the last chunk arrived. `failed` is the last of these sources.
     failures: u32,
     failed: Option<NodeId>,
     /// The neighbour that was asked for a shared mapping.
@@ -128,12 +128,12 @@ fn chunks_of(bytes: u64) -> SortedSet<u64> {
 }
 
 impl Pull {
-    /// Whether the owner is to name a source.
+    /// Whether the pull waits for the owner to name a source.
     fn awaits_source(&self) -> bool {
         (self.has_room || self.is_silent) && self.source.is_none()
     }
 
-    /// Whether it can fetch a chunk.
+    /// Whether the pull can fetch a chunk.
     fn is_ready(&self) -> bool {
         self.has_room && self.source.is_some() && !self.missing.is_empty()
     }
@@ -279,7 +279,7 @@ impl PullCore {
                     self.admitted_bytes -= pull.bytes;
                     effects.push(PullEffect::GiveBack(stored));
                 }
-                // The owner may have counted this as a transfer, because its question listed fewer neighbours.
+                // The owner may have counted this pull as a transfer, because the request to the owner listed fewer neighbours.
                 effects.push(PullEffect::GaveUp(stored, pull.owner));
                 self.borrow(stored, node, effects);
                 self.admit(effects);
@@ -299,7 +299,7 @@ impl PullCore {
         }
     }
 
-    /// The bytes for which a pull waits; `None` if it does not wait for this reservation.
+    /// The bytes for which a pull waits; `None` if the pull does not wait for this reservation.
     #[must_use]
     pub fn awaits_room(&self, stored: StoredId, pull: u64) -> Option<u64> {
         let current = self.pulls.get(&stored)?;
@@ -307,7 +307,7 @@ impl PullCore {
         waits.then_some(current.bytes)
     }
 
-    /// The store is full of objects in use. Returns whether the pull tries again. It does not wait forever, because the tasks that
+    /// The store is full of objects in use. Returns whether the pull tries again. The pull does not wait forever, because the tasks that
     /// use these objects may wait for this pull.
     #[must_use]
     pub fn waits_on(&mut self, stored: StoredId, pull: u64) -> bool {
@@ -359,7 +359,7 @@ impl PullCore {
         self.pump(effects);
     }
 
-    /// A node disconnected. Its pulls continue with other sources. Requests for its chunks still have an answer each.
+    /// A node disconnected. Pulls from that node continue with other sources. Each pending chunk request to it still gets an answer.
     pub fn on_node_died(&mut self, node: NodeId, effects: &mut Vec<PullEffect>) {
         let from_it: Vec<StoredId> =
             self.pulls.iter().filter(|(_, pull)| pull.source == Some(node)).map(|(stored, _)| *stored).collect();
@@ -382,8 +382,8 @@ impl PullCore {
         }
     }
 
-    /// A tick. While pulls or `others` wait for memory, pulls return theirs if their owner does not answer. Returns all pulls
-    /// without an answer.
+    /// A tick. While queued pulls or `others` wait for memory, each pull with a silent owner returns its memory. Returns the objects of
+    /// all pulls with a silent owner.
     #[must_use]
     pub fn on_time(&mut self, now: Millis, others: bool, effects: &mut Vec<PullEffect>) -> Vec<StoredId> {
         let mut silent = Vec::new();
@@ -441,7 +441,7 @@ impl PullCore {
         effects.push(PullEffect::Locate { stored, owner, failed, near });
     }
 
-    /// Asks for another source, once for each lost one: at once after the first, later after a pause.
+    /// Asks for another source, once for each lost source. The first loss is handled at once, and each later loss after a pause.
     fn lost(&mut self, stored: StoredId, source: NodeId, effects: &mut Vec<PullEffect>) {
         let Some(pull) = self.pulls.get_mut(&stored) else { return };
         if pull.source != Some(source) {
@@ -533,11 +533,11 @@ impl PullCore {
 
     // --- getters ---------------------------------------------------------------------------------------------------
 
-    /// How many bytes of this node's memory one reader here needs for all of `inputs` at once. What can be read in place in a
-    /// neighbour's memory takes none. `capacity_of` gives how much a node has.
+    /// How many bytes of this node's memory a local reader needs to have all of `inputs` at once. Inputs that can be read in place in a
+    /// neighbour's memory need no bytes. `capacity_of` gives the store capacity of a node.
     ///
     /// # Errors
-    /// Why they can never be in memory together.
+    /// Why the inputs can never be in memory together.
     pub fn room_for(
         &self,
         here: NodeId,

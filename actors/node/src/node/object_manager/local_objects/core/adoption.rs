@@ -1,11 +1,11 @@
-//! Copies that a node keeps for another one that is drained, or as anchors of a lineage.
+//! Copies that a node keeps for a draining node, or as anchors of a lineage.
 
 use actinic_actors_wire::protocol::{Adoption, ProcessId, StoredId};
 
 use super::{Entry, LocalObjectPhase, LocalObjectsCore, LocalObjectsEffect};
 
 impl LocalObjectsCore {
-    /// The objects that processes of other nodes need, and of which this node may have the last copy: with owner and size in bytes.
+    /// The objects that processes of other nodes need, and of which this node may have the last copy. Each has its owner and size in bytes.
     #[must_use]
     pub fn last_copies(&self) -> Vec<(StoredId, ProcessId, u64)> {
         let mut copies = Vec::new();
@@ -17,7 +17,7 @@ impl LocalObjectsCore {
         copies
     }
 
-    /// The process of another node that needs an object. Of several holders it is the earliest, since an owner precedes its heirs.
+    /// The process of another node that needs an object. Among several holders the earliest is chosen, since an owner precedes its heirs.
     fn remote_owner(&self, entry: &Entry) -> Option<ProcessId> {
         for process in &entry.processes {
             let holds = entry.holds.contains_key(process) || entry.passed.iter().any(|passed| passed.to == *process);
@@ -33,7 +33,7 @@ impl LocalObjectsCore {
         }
     }
 
-    /// Another node requests this one to keep a copy. After [`Adoption::Started`], the caller starts a pull that uses no shared mapping.
+    /// Another node requests this node to keep a copy. After [`Adoption::Started`], the caller starts a pull that uses no shared mapping.
     pub fn on_adopt(
         &mut self,
         stored: StoredId,

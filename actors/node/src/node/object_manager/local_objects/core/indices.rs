@@ -14,7 +14,7 @@ pub(super) struct Indices {
     idle: SortedMap<u64, StoredId>,
     /// Shared mappings that have no readers, or had none at some time since the last tick.
     unread: SortedSet<StoredId>,
-    /// Objects with passes that expire at this time, if they are not claimed.
+    /// Objects with an unclaimed pass, by the time at which the pass expires.
     expiring: SortedSet<(Millis, StoredId)>,
 }
 
@@ -50,7 +50,7 @@ impl Indices {
         of_process.map(|(_, stored)| *stored).collect()
     }
 
-    /// A reader will pin the object. Call this before its last use changes.
+    /// A reader will pin the object. Call this before `entry.last_used` changes.
     pub(super) fn on_pin(&mut self, entry: &Entry) {
         self.idle.remove(&entry.last_used);
     }
@@ -83,7 +83,7 @@ impl Indices {
         self.unread.remove(&stored);
     }
 
-    /// A pass of the object expires.
+    /// A pass of the object will expire at `ends`.
     pub(super) fn on_expiry(&mut self, stored: StoredId, ends: Millis) {
         self.expiring.insert((ends, stored));
     }
