@@ -1,12 +1,13 @@
-//! Keeps a thread awake that awaits one brief call after the other.
+//! Keeps a thread awake while it awaits one brief call after another.
 //!
-//! To put the thread to sleep and to wake it takes ten times as long as such a call. So the future of the call asks its executor for
-//! another poll at once. The executor runs its other tasks in between, and no poll blocks it.
+//! Putting the thread to sleep and waking it takes ten times as long as such a call. So the future of the call asks its executor for
+//! another poll at once. The executor runs its other tasks in between, and no poll blocks the executor.
 //!
 //! Invariants:
-//! - A future polls again only if it follows an answer on its thread closely. So an idle or lightly loaded thread never does.
-//! - It also needs `LONE_ANSWERS_MIN` answers in a row for calls that did not overlap. So a server with many requests never polls again.
-//! - After futures have polled in vain, up to `SKIPS_MAX` sleep at once. So slow calls cost almost no processor time.
+//! - A future polls again only if its wait begins soon after an answer on its thread. So an idle or lightly loaded thread never does.
+//! - The thread also needs `LONE_ANSWERS_MIN` answers in a row for calls that did not overlap. So a server with many requests never polls
+//!   again.
+//! - After a future has polled in vain, up to `SKIPS_MAX` later futures sleep at once. So slow calls cost almost no processor time.
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +24,8 @@ const POLLING_MAX: Duration = Duration::from_micros(50);
 
 const SKIPS_MAX: u32 = 256;
 
-/// An answer is *lone* if no later wait has begun on its thread. The last answer of overlapping calls is lone, too, so one is too few.
+/// An answer is *lone* if no later wait has begun on its thread. The last answer of overlapping calls is lone, too, so a single lone answer
+/// does not show a streak.
 const LONE_ANSWERS_MIN: u32 = 2;
 
 /// The recent awaits of one thread.
@@ -81,7 +83,7 @@ fn may_poll(thread: &ThreadState) -> bool {
     is_embedded && !is_server && !is_worker_thread() && context::has_no_cpu()
 }
 
-/// The part of one future in the streak of its thread.
+/// The role of one future in the streak of its thread.
 #[derive(Clone, Copy, Default)]
 pub enum StreakWait {
     #[default]
@@ -93,7 +95,7 @@ pub enum StreakWait {
     Asleep {
         number: u32,
     },
-    /// Its thread has no streaks.
+    /// The future's thread takes no part in streaks.
     Apart,
 }
 

@@ -13,7 +13,7 @@ use crate::runtime::{engine::Engine, run_queue::Turn};
 type Body = Box<dyn FnOnce(&Arc<Engine>) + Send>;
 
 thread_local! {
-    /// Whether this thread runs a callback of the program. A drain in that callback cannot wait for it.
+/// Whether this thread runs a callback of the program. A drain that this callback starts cannot wait for the callback itself.
     static IS_IN_CALLBACK: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -49,7 +49,7 @@ impl Turn for Callback {
 }
 
 impl Engine {
-    /// As [`Engine::call_back`], for a callback of the program. A drain waits for it.
+    /// As [`Engine::call_back`], for a callback of the program. A drain waits for such a callback.
     pub fn call_program(&self, name: &'static str, body: impl FnOnce(&Arc<Engine>) + Send + 'static) {
         let side_work = self.actors.port.begin_side_work();
         self.call_back(name, move |engine| {
@@ -74,7 +74,7 @@ impl Engine {
         });
     }
 
-    /// Runs `body` on a worker thread. After a shutdown it is dropped.
+    /// Runs `body` on a worker thread. After a shutdown, `body` is dropped instead.
     pub fn call_back(&self, name: &'static str, body: impl FnOnce(&Arc<Engine>) + Send + 'static) {
         if self.is_down() {
             return;

@@ -1,7 +1,7 @@
 //! Cancels a task and all tasks that it has submitted. The cost is proportional to their number.
 //!
-//! Its calls to actors run, because the state of an actor would otherwise depend on how far the task had come. Only a call for which
-//! the task waits is cancelled, so that the task can end. Calls that a task makes after it was cancelled are not affected: they
+//! The task's calls to actors still run, because the state of an actor would otherwise depend on how far the task had come. Only a call
+//! for which the task waits is cancelled, so that the task can end. Calls that a task makes after it was cancelled are not affected: they
 //! clean up.
 //!
 //! A caller that *leaves*, as a web client does, cancels less: no method on `&mut self` that has started is interrupted, at any depth.
@@ -33,7 +33,7 @@ pub fn cancel(task: &Arc<dyn Task>) -> bool {
     cancel_as(task, CancelMode::Settle)
 }
 
-/// As [`cancel`], in any mode. The children are settled, or forced with their parent.
+/// As [`cancel`], in any mode. The children are forced if their parent is forced, and settled otherwise.
 pub fn cancel_as(task: &Arc<dyn Task>, mode: CancelMode) -> bool {
     let found = cancel_one(task, mode);
     cancel_below(vec![task.clone()]);
@@ -45,8 +45,8 @@ pub fn on_caller_left(task: &Arc<dyn Task>) {
     on_caller_ended(task, true);
 }
 
-/// Cancels `task` for its caller, unless it has started and outlasts that caller. `has_left` is `false` if the program has cancelled the
-/// caller.
+/// Cancels `task` because its caller has ended, unless `task` has started and outlasts that caller. `has_left` is `true` if the caller has
+/// left, and `false` if the program has cancelled the caller.
 fn on_caller_ended(task: &Arc<dyn Task>, has_left: bool) {
     if !task.outlasts_caller(has_left) {
         if has_left {
@@ -60,7 +60,7 @@ fn on_caller_ended(task: &Arc<dyn Task>, has_left: bool) {
     }
 }
 
-/// An attempt of a task starts, in any process. If it has a time limit, this ends it then.
+/// Called in any process when an attempt of `task` starts. If the task has a time limit, schedules the end of the attempt at that limit.
 pub fn limit_time(engine: &Arc<Engine>, task: &Arc<dyn Task>) {
     let Some(options) = &task.head().options else { return };
     let Some(limit) = RunSettings::of(&options.labels).time_limit else { return };
@@ -105,7 +105,7 @@ pub fn cancel_children_as(children: &Children, parent: TaskId, mode: CancelMode)
     cancel_below(cancelled);
 }
 
-/// Adds the cancelled children to `cancelled`. `may_wait`: the parent may wait for one of its calls.
+/// Cancels `children`, and adds the cancelled ones to `cancelled`. `may_wait` tells whether the parent may be waiting for one of its calls.
 fn cancel_children(
     children: &Children,
     parent: TaskId,
@@ -140,10 +140,10 @@ fn cancel_children(
     }
 }
 
-/// This thread has registered with objects, and is about to wait. Cancels those of their calls that a task on this thread has made
-/// before it was cancelled.
+/// Called when this thread has registered with `objects` and is about to wait. Cancels each call that produces one of the objects, if a
+/// cancelled task on this thread made the call before its own cancel.
 pub fn on_wait(objects: &[Arc<dyn Object>]) {
-    // First: either a cancel finds the call among the children, or this thread sees the cancel.
+    // The calls are linked first, so that either a cancel finds a call among the children, or this thread sees the cancel.
     for call in objects.iter().filter_map(|object| object.clone().producer()) {
         if let Some(actor) = call.unlinked_caller() {
             actor.into_cell().link_to_parent(&call);
@@ -185,16 +185,16 @@ fn cancel_one(task: &Arc<dyn Task>, mode: CancelMode) -> bool {
             task.fail(head.cancelled_error());
             leave_queue(head);
         } else if !head.is_kept_here() && head.is_overruled() {
-            // A worker answers only when its code has ended.
+            // The results fail at once, since a worker answers only when the task's code has ended.
             task.fail_results(head.cancelled_error());
         }
     }
-    // Whatever its state: it may have left children in another process.
+    // The task is nudged even if it is done, since it may have left children in another process.
     task.clone().nudge();
     !is_done
 }
 
-/// Embedded, no process can be killed. A stuck task keeps its thread, but other tasks get its CPU.
+/// Lends the CPU of a stuck task to other tasks. An embedded runtime has no process to kill, so the stuck task keeps its thread.
 fn lend_cpu_while_stuck(engine: &Arc<Engine>, task: Weak<dyn Task>, has_lent_permit: bool) {
     engine.call_back_after(GRACE, "the CPU of a stuck task", move |engine| {
         let stuck =
@@ -218,7 +218,7 @@ fn lend_cpu_while_stuck(engine: &Arc<Engine>, task: Weak<dyn Task>, has_lent_per
     });
 }
 
-/// A cancelled task may still be in a queue, which keeps its memory until the queue is searched for such tasks.
+/// Reports a cancelled task to its queue. A queue keeps the memory of such a task until the queue is searched for cancelled tasks.
 fn leave_queue(head: &TaskHead) {
     let needs_grant = head.options.as_ref().is_some_and(|options| !options.is_plain());
     // Without a runtime there are no queues.

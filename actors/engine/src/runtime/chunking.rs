@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-/// Long enough to hide the cost of a task in another process, and short enough to balance the load.
+/// The target duration of a chunk: long enough to hide the cost of a task in another process, and short enough to balance the load.
 pub const DURATION: Duration = Duration::from_millis(5);
 const BYTES_MAX: usize = 1 << 20;
 const LEN_MAX: usize = 1 << 16;
-/// The largest factor by which a chunk may exceed the previous one, since a few inputs say little about the next thousand. It does not
-/// apply after a slow setup, which each small chunk would repeat.
+/// The largest factor by which a chunk may exceed the previous one, since a few inputs say little about the next thousand. The limit does
+/// not apply after a slow setup, which each small chunk would repeat.
 const GROWTH_MAX: usize = 8;
 
-/// The submitted chunks for each one that can run.
+/// The number of submitted chunks per slot. Each slot runs one chunk at a time.
 const CHUNKS_PER_SLOT: usize = 4;
-/// The ended chunks that can wait for an earlier one, for each that can run.
+/// The maximum number of ended chunks per slot that wait for an earlier chunk.
 const ENDED_PER_SLOT: usize = 32;
-/// The most chunks that a map submits because none ends.
+/// The maximum number of running chunks that a map can reach through stalls, in which no chunk ends.
 const STALLED_MAX: usize = 1_024;
-/// A map reads no further if its chunks have so many bytes, unless it has only one or two for each slot.
+/// A map stops reading when its chunks have this many bytes, unless it has fewer than two chunks per slot.
 const AHEAD_BYTES_MAX: usize = 128 << 20;
 
 /// How far a map has read ahead.
@@ -25,11 +25,11 @@ pub struct Ahead {
     /// The number of chunks that can run at once.
     pub slots: usize,
     pub running: usize,
-    /// The chunks that wait for an earlier one.
+    /// The number of ended chunks that wait for an earlier chunk.
     pub ended: usize,
-    /// The size of the inputs of the running chunks, of their expected results, and of the results of the ended ones.
+    /// The total size of the running chunks' inputs and expected results, and of the ended chunks' results.
     pub bytes: usize,
-    /// The number of running chunks when none had ended for a while. Zero once one has.
+    /// The number of running chunks at the latest stall, when no chunk had ended for a while. Reset to zero when a chunk ends.
     pub stalled: usize,
 }
 
@@ -47,13 +47,13 @@ impl Ahead {
         is_short || (self.ended < ENDED_PER_SLOT * self.slots && self.bytes < AHEAD_BYTES_MAX)
     }
 
-    /// Whether it is further ahead than in a steady flow.
+    /// Whether the map is further ahead than in a steady flow.
     pub fn is_far(self) -> bool {
         self.running > CHUNKS_PER_SLOT * self.slots || self.ended > 2 * self.slots
     }
 }
 
-/// Divides the retries of a call: those of a chunk with several inputs, and those of each input after that chunk has failed.
+/// Splits `max_retries` into the retries of a chunk with several inputs, and the retries of each input after that chunk has failed.
 pub fn retries(max_retries: u32) -> (u32, u32) {
     let of_chunk = if max_retries >= 3 { 1 } else { 0 };
     let of_input = max_retries.saturating_sub(of_chunk + 1);
@@ -65,12 +65,13 @@ fn duration(setup: Duration) -> Duration {
     (10 * setup).clamp(DURATION, Duration::from_secs(2))
 }
 
-/// After this time, a chunk returns the inputs that it has not begun. They are divided anew.
+/// After this time, a chunk returns the inputs that it has not begun. These inputs are divided into new chunks.
 pub fn duration_max(setup: Duration) -> Duration {
     4 * duration(setup)
 }
 
-/// The length after a chunk of `len` inputs, with these durations and this size of its encoded inputs and results.
+/// The length of the next chunk. The previous chunk had `len` inputs, the durations `setup` and `took`, and `bytes` of encoded inputs and
+/// results.
 pub fn next_len(len: usize, setup: Duration, took: Duration, bytes: usize) -> usize {
     let by_time = (len as u128 * duration(setup).as_nanos() / took.as_nanos().max(1)) as usize;
     let by_growth = if setup > DURATION { LEN_MAX } else { len * GROWTH_MAX };

@@ -39,11 +39,12 @@ pub trait ConnectionPoller: Send + Sync {
     /// Closes all connections.
     fn close(&self);
 
-    /// Polls until the latch is reached or the deadline passes; `received` runs after each batch. Whether the latch was reached.
+    /// Polls until the latch is reached or the deadline passes. `received` runs after each batch. Returns whether the latch was reached.
     fn wait(&self, latch: &Arc<Latch>, deadline: Option<Instant>, received: &dyn Fn()) -> bool;
 
-    /// Polls on a thread without work, unless another one does. `asleep` is called before the thread sleeps and tells whether
-    /// it may, `awake` afterwards. False where another thread polls.
+    /// Polls on a thread without work. Returns `false` if another thread already polls.
+    ///
+    /// `asleep` is called before the thread sleeps, and returns whether the thread may sleep. `awake` is called afterwards.
     fn poll_idle(&self, for_at_most: Duration, asleep: &mut dyn FnMut() -> bool, awake: &mut dyn FnMut()) -> bool;
 }
 
@@ -57,7 +58,7 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// Whether this process is a driver.
     fn is_driver(&self) -> bool;
 
-    /// Starts to receive, on the arbiter at hand.
+    /// Starts to receive messages on the current arbiter.
     fn attach(self: Arc<Self>, engine: &Arc<Engine>);
 
     /// The shutdown begins: requests the hosts of actors to drop the calls of this process that have not started.
@@ -69,7 +70,7 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// In a driver: records that its job has failed.
     fn fail_job(&self, message: String);
 
-    /// In a driver that returns: lets the busy workers of its job deliver their last calls, and returns what they have left. It blocks.
+    /// In a driver that returns: blocks while the busy workers of its job deliver their last calls. Returns the work left undone.
     fn left_in_workers(&self) -> Vec<LeftWork>;
 
     /// Whether an actor of another process outlives this job.
@@ -81,14 +82,14 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// Submits a task to the workers of the cluster.
     fn submit(self: Arc<Self>, task: Arc<dyn Task>);
 
-    /// A worker thread has found no work. Returns whether there is some now: a task that this process has submitted.
+    /// Called when a worker thread has found no work. Returns whether there is work now: a task that this process has submitted.
     fn help(&self, engine: &Arc<Engine>) -> bool;
 
-    /// This thread is about to wait. Other threads go on with the messages that it handles, and its own are sent.
+    /// Called before this thread waits. Passes the messages that it is handling to other threads, and sends its outgoing messages.
     fn before_wait(&self);
 
-    /// Asks the other processes of this job whether they still have work, and returns `None` if one has. The job is over if two calls in a
-    /// row return the same number.
+    /// Asks the other processes of this job whether they still have work. Returns `None` if one has, and otherwise the number of submitted
+    /// tasks. The job is over if two calls in a row return the same number.
     fn work_elsewhere(self: Arc<Self>) -> Option<u64>;
 
     /// Requests the value of a reference from its owner.
@@ -106,16 +107,16 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// The `max_concurrency` of an actor of another process.
     fn max_concurrency(&self, actor: ActorId) -> Option<usize>;
 
-    /// The CPUs of an actor that this process hosts for a node. They belong to its lease, so its options do not have them.
+    /// The CPUs of an actor that this process hosts for a node. The CPUs belong to the actor's lease, and are missing from its options.
     fn cpus_of_hosted(&self, actor: ActorId) -> Option<Quantity>;
 
-    /// The process to which this one has sent a task or call.
+    /// The process to which this process has sent `task`.
     fn runner_of(&self, task: &dyn Task) -> Option<ProcessId>;
     /// A task or call of another process that has no answer yet.
     fn received(&self, task: TaskId) -> Option<Arc<dyn Task>>;
-    /// What a task or object waits for within its process. It blocks. `None` without an answer.
+    /// Asks the process of `point` what that task or object waits for there. Blocks, and returns `None` if no answer arrives.
     fn chains_at(self: Arc<Self>, point: WaitPoint) -> Option<Chains>;
-    /// A hosted actor was killed. If its code does not end, this process does.
+    /// A hosted actor was killed. Ends this process if the actor's code does not end.
     fn end_if_stuck(&self, actor: &Arc<dyn AnyActor>);
     /// Sends task events and counts to the history of the node.
     fn send_batch(&self, batch: &Batch);
@@ -148,23 +149,24 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// The state is too large to be sent to another worker, or contains a stream.
     fn export_checkpoint(self: Arc<Self>, actor: ActorId, state: &Parts) -> Result<Bytes, String>;
 
-    /// An exported checkpoint is not sent.
+    /// Discards an exported checkpoint that will not be sent.
     fn discard_checkpoint(self: Arc<Self>, checkpoint: &Bytes);
 
-    /// The state of a hosted actor after so many calls.
+    /// Records the state of a hosted actor after `calls` calls.
     fn hosted_checkpoint(&self, actor: ActorId, calls: u64, update: StateUpdate);
 
-    /// A call of a hosted actor with checkpoints has ended. If a checkpoint with this number is taken now, its answer waits for it.
+    /// A call of a hosted actor with checkpoints has ended. `checkpoint` is the number of the checkpoint that is taken now, if any. The
+    /// answer of the call waits for that checkpoint.
     fn hosted_call_ended(&self, actor: ActorId, call: TaskId, checkpoint: Option<u64>);
 
-    /// A hosted actor is about to leave the directory of this process. Later calls get this reason. Returns its lease.
+    /// A hosted actor is about to leave the directory of this process. Later calls fail with `reason`. Returns the actor's lease.
     fn hosted_ends(&self, actor: ActorId, reason: &str) -> Option<LeaseId>;
 
     /// The actor hosted under this lease has ended, and its calls are answered. It may be hosted again, under another lease.
     fn hosted_down(&self, actor: ActorId, lease: LeaseId, reason: &str, exit: Exit);
 }
 
-/// The error of everything that needs the node after its end, or after that of the runtime.
+/// The error of an operation that needs the node after the node or the runtime has ended.
 #[must_use]
 pub fn disconnected() -> TaskError {
     let hint =

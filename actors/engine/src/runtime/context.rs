@@ -3,8 +3,9 @@
 //! The stack has one [`Frame`] for each task that runs on the thread: a caller that runs the task for which it waits is below that
 //! task. Frames are pushed and popped in pairs, also when a task panics.
 //!
-//! A thread of the program without a running engine uses the latest one that was started within its Tokio runtime, or else by the
-//! thread from which it descends, or else within the process. So parallel tests stay apart.
+//! A thread of the program that has no running engine joins the latest engine that was started within its Tokio runtime. If there is none,
+//! it joins the latest engine started by the thread from which it descends, or else the latest in the process.
+//! So parallel tests stay apart.
 //!
 //! Invariant: the tasks and threads of an ended engine never join another one.
 
@@ -47,12 +48,12 @@ pub struct Frame {
     pub task: Option<Arc<dyn Task>>,
     /// The indices of its GPUs.
     pub gpus: Option<Arc<[u32]>>,
-    /// The ids of children, objects and groups derive from this one ([`TaskId::attempt`]).
+    /// The ids of children, objects and groups derive from this id ([`TaskId::attempt`]).
     seed: TaskId,
     children: u64,
     puts: u32,
     groups: u32,
-    /// Whether it is a call of a batch. Its own calls become its children only when a thread waits for them.
+    /// Whether the task is a call of a batch. The calls that such a task makes become its children only when a thread waits for them.
     is_in_batch: bool,
 }
 
@@ -107,13 +108,13 @@ pub struct ThreadState {
     caller: TaskId,
     /// Whether a task of this engine has started the thread. Then the thread uses the CPU of that task.
     is_of_task: bool,
-    /// Tasks of the shared queue that this thread has run while it waited for them, and has not reported.
+    /// The number of tasks in the shared queue that this thread has run while waiting for them, and has not yet reported to the queue.
     helped: Cell<usize>,
     /// Whether the thread belongs to the program, and not to the engine or one of its tasks.
     is_of_program: Cell<bool>,
     /// The callback on this thread that makes essential calls.
     essential_parent: Cell<Option<TaskId>>,
-    /// Woken instead of a worker when a future of this thread begins to wait. Its task calls `blocking::start_round`.
+    /// Woken instead of a worker when a future of this thread begins to wait. The waker's task calls `blocking::start_round`.
     pub deferred_start: RefCell<Option<Waker>>,
     pub(super) await_streak: RefCell<AwaitStreak>,
 }
@@ -146,8 +147,8 @@ impl ThreadState {
         }
     }
 
-    /// Counts a task that the shared queue still contains but need not run: this thread runs it while it waits for it, or has cancelled
-    /// it.
+    /// Counts a task that is still in the shared queue but need not be run from there. This thread has cancelled the task, or runs the
+    /// task itself while waiting for it.
     pub fn count_helped(&self) {
         let helped = self.helped.get() + 1;
         self.helped.set(helped % HELPED_BATCH);
@@ -163,7 +164,7 @@ impl ThreadState {
         self.essential_parent.get() == Some(parent)
     }
 
-    /// Whether a drain refuses a new task or call of `parent`. It accepts those that running work needs.
+    /// Whether a drain refuses a new task or call of `parent`. A drain accepts the tasks and calls that running work needs.
     #[must_use]
     #[inline]
     pub fn is_refused_by_drain(&self, parent: TaskId) -> bool {
@@ -183,12 +184,12 @@ impl ThreadState {
         self.is_of_program.replace(is_of_program)
     }
 
-    /// Marks the thread as one of the program, unless the engine or a task has started it.
+    /// Marks the thread as belonging to the program, unless the engine or a task has started it.
     fn check_origin(&self) {
         self.is_of_program.set(!is_engine_thread() && !Origin::current().is_task_of(self.node.tag));
     }
 
-    /// The caller id of a call that `parent` makes. An actor is one caller, and so is each thread outside of tasks.
+    /// The caller id of a call that `parent` makes. Each actor counts as one caller, and so does each thread outside of tasks.
     #[must_use]
     #[inline]
     pub fn caller(&self, parent: TaskId) -> TaskId {
@@ -220,7 +221,7 @@ static NEXT_CALLER: AtomicU64 = AtomicU64::new(u64::MAX);
 thread_local! {
     static THREAD: RefCell<Option<Rc<ThreadState>>> = const { RefCell::new(None) };
     static STACK: RefCell<Vec<Frame>> = const { RefCell::new(Vec::new()) };
-    /// This thread has entered the I/O runtime of this engine.
+/// The tag of the engine with the I/O runtime that this thread has entered, or zero.
     static IO: Cell<u32> = const { Cell::new(0) };
     /// See [`with_gpus`].
     static GPUS: RefCell<Option<Arc<[u32]>>> = const { RefCell::new(None) };
@@ -248,8 +249,8 @@ pub fn with_io<R>(engine: &Engine, f: impl FnOnce() -> R) -> R {
     f()
 }
 
-/// Whether this thread runs async code of the program, or of the engine's I/O runtime. A task that starts an executor of its own
-/// would panic there.
+/// Whether this thread runs async code of the program or of the engine's I/O runtime. On such a thread, a task that starts an executor
+/// of its own would panic.
 pub fn is_in_executor(engine: &Engine) -> bool {
     let is_in_tokio = IO.get() != engine.tag && tokio::runtime::Handle::try_current().is_ok();
     is_in_tokio || futures::executor::enter().is_err()
@@ -261,7 +262,7 @@ pub fn is_engine_thread() -> bool {
     std::thread::current().name().is_some_and(|name| name.starts_with("actinic-"))
 }
 
-/// The engines that were started in this process, the latest last. Each has the Tokio runtime of the thread that started it.
+/// The engines that were started in this process, the latest last. Each entry has the Tokio runtime of the thread that started the engine.
 static STARTED: RwLock<Vec<(Weak<Engine>, Option<tokio::runtime::Id>)>> = RwLock::new(Vec::new());
 
 fn executor() -> Option<tokio::runtime::Id> {
@@ -276,12 +277,12 @@ pub fn set_latest(engine: &Arc<Engine>) {
     thread_origin::mark_program(engine.tag);
 }
 
-/// Marks this thread as one that the engine with this id has started. It joins no other engine by itself.
+/// Marks this thread as started by `engine`. The thread then joins no other engine automatically.
 pub(super) fn set_home(engine: NodeId) {
     HOME.set(Some(engine));
 }
 
-/// Joins a thread that `engine` has started to it.
+/// Joins this thread, which `engine` has started, to `engine`.
 pub fn attach(engine: &Arc<Engine>) {
     set_home(engine.id);
     keep(Rc::new(ThreadState::new(engine, false)));
@@ -294,14 +295,14 @@ fn join(engine: &Arc<Engine>) {
     keep(Rc::new(state));
 }
 
-/// Joins this thread to the engine that was just started, unless a task runs on it: a task keeps its engine.
+/// Joins this thread to the engine that was just started, unless a task runs on the thread: a task keeps its engine.
 pub fn attach_driver(engine: &Arc<Engine>) {
     if depth() == 0 {
         join(engine);
     }
 }
 
-/// While it exists, its thread uses another engine. A task keeps its CPU meanwhile.
+/// A guard that joins its thread to another engine until it is dropped. A task keeps its CPU meanwhile.
 pub struct Entered {
     former: Option<Rc<ThreadState>>,
     /// The CPU that the thread held before it joined this engine. `None` if it was already joined.
@@ -415,7 +416,8 @@ pub fn running_state() -> Result<Rc<ThreadState>, TaskError> {
     join_latest()
 }
 
-/// The engine of a task, or else that of this thread, if it runs. Unlike [`with_thread`], this joins the thread to none.
+/// The engine of `task` or, if `task` has none, the engine of this thread. `None` if that engine is down. Unlike [`with_thread`], this
+/// never joins the thread to an engine.
 #[must_use]
 pub fn engine_of(task: &TaskHead) -> Option<Arc<Engine>> {
     let tag = task.live().engine();
@@ -472,7 +474,7 @@ fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
     let state = Rc::new(ThreadState::new(engine, of_task.is_some()));
     state.check_origin();
     keep(state.clone());
-    // The CPU that it held belonged to an engine that has ended.
+    // Any CPU that the thread held belonged to an engine that has ended.
     cpu::replace(if state.is_of_task { Cpu::Permit } else { Cpu::None });
     Ok(state)
 }
@@ -491,7 +493,7 @@ pub fn pop_frame() -> Option<Frame> {
     frame
 }
 
-/// Pushes the frame that `frame` creates. It is built in place, which saves several copies for each task.
+/// Pushes the frame that `frame` creates. The frame is built in place, which saves several copies for each task.
 #[inline(always)]
 fn push_new_frame(frame: impl FnOnce() -> Frame) {
     with_stack(
@@ -528,13 +530,13 @@ pub(super) fn begin_run(head: &TaskHead, is_in_batch: bool, task: Arc<dyn Task>,
 /// As [`pop_frame`], for a task that has ended.
 #[inline(always)]
 pub fn end_task() {
-    // Dropped afterwards, since the last reference to a task runs user code.
+    // The task is dropped after the stack is released, since dropping the last reference to a task runs user code.
     let mut _task = None;
     with_stack(|stack| _task = stack.pop().and_then(|frame| frame.task));
     log_label::ends();
 }
 
-/// A callback that runs in many short steps, such as the handler of a web request. It is smaller than its [`Frame`].
+/// A callback that runs in many short steps, such as the handler of a web request. This struct is smaller than a [`Frame`].
 pub struct Callback {
     id: TaskId,
     children: u64,
@@ -549,7 +551,7 @@ impl Callback {
         Self { id, children: 0, puts: 0, groups: 0 }
     }
 
-    /// Begins a step in a frame with this name. The drop of the result ends it.
+    /// Begins a step in a frame with this name. The step ends when the returned guard is dropped.
     #[must_use]
     #[inline]
     pub fn enter(&mut self, name: &'static str) -> impl Drop + '_ {
@@ -594,7 +596,7 @@ pub(super) fn calls() -> Vec<(TaskId, ActorId)> {
     })
 }
 
-/// The values that `of` gives for the frames of this thread. It must not run user code.
+/// The values that `of` returns for the frames of this thread. `of` must not run user code.
 pub(super) fn map_frames<T>(of: impl Fn(&Frame) -> Option<T>) -> Vec<T> {
     with_stack(|stack| stack.iter().filter_map(of).collect())
 }
@@ -611,7 +613,7 @@ pub fn runs_caller(caller: TaskId) -> bool {
     is_thread || with_stack(|stack| stack.iter().any(|frame| frame.caller() == caller))
 }
 
-/// The number of tasks on this thread. `usize::MAX` if the thread is ending, so it cannot run any.
+/// The number of tasks on this thread. `usize::MAX` if the thread is ending, so that it starts no further task.
 #[must_use]
 #[inline]
 pub fn depth() -> usize {
@@ -669,7 +671,7 @@ pub fn current_gpus() -> Arc<[u32]> {
     gpus.unwrap_or_default()
 }
 
-/// Runs code of an actor that is no task, such as a hook or an Actix handler, with the GPUs of that actor.
+/// Runs `f` with the GPUs of an actor. For actor code that runs outside of tasks, such as a hook or an Actix handler.
 #[inline]
 pub fn with_gpus<R>(gpus: Option<Arc<[u32]>>, f: impl FnOnce() -> R) -> R {
     struct Restore(Option<Arc<[u32]>>);
@@ -712,7 +714,7 @@ pub struct NewCall {
 /// When a call becomes a child of its parent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ParentLink {
-    /// The parent is no task.
+    /// The parent is not a task.
     Never,
     /// When a thread waits for the call. The parent is a call of a batch.
     OnWait,

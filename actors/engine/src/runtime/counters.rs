@@ -69,7 +69,7 @@ impl Counters {
 pub struct RuntimeStats {
     /// Tasks submitted, without those that a drain has refused.
     pub tasks_submitted: u64,
-    /// Tasks that have ended, successfully or not. One that never started may be missing; the state API counts all.
+    /// Tasks that have ended, successfully or not. A task that never started may be missing here; the state API counts all tasks.
     pub tasks_finished: u64,
     /// Tasks that ended with an error.
     pub tasks_failed: u64,
@@ -83,7 +83,7 @@ pub struct RuntimeStats {
     pub object_bytes: u64,
     /// Tasks that the caller ran itself while it waited for their result.
     pub tasks_helped: u64,
-    /// The size of what is kept now to compute lost objects again, on a cluster.
+    /// On a cluster: the current size of the lineage, which is kept to compute lost objects again.
     pub lineage_bytes: u64,
 }
 
@@ -135,7 +135,7 @@ impl TaskStatistics {
         sum
     }
 
-    /// For each worker thread that has ended calls or tasks since the latest tally: their number.
+    /// The number of calls and tasks that each worker thread has ended since the latest tally. Threads that have ended none are omitted.
     pub(super) fn tally_workers(&self) -> Vec<u64> {
         let mut tallies = Vec::new();
         for counters in &self.counters.lock().threads {

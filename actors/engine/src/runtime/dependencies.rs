@@ -1,7 +1,7 @@
-//! Starts a task when the last of its arguments is ready. A function fails as soon as one has failed.
+//! Starts a task when the last of its arguments is ready. A function fails as soon as one of its arguments has failed.
 //!
-//! Each missing argument holds one count of the task. The submission holds another one, so that the task cannot start while it is
-//! still being registered.
+//! A counter has one unit for each missing argument. The submission adds another unit, so that the task cannot start while it is still
+//! being registered.
 
 use std::sync::{
     atomic::{AtomicU32, Ordering},
@@ -17,7 +17,7 @@ use crate::runtime::{
     task::{Task, TaskKind},
 };
 
-/// The number of missing arguments of a task, and one for its submission.
+/// The number of missing arguments of a task, plus one until its submission is complete.
 pub struct MissingArgs(AtomicU32);
 
 impl Default for MissingArgs {
@@ -45,8 +45,8 @@ struct Edge {
 }
 
 impl Edge {
-    /// An argument has failed: fails the function now, without waiting for its other arguments. The last argument takes the usual path. A
-    /// task from another process does not fail here, since its owner may recover the argument.
+    /// Fails a function because one argument has failed, without waiting for the other arguments. If no other argument is missing, the
+    /// task becomes ready as usual. A task from another process does not fail here, since its owner may recover the argument.
     fn fail_early(&self, error: TaskError) {
         let head = self.task.head();
         let lacks_others = self.missing.0.load(Ordering::Acquire) > 1;

@@ -2,8 +2,8 @@
 //!
 //! # Timers
 //!
-//! Reminders that fall due during a drain normally fire after the next start. A drain slows timers, so that their chains leave pauses
-//! in which it can end.
+//! Reminders that fall due during a drain normally fire after the next start. A drain slows timers, so that chains of timers leave pauses
+//! in which the drain can end.
 //!
 //! | timer | during a drain |
 //! |---|---|
@@ -54,7 +54,7 @@ pub(super) fn run(engine: &Engine, timeout: Duration) -> bool {
     }
 }
 
-/// Waits until all tasks have ended, also those of other processes of the job, but not after `until`. Returns whether they have.
+/// Waits until all tasks of the job have ended, in all its processes, but not after `until`. Returns whether all have ended.
 pub fn let_all_end(engine: &Engine, until: Option<Instant>) -> bool {
     let own: SortedSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
     let began = Instant::now();
@@ -72,11 +72,11 @@ pub fn let_all_end(engine: &Engine, until: Option<Instant>) -> bool {
     })
 }
 
-/// Looks for work besides the `own` tasks of this thread. Returns whether all has ended.
+/// Looks for work besides the `own` tasks of this thread. Returns whether all work has ended.
 fn look(engine: &Engine, own: &SortedSet<TaskId>, began: Instant, lull: &mut Lull) -> bool {
     let tasks = tasks_left(engine, own);
     let has_other_work = tasks != TasksLeft::Some && own.is_empty() && has_work_besides_tasks(engine);
-    // Also while this process is busy: its calls may wait until the workers have learned of the drain.
+    // The other processes are asked even while this process is busy: its calls may wait until the workers have learned of the drain.
     let submitted = match engine.config.cluster.clone() {
         Some(cluster) => cluster.work_elsewhere(),
         None => Some(engine.stats().tasks_submitted),

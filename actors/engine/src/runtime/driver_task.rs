@@ -1,4 +1,4 @@
-//! The parent of everything that is submitted outside of tasks: the driver's task, or a task of the worker's own.
+//! The parent of everything that is submitted outside of tasks. In a driver, it is the driver's task; each worker has its own.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
@@ -11,7 +11,7 @@ static ENGINES: AtomicU32 = AtomicU32::new(0);
 
 pub struct DriverTask {
     id: TaskId,
-    /// The source of new ids. It differs between the engines of a process, since their references can meet.
+    /// The source of new ids. It differs between the engines of a process, since the references of different engines can be mixed.
     seed: TaskId,
     children: AtomicU64,
     puts: AtomicU32,

@@ -163,8 +163,8 @@ actinic_actors_base::thread_safe!(Engine {
 
 static NEXT_TAG: AtomicU32 = AtomicU32::new(1);
 
-/// The tag of a new engine. A process that a task has started inherits the mark of an engine in another process. The threads of this
-/// process must not count as threads of tasks, so that tag is left out.
+/// The tag of a new engine. A process that a task has started inherits the thread mark of that task's engine. The tag of that mark is
+/// skipped, since the threads of this process would otherwise count as threads of the new engine's tasks.
 fn new_tag() -> u32 {
     let tag = next_tag();
     if Origin::current().is_task_of(tag) {
@@ -187,7 +187,7 @@ impl Engine {
         Self::numbered(config, id, io, None)
     }
 
-    /// `number` is that of a simulated engine within its run.
+    /// `number` identifies a simulated engine within its run.
     pub(super) fn numbered(
         config: EngineConfig,
         id: NodeId,
@@ -223,7 +223,7 @@ impl Engine {
         let head = task.head();
         self.register_weak(head, Arc::downgrade(&task), thread);
         if self.is_down() {
-            // `shut_down` fails all tasks in the registry, but may have read it before this task was entered.
+            // `shut_down` fails all tasks in the registry, but may have read the registry before this task was entered.
             task.fail(shutdown::not_run());
             return;
         }
@@ -260,12 +260,12 @@ impl Engine {
         self.register_weak(task.head(), Arc::downgrade(task), thread);
     }
 
-    /// As [`Engine::register`], for a caller with another kind of reference. It needs no second strong one.
+    /// As [`Engine::register`], for a caller that has no `Arc<dyn Task>`. It saves that caller a second strong reference.
     #[inline]
     pub fn register_weak(&self, head: &TaskHead, task: Weak<dyn Task>, thread: &context::ThreadState) {
         task_registry::enter(self.tag, head.live(), task);
         context::add_child(head);
-        // A drain ends only when this count stands still.
+        // A refused task is not counted, since a drain ends only when this count stops growing.
         if !thread.is_refused_by(self, head.parent) {
             thread.counters.add(crate::runtime::counters::Count::TasksSubmitted, 1);
         }
@@ -334,7 +334,7 @@ impl Engine {
         }
     }
 
-    /// Queues the next attempt of a task. It returns its resources first, so that tasks that wait for them come before it.
+    /// Queues the next attempt of a task. The task's resources are returned first, so that tasks that wait for them start before the retry.
     pub fn retry(self: &Arc<Self>, task: Arc<dyn Task>) {
         if let Some(grant) = task.head().take_own_grant() {
             self.scheduler.finished(grant.id);
@@ -343,13 +343,14 @@ impl Engine {
         self.enqueue(task, None);
     }
 
-    /// Frees the resources of a failed attempt, and then runs `f`. Its `retry_exceptions` may wait for a task that needs them.
+    /// Runs `f` after a failed attempt. If the task has a `retry_exceptions` predicate, the resources of the attempt are freed first, since
+    /// the predicate may wait for a task that needs them.
     pub fn after_attempt<R>(&self, head: &TaskHead, f: impl FnOnce() -> R) -> R {
         let has_predicate = head.options.as_ref().is_some_and(|options| options.retry_exceptions.is_some());
         let grant = if has_predicate { head.take_own_grant() } else { None };
         let Some(grant) = grant else { return f() };
         self.scheduler.finished(grant.id);
-        // A task that its waiter runs has the CPU of that waiter, which `f` must still be able to lend.
+        // If a waiter runs the task, this thread holds the waiter's CPU instead. `f` keeps that CPU, since it must be able to lend it.
         if context::cpu() == context::Cpu::Granted(grant.id) {
             context::with_cpu(context::Cpu::None, f)
         } else {
@@ -357,8 +358,8 @@ impl Engine {
         }
     }
 
-    /// Wakes a worker thread for the work that this thread has submitted. For threads that run no tasks themselves: otherwise the
-    /// monitor finds the work up to a millisecond later.
+    /// Wakes a worker thread for the work that this thread has submitted. This is for threads that run no tasks themselves. Without this
+    /// call, the monitor finds the work up to a millisecond later.
     pub fn rouse(&self) {
         context::hand_over();
         let run_queue = &self.run_queue;
@@ -428,7 +429,7 @@ impl Engine {
         }
     }
 
-    /// The index of the range with the ids of its supervisors. The first engine of a process has the small numbers.
+    /// The index of the id range for this engine's supervisors. The first engine of a process gets the smallest ids.
     #[must_use]
     pub fn supervisor_range(&self) -> u32 {
         self.tag.saturating_sub(1)
@@ -440,7 +441,7 @@ impl Engine {
         (self.config.resources.of(actinic_gcs::resources::CPU).units() as usize).max(1)
     }
 
-    /// Ends all tasks. Tasks that never started get the error `unstarted`. The errors of others say that they may have run in part.
+    /// Ends all tasks. Tasks that never started get the error `unstarted`. Started tasks get an error that says they may have run in part.
     pub fn end_all(&self, reason: &str, unstarted: &TaskError) {
         for task in task_registry::snapshot(self.tag) {
             shutdown::end(task.as_ref(), self, reason, unstarted);

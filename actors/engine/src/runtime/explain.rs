@@ -58,7 +58,7 @@ pub(super) fn explain_task(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: us
     }
 }
 
-/// What a task does or waits for, as the words that follow its name. `None` if it runs here, and waits for nothing.
+/// What a task does or waits for, as the words that follow its name in a message. `None` if the task runs here and waits for nothing.
 pub(super) fn situation(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> Option<String> {
     let head = task.head();
     let situation = match head.state() {
@@ -102,7 +102,7 @@ fn queued(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
         TaskKind::Method(actor) => engine.actors.get(actor).is_some(),
         _ => head.is_kept_here(),
     };
-    // The owner knows why a task for other processes has not started.
+    // If the task runs in another process, its owner has the reason why it has not started.
     if !is_here
         && let Some(cluster) = &engine.config.cluster
         && let Some(why) = cluster.explain(&**task)

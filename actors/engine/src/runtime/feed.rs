@@ -1,4 +1,4 @@
-//! `Feed`: inputs of a map that a thread of their own reads, so that they can block.
+//! `Feed`: reads the inputs of a map on a separate thread, so that the input iterator may block.
 
 use std::{
     cell::RefCell,
@@ -7,7 +7,7 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-/// The inputs that the thread reads ahead of the map.
+/// The maximum number of inputs that the thread reads ahead of the map.
 const AHEAD_MAX: usize = 64;
 
 /// The inputs of a map after `Map::read_in_thread`.
@@ -18,7 +18,7 @@ pub struct Feed<T> {
     thread: Option<JoinHandle<()>>,
 }
 
-/// Tells the map about an input, and by its drop about the end of the inputs.
+/// Notifies the map of each input. Its drop notifies the map of the end of the inputs.
 struct Bell(Box<dyn Fn() + Send>);
 
 impl Bell {
@@ -34,11 +34,11 @@ impl Drop for Bell {
 }
 
 impl<T: Send + 'static> Feed<T> {
-    /// After the drop of the feed, the thread ends with its next input.
+    /// Starts the reading thread. After the feed is dropped, the thread ends when it reads its next input.
     pub fn start(inputs: impl Iterator<Item = T> + Send + 'static, ring: Box<dyn Fn() + Send>) -> Self {
         let (sender, receiver) = mpsc::sync_channel(AHEAD_MAX);
         let read = move || {
-            // In this order, so that the channel is closed before the last ring, also after a panic.
+            // Declared in this order so that the channel is closed before the last ring, even after a panic.
             let bell = Bell(ring);
             let sender = sender;
             for input in inputs {
@@ -62,7 +62,7 @@ impl<T> Iterator for Feed<T> {
 
     fn next(&mut self) -> Option<T> {
         let input = self.first.take().or_else(|| self.inputs.recv().ok());
-        // Otherwise a panic of the inputs would look like their end.
+        // A panic of the input iterator is resumed here. Otherwise it would look like the end of the inputs.
         if input.is_none()
             && let Some(thread) = self.thread.take()
             && let Err(payload) = thread.join()

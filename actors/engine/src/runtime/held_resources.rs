@@ -1,7 +1,7 @@
-//! Tasks that wait for another task while they keep a resource that it needs, such as the only GPU.
+//! Finds tasks that wait for another task while they keep a resource that the other task needs, such as the only GPU.
 //!
 //! An embedded runtime has fixed resources, so the [search for deadlocks](super::wait_chain) ends such a wait. A cluster may get
-//! another node, so there it only [warns](super::long_waits).
+//! another node, so on a cluster the runtime only [warns](super::long_waits).
 
 use actinic_actors_base::{options::SchedulingStrategy, sorted::SortedMap};
 use actinic_gcs::{resources::CPU, Quantity, ResourceSet, TaskId};
@@ -49,7 +49,7 @@ fn holder_of(frame: &Frame) -> Option<Holder> {
     Some(Holder { task: frame.id, owner, resources })
 }
 
-/// What an unstarted task needs besides CPUs. Nothing if its placement group has reserved that.
+/// The resources besides CPUs that an unstarted task needs. Empty if the task's placement group has reserved them.
 fn needs_of(task: &dyn Task) -> ResourceSet {
     let head = task.head();
     if let Some(options) = &head.options
@@ -62,7 +62,7 @@ fn needs_of(task: &dyn Task) -> ResourceSet {
     }
 }
 
-/// The waiting holders of which one must end before this task can start, and the resource.
+/// The waiting holders that block `task`, and the name of the resource that it lacks. One of the holders must end before `task` can start.
 pub(super) fn blocking(engine: &Engine, task: &dyn Task) -> Option<(Vec<TaskId>, String)> {
     let needs = needs_of(task);
     if needs.is_empty() {

@@ -1,6 +1,6 @@
 //! A program that returns delivers its calls to the actors and entities that outlive it, and reports the work that it drops.
 //!
-//! On a cluster, the driver requests the same from each busy worker of its job. All of them wait at the same time.
+//! On a cluster, the driver requests the same from each busy worker of its job. The driver and the workers wait concurrently.
 
 use std::{
     sync::Arc,
@@ -22,7 +22,7 @@ use super::{
     task_registry,
 };
 
-/// The time for which a program that returns waits for its calls to actors and entities that outlive it.
+/// How long a returning program waits for its calls to the actors and entities that outlive it.
 pub const LAST_CALLS_WAIT: Duration = Duration::from_secs(10);
 
 /// The program has dropped its runtime.
@@ -58,7 +58,7 @@ pub fn on_shutdown(engine: &Arc<Engine>) {
     }
 }
 
-/// In a worker: the driver returns. It blocks.
+/// Delivers the last calls of a worker when its driver returns. Blocks meanwhile.
 pub fn on_driver_return(engine: &Arc<Engine>) -> LeftWork {
     let until = Instant::now() + LAST_CALLS_WAIT;
     deliver(engine, lasting_calls(engine), until)
@@ -81,7 +81,7 @@ fn lasting_calls(engine: &Engine) -> Vec<Arc<dyn Task>> {
     let mut calls = task_registry::snapshot(engine.tag);
     calls.retain(|call| {
         let TaskKind::Method(actor) = call.head().kind() else { return false };
-        // A long poll and a stream exist for their reader, and may never end.
+        // Long polls and streams are left out: they serve only their reader, and may never end.
         let is_wanted = is_open(&**call) && !call.has_reply() && call.stream().is_none();
         if !is_wanted {
             return false;
@@ -114,8 +114,8 @@ fn deliver(engine: &Arc<Engine>, mut calls: Vec<Arc<dyn Task>>, until: Instant) 
     LeftWork { lasting: count(&calls), unstarted: count(&unstarted) }
 }
 
-/// Whether the program expects an effect of this task, which has not started. The calls between actors and those of timers never end
-/// in many programs, so they do not count.
+/// Whether `task` has not started although the program expects its effect. Calls from actors and from timers do not count, since many
+/// programs never stop making them.
 fn is_dropped_work(task: &dyn Task, program: TaskId) -> bool {
     let head = task.head();
     let is_expected = match head.kind() {

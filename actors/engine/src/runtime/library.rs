@@ -1,4 +1,4 @@
-//! What libraries need to know of tasks and actors. The module `library` of the public crate exports it.
+//! Information about tasks and actors for libraries. The module `library` of the public crate exports it.
 
 use std::{
     path::Path,
@@ -23,8 +23,8 @@ const LIMIT_OF_ASYNC_CLASSES: usize = 1_000;
 
 /// Whether the current task is interrupted by its program: by a cancel, a time limit, or the end of its actor.
 ///
-/// Unlike `is_cancelled`, it is `false` if the caller has only left or timed out, or has dropped the stream. Use it before you
-/// interrupt code that may not survive that, since any client of a service can leave.
+/// Unlike `is_cancelled`, this returns `false` if the caller has only left or timed out, or has dropped the stream. Any client of a service
+/// can leave, so check this function before you interrupt code that may not survive an interruption.
 #[must_use]
 pub fn must_end() -> bool {
     let Some(task) = context::current_task() else { return false };
@@ -39,10 +39,10 @@ pub fn must_end() -> bool {
     task.local_actor().is_some_and(|actor| actor.is_taken_down())
 }
 
-/// The CPUs of this worker's lease, rounded up. A task of another process arrives without its demand.
+/// The CPUs of this worker's lease, rounded up. They are kept here because a task from another process arrives without its demand.
 static LEASED_CPUS: AtomicU32 = AtomicU32::new(1);
 
-/// A task with so many CPUs has arrived at this worker.
+/// Records that a task with `cpus` CPUs has arrived at this worker.
 pub fn on_leased_task(cpus: u32) {
     LEASED_CPUS.store(cpus, Ordering::Relaxed);
 }
@@ -72,7 +72,7 @@ pub fn num_cpus() -> Option<u32> {
     }
 }
 
-/// The value of `CUDA_VISIBLE_DEVICES` for a process that the current task or actor starts. `None` if it has no real GPU.
+/// The value of `CUDA_VISIBLE_DEVICES` for a process that the current task or actor starts. `None` if the task or actor has no real GPU.
 #[must_use]
 pub fn visible_gpus() -> Option<String> {
     let ids = context::current_gpus();
@@ -87,7 +87,7 @@ pub fn visible_gpus() -> Option<String> {
     }
 }
 
-/// Runs `f` on a thread outside of tasks, so that `gpu_ids` returns these GPUs.
+/// Runs `f` so that `gpu_ids` returns `ids` within it. This is for threads outside of tasks.
 pub fn with_gpus<R>(ids: Vec<u32>, f: impl FnOnce() -> R) -> R {
     context::with_gpus(Some(ids.into()), f)
 }
@@ -151,7 +151,7 @@ impl Call {
         Some(actor)
     }
 
-    /// Whether it has its arguments, and waits for its resources or for those of its actor.
+    /// Whether the task has its arguments, and waits for its own resources or for the resources of its actor.
     #[must_use]
     pub fn waits_for_resources(&self) -> bool {
         let Some(engine) = context::engine_of(self.0.head()) else { return false };
@@ -168,7 +168,7 @@ impl Call {
         self.0.head().mark_withdrawn();
     }
 
-    /// How many calls like this one its actor runs at a time. `None` unless the call runs now, or has a `Reply`.
+    /// How many calls of this kind the actor runs at a time. `None` unless this call is running or has a `Reply`.
     #[must_use]
     pub fn concurrency(&self) -> Option<usize> {
         let call = &self.0;

@@ -24,9 +24,9 @@ use crate::runtime::{context::Frame, task::TaskKind};
 
 /// The maximum time that a worker waits until its node has read the output under the previous name.
 const DRAIN_MAX: Duration = Duration::from_millis(200);
-/// The interval of its checks.
+/// The interval between two checks for unread output.
 const DRAIN_LOOK: Duration = Duration::from_micros(50);
-/// The number of names after which a worker without output stops checking its pipes.
+/// The number of name changes after which a worker that has printed nothing stops checking its pipes.
 const PIPE_CHECKS_MAX: u64 = 4_096;
 
 /// The name without its module path.
@@ -104,7 +104,7 @@ pub(crate) fn begins(frame: &Frame) {
     }
 }
 
-#[inline(never)] // An embedded runtime has no label.
+#[inline(never)] // Kept out of the hot path, since an embedded runtime has no label.
 fn push_label(current_label: &Mutex<CurrentLabel>, frame: &Frame) {
     let kind = frame.task.as_ref().map(|task| task.head().kind());
     let source = match kind {

@@ -1,9 +1,9 @@
 //! Reports waits that may never end, although they form no deadlock.
 //!
 //! An actor keeps its resources until a program ends it, a cluster can get another node, and a timeout can end an `await`. So the
-//! runtime fails none of these waits. It looks at its process at intervals, and warns of what two looks in a row have found:
+//! runtime fails none of these waits. It looks at its process at intervals, and warns if two looks in a row find the same:
 //!
-//! - a task or a called actor that lacks resources, while no task of this process computes with any of them;
+//! - a task or a called actor that lacks resources, while no task of this process computes with any of these resources;
 //! - a stopped actor that still has the same calls;
 //! - a task that waits for the end of an actor, although its caller may keep the handle that the task has dropped.
 
@@ -27,17 +27,17 @@ use super::{
 };
 
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// A look visits each task. The pause after it is at least this many times as long as the look.
+/// A look visits each task, so the pause after a look is at least this many times as long as the look itself.
 const PAUSE_FACTOR: u32 = 1_000;
 
 /// What a look has found.
 #[derive(Default)]
 struct Waits {
-    /// The tasks that lack resources: the least id of each function.
+    /// The tasks that lack resources: for each function, the task with the least id.
     starved: SortedMap<&'static str, TaskId>,
-    /// The stopped actors, with the number of their waiting calls and with their running ones.
+    /// The stopped actors, each with the number of its waiting calls and the ids of its running calls.
     stopped: SortedMap<ActorId, (usize, Vec<TaskId>)>,
-    /// The tasks that wait for the end of an actor of another process, to which this process has no handle.
+    /// The tasks that wait for the end of a remote actor to which this process has no handle.
     watchers: SortedSet<TaskId>,
 }
 
@@ -66,7 +66,7 @@ fn demand_of(head: &TaskHead) -> ResourceSet {
     }
 }
 
-/// The resources that a queued task waits for. For a call or a constructor, those of its actor.
+/// The resources that a queued task waits for. For a call or a constructor, these are the resources of its actor.
 pub(super) fn lacking(engine: &Engine, task: &dyn Task) -> Option<ResourceSet> {
     let head = task.head();
     if head.state() != TaskState::Queued || head.is_inflight() {
@@ -127,7 +127,8 @@ fn starved(engine: &Arc<Engine>, before: &Waits) -> SortedMap<&'static str, Task
         let function = *task.head().function();
         let least = starved.entry(function).or_insert(id);
         *least = id.min(*least);
-        // The libraries show what their own tasks and actors wait for. A chunk of a map has the name of its function.
+        // Libraries report the waits of their own tasks and actors. Both names are checked, since a chunk of a map has the name of
+        // the mapped function.
         let is_of_library = report::is_built_in(function) && report::is_built_in(task.head().name());
         let was_starved = before.starved.get(function) == Some(&id);
         if was_starved && !is_of_library {

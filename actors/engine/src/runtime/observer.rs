@@ -1,10 +1,10 @@
 //! `Observer`: records what the tasks of one engine do, for the [state API](actinic_actors_wire::state).
 //!
-//! Every task is counted under its function, in counters of the thread. An *event* with its start and duration costs about as much as
-//! an empty task, so events have a budget (a token bucket). While the budget is used up, a task reads no clock and takes no lock.
-//! Failures have a budget of their own, so successes never displace them before they are stored.
+//! Every task is counted under its function, in thread-local counters. An *event*, which has the start and duration of a task, costs about
+//! as much as an empty task. So events have a budget (a token bucket). While the budget is used up, a task reads no clock and takes no
+//! lock. Failures have a budget of their own, so successes never displace them before they are stored.
 //!
-//! A timer passes events and counts on in batches and refills the budgets. In an embedded runtime it stops when they are full.
+//! A timer passes events and counts on in batches and refills the budgets. In an embedded runtime, the timer stops once all are full.
 
 pub(super) mod counters;
 mod report;
@@ -51,9 +51,9 @@ use super::{
 /// The default size of the budget, and of the history of an embedded runtime.
 pub const TASK_EVENTS_DEFAULT: usize = 10_000;
 const FLUSH_EVERY: Duration = Duration::from_millis(500);
-/// A budget is full again after so many flushes.
+/// The number of flushes after which an empty budget is full again.
 const REFILLS: i64 = 8;
-/// Inline calls from outside of tasks get one in so many events of the budget.
+/// Inline calls from outside of tasks get `1 / INLINE_SHARE` of the budget.
 const INLINE_SHARE: i64 = 10;
 const FAILURES_MAX: i64 = 1_000;
 const DETAIL_BYTES_MAX: usize = 600;
@@ -98,7 +98,7 @@ impl Budget {
 struct Flushed {
     functions: FunctionCounts,
     metrics: SortedMap<Series, Sample>,
-    /// Empty in a cluster, where the node keeps it.
+    /// Empty in a cluster, where the node keeps the history.
     history: History,
     archive: Option<ArchiveWriter>,
 }
@@ -118,7 +118,7 @@ pub struct Observer {
     flushed: Mutex<Flushed>,
     /// Exports the last spans.
     pub on_job_end: OnceLock<Box<dyn Fn() + Send + Sync>>,
-    /// Large objects, each with the value that lives as long as this process has a reference.
+    /// The large objects. Each row comes with a value that lives as long as this process has a reference to the object.
     objects: Mutex<Vec<(Weak<dyn Any + Send + Sync>, ObjectRow)>>,
 }
 
@@ -127,9 +127,9 @@ pub struct Observer {
 pub enum Ending<'a> {
     Finished,
     Failed(&'a TaskError),
-    /// With this error; another attempt follows.
+    /// The attempt has failed with this error, and another attempt follows.
     Retried(&'a TaskError),
-    /// The task has not ended before its job or host, which this text says.
+    /// The task's job or host has ended before the task. The text says which.
     Abandoned(&'static str),
 }
 
@@ -175,7 +175,7 @@ impl Observer {
         head.set_run_mark(mark);
     }
 
-    /// A call is about to run inline. If such calls have used their share of the events, it gets none.
+    /// A call is about to run inline. It gets no event if inline calls have used up their share of the events.
     pub(super) fn on_inline(&self, head: &TaskHead) {
         if context::current_task().is_some() {
             return;
@@ -194,7 +194,7 @@ impl Observer {
         RunMark::Timed { at_us: now_us(), thread: THREAD.try_with(|thread| *thread).unwrap_or(0) }
     }
 
-    /// A task has closed its results on this thread, or runs again.
+    /// An attempt has ended on this thread: the task has its results, or will run again.
     pub fn on_end(&self, head: &TaskHead, ending: Ending<'_>) {
         let _ = context::with_thread(|thread| {
             match ending {
@@ -213,7 +213,7 @@ impl Observer {
         });
     }
 
-    /// Counts a successful call without an event, and its empty result. Returns `false` if this thread belongs to another engine.
+    /// Counts a successful call that has no event, and the call's empty result. Returns `false` if this thread belongs to another engine.
     pub(super) fn count_unread(&self, head: &TaskHead) -> bool {
         let Some(thread) = context::state() else { return false };
         if !std::ptr::eq(self, &thread.engine().observer) {
@@ -232,10 +232,10 @@ impl Observer {
         self.record(&self.shared_counters.lock(), head, ending);
     }
 
-    /// Inputs of a map have failed, at these positions of a chunk that goes on. Each counts as a failed task.
+    /// Counts each failed input of a map as a failed task. `errors` has the positions of the inputs in `chunk`, which continues to run.
     pub fn on_failed_inputs(&self, chunk: &TaskHead, errors: &[(usize, TaskError)]) {
         for (at, error) in errors {
-            // The tasks that the chunk submits count from zero.
+            // These ids count down from the maximum, since the ids of the tasks that the chunk submits count up from zero.
             let id = chunk.id.attempt(chunk.attempts()).child(u64::MAX - *at as u64);
             let head = TaskHead::new(id, chunk.id, chunk.function(), TaskKind::Function, None, chunk.options.clone());
             self.on_end_elsewhere(&head, Ending::Failed(error));
@@ -310,7 +310,7 @@ impl Observer {
         }
     }
 
-    /// Whether the end of this runtime has caused an error. It also ends the actors that other processes host for it.
+    /// Whether the end of this runtime has caused `error`. That end also ends the actors that other processes host for this runtime.
     fn is_of_shutdown(&self, error: &TaskError) -> bool {
         match error.kind() {
             TaskErrorKind::NoRuntime { .. } => true,
@@ -428,7 +428,7 @@ impl Observer {
         !is_idle
     }
 
-    /// Passes all events and counts to the history: that of the node, or of this runtime.
+    /// Passes all events and counts to the node's history or, without a cluster, to the history of this runtime.
     pub fn flush(&self) {
         let Some(engine) = self.engine.upgrade() else { return };
         let mut flushed = self.flushed.lock();

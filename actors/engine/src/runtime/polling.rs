@@ -1,9 +1,9 @@
 //! Lends the CPU of a task that only polls for an object.
 //!
-//! Such a task holds its CPU between its polls, so a few of them could keep the object's producer from running. A task that computes between
-//! its polls must keep its CPU. The processor time of the thread distinguishes the two.
+//! Such a task holds its CPU between its polls, so a few of them could keep the object's producer from running. A task that computes
+//! between its polls must keep its CPU. The processor time of the thread distinguishes the two.
 //!
-//! Invariant: the loan ends when a polled object is ready or an attempt succeeds, when a later poll finds that the task computes, or with the task.
+//! Invariant: a loan ends when a polled object is ready, an attempt succeeds, a later poll finds that the task computes, or the task ends.
 
 use std::{
     cell::RefCell,
@@ -21,21 +21,21 @@ use super::{
     task::Object,
 };
 
-/// The least time and number of polls for a decision.
+/// The minimum length of a window. A decision needs this time, and at least `POLLS_MIN` polls.
 const WINDOW_MIN: Duration = Duration::from_millis(50);
 const POLLS_MIN: u32 = 3;
 /// A task counts as computing if its processor time exceeds the elapsed time divided by this number.
 const COMPUTING_PART: u32 = 10;
-/// The processor time that a wait with a timeout may need itself.
+/// The processor time that a wait with a timeout may itself use.
 pub const WAIT_COST: Duration = Duration::from_micros(20);
-/// The same for a call to an actor.
+/// The processor time that a call to an actor may itself use.
 const CALL_COST: Duration = Duration::from_micros(100);
 
 /// Consecutive polls of one task.
 struct PollWindow {
     task: Option<TaskId>,
     began: Instant,
-    /// The processor time of the thread at the beginning, and the cost of the polls since.
+    /// The processor time of the thread when the window began, plus the cost of the polls since then.
     excused: Duration,
     polls: u32,
 }
@@ -55,7 +55,7 @@ impl PollWindow {
     }
 }
 
-/// The loan of a CPU while a task polls objects. Only these objects hold it, so dropping them ends the loan, too.
+/// The loan of a CPU while a task polls objects. Only the polled objects hold the loan, so dropping them also ends it.
 struct PollLoan(Mutex<PendingAwait>);
 
 impl Dependent for PollLoan {
@@ -68,7 +68,7 @@ type Registrations = Vec<(Weak<dyn Object>, WaiterKey)>;
 
 thread_local! {
     static WINDOW: RefCell<Option<PollWindow>> = const { RefCell::new(None) };
-    /// The places of this thread's latest [`PollLoan`].
+/// The objects with which this thread's latest [`PollLoan`] is registered.
     static REGISTERED: RefCell<Registrations> = const { RefCell::new(Vec::new()) };
     /// The loan during attempts without an object.
     static ATTEMPTS: RefCell<Option<PendingAwait>> = const { RefCell::new(None) };
@@ -94,7 +94,7 @@ fn count_poll(cost: Duration) -> Option<bool> {
     })
 }
 
-/// A poll for `objects` has failed. It may have needed `cost` of processor time.
+/// A poll for `objects` has failed. The poll may have used up to `cost` of processor time.
 pub fn on_not_ready(objects: &[Arc<dyn Object>], cost: Duration) {
     if let Some(only_polls) = count_poll(cost) {
         let registered = if only_polls { lend_until_ready(objects) } else { Vec::new() };
@@ -102,7 +102,7 @@ pub fn on_not_ready(objects: &[Arc<dyn Object>], cost: Duration) {
     }
 }
 
-/// An attempt has ended that calls an actor, such as a read of a queue with a timeout.
+/// Records the end of an attempt that calls an actor, such as a read of a queue with a timeout.
 pub fn on_attempt(has_succeeded: bool) {
     if has_succeeded {
         let _ = ATTEMPTS.try_with(RefCell::take);

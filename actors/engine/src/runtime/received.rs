@@ -1,6 +1,7 @@
 //! A task from another process or from a log of calls, and its arguments.
 //!
-//! Each received reference is counted once, and released when nothing holds it. This also applies to arguments that are never read, for instance because the task cannot run.
+//! Each received reference is counted once, and released when nothing holds it. This also applies to arguments that are never read, for
+//! instance because the task cannot run.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ pub type Importer = fn(ReceivedArgs<'_>, RunTask) -> Result<ReceivedTask, TaskEr
 /// Decodes a received call of one method and offers it to the actor.
 pub type CallImporter = fn(ReceivedArgs<'_>, Arc<dyn AnyActor>, RunTask) -> Result<ReceivedTask, TaskError>;
 
-/// Decodes a received call that bypasses the mailbox of the actor to which it was sent, and offers it to another actor.
+/// Decodes a received call and offers it to another actor, bypassing the mailbox of the actor to which the call was sent.
 pub type DirectImporter = fn(ReceivedArgs<'_>, ActorId, &RunTask) -> Result<ReceivedTask, TaskError>;
 
 /// A received task.

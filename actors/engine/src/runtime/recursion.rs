@@ -41,7 +41,7 @@ impl Queued {
 
 thread_local! {
     static DEPTH: Cell<u32> = const { Cell::new(0) };
-    /// Has no destructor, so it is usable until the thread has ended.
+/// `ManuallyDrop` leaves this variable without a destructor, so it is usable until the thread has ended.
     static LATER: RefCell<ManuallyDrop<Queued>> = const { RefCell::new(ManuallyDrop::new(Queued::new())) };
 }
 
@@ -89,7 +89,7 @@ fn run_queued() {
     drop(spare);
 }
 
-/// Runs the queued steps that wake waiters. Call it before this thread sleeps, since the thread may wait for one of them.
+/// Runs the queued steps that wake waiters. Call this before the thread sleeps, since its own wake-up may depend on one of these steps.
 pub fn wake_all() {
     if DEPTH.get() > 0 {
         while let Some(step) = LATER.with_borrow_mut(|later| later.wakes.pop_front()) {
@@ -105,7 +105,7 @@ pub fn outside<R>(f: impl FnOnce() -> R) -> R {
         fn drop(&mut self) {
             let Self(depth, queued) = self;
             DEPTH.set(*depth);
-            // `f` leaves steps only if it panics.
+            // Steps that `f` has queued remain only if `f` panics.
             LATER.with_borrow_mut(|later| {
                 std::mem::swap(&mut **later, queued);
                 later.wakes.append(&mut queued.wakes);

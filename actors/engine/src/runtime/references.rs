@@ -1,4 +1,4 @@
-//! References to objects that cross the border of a process.
+//! Object references that are passed between processes.
 //!
 //! An encoded value carries its references beside the bytes: [`OwnedRef`] on the side of the owner, [`BorrowedRef`] on the side of
 //! a borrower. The core worker's reference counter decides how long their objects live. A
@@ -22,7 +22,7 @@ use super::{
 };
 use crate::runtime::task::Object;
 
-/// A value within an encoded one that stays in this process.
+/// A value that is nested in an encoded value, but stays in this process.
 pub struct LocalValue {
     pub type_name: &'static str,
     pub value: Arc<dyn Any + Send + Sync>,
@@ -35,7 +35,7 @@ pub struct OwnedRef {
     pub typed: Arc<dyn Any + Send + Sync>,
 }
 
-/// [`OwnedRef::typed`] of a ready object that has only its encoded value. Each reader gives it a type.
+/// The [`OwnedRef::typed`] of a ready object that has only its encoded value. Each reader chooses the type.
 pub struct Untyped;
 
 /// Called with the value of an object, or its error.
@@ -89,7 +89,7 @@ impl BorrowedRef {
         self.wire
     }
 
-    /// Whether this is the first check for the value without waiting. The first one requests it.
+    /// Whether this is the first non-blocking check for the value. The first check requests the value.
     #[must_use]
     pub fn is_first_look(&self) -> bool {
         let has_looked = self.looked.swap(true, Ordering::AcqRel);
@@ -102,7 +102,7 @@ impl BorrowedRef {
         self.core.upgrade()
     }
 
-    /// Requests the value once, and passes it to `then`; at once if it has arrived already.
+    /// Requests the value once, and passes it to `then`. If the value has already arrived, `then` is called at once.
     pub fn fetch(self: &Arc<Self>, then: OnFetched) {
         let mut fetch = self.fetch.lock();
         match &mut *fetch {

@@ -4,7 +4,7 @@
 //! [`ObjectAccess`] of the core worker brings the object to this machine. A reader gets a view of shared memory, which stays mapped
 //! as long as any part of the view exists. Concurrent readers of a process share one view.
 //!
-//! If all copies of an object are lost, its owner computes it again. [`RemoteObject::latest`] is the new object then.
+//! If all copies of an object are lost, its owner computes it again. [`RemoteObject::latest`] then returns the new object.
 
 use std::{
     any::Any,
@@ -33,13 +33,13 @@ use crate::runtime::{
 /// Called on any thread with the bytes of an object, or its error.
 pub type OnPinned = Box<dyn FnOnce(Result<Bytes, TaskError>) + Send>;
 
-/// Called on any thread with a recovered object, with nothing if a copy of the object exists, or with an error.
+/// Called on any thread with the recovered object, with `None` if a copy of the object still exists, or with an error.
 pub type OnRecovered = Box<dyn FnOnce(Result<Option<WireForm>, TaskError>) + Send>;
 
 /// Called on any thread with the parts of an object, or its error.
 type OnParts = Box<dyn FnOnce(Result<Parts, TaskError>) + Send>;
 
-/// The access of a process to the objects of its node, which the core worker implements.
+/// Gives a process access to the objects of its node. The core worker implements this trait.
 pub trait ObjectAccess: Send + Sync {
     /// The id of the cluster, while this process is connected.
     fn cluster(&self) -> Option<u128>;
@@ -56,16 +56,16 @@ pub trait ObjectAccess: Send + Sync {
     /// This process holds the object no more.
     fn release(&self, locator: &Locator);
 
-    /// Brings the object to this machine, and keeps it in memory as long as the bytes live. `is_argument` if a task needs it to
-    /// start.
+    /// Brings the object to this machine, and keeps it in memory as long as the bytes live. `is_argument` tells whether a task needs the
+    /// object to start.
     fn pin(self: Arc<Self>, locator: &Locator, is_argument: bool, then: OnPinned);
 
-    /// The object could not be pinned. If all copies were lost, its owner computes it again. If the owner was lost, `sender`
-    /// may recover it.
+    /// Recovers an object that could not be pinned. If all copies were lost, the owner computes the object again. If the owner was lost,
+    /// `sender` may recover the object.
     fn recover(&self, locator: &Locator, sender: Option<ProcessId>, then: OnRecovered);
 }
 
-/// The shortest wait for an object. Even one on this node needs a request, which a timeout of zero would never allow.
+/// The shortest wait for an object. Even an object on this node needs a request, so a timeout of zero would always expire.
 const PIN_WAIT_MIN: Duration = Duration::from_millis(5);
 
 pub struct RemoteObject {
@@ -119,7 +119,7 @@ impl RemoteObject {
         self.sender.is_none()
     }
 
-    /// Keeps a value until this process frees the object. Returns false if it keeps one already.
+    /// Keeps a value until this process frees the object. Returns `false` if a value is already kept.
     pub fn keep_until_freed(&self, value: impl FnOnce() -> Box<dyn Any + Send + Sync>) -> bool {
         let mut is_new = false;
         self.kept.get_or_init(|| {
@@ -184,8 +184,8 @@ impl RemoteObject {
         }
     }
 
-    /// Creates a locator for another process. If this process has sealed the object, the other one holds it from now on; otherwise
-    /// it only reads it.
+    /// Creates a locator for the process `to`. If this process has sealed the object, `to` holds the object from now on. Otherwise `to`
+    /// only reads the object.
     #[must_use]
     pub fn pass(&self, to: ProcessId) -> Locator {
         let mut locator = self.locator.clone();
@@ -253,7 +253,7 @@ impl RemoteObject {
         let lost = latest.clone();
         let recovered = Box::new(move |recovered: Result<Option<WireForm>, TaskError>| match recovered {
             Ok(Some(form)) => {
-                // The heir of a lost owner has the same bytes under another locator.
+                // The locator is compared, not the object: the heir of a lost owner has the same bytes under another locator.
                 if matches!(form.latest(), WireForm::Remote(remote) if remote.locator == lost.locator) {
                     then(Err(error));
                     return;

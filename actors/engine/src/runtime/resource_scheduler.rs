@@ -1,7 +1,7 @@
 //! `ResourceScheduler`: the Actix actor that grants the resources of one process to its tasks and actors.
 //!
-//! All decisions are in [`core`]. Ordinary tasks never come here: the scheduler lends CPUs to the [run
-//! queue](crate::runtime::run_queue), and reclaims them when a task with another demand needs them.
+//! All decisions are in [`core`]. Ordinary tasks bypass the scheduler: it lends CPUs to the [run queue](crate::runtime::run_queue), and
+//! reclaims them when a task with any other demand needs them.
 
 pub mod core;
 mod waiting;
@@ -34,7 +34,7 @@ use crate::runtime::{
     task::{Grant, Task, TaskKind, TaskState},
 };
 
-/// Called when a placement group was placed for the first time, or will never be.
+/// Called when a placement group is placed for the first time, or with an error if it will never be placed.
 pub type OnPlaced = Box<dyn FnOnce(Result<(), TaskError>) + Send>;
 
 enum SchedulerEvent {
@@ -110,7 +110,7 @@ impl SchedulerPort {
         self.events.push(SchedulerEvent::Unblocked(grant));
     }
 
-    /// Runs code of an actor on its CPUs. A worker does not lend those of its lease meanwhile, unless the code blocks.
+    /// Runs code of an actor on the actor's CPUs. Meanwhile a worker does not lend the CPUs of its lease, unless the code blocks.
     #[inline]
     pub(crate) fn run_on<R>(&self, cpu: Cpu, code: impl FnOnce() -> R) -> R {
         struct Counted<'a>(&'a SchedulerPort);
@@ -226,7 +226,7 @@ impl SchedulerPort {
         }
     }
 
-    /// Creates a placement group. `on_placed` is called once its bundles are reserved, or if the group is removed before.
+    /// Creates a placement group. `on_placed` is called once the bundles are reserved, or when the group is removed before that.
     ///
     /// # Errors
     /// Why the group can never be placed.
@@ -375,7 +375,7 @@ impl ResourceScheduler {
     pub fn new(engine: Arc<Engine>) -> Self {
         let resources = NodeResources::new(engine.config.resources.clone());
         let _ = engine.scheduler.total.set(resources.clone());
-        // On a cluster, options name the node of the process and not its engine.
+        // On a cluster, task options name the node of the process, so the core gets the node's id instead of the engine's id.
         let id = engine.config.cluster.as_ref().map_or(engine.id, |cluster| cluster.me().node);
         let core = SchedulerCore::new(id, resources);
         Self { engine, core, placed: SortedMap::new(), effects: Vec::new(), began: Instant::now(), is_tick_due: false }
@@ -395,7 +395,7 @@ impl ResourceScheduler {
             SchedulerEvent::Help(task, holder, reply) => {
                 let demand = task.head().options.as_ref().map(|options| options.resources()).unwrap_or_default();
                 let granted = self.core.on_help(|other| Arc::ptr_eq(other, &task), &demand, holder, effects);
-                // The helper has another reference, so no destructor of the user runs here.
+                // The helper holds another reference to the task, so this drop runs no user code.
                 drop(task);
                 let _ = reply.send(granted.map(|(id, gpus)| Grant { id, gpus: gpus.into() }));
             }
@@ -460,7 +460,7 @@ impl ResourceScheduler {
                     let name = head.name().to_owned();
                     let demand = demand.unwrap_or_default();
                     let error = TaskErrorKind::Infeasible { task: name, demand, reason }.into();
-                    // Drops the arguments, which runs user code.
+                    // `fail` runs in a callback, since it drops the arguments, which runs user code.
                     self.engine.call_back("a task's end", move |_| task.fail(error));
                 }
                 SchedulerEffect::Discard(tasks) => {

@@ -1,7 +1,7 @@
 //! `async` tasks that were woken and wait for a CPU.
 //!
-//! The tasks on the CPUs may run until such a task continues, for instance until it cancels them after a timeout. So a task that has
-//! waited for [`WAIT_MAX`] is polled without a free CPU, as a thread continues after a blocking `get`.
+//! The tasks that hold the CPUs may run until a woken task continues, for instance because that task cancels them after a timeout. So a
+//! task that has waited for [`WAIT_MAX`] is polled without a free CPU, just as a thread continues after a blocking `get`.
 //!
 //! Invariant: at most one task runs in this way.
 
@@ -43,7 +43,7 @@ pub(super) struct ResumedTasks {
 }
 
 impl ResumedTasks {
-    /// A task is about to be queued. It drops the result when its poll begins.
+    /// Records a task that is about to be queued. The task drops the returned value when its poll begins.
     pub(super) fn on_woken(&self, task: &Arc<Inflight>) -> Arc<()> {
         let waits = Arc::new(());
         let wake_up = WakeUp { task: Arc::downgrade(task), waits: Arc::downgrade(&waits) };

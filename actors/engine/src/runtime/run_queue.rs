@@ -11,11 +11,11 @@
 //! - **Monitor.** A submission wakes no thread. The monitor usually checks the queues every 100 µs while there is activity. It moves work
 //!   out of slots that have not changed since its last tick, and [wakes or adds](crate::runtime::threads::core) a worker thread if
 //!   work waits. After a while without activity it sleeps, and the next submission wakes it.
-//! - **Search.** A worker that starts a task while others are queued wakes another one, which does the same. So many tasks reach all workers in
-//!   logarithmic time.
+//! - **Search.** A worker that starts a task while other tasks are queued wakes another worker, which does the same. So a large number of
+//!   tasks reaches all workers in logarithmic time.
 //!
 //! A task may be in a queue after its caller has run or cancelled it. This is harmless, since only one thread can claim a task. Such
-//! tasks are removed when they may be half of the queue.
+//! tasks are removed when they may make up half of the queue.
 //!
 //! Invariants:
 //! - free permits + held permits + permits owed to the scheduler = permits lent by the
@@ -89,7 +89,7 @@ impl LifoSlot {
         is_there
     }
 
-    /// Removes the turn at `address`, if it is in the slot. An actor is a turn, and also a task: its own creation.
+    /// Removes the turn at `address`, if it is in the slot. The address alone is ambiguous: an actor is both a turn and its creation task.
     pub fn reclaim_turn(&self, address: *const ()) {
         let mut slot = self.slot.lock();
         if matches!(&*slot, Some(Work::Turn(turn)) if Arc::as_ptr(turn).cast() == address) {
@@ -129,7 +129,7 @@ pub struct RunQueue {
     stealers: RwLock<Vec<WorkerStealer>>,
     sleepers: Mutex<Vec<Sleeper>>,
     parked: AtomicUsize,
-    /// Workers that were woken and have not run since. It orders nothing, so it is not model-checked.
+    /// The number of workers that were woken and have not run since. The counter synchronizes nothing, so it is not model-checked.
     waking: std::sync::atomic::AtomicUsize,
     searching: CachePadded<AtomicUsize>,
     monitor_asleep: CachePadded<AtomicBool>,
@@ -276,8 +276,8 @@ impl RunQueue {
         self.stealers.write().retain(|(other, _)| *other != worker);
     }
 
-    /// The next task for a worker: from its local queue, from the shared queue, or stolen from another worker. The last two
-    /// transfer a batch.
+    /// The next task for a worker: from its local queue, from the shared queue, or stolen from another worker. In the last two cases, a
+    /// batch of tasks moves to the local queue.
     pub fn find_task(&self, worker: usize, own: &Deque<Arc<dyn Task>>) -> Option<Arc<dyn Task>> {
         if let Some(task) = own.pop() {
             return Some(task);
@@ -313,8 +313,8 @@ impl RunQueue {
         }
     }
 
-    /// Callers have run or cancelled `count` tasks that were in the shared queue. Removes tasks that have ended if they may be half
-    /// of it: they keep their results in memory.
+    /// Callers have run or cancelled `count` tasks that were in the shared queue. Removes the ended tasks once they may make up half of
+    /// the queue, since they keep their results in memory.
     pub fn on_helped(&self, count: usize) {
         let helped = self.helped.fetch_add(count, Ordering::Relaxed) + count;
         let queued = self.queue.len();
@@ -330,7 +330,7 @@ impl RunQueue {
                 Steal::Empty => break,
             }
         }
-        // Meanwhile the last task was in no queue, and the monitor may have fallen asleep.
+        // During the loop, the last task was briefly in no queue, and the monitor may have fallen asleep.
         self.announce();
     }
 
@@ -371,7 +371,7 @@ impl RunQueue {
 
     // --- permits ---------------------------------------------------------------------------------------------------
 
-    /// Takes a CPU permit if one is free and none is owed. After a loan, one task comes before the debt.
+    /// Takes a CPU permit if one is free and none is owed. After a loan from the scheduler, one task may start before the debt is paid.
     pub fn take_permit(&self) -> bool {
         let is_deferred = &self.owed.is_deferred;
         let comes_first =
@@ -409,7 +409,7 @@ impl RunQueue {
     /// The scheduler reclaims `count` permits. [`RunQueue::settle`] returns them as they become free.
     pub fn reclaim(&self, count: u32) {
         self.owed.permits.fetch_add(i64::from(count), Ordering::AcqRel);
-        // A write, so that each thread that returns a permit from now on sees the debt. Earlier ones are seen by `settle`.
+        // This write makes the debt visible to each thread that returns a permit later. `settle` finds the permits returned earlier.
         self.permits.fetch_add(0, Ordering::AcqRel);
     }
 
@@ -420,7 +420,7 @@ impl RunQueue {
         taken.is_ok()
     }
 
-    /// Whether the last free permit is kept for the task that comes before the debt.
+    /// Whether the last free permit is kept for the one task that may start before the debt is paid.
     fn keeps_last_permit(&self) -> bool {
         self.owed.is_deferred.load(Ordering::Acquire) && self.free_permits() <= 1 && self.has_tasks()
     }
@@ -479,7 +479,7 @@ impl RunQueue {
         self.parked.load(Ordering::Relaxed)
     }
 
-    /// Announces that the calling worker will sleep. It must search once more, and then park, or poll the connections of `polling`.
+    /// Announces that the calling worker will sleep. The worker must search once more, and then park or poll the connections of `polling`.
     pub fn announce_sleep(&self, worker: usize, polling: Option<&Arc<dyn ClusterPort>>) {
         let place = match polling {
             Some(cluster) => SleepState::Polling(cluster.clone()),
@@ -509,7 +509,7 @@ impl RunQueue {
         }
         let mut sleepers = self.sleepers.lock();
         let Some(last) = sleepers.len().checked_sub(1) else { return false };
-        // Prefers a parked worker: another thread would have to replace one that polls connections.
+        // A parked worker is preferred. If a worker that polls connections were woken, another thread would have to take over the polling.
         let parked = sleepers.iter().rposition(|sleeper| matches!(sleeper.place, SleepState::Parked(_)));
         let sleeper = sleepers.swap_remove(parked.unwrap_or(last));
         self.waking.fetch_add(1, Ordering::Relaxed);
@@ -544,7 +544,7 @@ impl RunQueue {
         fence(Ordering::SeqCst);
         let lifo_slot_used =
             self.lifo_slots.read().iter().filter_map(std::sync::Weak::upgrade).any(|lifo_slot| lifo_slot.has_work());
-        // Tasks in the local queue of a worker count, too: it may be busy with a long task.
+        // Tasks in the local queue of a worker count, too, since that worker may be busy with a long task.
         if lifo_slot_used || self.has_tasks() || self.has_turns() {
             self.monitor_asleep.store(false, Ordering::SeqCst);
             return false;

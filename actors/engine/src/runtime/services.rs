@@ -33,19 +33,19 @@ pub trait Services: Any + Send + Sync {
     fn flush_recipients(&self);
     /// Whether a call of this process to an entity has no answer. It may still wait for its arguments or for a host.
     fn has_entity_calls(&self) -> bool;
-    /// The driver of this process's job is drained. Carries out the step without a wait, and returns whether work is left.
+    /// Carries out a step of the drain that the job's driver runs. Does not wait, and returns whether work is left.
     fn on_drain_step(&self, step: DrainStep) -> bool;
     /// Visits the entities that are in the memory of this process.
     fn each_entity(&self, visit: &mut dyn FnMut(EntityRow));
-    /// The watches of actors that another process owns, and to which this one has no handle.
+    /// The watches of actors that another process owns, and to which this process has no handle.
     fn unheld_watches(&self) -> SortedSet<ObjectId>;
     /// The other processes, if this one is a replica of a service.
     fn replicas(&self) -> Option<&dyn super::wait_chain::Replicas>;
-    /// The engine ends, and its actors are gone. Ends all threads of the services.
+    /// Ends all threads of the services. Called when the engine ends and its actors are gone.
     fn shut_down(&self, until: Instant);
 }
 
-/// The services of an engine, and whether it is drained.
+/// The services of an engine, and the progress of the engine's drain and shutdown.
 #[derive(Default)]
 pub struct ServicePort {
     pub services: OnceLock<Arc<dyn Services>>,
@@ -61,7 +61,7 @@ pub struct ServicePort {
     side_work: Arc<()>,
     /// The Tokio tasks of the program from which a drain accepts work, each with its number of admissions.
     admitted: Mutex<SortedMap<tokio::task::Id, usize>>,
-    /// The [arbiter](super::actor::arbiter) of each class actor has a clone.
+    /// The [arbiter](super::actor::arbiter) of each class actor holds a clone, so the reference count shows whether any arbiter still runs.
     pub(super) arbiters: Arc<()>,
 }
 
@@ -78,7 +78,7 @@ impl ServicePort {
         push_pruned(&mut self.deferred.lock(), call, |all| all.retain(|call| call.strong_count() > 0));
     }
 
-    /// The calls that wait for their reply, and those answered since the last use. The drop of a call can run user code.
+    /// The calls that wait for their reply, and those that were answered since this function last ran. Dropping a call can run user code.
     #[must_use]
     pub fn deferred_calls(&self) -> Vec<Arc<dyn Task>> {
         let mut deferred = self.deferred.lock();
@@ -90,7 +90,7 @@ impl ServicePort {
     /// Whether any call waits for its reply.
     pub(super) fn has_deferred_calls(&self) -> bool {
         loop {
-            // Without the lock, since the drop of a call can run user code.
+            // The call is examined without the lock, since dropping a call can run user code.
             let Some(last) = self.deferred.lock().last().cloned() else { return false };
             if last.upgrade().is_some_and(|call| call.head().state() != TaskState::Done) {
                 return true;
@@ -99,8 +99,8 @@ impl ServicePort {
         }
     }
 
-    /// *Side work* is user code outside of tasks: a callback, or the `Drop` and the futures of an ended actor. A drain waits until the result
-    /// is dropped.
+    /// Begins *side work*: user code outside of tasks, such as a callback, or the `Drop` and the futures of an ended actor. A drain waits
+    /// until the returned guard is dropped.
     #[must_use]
     pub fn begin_side_work(&self) -> impl Send + use<> {
         self.side_work.clone()
@@ -135,7 +135,7 @@ impl ServicePort {
         self.is_ending.load(Ordering::SeqCst)
     }
 
-    /// Whether the shutdown no longer waits for running tasks. Their waits can then fail because of it.
+    /// Whether the shutdown has stopped waiting for running tasks. From then on, the shutdown can make the waits of these tasks fail.
     #[must_use]
     #[inline]
     pub fn is_grace_over(&self) -> bool {
@@ -146,7 +146,7 @@ impl ServicePort {
         self.is_grace_over.store(true, Ordering::SeqCst);
     }
 
-    /// Runs `submit`, unless the shutdown has begun. So its calls never follow calls that the shutdown has dropped.
+    /// Runs `submit`, unless the shutdown has begun. So a call from `submit` never follows a call that the shutdown has dropped.
     pub fn unless_ending<R>(&self, submit: impl FnOnce() -> R) -> Option<R> {
         let _submitting = self.submitting.try_read()?;
         if self.is_ending() {
@@ -155,7 +155,7 @@ impl ServicePort {
         Some(submit())
     }
 
-    /// Waits for [`ServicePort::unless_ending`], but not after `until`.
+    /// Begins the shutdown, and waits for running calls of [`ServicePort::unless_ending`], but not after `until`.
     pub(super) fn begin_shutdown(&self, until: Instant) {
         self.is_ending.store(true, Ordering::SeqCst);
         drop(self.submitting.try_write_until(until));
@@ -167,7 +167,7 @@ impl ServicePort {
     }
 
     /// The end of the present pause of a drain. Actix timers cannot be stopped, so they wait during pauses of growing length.
-    /// The drain can end in one, and work that needs such a timer continues after it.
+    /// The drain can end during a pause. Work that needs such a timer continues after the pause.
     #[must_use]
     pub fn pause_ends(&self) -> Option<Instant> {
         let began = *self.drain_began.get()?;

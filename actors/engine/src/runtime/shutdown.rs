@@ -108,8 +108,8 @@ pub(crate) fn let_running_end(engine: &Engine, until: Instant) {
         sort_latest_first(&mut tasks);
         let mut views: Vec<Unfinished> = tasks.iter().map(|task| look(engine, task)).collect();
         let needless = needless(&views);
-        // All needless tasks are ended before any of them gets its error. Such an error can fail the argument of a call, which would let
-        // later calls start.
+        // All needless tasks are ended before any of them gets its error. Such an error can fail the argument of a call, and the calls
+        // behind that call could then start.
         let mut unstarted = Vec::new();
         let mut others = Vec::new();
         for task in tasks.iter().filter(|task| needless.contains(&task.head().id)) {
@@ -126,12 +126,12 @@ pub(crate) fn let_running_end(engine: &Engine, until: Instant) {
             end_if_unstarted(&**task, Some(engine));
         }
         if running.is_none() {
-            // The unsent calls have ended, so none can follow the withdrawal.
+            // The unsent calls have ended above, so no call can be sent after the withdrawal.
             if let Some(cluster) = &engine.config.cluster {
                 cluster.clone().withdraw_calls();
             }
         }
-        // A task may have started since the look, so that it could not be ended. It gets its time like the others.
+        // A task that has started since the look could not be ended. It gets the same time to end as the other running tasks.
         for (view, task) in views.iter_mut().zip(&tasks) {
             if task.head().has_begun() {
                 view.begun = true;
@@ -143,9 +143,9 @@ pub(crate) fn let_running_end(engine: &Engine, until: Instant) {
     });
 }
 
-/// The order in which to end waiting calls, so that none starts after an earlier one was dropped.
+/// Sorts waiting calls into the order in which to end them, so that no call starts after an earlier call was dropped.
 pub fn sort_latest_first(calls: &mut [Arc<dyn Task>]) {
-    // Cached, since a call can get its number during the sort. Until then it has zero, and is the latest.
+    // The keys are cached, since a call can get its number during the sort. A call without a number has zero, and counts as the latest.
     calls.sort_by_cached_key(|call| Reverse(call.head().sequence.load(Ordering::Relaxed).wrapping_sub(1)));
 }
 
@@ -154,7 +154,7 @@ pub fn end_if_unstarted(task: &dyn Task, engine: Option<&Engine>) {
     if task.head().end_unstarted() {
         task.fail(not_run());
     } else if task.head().state() == TaskState::Done {
-        // No effect on a task that has its results. It may have been suspended when it was ended.
+        // The task may have been suspended when it was ended, so it may lack results. `fail` has no effect if it has them.
         task.fail(interrupted(task.head(), engine, SHUT_DOWN));
     }
 }
@@ -186,22 +186,22 @@ pub fn wait_until(until: Option<Instant>, mut holds: impl FnMut() -> bool) -> bo
 /// Ends a task because the runtime has ended.
 pub fn end(task: &dyn Task, engine: &Engine, reason: &str, unstarted: &TaskError) {
     let head = task.head();
-    // A task that is done has its results, or ended before it started.
+    // If a task is done, it either has its results, so that the error is ignored, or it ended before it started.
     let never_ran = if head.state() == TaskState::Done { true } else { head.end_unstarted() };
     let error = if never_ran { unstarted.clone() } else { interrupted(head, Some(engine), reason) };
     task.fail(error);
 }
 
-/// Ends the wait for an object because the runtime has ended. `engine` is the engine of its task, if that still exists.
+/// Ends the wait for an object because the runtime has ended. `engine` is the engine of the object's task, if that engine still exists.
 ///
 /// # Errors
-/// Unless the object is ready. The error is `without_task` if no task computes it.
+/// If the object is not ready. The error is `without_task` if no task computes the object.
 pub(crate) fn end_wait(
     object: &Arc<dyn Object>,
     engine: Option<&Engine>,
     without_task: TaskError,
 ) -> Result<(), TaskError> {
-    // Read first, since an object that becomes ready can release its task.
+    // The producer is read first, since an object that becomes ready can release its task.
     let producer = object.clone().producer();
     if object.is_ready() {
         return Ok(());
@@ -213,7 +213,7 @@ pub(crate) fn end_wait(
     }
 }
 
-/// The error of a task that has run. One that the shutdown has caused must not say that a retry is safe.
+/// Adjusts the error of a task that has run. If the shutdown has caused the error, the error must not claim that a retry is safe.
 #[must_use]
 pub fn after_run(head: &TaskHead, engine: &Engine, error: TaskError) -> TaskError {
     match error.kind() {
@@ -228,7 +228,7 @@ pub(crate) fn not_run() -> TaskError {
     TaskErrorKind::NoRuntime { hint }.into()
 }
 
-/// The error of a task that had started, and has no known result. `engine` is its engine, if that still exists.
+/// The error of a task that had started, and has no known result. `engine` is the task's engine, if that engine still exists.
 pub(crate) fn interrupted(head: &TaskHead, engine: Option<&Engine>, reason: &str) -> TaskError {
     let name = head.name().to_owned();
     let reason = reason.to_owned();

@@ -1,4 +1,4 @@
-//! `ResultSlot`: the place of one value, which is written once, with the waiters for it.
+//! `ResultSlot`: a cell for one value that is written once, together with the waiters for that value.
 //!
 //! A waiter registers under the slot's lock. The writer stores the value, takes the list under the same lock, and wakes all
 //! registered waiters. So a waiter is either woken, or learns at once that the value is ready.
@@ -40,7 +40,7 @@ pub trait Dependent: Send + Sync {
     fn dependency_failed(self: Arc<Self>, _error: TaskError) {
         self.dependency_ready();
     }
-    /// Whether a thread or a future waits, and not a task that needs the object as an argument.
+    /// Whether the dependent is a waiting thread or future, as opposed to a task that needs the object as an argument.
     fn is_waiting(&self) -> bool {
         false
     }
@@ -63,7 +63,7 @@ impl Waiter {
         match self {
             Self::UntilFailure(signal) if error.is_some() => signal.release(),
             Self::Latch(signal) | Self::UntilFailure(signal) => signal.notify(),
-            // This may fail a task, and with it the next one of a long chain.
+            // The recursion is bounded, since the wake-up may fail a task, which fails the next task of a long chain.
             Self::Dependent(dependent) => match error.cloned() {
                 None => recursion::bounded_wake(|| dependent.dependency_ready()),
                 Some(error) => recursion::bounded_wake(|| dependent.dependency_failed(error)),
@@ -87,7 +87,7 @@ pub struct WaiterKey(usize);
 
 #[derive(Default)]
 struct WaitList {
-    /// Most lists have few waiters, which need no further allocation. They have the lowest keys.
+    /// The waiters with the lowest keys. Most lists have so few waiters that they need no further allocation.
     first: [Option<Waiter>; FIRST],
     others: Option<Box<Slab<Waiter>>>,
 }
@@ -125,7 +125,7 @@ impl Waiters {
 
     fn remove(&self, key: WaiterKey) {
         let waiter = self.0.lock().as_mut().and_then(|list| list.remove(key));
-        // The lock is released before, because dropping a waker runs code of its executor.
+        // The waiter is dropped after the lock is released, because dropping a waker runs code of its executor.
         panics::contain_drop(waiter);
     }
 
@@ -219,7 +219,7 @@ impl<T> ResultSlot<T> {
 
 impl<T> Drop for ResultSlot<T> {
     fn drop(&mut self) {
-        // The last reference may be dropped on any thread, also on one of another library that holds a waker.
+        // A panic is contained, since the last reference may be dropped on any thread, even a thread of another library that holds a waker.
         if std::mem::needs_drop::<T>() {
             panics::contain_drop_by(&mut || self.value = OnceLock::new());
         }
@@ -305,7 +305,7 @@ impl Latch {
         self.wait_unless(deadline, &AtomicBool::new(false)) == Waited::Reached
     }
 
-    /// As [`Latch::wait_until`], but also ends when `stop` is set. The thread that sets it must call [`Latch::wake_up`].
+    /// As [`Latch::wait_until`], but also ends when `stop` is set. The thread that sets `stop` must call [`Latch::wake_up`].
     #[must_use]
     pub fn wait_unless(&self, deadline: Option<Instant>, stop: &AtomicBool) -> Waited {
         let mut count = self.count.lock();

@@ -1,7 +1,7 @@
 //! Starts and ends an engine in this process.
 //!
-//! It starts the threads that are not workers: the Actix system, an arbiter for each system actor, arbiters for users' actors, and
-//! the I/O runtime. If one fails to start, the others end and the error is returned.
+//! This module starts the threads that are not workers: the Actix system, an arbiter for each system actor, arbiters for users' actors,
+//! and the I/O runtime. If one thread fails to start, the others end and the error is returned.
 //!
 //! The control store is in memory unless a folder is named, since opening RocksDB takes longer than the rest of a
 //! start.
@@ -72,7 +72,7 @@ pub enum StartError {
 
 actinic_actors_base::debug_as_sentence!(StartError);
 
-/// Starts the shards of a control store, or the links to them, on an arbiter and for this client.
+/// Starts the shards of a control store, or the links to them. The arguments are the arbiter to use and the id of the client.
 pub type StartShards = Box<dyn FnOnce(&ArbiterHandle, ClientId) -> Vec<Recipient<Ask>> + Send>;
 
 /// An engine that runs in this process. Dropping it shuts it down.
@@ -161,7 +161,8 @@ impl RunningEngine {
     /// Starts an engine without threads, on the current arbiter. A [seat](context::seat) runs its work. `number` differs between the
     /// engines of one simulation.
     ///
-    /// Its control store runs on `control`. Each request blocks until its answer, so that other thread changes no order.
+    /// The engine's control store runs on the thread of `control`. Each request blocks until it is answered, so that thread cannot change
+    /// the order of events.
     #[must_use]
     pub fn start_simulated(
         config: EngineConfig,
@@ -183,7 +184,7 @@ impl RunningEngine {
             io: Mutex::new(None),
             pace: pace::CreationPace::default(),
             messages: MessageSystem::default(),
-            // A shutdown would wait for threads.
+            // `true` makes `shut_down` return at once, since a shutdown would wait for threads that this engine lacks.
             ends: AtomicBool::new(true),
             on_disk: Mutex::new(None),
         })
@@ -216,7 +217,7 @@ impl RunningEngine {
         &self.engine
     }
 
-    /// The arbiter for a message-style actor: a shared one, or with `is_own` a new one.
+    /// The arbiter for a message-style actor: a new one if `is_own` is set, and otherwise a shared one.
     ///
     /// # Errors
     /// If its thread cannot be started, or the engine has ended.
@@ -236,20 +237,20 @@ impl RunningEngine {
         if crate::runtime::dependencies::arm(&self.engine, &creation) {
             self.engine.ready(creation, Some(thread));
         }
-        // The shutdown may have passed the directory before the insertion.
+        // The shutdown may have ended the actors of the directory before this actor was inserted.
         if self.engine.is_down() {
             self.end_actors();
         }
     }
 
-    /// A program has created this actor. Waits if it creates them faster than the runtime starts and ends them.
+    /// A program has created this actor. Waits if the program creates actors faster than the runtime starts and ends them.
     pub fn pace_creator(&self, actor: actinic_gcs::ActorId) {
         if !self.engine.threads.are_simulated {
             self.pace.on_created(|| self.engine.actors.address(actor));
         }
     }
 
-    /// An actor in the directory would keep the engine for ever.
+    /// Ends all actors. An actor that stayed in the directory would keep the engine in memory for ever.
     fn end_actors(&self) {
         for actor in self.engine.actors.all() {
             let name = actor.options().name.clone();
@@ -294,7 +295,7 @@ impl RunningEngine {
             services.shut_down(until.max(Instant::now() + THREADS_GRACE));
         }
         self.engine.shut_down();
-        // Drops and callbacks may have created further ones.
+        // Drops and callbacks may have created further actors.
         self.end_actors();
         self.engine.actors.timers.end_all();
         let until = until.max(Instant::now() + THREADS_GRACE);
@@ -347,7 +348,7 @@ impl Drop for RunningEngine {
 fn run_system(engine: &Arc<Engine>, shards: StartShards, ready: &ReplySender<Started>) {
     let system = System::new();
     system.block_on(async {
-        // Each has its own arbiter, so none waits for another.
+        // Each system actor has its own arbiter, so that none waits for another.
         start_on(&Arbiter::new().handle(), || ResourceScheduler::new(engine.clone()));
         let supervisor = Arbiter::new().handle();
         join(&supervisor, engine);
@@ -377,7 +378,7 @@ fn run_system(engine: &Arc<Engine>, shards: StartShards, ready: &ReplySender<Sta
                 cluster.attach(&engine);
                 let _ = done.send(());
             });
-            // What the program does next may need the engine of the core worker.
+            // The start waits for the attachment, since the program's next action may need the core worker to have its engine.
             let _ = is_done.await;
         }
         let user_actors = Arbiter::new().handle();

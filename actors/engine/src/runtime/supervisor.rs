@@ -3,7 +3,7 @@
 //! It carries out the effects of the core on the actors of this process: restarts with back-off, dead letters, and callbacks about
 //! deaths and failures.
 //!
-//! On a cluster, the children of a supervisor run in other processes. The core has a *proxy* for each, and its effects on a proxy go to
+//! On a cluster, the children of a supervisor run in other processes. The core has a *proxy* for each such child. Effects on a proxy go to
 //! the actor manager as commands. The host of such a child reports each failure, and waits for the command.
 //!
 //! Invariant: no user code runs on the thread of the supervisor, neither callbacks nor the drop of a dead actor's state and
@@ -50,9 +50,10 @@ type OnDeath = Box<dyn FnOnce(Exit) + Send>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SupervisorFailure {
-    /// It has failed its parent. The parent restarts it with all its actors, unless it exceeds its own limit.
+    /// The supervisor has passed the failure to its parent. The parent restarts the supervisor with all its actors, unless the parent
+    /// exceeds its own limit.
     Escalated,
-    /// It is directly below the root and is not restarted. All its actors end.
+    /// The supervisor is directly below the root and is not restarted. All its actors end.
     Ended,
 }
 
@@ -90,7 +91,7 @@ pub struct SupervisorPort {
     restarts: AtomicU64,
 }
 
-/// The id in the core of an actor of this process.
+/// The core's id for an actor of this process.
 fn member_of(actor: ActorId) -> MemberId {
     MemberId(actor.0)
 }
@@ -99,7 +100,7 @@ fn actor_of(member: MemberId) -> ActorId {
     ActorId(member.0)
 }
 
-/// The id in the core of a child in another process. It differs from [`member_of`], because this process can also host the child.
+/// The core's id for a child in another process. The id differs from [`member_of`], because this process can also host the child.
 fn proxy_of(child: ActorId) -> MemberId {
     MemberId(!child.0)
 }
@@ -123,7 +124,7 @@ impl SupervisorPort {
         self.events.push_due(SupervisorEvent::Added(actor, supervisor, spec.into()), due);
     }
 
-    /// A child of a supervisor of this process is created in another process.
+    /// A supervisor of this process has a new child, which is created in another process.
     pub fn added_remote(&self, actor: ActorId, options: &ActorOptions) {
         let supervisor = options.supervisor.map(SupervisorId);
         self.events.push(SupervisorEvent::AddedRemote(actor, supervisor, options.restarts.spec(Role::Alone).into()));
@@ -403,7 +404,7 @@ impl NodeSupervisor {
         }
         if let Err(error) = self.core.add_child(member_of(actor), supervisor, spec).map_err(SupervisionError::from) {
             actinic_actors_base::log!(error, %error, "an actor cannot be supervised with these options and ends");
-            // It ends below the root, so that watchers get the cause.
+            // The actor is added below the root and ends there, so that its watchers get the cause.
             let _ = self.core.add_child(member_of(actor), None, Arc::default());
             self.on_event(SupervisorEvent::CannotStart(actor, error.to_string()));
         }
@@ -586,7 +587,7 @@ fn bury(engine: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exi
     let name = options.name.as_deref().map(|name| (namespace, name));
     let dropping = name.map(|(namespace, name)| (namespace.to_owned(), name.to_owned()));
     engine.actors.on_dropping(dropping.clone());
-    // The control store first: a caller that finds the name free in this process must find it free there, too.
+    // The control store is updated first: a caller that finds the name free in this process must find it free in the store, too.
     let hosted = match engine.managing_worker(cell.id()) {
         Some(cluster) => cluster.hosted_ends(cell.id(), &reason).map(|lease| (cluster.clone(), lease)),
         None => {
@@ -600,7 +601,7 @@ fn bury(engine: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exi
     {
         cluster.end_if_stuck(&cell);
     }
-    // Drops the state and the arguments of waiting calls, which is user code.
+    // A callback drops the state and the arguments of waiting calls, since these drops run user code.
     engine.call_back("drop", move |engine| {
         cell.clone().die(&reason);
         let engine = engine.clone();
@@ -611,8 +612,8 @@ fn bury(engine: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exi
         let report = Box::new(move || {
             engine.actors.on_dropped(dropping);
             if let Some((cluster, lease)) = hosted {
-                // All calls are answered by now. Callers that learned of the end earlier would report them as lost. After the
-                // report, the worker can end.
+                // The end is reported only now, when all calls are answered. If callers learned of the end earlier, they would report
+                // their calls as lost. After this report, the worker can end.
                 cluster.hosted_down(id, lease, &reason, exit);
             }
         });

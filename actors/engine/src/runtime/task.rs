@@ -21,12 +21,12 @@ use crate::runtime::{
     RemoteObject, WireForm,
 };
 
-/// Attempts of one recovery have numbers from a range of their own, so that the children of each attempt have new ids.
+/// Each recovery has its own range of attempt numbers, so that the children of each attempt have new ids.
 pub const ATTEMPTS_OF_RECOVERY: u32 = 1 << 16;
 /// Each heir has its own range of attempts, so that the children of each attempt have new ids.
 pub const ATTEMPTS_OF_HEIR: u32 = 1 << 10;
 
-/// The number of runs before the attempt with this number. Each range counts as one.
+/// The number of runs before the attempt with this number. Each earlier range of a recovery or an heir counts as one run.
 #[must_use]
 pub fn runs_before(attempt: u32) -> u32 {
     let recoveries = attempt / ATTEMPTS_OF_RECOVERY;
@@ -54,7 +54,7 @@ pub trait TaskEncoder {
     }
 }
 
-/// The running calls of an actor that a waiting one waits for.
+/// The running calls of an actor that a waiting call waits for.
 #[derive(Debug)]
 pub enum CallsBefore {
     /// Each of them must end.
@@ -69,7 +69,7 @@ pub type SendCredit = Arc<dyn Fn(StreamCredit) + Send + Sync>;
 /// Sends the item with this index to the owner of a streaming task, with the digest of a repeatable stream.
 pub type SendItem = Arc<dyn Fn(u32, Arc<dyn Object>, Option<u64>) -> Result<(), TaskError> + Send + Sync>;
 
-/// The stream of a task that runs in another process than its consumer.
+/// The stream of a task that does not run in the process of its consumer.
 pub trait RemoteStream {
     /// At the owner: an attempt of the task was sent to a worker.
     fn on_sent(&self, send: SendCredit);
@@ -102,22 +102,23 @@ pub trait Task: std::any::Any + Send + Sync {
     /// Stores `error` in all results of a task that continues to run.
     fn fail_results(&self, _error: TaskError) {}
 
-    /// A call to another process gets no answer. It fails, unless it has another way to its actor.
+    /// Called when a call to another process gets no answer. The call fails, unless it has another route to its actor.
     fn on_unanswered(self: Arc<Self>, error: TaskError) {
         self.fail(error);
     }
 
-    /// The actor to which a call is sent in place of its own.
+    /// The actor to which the call is sent in place of its original actor.
     fn forwarded_to(&self) -> Option<ActorId> {
         None
     }
 
-    /// How often a call may run again after a crash of its actor: by the option of its method, or else of its actor.
+    /// How often a call may run again after a crash of its actor. The option of the method applies, or else the option of the actor.
     fn max_task_retries(&self) -> u32 {
         0
     }
 
-    /// Whether this call can change an actor of this process that saves each change. It must then never run on that saved state.
+    /// Whether this call can change the state of a local actor that saves each change. Such a call must never run on a saved state that
+    /// already contains its change.
     fn is_saved_change(&self) -> bool {
         false
     }
@@ -125,7 +126,7 @@ pub trait Task: std::any::Any + Send + Sync {
     /// For the constructor of an actor: enters the unlisted calls of that actor into the registry.
     fn list_calls(&self) {}
 
-    /// The actor of the method that has made this call, if the call becomes its child only when a thread waits for it.
+    /// The actor that has made this call, if the call becomes a child of the calling method only when a thread waits for the call.
     fn unlinked_caller(&self) -> Option<Arc<dyn AnyActor>> {
         None
     }
@@ -142,7 +143,7 @@ pub trait Task: std::any::Any + Send + Sync {
     /// Runs the task on this thread if it has not started and may run here. Returns `false` if the caller must wait.
     fn help(self: Arc<Self>, engine: &Arc<Engine>) -> bool;
 
-    /// The running calls that this one waits for, if it is a call of an actor.
+    /// The running calls that this task waits for, if it is a call of an actor.
     fn calls_before(&self) -> CallsBefore {
         CallsBefore::Each(Vec::new())
     }
@@ -153,7 +154,7 @@ pub trait Task: std::any::Any + Send + Sync {
         false
     }
 
-    /// The actor of this process of which this is a call or the constructor, also after its death. `None` for some calls of entities.
+    /// The local actor to which this call or constructor belongs, even after the actor's death. `None` for some calls of entities.
     fn local_actor(&self) -> Option<Arc<dyn AnyActor>> {
         None
     }
@@ -172,7 +173,7 @@ pub trait Task: std::any::Any + Send + Sync {
     fn nudge(self: Arc<Self>) {}
 
     /// Whether the call, once started, runs to its end although its caller has ended. `_has_left` is `true` if the caller has left, and
-    /// `false` if the program has cancelled it.
+    /// `false` if the program has cancelled the caller.
     fn outlasts_caller(&self, _has_left: bool) -> bool {
         false
     }
@@ -185,7 +186,7 @@ pub trait Task: std::any::Any + Send + Sync {
         false
     }
 
-    /// Whether it is a call of this process to a durable entity. Unlike a stored message, it is lost in a shutdown.
+    /// Whether it is a call from this process to a durable entity. Unlike a stored message, such a call is lost in a shutdown.
     fn is_durable_call(&self) -> bool {
         false
     }
@@ -195,13 +196,13 @@ pub trait Task: std::any::Any + Send + Sync {
         false
     }
 
-    /// Whether `async` code computes the results. The items of an iterator come from synchronous code. A call of a remote actor counts
-    /// only if other calls can run beside it.
+    /// Whether `async` code computes the results. The items of an iterator come from synchronous code. A call to a remote actor counts as
+    /// `async` only if other calls can run beside it.
     fn is_async(&self) -> bool {
         false
     }
 
-    /// Whether it is a call of a remote actor, beside which no other call runs.
+    /// Whether it is a call to a remote actor, and no other call of that actor runs beside it.
     fn is_exclusive(&self) -> bool {
         false
     }
@@ -252,7 +253,7 @@ pub trait Object: Send + Sync {
     fn unregister(&self, key: WaiterKey);
     /// The task that computes the object. `None` for a `put`.
     fn producer(self: Arc<Self>) -> Option<Arc<dyn Task>>;
-    /// Cancels the children of a producer that has ended, and that the object no longer keeps.
+    /// Cancels the children of the producer, if the producer has ended and the object no longer holds it.
     fn cancel_children(&self) {}
     /// The value in its wire form, or the error. `None` if the object is not ready, or cannot leave this process.
     fn encoded(&self) -> Option<Result<WireForm, TaskError>> {
@@ -266,7 +267,8 @@ pub trait Object: Send + Sync {
     fn remote(&self) -> Option<Arc<RemoteObject>> {
         None
     }
-    /// The place for the hash of its fingerprint, unless the object always has its producer. Zero until the hash is known.
+    /// The cell for the hash of the object's fingerprint, which is zero until the hash is known. `None` if the object always keeps its
+    /// producer.
     fn kept_hash(&self) -> Option<&AtomicU64> {
         None
     }

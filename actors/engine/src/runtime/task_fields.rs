@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::{actor::inflight::Inflight, task::Task, task_registry::Children};
 
-/// No transition of the state depends on these, so they are not model-checked.
+/// The fields that an ordinary task lacks. No state transition depends on them, so they are not model-checked.
 #[derive(Default)]
 pub(crate) struct RareTaskFields {
     pub dependencies: Option<Box<[ObjectId]>>,
@@ -37,10 +37,10 @@ pub(crate) struct RarestTaskFields {
     pub trace: Option<Box<TraceContext>>,
     pub(crate) span: Mutex<Option<tracing::Span>>,
     pub group: OnceBox<GroupContext>,
-    /// A copy for the results, which outlive the task.
+    /// A copy of the task's children. The results keep this copy, since they outlive the task.
     pub(crate) final_children: OnceBox<Arc<Children>>,
     pub(crate) stand_in: Mutex<Option<Weak<dyn Task>>>,
-    /// The attempts that the planned end of a node has ended.
+    /// The number of attempts that were lost by the planned end of a node.
     pub(crate) evictions: AtomicU32,
 }
 
@@ -56,7 +56,7 @@ impl Grant {
     /// The number of a grant that the scheduler of another process has made.
     pub const ELSEWHERE: u64 = u64::MAX;
 
-    /// The grant of a task that runs beside others of its worker and takes no CPU permit.
+    /// The grant of a task that runs beside other tasks of its worker and takes no CPU permit.
     #[must_use]
     pub fn beside_others() -> Arc<Self> {
         Arc::new(Self { id: Self::ELSEWHERE, gpus: Arc::from([]) })
@@ -78,11 +78,11 @@ pub enum TaskKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunMark {
     NotStarted,
-    /// It has started, and gets no event.
+    /// The attempt has started, and gets no event.
     Untimed,
-    /// Another process reports it.
+    /// Another process reports the attempt.
     Elsewhere,
-    /// It has started at this Unix time. Twelve bits of the thread's number are kept.
+    /// The attempt has started at this Unix time. Twelve bits of the thread's number are kept.
     Timed {
         at_us: u64,
         thread: u16,

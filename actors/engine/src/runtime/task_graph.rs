@@ -29,7 +29,8 @@ pub struct TaskNode {
     pub takes: Vec<String>,
     /// The actor, for a method or a constructor.
     pub actor: Option<String>,
-    /// The number of the call to its actor. The stateful edge comes from the previous number; the constructor has 0.
+    /// The number of this call among its actor's calls; the constructor has 0. The stateful edge comes from the call with the previous
+    /// number.
     pub sequence: Option<u64>,
     /// The state of the task. In the graph of a whole run, its last recorded state.
     pub state: String,

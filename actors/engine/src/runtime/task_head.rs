@@ -80,9 +80,9 @@ enum Flag {
     Inflight = 1 << 3,
     /// It must run in this process.
     KeptHere = 1 << 4,
-    /// It was at a worker that has ended, so it may be the cause.
+    /// The task was at a worker that has ended, so the task may have caused that end.
     Suspect = 1 << 5,
-    /// Its parent has submitted it after a cancel, or after the drop of its stream.
+    /// The parent submitted the task after the parent was cancelled, or after the parent's stream was dropped.
     Cleanup = 1 << 6,
     /// Its arguments remain after its end.
     KeepsArgs = 1 << 7,
@@ -113,7 +113,7 @@ pub struct TaskHead {
     function: FunctionName,
     /// The options, if they differ from the default.
     pub options: Option<Arc<TaskOptions>>,
-    /// For a method: its number among the actor's calls, from 1. The stateful edge comes from the previous one.
+    /// For a method: its number among the actor's calls, from 1. The stateful edge comes from the previous call.
     pub sequence: AtomicU64,
     state: AtomicU8,
     /// The variant of the [`RunMark`].
@@ -143,7 +143,7 @@ actinic_actors_base::thread_safe!(TaskHead {
 pub type FunctionName = &'static &'static str;
 
 impl TaskHead {
-    /// The name for display: that of this call if it has one, otherwise that of the function.
+    /// The name for display: the name given to this call, if any, and otherwise the name of the function.
     #[must_use]
     pub fn name(&self) -> &str {
         self.options.as_ref().and_then(|options| options.name.as_deref()).unwrap_or(self.function)
@@ -266,7 +266,7 @@ impl TaskHead {
         self.rarest()?.span.lock().take()
     }
 
-    /// Whether it is a call without an event, to which nothing but its start has happened.
+    /// Whether it is a call that has no event and has only been started: it was not cancelled, watched or otherwise flagged.
     #[inline]
     pub(super) fn is_untouched_call(&self) -> bool {
         self.flags.load(Ordering::Relaxed) == Flag::Method as u16 && self.run_mark() == RunMark::Untimed
@@ -329,14 +329,15 @@ impl TaskHead {
         self.flags.load(Ordering::SeqCst) & flag as u16 != 0
     }
 
-    /// The place of the running future; `None` implies that there is none. A future may have no waker, so it stays here until the task ends.
+    /// The slot of the running future; `None` implies that there is no future. A future may have no waker that keeps it alive, so the slot
+    /// holds it until the task ends.
     #[must_use]
     #[inline]
     pub fn future(&self) -> Option<&parking_lot::Mutex<Option<Arc<Inflight>>>> {
         self.rare.get().map(|rare| &rare.inflight)
     }
 
-    /// As [`TaskHead::future`]. Its lock orders a cancel and a new future.
+    /// As [`TaskHead::future`], but allocates the slot if it is missing. The slot's lock orders a cancel and a new future.
     #[must_use]
     pub fn future_or_default(&self) -> &parking_lot::Mutex<Option<Arc<Inflight>>> {
         &self.rare_or_default().inflight
@@ -400,7 +401,8 @@ impl TaskHead {
         self.exchange(TaskState::Waiting, TaskState::Queued)
     }
 
-    /// A mailbox of the engine with this number has accepted the call, which no other thread can reach yet.
+    /// Queues the call without a registry entry. A mailbox of the engine with this number has accepted the call, and no other thread can
+    /// reach the call yet.
     #[inline]
     pub(super) fn queue_unlisted(&self, engine: u32, sequence: u64) {
         self.live.set_unlisted(engine);
@@ -408,12 +410,12 @@ impl TaskHead {
         self.state.store(TaskState::Queued as u8, Ordering::Release);
     }
 
-    /// Returns the claim, because the task has not started.
+    /// Gives up the claim on a task that has not started.
     pub fn unclaim(&self) {
         self.state.store(TaskState::Queued as u8, Ordering::Release);
     }
 
-    /// As [`TaskHead::unclaim`]. Returns `false` if the task was cancelled meanwhile; this call has ended it then.
+    /// As [`TaskHead::unclaim`]. If the task was cancelled meanwhile, ends the task and returns `false`.
     #[must_use]
     pub fn put_back(&self) -> bool {
         self.return_to(TaskState::Queued)
@@ -439,8 +441,8 @@ impl TaskHead {
         !has_ended_it
     }
 
-    /// The task was lost with its worker, together with others, and may run again. This does not count for `max_retries`, since
-    /// another one may have ended the worker. From now on the task runs alone at its worker.
+    /// The task was lost with its worker, together with other tasks, and may run again. The loss does not count for `max_retries`, since
+    /// another task may have ended the worker. From now on the task runs alone at its worker.
     pub fn mark_suspect(&self) {
         self.set(Flag::Suspect);
         self.mark_requeued();
@@ -458,7 +460,7 @@ impl TaskHead {
         self.has(Flag::Suspect)
     }
 
-    /// Its parent was interrupted before it submitted this task, and may still wait for it.
+    /// Marks a task that its parent has submitted after being interrupted. The parent may still wait for such a task.
     pub fn mark_cleanup(&self) {
         self.set(Flag::Cleanup);
     }
@@ -468,7 +470,7 @@ impl TaskHead {
         self.has(Flag::Cleanup)
     }
 
-    /// Makes the error of the cancel that follows the task's result, whatever its function returns.
+    /// Makes the coming cancel decide the task's result: the task ends with the cancel's error, whatever its function returns.
     pub fn overrule(&self) {
         self.set(Flag::Overruled);
     }
@@ -479,7 +481,7 @@ impl TaskHead {
         self.has(Flag::Overruled)
     }
 
-    /// The cancel that follows may end the process of the task.
+    /// Allows the coming cancel to end the process of the task.
     pub fn mark_forced(&self) {
         self.set(Flag::Forced);
     }
@@ -523,7 +525,7 @@ impl TaskHead {
         self.has(Flag::SharesArgs)
     }
 
-    /// Makes this an *essential* call: a full mailbox neither refuses nor drops it. No caller would notice its error.
+    /// Makes this an *essential* call: a full mailbox neither refuses nor drops the call, since no caller would notice the error.
     pub fn mark_essential(&self) {
         self.set(Flag::Essential);
     }
@@ -543,7 +545,7 @@ impl TaskHead {
         NonZeroU64::new(rare.call_hash.load(Ordering::Acquire))
     }
 
-    /// The task that does the work of this one, which ends after it.
+    /// The task that does the work of this task. This task ends after its stand-in.
     #[must_use]
     pub fn stand_in(&self) -> Option<Arc<dyn Task>> {
         let rarest = self.rarest()?;
@@ -613,7 +615,7 @@ impl TaskHead {
         self.state.store(TaskState::Queued as u8, Ordering::Release);
     }
 
-    /// The poll of an `async` task returned `Pending`. Returns `false` if the task was woken meanwhile, so that it is queued again.
+    /// The poll of an `async` task returned `Pending`. Returns `false` if the task was woken meanwhile, and must be queued again.
     #[must_use]
     pub fn suspend(&self) -> bool {
         if self.exchange(TaskState::Running, TaskState::Suspended) {
@@ -632,7 +634,7 @@ impl TaskHead {
                 TaskState::Suspended => TaskState::Queued,
                 TaskState::Running => TaskState::Notified,
                 TaskState::Done => return false,
-                // Another poll follows. The write makes what the caller has written before visible to it.
+                // Another poll follows anyway. Writing the unchanged state makes the caller's earlier writes visible to that poll.
                 TaskState::Waiting | TaskState::Queued | TaskState::Notified => state,
             };
             match self.state.compare_exchange(state as u8, woken as u8, Ordering::AcqRel, Ordering::Acquire) {
@@ -642,7 +644,7 @@ impl TaskHead {
         }
     }
 
-    /// Ends the task. Returns `true` for the call that does so.
+    /// Ends the task. Returns `true` unless the task had already ended.
     #[inline]
     pub fn finish(&self) -> bool {
         let former = self.state.swap(TaskState::Done as u8, Ordering::AcqRel);
@@ -667,12 +669,12 @@ impl TaskHead {
         self.exchange(TaskState::Queued, TaskState::Done)
     }
 
-    /// The caller has left. A cancel of this task now spares the changes that it has started.
+    /// Records that the caller has left. A later cancel of this task does not interrupt the state changes that the task has started.
     pub fn mark_withdrawn(&self) {
         self.set(Flag::Withdrawn);
     }
 
-    /// The call must not start, but runs on if it has. Returns whether this has ended it, since it lacks arguments.
+    /// Keeps the call from starting; a started call continues. A call that still lacks arguments ends at once, and `true` is returned.
     #[must_use]
     pub fn withdraw(&self) -> bool {
         self.set(Flag::Withdrawn);
@@ -697,7 +699,7 @@ impl TaskHead {
         }
         let ended = self.end_waiting_or_queued();
         if ended {
-            // Returns a grant that arrives only now.
+            // The cancel flag ensures that a grant that arrives later is returned.
             self.request_cancel();
         }
         // The task may have started and been put back between the two checks.
@@ -758,10 +760,10 @@ impl TaskHead {
         self.set(Flag::AttemptsSet);
     }
 
-    /// The id from which those of the children and objects of the current attempt derive.
+    /// The id from which the ids of the current attempt's children and objects derive.
     ///
-    /// Both the owner of a call and the actor's process can run it again, and neither knows the attempts of the other one. So the
-    /// attempts that follow in this process have numbers of their own.
+    /// Both the owner of a call and the actor's process can run the call again, and neither sees the attempts of the other. So further
+    /// attempts in this process have numbers of their own.
     #[must_use]
     #[inline]
     pub fn seed(&self) -> TaskId {
@@ -821,7 +823,7 @@ impl TaskHead {
         Some(kept.clone())
     }
 
-    /// Creates the list if there is none. Its lock orders a cancel and a new child.
+    /// The list of children, which is created if it is missing. The list's lock orders a cancel and a new child.
     pub(super) fn children_or_default(&self) -> &Children {
         &self.rare_or_default().children
     }

@@ -1,14 +1,14 @@
-//! The registry of living tasks and `put` objects: those with references.
+//! The registry of living tasks and `put` objects. A task or object lives while it has references.
 //!
-//! It consists of weak references, from which the task graph, `explain` and recursive `cancel` are answered. An entry is created
+//! The registry consists of weak references, which serve the task graph, `explain` and recursive `cancel`. An entry is created
 //! when a task is submitted, and removed when its last reference is dropped. Most calls to actors of this process are *unlisted*: their
 //! mailbox has them, and they get an entry only on demand (`actor/cell/post.rs`).
 //!
 //! The registry is sharded. Each thread uses a few shards in turn, so it rarely contends with the worker that drops its recent
 //! tasks.
 //!
-//! The memory of a task is freed with its entry. While tasks are being submitted, a shard passes it back to the submitting thread.
-//! Otherwise that thread and the worker would wait for one lock in the `malloc` of glibc.
+//! The memory of a task is freed with its entry. While tasks are being submitted, a shard passes that memory back to the submitting thread,
+//! which frees it. Otherwise that thread and the worker would contend for one lock in the `malloc` of glibc.
 //!
 //! Invariant: an entry is removed by the drop of the task that it refers to.
 
@@ -33,9 +33,9 @@ const SHARDS: usize = 128;
 const ROUND: usize = 8;
 /// The number of entries in a shard before the thread uses the next one.
 const STAY: usize = 64;
-/// The dropped tasks that a shard keeps for its submitting thread.
+/// The maximum number of dropped tasks that a shard keeps for its submitting thread.
 const SPENT_MAX: usize = 4 * STAY;
-/// The slots that an empty shard keeps.
+/// The maximum number of slots that an empty shard keeps.
 const IDLE_SLOTS_MAX: usize = 256;
 const NONE: u64 = u64::MAX;
 /// A [`LiveKey`] has the key within its shard in the lowest bits, then the shard, and then the engine's number.
@@ -54,7 +54,7 @@ struct Entry {
 #[derive(Default)]
 struct Shard {
     entries: Slab<Entry>,
-    /// The memory of dropped tasks. Each new entry frees one. `None` if there was no new entry since [`release_spent`].
+    /// The memory of dropped tasks. Each new entry frees one such task. `None` if there was no new entry since [`release_spent`].
     spent: Option<Vec<Weak<dyn Task>>>,
 }
 
@@ -111,7 +111,7 @@ impl LiveKey {
         self.0.load(Ordering::Acquire) & PLACE_MASK == PLACE_MASK
     }
 
-    /// Whether the task is registered with another engine than the one with the number `engine`. It takes no lock.
+    /// Whether the task is registered with an engine other than `engine`. This takes no lock.
     #[inline]
     pub(super) fn is_foreign_to(&self, engine: u32) -> bool {
         let packed = self.0.load(Ordering::Relaxed);
@@ -167,8 +167,8 @@ impl Children {
         self.0.lock().extend(earlier);
     }
 
-    /// The latest children, as far as they are alive. Tasks of other parents can be among them. Drop the tasks without a lock: this
-    /// can run user code.
+    /// The latest children that are still alive. Tasks of other parents can be among them. Drop the tasks without holding a lock, since
+    /// the drop can run user code.
     #[must_use]
     pub fn latest(&self) -> Vec<Arc<dyn Task>> {
         let latest: Vec<u64> = self.0.lock().iter().rev().take(LATEST_CHILDREN).copied().collect();
@@ -247,7 +247,7 @@ fn insert(engine: u32, task: Weak<dyn Task>, set_key: impl FnOnce(u64) -> bool) 
     drop(shard);
 }
 
-/// Frees the memory of all dropped tasks. An engine calls it when it becomes idle.
+/// Frees the memory of all dropped tasks. An engine calls this function when it becomes idle.
 pub(crate) fn release_spent() {
     for shard in LIVE.iter() {
         let mut shard = shard.lock();
@@ -261,7 +261,7 @@ pub(crate) fn release_spent() {
 /// All living tasks of the engine with the number `engine`.
 #[must_use]
 pub fn snapshot(engine: u32) -> Vec<Arc<dyn Task>> {
-    // Each actor is listed, as its constructor.
+    // Each actor is listed through its constructor, which lists the actor's calls.
     for task in listed(engine) {
         task.list_calls();
     }
@@ -287,7 +287,7 @@ pub(super) fn listed(engine: u32) -> Vec<Arc<dyn Task>> {
 
 /// Whether the engine has an unfinished task that is neither among `tasks` nor one of their descendants.
 pub fn has_work_beside(engine: u32, tasks: &[Arc<dyn Task>]) -> bool {
-    // Listed first, so that a later child does not count as other work.
+    // The snapshot is taken first, so that a child that is submitted later does not count as other work.
     let all = snapshot(engine);
     let mut family = SortedSet::new();
     let mut parents = tasks.to_vec();

@@ -1,4 +1,4 @@
-//! Threads that tasks start, and threads that descend from the one that has started an engine.
+//! Recognises threads that tasks start, and threads that descend from the thread that has started an engine.
 //!
 //! A task may use threads of its own, such as a thread pool, and wait until they have ended. If one of them waits for an object, the
 //! CPU of the task must be available to others, or the tasks that produce the object may never run.
@@ -10,8 +10,8 @@
 //! The thread that starts an engine gets a timer slack up to 10 µs below the default. So in a process with several engines, the workers
 //! of a web server find the engine of their own test.
 //!
-//! Each thread of a task lends a CPU while it waits, even if others are free. The runtime does not know which tasks wait for the thread,
-//! and such a task may take the last free CPU later. So one task more than there are CPUs can run for each waiting thread.
+//! Each thread of a task lends a CPU while it waits, even if other CPUs are free. The runtime cannot tell which tasks wait for the thread,
+//! and such a task may take the last free CPU later. So each waiting thread can add one running task beyond the number of CPUs.
 
 use std::cell::Cell;
 
@@ -74,7 +74,7 @@ impl Origin {
     }
 }
 
-/// This thread has started the engine with this tag. The mark of a task stays, and so does a slack that the program has set.
+/// Marks this thread as the one that has started the engine with this tag. A task's mark, or a slack that the program has set, is kept.
 pub fn mark_program(tag: u32) {
     let replaceable = DEFAULT_NS - ENGINES..=DEFAULT_NS;
     if os::slack().is_some_and(|slack| replaceable.contains(&slack)) {
@@ -87,7 +87,7 @@ thread_local! {
     static MARK: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Threads that this thread starts from now on are started by a task of the engine with this tag.
+/// Marks this thread, so that the threads that it starts from now on count as started by a task of the engine with this tag.
 pub fn mark_thread(tag: u32) {
     os::set_slack(slack_of(tag));
     MARK.set(tag);

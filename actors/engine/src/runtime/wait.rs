@@ -1,10 +1,10 @@
-//! The one wait of a task for objects. It ends when they are ready, at its deadline, in a deadlock, or by an *interruption*.
+//! The wait of a task for objects. The wait ends when the objects are ready, at its deadline, in a deadlock, or by an *interruption*.
 //!
-//! A task is interrupted if it is cancelled, its stream is dropped, or its actor is killed or restarted. It can then wait only for
-//! what it submits afterwards, to clean up. A method of an ended life cannot wait at all, since it keeps the resources of its actor.
+//! A task is interrupted if it is cancelled, its stream is dropped, or its actor is killed or restarted. The task can then wait only for
+//! the work that it submits afterwards to clean up. A method of an ended life cannot wait at all, since it keeps its actor's resources.
 //!
-//! Invariant: a task checks for an interruption after it has entered the [wait graph](super::wait_graph), and [`interrupt`] follows
-//! the change that causes one. So no interruption is missed.
+//! Invariant: a task checks for an interruption after it has entered the [wait graph](super::wait_graph), and [`interrupt`] is called
+//! after each change that interrupts a task. So no interruption is missed.
 
 use std::{
     cell::Cell,
@@ -36,11 +36,11 @@ use super::{
 pub enum WaitKind {
     /// A thread needs all objects.
     Get,
-    /// A thread needs some of them.
+    /// A thread needs some of the objects.
     Some,
-    /// A thread needs the next of many. Only one of them is listed.
+    /// A thread needs the next of many objects. Only one of them is listed.
     Next,
-    /// A future needs one. Its task may have others.
+    /// A future needs one object. Its task may have other futures.
     Await,
 }
 
@@ -53,8 +53,8 @@ enum Sleeper {
 
 pub(super) struct Wait {
     pub(super) kind: WaitKind,
-    /// Its place among the waits of its task, which has one wait that blocks and any number of futures. An address would order them
-    /// differently in each run of a simulation.
+    /// Orders the waits of one task, which has one blocking wait and any number of futures. Ordering by address would differ between
+    /// the runs of a simulation.
     pub(super) place: u64,
     pub(super) objects: Vec<Arc<dyn Object>>,
     /// The methods and constructors that wait, with their actors.
@@ -63,7 +63,7 @@ pub(super) struct Wait {
     pub(super) holders: Vec<Holder>,
     /// Whether it blocks a worker thread.
     pub(super) blocks_worker: bool,
-    /// The number of searches for deadlocks since its start.
+    /// The number of searches for deadlocks since the wait began.
     pub(super) age: AtomicU32,
     /// The innermost task.
     task: Option<Weak<dyn Task>>,
@@ -128,13 +128,14 @@ pub fn is_interrupted(task: &dyn Task) -> bool {
     task.head().is_cancelled() || task.is_abandoned() || has_life_ended(task)
 }
 
-/// Whether the caller has left a method that runs on for the sake of its state. A durable method is not told, since its result counts.
+/// Whether the caller has left a method that continues to run to keep its actor's state consistent. This is `false` for a durable method,
+/// since its result counts.
 #[must_use]
 pub fn has_lost_caller(task: &dyn Task) -> bool {
     task.head().is_withdrawn() && task.outlasts_caller(true) && !task.outlasts_caller(false)
 }
 
-/// Ends the wait of each interrupted task among `tasks`. That closure is called under the lock of the wait graph.
+/// Ends the wait of each interrupted task among those that `tasks` returns. `tasks` is called under the lock of the wait graph.
 pub fn interrupt<T: IntoIterator<Item = TaskId>>(engine: &Engine, tasks: impl FnOnce() -> T) {
     let graph = engine.waits.lock();
     let mut waits = Vec::new();
@@ -167,7 +168,7 @@ pub fn uninterrupted<R>(f: impl FnOnce() -> R) -> R {
     f()
 }
 
-/// A wait that is in the graph until this is dropped.
+/// A guard that keeps a wait in the wait graph until it is dropped.
 pub struct OpenWait {
     engine: Weak<Engine>,
     frames: Vec<(TaskId, &'static str)>,
@@ -184,7 +185,7 @@ impl OpenWait {
     ) -> Result<Self, TaskError> {
         let mut frames = context::frames();
         if kind == WaitKind::Await {
-            // The tasks below a future continue when its poll returns.
+            // Only the innermost task waits. The tasks below a future on the stack continue when its poll returns.
             frames.drain(..frames.len().saturating_sub(1));
         }
         let mut calls = context::calls();
@@ -194,7 +195,7 @@ impl OpenWait {
             frames = vec![(wait_chain::id_of_stopping(ending), "the hook `stopping`")];
             calls = vec![(wait_chain::id_of_stopping(ending), ending)];
         }
-        // An interrupted future is dropped, and the drop of a state belongs to no task.
+        // An `await` needs no interruption, since an interrupted future is dropped. The drop of a state belongs to no task.
         let is_exposed = kind != WaitKind::Await && SHIELDED.get() != frames.len() && actor::dropping_here().is_none();
         let task = if is_exposed { context::current_task().as_ref().map(Arc::downgrade) } else { None };
         let holders = if is_endless && engine.config.cluster.is_none() { held_resources::here() } else { Vec::new() };
@@ -219,7 +220,7 @@ impl OpenWait {
         Ok(Self { engine: Arc::downgrade(engine), frames, wait })
     }
 
-    /// A future waits for `object`. `None` outside of tasks and of the hook `stopping` of an entity.
+    /// Records that a future waits for `object`. Returns `None` unless a task or the hook `stopping` of an entity runs.
     #[must_use]
     pub fn of_future(object: &Arc<dyn Object>, waker: &Waker) -> Option<Self> {
         if context::current_task().is_none() && actor::ending_activation().is_none() {
@@ -250,7 +251,7 @@ impl Drop for OpenWait {
     }
 }
 
-/// Sleeps until the objects, with which the caller has registered, count `latch` down. Returns `false` at the deadline.
+/// Sleeps until the objects have counted `latch` down. The caller has registered the latch with them. Returns `false` at the deadline.
 ///
 /// # Errors
 /// `Cancelled` after an interruption, or `Deadlock`.

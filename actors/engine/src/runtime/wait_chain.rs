@@ -1,7 +1,7 @@
 //! Follows waits through mailboxes, futures and other processes, to explain them and to find deadlocks.
 //!
-//! This costs requests to other processes, so it is done only for a call that has waited for a while and keeps others in the mailbox,
-//! and for a task that keeps resources (`held_resources`).
+//! A search costs requests to other processes. So it is done only for a call that has waited for a while and blocks other calls in the
+//! mailbox, and for a task that keeps resources (`held_resources`).
 //! The processes answer at different times. So a cycle counts only if two searches in a row find it.
 
 pub mod core;
@@ -26,24 +26,24 @@ use super::{
 
 /// The interval between searches.
 pub const SEARCH_EVERY: Duration = Duration::from_millis(500);
-/// A wait is examined at each doubling of its age, and later after this many intervals.
+/// A wait is examined at each doubling of its age, and at least once in this many intervals.
 const AGE_STEP_MAX: u32 = 16;
 /// The maximum number of calls that one search examines.
 const CALLS_MAX: usize = 8;
-/// The maximum number of vertices from one process, and of edges of one vertex.
+/// The maximum number of vertices from one process, and the maximum number of edges of one vertex.
 const VERTICES_MAX: usize = 1_024;
 /// The maximum number of requests to other processes for one call.
 const REQUESTS_MAX: usize = 64;
 /// The maximum number of tasks in an explanation.
 const EXPLAINED_MAX: usize = 16;
 
-/// The calls to entities between the replicas of a service. Their requests have ids of tasks here.
+/// The calls to entities between the replicas of a service. In this trait, a request is identified by a `TaskId`.
 pub trait Replicas {
-    /// The request for which a call of this replica waits, at its host.
+    /// The request for which a call of this replica waits, together with the host of that request.
     fn request_of(&self, call: &dyn Task) -> Option<WaitPoint>;
     /// The call that runs a received request.
     fn call_of(&self, request: TaskId) -> Option<Arc<dyn Task>>;
-    /// The [`local_chains`] of another replica. It blocks.
+    /// The [`local_chains`] of another replica. Blocks until the replica answers.
     fn chains_at(&self, start: WaitPoint) -> Option<Chains>;
 }
 
@@ -185,7 +185,7 @@ impl Walk<'_> {
                 let needs_all = wait.kind == WaitKind::Get;
                 self.waiting(name, Hindrance::Get, needs_all, &wait.objects)
             }
-            // The futures may be those of a `select`.
+            // Any one of the objects may end the wait, since the futures may belong to a `select`.
             Some((name, _)) => {
                 let objects: Vec<_> = waits.iter().flat_map(|(_, wait)| wait.objects.clone()).collect();
                 self.waiting(name, Hindrance::Await, false, &objects)
@@ -231,7 +231,7 @@ fn all_chains(engine: &Engine, start: Awaited, object: Option<Arc<dyn Object>>) 
             edges.find(|&&(awaited, process)| !chains.contains_key(&(awaited, process)) && !silent.contains(&process));
         let Some(&(awaited, process)) = unexplored else { break };
         match remote_chains(engine, (awaited, process)) {
-            // The owner of an unsent task knows more about it than a lookup by its id.
+            // Existing vertices are kept, since the owner of an unsent task has more information than a lookup by the task's id.
             Some(more) => {
                 for (at, vertex) in more {
                     chains.entry(at).or_insert(vertex);
@@ -317,7 +317,7 @@ fn search(engine: &Engine, calls: &[Watched]) {
         let is_due = age > 0 && (age.is_power_of_two() || age % AGE_STEP_MAX == 0);
         let is_hook = actor.map(id_of_stopping) == Some(*call);
         if is_due && (is_holder || is_hook || has_queue(engine, *actor)) {
-            // The age of this wait does not grow, so it is due again in the next search.
+            // A skipped wait keeps its age, so it is due again in the next search.
             if examined == CALLS_MAX {
                 continue;
             }

@@ -1,6 +1,6 @@
 //! The living actors of a process, by id and by name.
 //!
-//! It holds the only permanent address of each [`UserActor`], which therefore ends when its entry is removed. The control store
+//! The directory holds the only permanent address of each [`UserActor`], which therefore ends when its entry is removed. The control store
 //! ensures that names are unique.
 
 use std::{
@@ -28,11 +28,11 @@ struct Entry {
 
 #[derive(Default)]
 struct Tables {
-    /// Boxed, since a table can be less than half full.
+    /// The entries are boxed to save memory, since a hash table can be less than half full.
     by_id: FxHashMap<PackedActorId, Box<Entry>>,
     by_name: SortedMap<(String, String), ActorId>,
     by_group: SortedSet<(PlacementGroupId, ActorId)>,
-    /// The number of dead actors that drop their state, by namespace and name.
+    /// The number of dead actors that are still dropping their state, by namespace and name.
     dropping: SortedMap<Option<(String, String)>, usize>,
 }
 
@@ -53,9 +53,9 @@ pub struct Directory {
     changed: Condvar,
     /// The number of [open watches](super::open_watch) of each actor that has some.
     pub(super) open_watches: Mutex<FxHashMap<ActorId, usize>>,
-    /// The actors that were stopped since the last look for [long waits](crate::runtime::long_waits).
+    /// The actors that were stopped since the last check for [long waits](crate::runtime::long_waits).
     pub(in crate::runtime) stopped: Mutex<Vec<ActorId>>,
-    /// The number of actors with CPUs that drop their state at present.
+    /// The number of actors that hold CPUs and are dropping their state.
     pub drops_with_cpus: AtomicUsize,
     /// The number of `stopping` hooks that have ended.
     pub(crate) ended_hooks: AtomicUsize,
@@ -93,7 +93,7 @@ impl Directory {
             let started: Vec<_> = new.into_iter().map(|id| (id, UserActor::start_here(id, &engine))).collect();
             let mut tables = engine.actors.tables.lock();
             for (id, address) in started {
-                // A `UserActor` that is not needed ends with its address.
+                // If the `UserActor` is not needed, its address is dropped here, which ends it.
                 if let Some(entry) = tables.by_id.get_mut(&id.into()) {
                     entry.address.get_or_insert(address);
                 }
@@ -148,7 +148,7 @@ impl Directory {
         Some(address.clone())
     }
 
-    /// Waits until the actor is in the directory or, if `added` is not set, until it is not. Returns `false` after `timeout`.
+    /// Waits until the actor is present in the directory (`added` is `true`) or absent from it. Returns `false` after `timeout`.
     #[must_use]
     pub fn wait_until(&self, id: ActorId, added: bool, timeout: Duration) -> bool {
         let is_pending = |tables: &mut Tables| tables.by_id.contains_key(&id.into()) != added;
@@ -180,7 +180,7 @@ impl Directory {
         self.len() == 0
     }
 
-    /// Whether an actor is about to drop its state, or does so. That can submit further work.
+    /// Whether an actor is dropping its state, or is about to. Such a drop can submit further work.
     #[must_use]
     pub fn has_ending(&self) -> bool {
         // The directory is checked before `dropping`, since an ending actor passes through them in this order.

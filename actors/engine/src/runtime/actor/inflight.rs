@@ -1,6 +1,6 @@
 //! A started `async` task or method: its future, and its context between polls.
 //!
-//! When it is woken, a method is queued as a turn, and a task in the run queue. It holds a CPU only while it is polled.
+//! A woken method is queued as a turn, and a woken task goes into the run queue. The future holds a CPU only while it is polled.
 //!
 //! The task of an iterator is suspended while its stream has no room. It then continues in a turn even if no CPU is free, like a
 //! thread that has blocked. Otherwise a task that occupies the CPU could keep the consumer waiting for ever.
@@ -87,7 +87,7 @@ impl Inflight {
         })
     }
 
-    /// `None` after its end.
+    /// The task, or `None` if the future has ended.
     pub(super) fn running_task(&self) -> Option<Arc<dyn Task>> {
         if self.has_ended.load(Ordering::Acquire) {
             return None;
@@ -95,12 +95,12 @@ impl Inflight {
         Some(self.task.clone())
     }
 
-    /// Only this arbiter polls the method.
+    /// Binds the method to `arbiter`, so that no other thread polls it.
     pub(super) fn bind(&self, arbiter: &Arc<OwnArbiter>) {
         self.arbiter.get_or_init(|| arbiter.clone());
     }
 
-    /// The grant of this process with the CPUs that the future uses while it is polled.
+    /// The grant with the CPUs that the future uses while it is polled. `None` unless this process has made the grant.
     fn grant(&self) -> Option<u64> {
         let grant = match self.of_actor {
             Some(Cpu::Granted(grant)) => grant,
@@ -159,7 +159,7 @@ impl Inflight {
         match polled {
             Ok(Poll::Pending) => {
                 *self.future.lock() = Some(future);
-                // Before another thread can poll the future again.
+                // The CPUs are lent before `suspend` lets another thread poll the future again.
                 self.lend_cpus();
                 if !head.suspend() {
                     self.requeue();
@@ -176,7 +176,7 @@ impl Inflight {
         }
     }
 
-    /// A wake-up that arrives when this future has ended may be meant for the next attempt of the call, which has a new future.
+    /// Forwards a wake-up that arrives after this future has ended. It may be meant for the next attempt, which has a new future.
     fn pass_on_wake(&self) {
         let head = self.task.head();
         loop {
@@ -194,7 +194,7 @@ impl Inflight {
 
     fn end(&self, end: End) {
         self.has_ended.store(true, Ordering::Release);
-        // The frame refers to the task, which may refer to this object: breaks the cycle.
+        // Dropping the frame breaks a cycle: the frame refers to the task, which may refer to this object.
         let frame = self.frame.lock().take();
         drop(frame);
         let on_end = self.on_end.lock().take();
@@ -203,7 +203,7 @@ impl Inflight {
         }
     }
 
-    /// Whether it is the task of an iterator and has no grant. Its CPU is a permit.
+    /// Whether the task runs an iterator and has no grant. Such a task uses a CPU permit.
     fn is_plain_iterator(&self) -> bool {
         self.of_actor.is_none() && self.task.head().grant().is_none() && !self.task.is_async()
     }
@@ -236,8 +236,8 @@ impl Inflight {
         self.engine.put_permit();
     }
 
-    /// Drops the future of a call that a shutdown has ended. The future can own an object that holds its waker. Without this, the two
-    /// would keep each other in memory.
+    /// Drops the future of a call that a shutdown has ended. The future can own an object that holds its waker. Without this drop, the
+    /// future and the waker would keep each other in memory.
     pub fn discard_after_shutdown(&self) {
         if self.engine.is_down() {
             let future = self.future.lock().take();

@@ -1,8 +1,8 @@
 //! The mailbox of an actor: decides which call may start, and when the state may be built or dropped.
 //!
 //! Calls start in the order of their arrival within a concurrency group. This core also enforces the limits of concurrency and of
-//! waiting calls, and tracks the phases of the actor's life and its holders. The shell locks it, asks for the next step, and
-//! carries it out.
+//! waiting calls, and tracks the phases of the actor's life and its holders. The shell locks the core, asks for the next step, and
+//! carries out that step.
 //!
 //! A full mailbox accepts *essential* calls, such as those of single timers, since no caller would notice their
 //! refusal. Actix does the same for `do_send`.
@@ -75,7 +75,7 @@ pub enum BlockedBy {
     AnyOfGroup,
     /// The running [`Access::Serial`] call must end.
     Serial,
-    /// The turn must go on. It may run a reader.
+    /// The turn, which may be running a reader, must continue.
     Turn,
 }
 
@@ -157,7 +157,7 @@ pub struct MailboxCore<C> {
     holders: Holders,
 }
 
-/// No process has the memory for more than `u32::MAX` calls.
+/// Clamps a limit to `1..=u32::MAX`. No process has the memory for more calls.
 fn as_limit(calls: usize) -> u32 {
     u32::try_from(calls).unwrap_or(u32::MAX).max(1)
 }
@@ -223,8 +223,8 @@ impl<C> MailboxCore<C> {
         self.pending >= self.limit
     }
 
-    /// Whether a full mailbox with the policy `Block` still accepts this call. It does if the call can run and all waiting calls lack
-    /// arguments, since this caller may be the one that computes them.
+    /// Whether a full mailbox with the policy `Block` still accepts a call of `caller`. The call is accepted if it can run and all waiting
+    /// calls lack arguments, since `caller` may be the one that computes those arguments.
     #[must_use]
     pub fn may_exceed_limit(&self, caller: TaskId, ready: bool) -> bool {
         let can_run = ready && !self.stalled.contains_key(&caller);
@@ -261,7 +261,7 @@ impl<C> MailboxCore<C> {
 
     // --- calls -----------------------------------------------------------------------------------------------------
 
-    /// Whether any call is accepted, and displaces no other.
+    /// Whether the mailbox accepts any new call without displacing a waiting one.
     #[must_use]
     pub fn is_open(&self) -> bool {
         !self.refuses_calls() && !self.is_full()
@@ -340,8 +340,8 @@ impl<C> MailboxCore<C> {
         self.wants_turn()
     }
 
-    /// A call was cancelled. If it still waits, it needs no exclusive access, so it delays no other call. Returns whether to queue a
-    /// turn.
+    /// A call was cancelled. If the call still waits, its access becomes shared, so that it delays no other call. Returns whether to
+    /// queue a turn.
     pub fn on_cancelled(&mut self, sequence: u64, caller: TaskId, group: usize) -> bool {
         let queue = &mut self.groups[group].queue;
         if let Ok(at) = queue.binary_search_by_key(&sequence, |call| call.sequence) {
@@ -366,7 +366,7 @@ impl<C> MailboxCore<C> {
                 }
             }
         }
-        // A list that is empty now is removed by `on_ready`, which follows for a cancelled call without its arguments.
+        // A list that becomes empty here is removed by `on_ready`, which is called later for a cancelled call that lacks arguments.
         for calls in self.stalled.values_mut() {
             for stalled in std::mem::take(calls) {
                 if is_over(&stalled.queued.call) {
@@ -380,7 +380,7 @@ impl<C> MailboxCore<C> {
         ended
     }
 
-    /// Removes the oldest call with ready arguments that is not essential. If there is none, the oldest of those without.
+    /// Removes the oldest call that has ready arguments and is not essential. If there is none, removes the oldest stalled call.
     fn take_oldest(&mut self) -> Option<C> {
         let queued = self.take_oldest_ready().or_else(|| self.take_oldest_stalled())?;
         self.pending -= 1;
@@ -485,7 +485,7 @@ impl<C> MailboxCore<C> {
         if self.exclusive || self.holders.killed {
             return None;
         }
-        // The oldest call is next, so that none waits for ever. An exclusive call lets the shared ones that run end.
+        // The oldest call is next, so that no call waits for ever. An exclusive call waits until the running shared calls have ended.
         let (group, next) = match &self.groups[..] {
             [only] => {
                 let next = only.startable_call()?;
@@ -544,9 +544,10 @@ impl<C> MailboxCore<C> {
         access
     }
 
-    /// Removes up to `most` synchronous calls that would follow an exclusive call of `group` that has just started. So a turn does
-    /// not need to lock the mailbox for each. They count as waiting until [`MailboxCore::on_begun`] is called. Calls that do not
-    /// run must be returned with [`MailboxCore::give_back`].
+    /// Moves up to `most` synchronous calls into `into`: those that would follow the exclusive call of `group` that has just started.
+    ///
+    /// A turn then need not lock the mailbox for each call. The calls count as waiting until [`MailboxCore::on_begun`] is called. Calls
+    /// that do not run must be returned with [`MailboxCore::give_back`].
     pub fn start_more(&mut self, group: usize, most: usize, into: &mut VecDeque<C>) {
         self.begun = 0;
         let others_wait = self.groups.iter().enumerate().any(|(at, other)| at != group && !other.queue.is_empty());
@@ -569,7 +570,7 @@ impl<C> MailboxCore<C> {
         if self.phase != ActorPhase::Dead {
             let begun = begun as u32;
             self.pending -= begun.saturating_sub(self.begun);
-            // Each of them starts after the previous one has ended.
+            // A call of a batch starts only after the previous call has ended, so this life has served a call.
             if begun > self.begun {
                 self.life.has_served = true;
             }
@@ -614,7 +615,7 @@ impl<C> MailboxCore<C> {
         self.wants_turn()
     }
 
-    /// Builds the state again, once no call runs on the present one. Returns whether to queue a turn.
+    /// Requests a new state, which is built once no call runs on the present state. Returns whether to queue a turn.
     pub fn restart(&mut self) -> bool {
         // A state that was never built is built when the constructor's arguments are ready.
         if self.phase.apply(LifeEvent::Restart) {
@@ -629,7 +630,7 @@ impl<C> MailboxCore<C> {
         self.phase == ActorPhase::Creating && !self.create_again
     }
 
-    /// The constructor has ended. Returns `false` if its life was over before.
+    /// The constructor has ended. Returns `false` if the life that it was to start is already over.
     pub fn created(&mut self, alive: bool) -> bool {
         self.exclusive = false;
         self.creating = false;
@@ -670,12 +671,13 @@ impl<C> MailboxCore<C> {
         self.life.has_served = true;
     }
 
-    /// Ends the current life by a crash. Returns `false` if it was over already, so that nothing is reported.
+    /// Ends the current life by a crash. Returns `false` if the life was over already; the crash is then not reported.
     pub fn crashed(&mut self) -> bool {
         self.phase.apply(LifeEvent::Crash)
     }
 
-    /// Ends the current or starting life for the supervisor. Returns `false` if a crash has ended it, which is reported separately.
+    /// Ends the current or starting life at the supervisor's request. Returns `false` if a crash has already ended that life; the crash is
+    /// reported separately.
     pub fn stop(&mut self) -> bool {
         let is_stopped = self.phase.apply(LifeEvent::Stop);
         is_stopped || self.phase != ActorPhase::Crashed
@@ -745,7 +747,7 @@ impl<C> MailboxCore<C> {
     fn can_change_state(&self) -> bool {
         match self.phase {
             ActorPhase::Pending | ActorPhase::Alive => false,
-            // Once the end is decided, a constructor would run while the supervisor removes its actor.
+            // No constructor starts once the end is decided, since it would run while the supervisor removes the actor.
             ActorPhase::Creating => self.running() == 0 && !self.ends_in_order(),
             ActorPhase::Crashed | ActorPhase::Dead => self.life.has_state && self.running() == 0,
         }
@@ -768,7 +770,7 @@ impl<C> MailboxCore<C> {
         self.turn.begin()
     }
 
-    /// A caller has removed the queued turn, and runs it itself.
+    /// A waiting caller has removed the queued turn, and runs that turn on its own thread.
     pub fn forget_queued_turn(&mut self) {
         self.turn.queued = false;
     }

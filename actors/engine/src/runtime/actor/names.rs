@@ -1,7 +1,7 @@
-//! Waits for the end of an actor, because a new one needs its name.
+//! Waits for the end of an actor, when a new actor needs its name.
 //!
-//! An actor ends in several steps, on several threads, and under load they take a while. A caller that has killed the actor or dropped
-//! the last handle waits for the event, not for a time. Only user code is waited for with a limit: calls and the constructor.
+//! An actor ends in several steps, on several threads, and under load these steps take a while. So a caller that has killed the actor or
+//! dropped the last handle waits until the actor has ended. A time limit applies only to user code: calls and the constructor.
 
 use std::{
     cell::Cell,
@@ -23,13 +23,13 @@ use crate::runtime::{
 
 /// The longest wait for an actor that has no handle, but still runs calls or its constructor.
 const CALLS_MAX: Duration = Duration::from_secs(1);
-/// The longest wait for a stopped actor that still runs calls. One of them may be the caller.
+/// The longest wait for a stopped actor that still runs calls. One of these calls may be the waiter itself.
 const STOPPED_MAX: Duration = Duration::from_secs(10);
 /// The longest wait if all calls are answered. User code may still run: the drop of their arguments, or a checkpoint.
 const ANSWERED_MAX: Duration = Duration::from_secs(60);
 /// The longest wait for the drop of an actor's state.
 const DROP_MAX: Duration = Duration::from_secs(10);
-/// The part of that wait in which a task keeps its CPU. Lending it would start other tasks that wait for the same name.
+/// The part of `DROP_MAX` during which a task keeps its CPU. Lending the CPU would start other tasks that wait for the same name.
 const DROP_BRIEF: Duration = Duration::from_millis(100);
 
 thread_local! {
@@ -38,7 +38,7 @@ thread_local! {
     static HAS_SUCCESSOR: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs the drop of an actor's state, which must not panic. `has_successor` tells whether another actor may wait for its end.
+/// Runs `drop_state`, which must not panic. `has_successor` tells whether another actor may be waiting for the end of `actor`.
 pub(super) fn dropping(actor: ActorId, has_successor: bool, drop_state: impl FnOnce()) {
     let outer_actor = DROPPING.replace(Some(actor));
     let outer_has_successor = HAS_SUCCESSOR.replace(has_successor);
@@ -47,13 +47,13 @@ pub(super) fn dropping(actor: ActorId, has_successor: bool, drop_state: impl FnO
     HAS_SUCCESSOR.set(outer_has_successor);
 }
 
-/// The limit of a wait for an object on this thread. Entities that end together may wait for each other's next activations, in any
-/// processes (as Orleans' `DeactivationTimeout`).
+/// The time limit of a wait for an object on this thread. There is one only while the thread ends an activation of an entity: entities
+/// that end together may wait for each other's next activations, in any processes. It corresponds to Orleans' `DeactivationTimeout`.
 pub(in crate::runtime) fn wait_max() -> Option<Duration> {
     HAS_SUCCESSOR.get().then_some(DROP_MAX)
 }
 
-/// The activation of an entity of which this thread runs the hook `stopping`.
+/// The entity activation for which this thread is running the hook `stopping`.
 pub(in crate::runtime) fn ending_activation() -> Option<ActorId> {
     if HAS_SUCCESSOR.get() {
         DROPPING.get()
@@ -62,13 +62,13 @@ pub(in crate::runtime) fn ending_activation() -> Option<ActorId> {
     }
 }
 
-/// Whether this thread drops the state of an actor. A wait for the end of that actor would be in vain.
+/// Whether this thread is dropping the state of `actor`. If so, the thread must not wait for the end of that actor.
 #[must_use]
 pub fn is_dropping_here(actor: ActorId) -> bool {
     DROPPING.get() == Some(actor)
 }
 
-/// The actor of which this thread drops the state.
+/// The actor for which this thread is dropping the state.
 #[must_use]
 pub fn dropping_here() -> Option<ActorId> {
     DROPPING.get()
@@ -82,7 +82,7 @@ impl Engine {
         self.wait_for_drop(|| !self.actors.is_dropping(namespace, name));
     }
 
-    /// Waits for a limited time, since `Drop` is user code.
+    /// Waits until `is_dropped` holds. The wait has a time limit, since `Drop` is user code.
     pub fn wait_for_drop(self: &Arc<Self>, is_dropped: impl Fn() -> bool) {
         if shutdown::wait_until(blocking::deadline_after(DROP_BRIEF), &is_dropped) {
             return;
@@ -108,12 +108,12 @@ impl Engine {
         }
         let (reply, decided) = reply::channel();
         address.do_send(Sync(reply));
-        // Neither thread runs user code.
+        // This wait is short, since neither the thread of the `UserActor` nor the thread of the supervisor runs user code.
         let _ = decided.recv();
         self.actors.address(actor.id()).is_none()
     }
 
-    /// Waits until `actor` has ended and its name is free. Returns `false` if it goes on, because it has a handle or a long call.
+    /// Waits until `actor` has ended and its name is free. Returns `false` if the actor stays alive because it has a handle or a long call.
     #[must_use]
     pub fn wait_for_end(self: &Arc<Self>, actor: &dyn AnyActor) -> bool {
         if !self.has_ended(actor) && self.goes_on(actor, Duration::ZERO) {
@@ -144,7 +144,7 @@ impl Engine {
         waited >= ANSWERED_MAX || (waited >= CALLS_MAX && self.has_unfinished_calls(actor.id()))
     }
 
-    /// Whether the constructor of an actor or a call of it has no result yet.
+    /// Whether the constructor or any call of `actor` has no result yet.
     fn has_unfinished_calls(&self, actor: ActorId) -> bool {
         task_registry::snapshot(self.tag).iter().any(|task| {
             let head = task.head();

@@ -1,4 +1,6 @@
-//! Counts the callbacks that an actor has registered for the deaths of others. They end with its process, so it must not move.
+//! Counts the callbacks that an actor has registered for the deaths of other actors.
+//!
+//! These callbacks exist only in the actor's process, so an actor that has any must not move.
 
 use std::{
     collections::hash_map::Entry,
@@ -10,11 +12,12 @@ use actinic_gcs::ActorId;
 use super::cell::life_of;
 use crate::runtime::{context, engine::Engine, task::TaskKind};
 
-/// One callback, until this is dropped.
+/// Counts one callback until it is dropped.
 pub struct OpenWatch(Weak<Engine>, ActorId);
 
 impl OpenWatch {
-    /// `None` outside of the actors of a cluster, and in the hook `started`, which runs again after a move.
+    /// Counts a callback of the current actor. Returns `None` outside of the actors of a cluster, and in the hook `started`, which runs
+    /// again after a move.
     #[must_use]
     pub fn of_current_actor() -> Option<Self> {
         let task = context::current_task()?;

@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! - Ticks fall on multiples of the period, whatever happens to the actor.
-//! - A tick is skipped while the callback of an earlier one runs, or a call that it made still waits.
+//! - A tick is skipped while the callback of an earlier tick runs, or while a call from that callback still waits.
 //! - A tick is skipped while the timer is *paused*: the state of its actor is saved for a move, and must not change.
 //! - All ticks of a timer share one context, so the calls of all ticks keep their order.
 //! - A callback is dropped on a worker thread, never on the thread that keeps the time.
@@ -50,7 +50,7 @@ use crate::runtime::{
 const PERIOD_MIN: Duration = Duration::from_millis(1);
 /// The time until a single timer ticks again, if it is unknown whether its actor has a handle.
 const REPEAT_AFTER: Duration = Duration::from_millis(100);
-/// The longest pause. It ends a pause only if the managing node of the actor is lost.
+/// The longest pause. A pause reaches this limit only if the managing node of the actor is lost.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The actor that a timer calls.
@@ -60,7 +60,7 @@ pub struct TimerTarget {
     pub has_id: Box<dyn Fn(ActorId) -> bool + Send + Sync>,
     /// For an actor in another process: how many `async` calls it runs at a time.
     pub remote_concurrency: Option<usize>,
-    /// Gets the reason if the callback panics.
+    /// Called with the reason if the callback panics.
     pub crash: Box<dyn Fn(String) + Send + Sync>,
 }
 
@@ -126,7 +126,7 @@ impl TimerHandle {
         self.0.upgrade().is_none_or(|timer| timer.flags.ended.load(Ordering::Acquire))
     }
 
-    /// The timer replaces an earlier one of the same name.
+    /// Marks the timer as named: it replaces an earlier timer of the same name.
     #[doc(hidden)]
     pub fn mark_named(&self) {
         if let Some(timer) = self.0.upgrade() {
@@ -161,7 +161,7 @@ impl TimerHandle {
         }
     }
 
-    /// Whether its callback runs now.
+    /// Whether the timer's callback is running.
     pub fn is_ticking(&self) -> bool {
         self.0.upgrade().is_some_and(|timer| timer.calls.lock().frame.is_none())
     }
@@ -187,7 +187,8 @@ fn recurrence(repeat: bool) -> Recurrence {
     }
 }
 
-/// Calls `tick` after `period`, and then at its multiples if `repeat` is set, until it returns `false` or an owner ends the timer.
+/// Calls `tick` after `period` and, if `repeat` is set, at each multiple of `period`. The timer ends when `tick` returns `false`, or when
+/// an owner ends it.
 pub fn start(engine: &Arc<Engine>, target: TimerTarget, (period, repeat): (Duration, bool), tick: Tick) -> TimerHandle {
     let (_, id) = context::next_child(engine);
     let creation = context::current_task().filter(|task| matches!(task.head().kind(), TaskKind::Creation(_)));
@@ -302,7 +303,7 @@ impl Timer {
 
     /// Returns whether the timer goes on.
     fn run_callback(&self, open: &mut OpenCalls) -> bool {
-        // Only a repeating timer makes up for a refused call, at its next tick.
+        // The calls of a single timer are essential. Only a repeating timer can make up for a refused call, at its next tick.
         if !self.repeat {
             return context::with_essential_calls(&self.tick);
         }

@@ -8,7 +8,7 @@
 //! Invariants:
 //! - No user code runs here. Constructors, drops, timers and methods run in turns on worker threads. So one arbiter serves all
 //!   `UserActor`s of a process, and nothing else runs on it.
-//! - Each life ends with one report: of a crash, or of the stop that the `NodeSupervisor` requested.
+//! - Each life ends with exactly one report, which names either a crash or the stop that the `NodeSupervisor` requested.
 //! - Stops and restarts take effect in the order of the decisions, because they are messages to the same actor.
 
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::runtime::engine::Engine;
 pub struct Crashed {
     /// The panic or error.
     pub reason: String,
-    /// Whether it has completed a call since its last start.
+    /// Whether the actor has completed a call since its last start.
     pub has_served: bool,
 }
 

@@ -2,12 +2,12 @@
 //!
 //! A thread that waits for an object lends its CPU meanwhile. A task can also wait in an executor of its own, which the runtime does
 //! not see. But such an executor polls with its own wakers. So the task lends its CPU from the first pending future with an unknown
-//! waker ([`PendingAwait`]) until the last one has ended. The executor may sleep at any time between.
+//! waker ([`PendingAwait`]) until the last such future has ended. The executor may sleep at any time in between.
 //!
 //! Invariants:
 //!
 //! - A lent CPU is taken back exactly once: after the last future, at the end of the task, or at the end of the thread.
-//! - It is taken back at once. So more tasks than there are CPUs may run for a moment.
+//! - The CPU is taken back without waiting for a free one. So more tasks than there are CPUs may run for a moment.
 
 use std::{
     cell::{Cell, RefCell},
@@ -27,11 +27,11 @@ use crate::runtime::engine::Engine;
 pub enum Cpu {
     /// The thread holds no CPU: it belongs to the driver, or runs an actor.
     None,
-    /// A permit of the run queue, or that of the task that has started the thread.
+    /// A permit of the run queue, which may belong to the task that has started the thread.
     Permit,
     /// A grant of the resource scheduler, with its number.
     Granted(u64),
-    /// None, since the task waits for a future with an executor of its own.
+    /// The CPU is lent, since the task waits for a future in an executor of its own.
     Lent,
 }
 
@@ -53,7 +53,7 @@ struct LoanState {
     is_over: bool,
 }
 
-/// A lent CPU. The futures can end on any thread.
+/// A lent CPU. The futures that keep it lent can end on any thread.
 struct Loan {
     engine: Weak<Engine>,
     /// What the thread held before: [`Cpu::Permit`] or [`Cpu::Granted`].
@@ -100,7 +100,7 @@ thread_local! {
     static CPU: Cell<Cpu> = const { Cell::new(Cpu::None) };
     /// Set while `CPU` is [`Cpu::Lent`].
     static LOAN: RefCell<Option<OwnLoan>> = const { RefCell::new(None) };
-    /// The data of the waker with which the runtime polls the task of this thread. Null cannot mean "none": a no-op waker has it.
+/// The data pointer of the waker with which the runtime polls this thread's task. It is an `Option` because a no-op waker has null data.
     static POLLED_WITH: Cell<Option<*const ()>> = const { Cell::new(None) };
 }
 
@@ -117,7 +117,7 @@ pub fn poll_with(waker: &Waker, future: Pin<&mut (impl Future<Output = ()> + ?Si
     future.poll(&mut Context::from_waker(waker))
 }
 
-/// Whether the runtime polls the task of this thread with this waker. Then the thread does not sleep until the future is ready.
+/// Whether `waker` is the waker with which the runtime polls this thread's task. If so, the thread does not block on a pending future.
 #[must_use]
 pub fn is_polled_with(waker: &Waker) -> bool {
     POLLED_WITH.get() == Some(waker.data())
@@ -171,7 +171,7 @@ pub(super) fn replace(cpu: Cpu) {
     drop(replace_loan(None));
 }
 
-/// While it exists, its thread holds another CPU or none.
+/// A guard that sets aside the CPU of its thread, and restores that CPU when dropped.
 pub(super) struct Suspended {
     cpu: Cpu,
     loan: Option<OwnLoan>,
@@ -181,7 +181,7 @@ pub(super) struct Suspended {
 #[inline]
 pub(super) fn suspend() -> Suspended {
     let cpu = CPU.replace(Cpu::None);
-    // Each task passes here, and few have lent their CPU.
+    // Every task calls this function, and few tasks have lent their CPU, so the loan is handled on a cold path.
     let loan = if matches!(cpu, Cpu::Lent) { suspend_loan() } else { None };
     Suspended { cpu, loan }
 }
@@ -211,8 +211,10 @@ impl Drop for Suspended {
     }
 }
 
-/// Makes this thread's CPU available to others until the last [`PendingAwait`], the task or its poll has ended. This is for tasks that
-/// block in an executor of their own, and for threads that a task has started. Returns `false` if there is no CPU to lend.
+/// Makes this thread's CPU available to others. The loan ends with the last [`PendingAwait`], with the task, or with the task's poll.
+///
+/// This is for tasks that block in an executor of their own, and for threads that a task has started. Returns `false` if there is no CPU
+/// to lend.
 pub fn lend_cpu(engine: &Arc<Engine>) -> bool {
     let cpu = cpu();
     if !cpu.is_held() {
@@ -234,7 +236,8 @@ pub fn lend_cpu(engine: &Arc<Engine>) -> bool {
 pub struct PendingAwait(Option<Arc<Loan>>);
 
 impl PendingAwait {
-    /// The future is pending. Call it after [`lend_cpu`]. Returns `false` if the CPU was taken back since: lend it again.
+    /// Records that the future is pending. Call this after [`lend_cpu`]. Returns `false` if the CPU was taken back in between; the caller
+    /// must then lend the CPU again.
     #[must_use]
     pub fn begin(&mut self) -> bool {
         if CPU.get() != Cpu::Lent {

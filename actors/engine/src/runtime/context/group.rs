@@ -8,7 +8,7 @@ use actinic_gcs::spec::LabelSelector;
 use super::current_task;
 use crate::runtime::task::TaskHead;
 
-/// Whether any work of this process captures children. Until then, a submission does not look up its parent.
+/// Whether any task or actor of this process captures children. While this is `false`, a submission does not look up its parent.
 static HAS_CAPTURES: AtomicBool = AtomicBool::new(false);
 
 /// Records the group of a function or constructor that may run in this process.
@@ -28,7 +28,7 @@ pub fn current() -> Option<GroupContext> {
     placed.head().group()
 }
 
-/// The group of the current task, if a child with this strategy runs in it.
+/// The group of the current task, if a child with this strategy runs in that group.
 #[must_use]
 #[inline]
 pub fn of_child(strategy: &SchedulingStrategy) -> Option<GroupContext> {
@@ -42,7 +42,7 @@ pub fn of_child(strategy: &SchedulingStrategy) -> Option<GroupContext> {
     current().filter(|own| own.id == named)
 }
 
-/// Marks a child for the `group` from [`of_child`]. One without a strategy is captured, and so are its own children.
+/// Assigns a child to the `group` from [`of_child`]. A child without a strategy is captured, and so are its own children.
 pub fn adopt(group: GroupContext, strategy: &mut SchedulingStrategy, labels: &mut LabelSelector) {
     let is_captured = *strategy == SchedulingStrategy::Default;
     if is_captured {

@@ -1,4 +1,4 @@
-//! `Seat`: the place of one engine on a thread that runs several, as in a simulation.
+//! `Seat`: the place of one engine on a thread that runs several engines, as in a simulation.
 //!
 //! Such an engine has no worker thread. Its work runs piece by piece, in an order that the caller chooses.
 
@@ -17,12 +17,12 @@ pub(super) const OUTSIDE_OF_SEATS: &str =
 
 pub struct Seat {
     state: Rc<ThreadState>,
-    /// What has left the run queue, and has not run.
+    /// The work that was taken from the run queue and has not run yet.
     work: RefCell<Vec<Work>>,
     stolen: Deque<Arc<dyn Task>>,
 }
 
-/// What the thread had before it has taken or left a seat.
+/// The context that the thread had before it took or left a seat. Dropping this value restores that context.
 struct Former {
     state: Option<Rc<ThreadState>>,
     frames: Vec<Frame>,

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use actinic_actors_wire::protocol::DrainStep;
 
-/// How long a drain waits for actors without their resources, once no other work is left.
+/// How long a drain waits for actors that lack their resources, once no other work is left.
 const RESOURCES_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Each timer of a chain is delayed by this number of ticks. The drain ends in such a pause, unless other work waits for the chain.
-/// A repeating timer gets as many further ticks while a reply is unanswered.
+/// A repeating timer gets the same number of further ticks while a reply is unanswered.
 const TICKS_MAX: u32 = 10;
 /// The time before each pause of a drain.
 const BETWEEN_PAUSES: Duration = Duration::from_millis(500);
 /// The length of the first pause. It doubles each time.
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
 
-/// The end of the present pause, if there is one. Both times count from the beginning of the drain.
+/// The end of the present pause, if there is one. `elapsed` and the result count from the beginning of the drain.
 pub(crate) fn end_of_pause(elapsed: Duration) -> Option<Duration> {
     let mut begin = BETWEEN_PAUSES;
     let mut length = PAUSE_FIRST;
@@ -37,11 +37,11 @@ pub enum DrainPhase {
     Tasks,
     /// Plain Actix actors handle their messages.
     Messages,
-    /// Entities are passivated. They come first, since a stopped actor would refuse the calls of their hooks.
+    /// Entities are passivated. This phase precedes `Actors`, since a stopped actor would refuse the calls from the entities' hooks.
     Entities,
     /// Actors stop one by one.
     Actors,
-    /// The entities that these have called are passivated, and their hosts end.
+    /// The entities that the stopping actors have called are passivated, and their hosts end.
     Hosts,
     /// The tasks of hooks and destructors end.
     LastTasks,
@@ -51,7 +51,7 @@ pub enum DrainPhase {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Recurrence {
     Never,
-    /// A callback or an essential call has set it, such as that of another single timer.
+    /// The timer was set by a callback or by an essential call, such as the call of another single timer.
     Chained,
     Repeating,
 }
@@ -63,13 +63,13 @@ pub(crate) struct DrainCore {
 }
 
 impl DrainCore {
-    /// A phase has ended, or none yet. Returns the next one, and its share of the time that is `left`.
+    /// Returns the phase after `ended` (the first phase for `None`), and its share of the time that is `left`.
     pub(crate) fn after(&mut self, ended: Option<DrainPhase>, left: Duration) -> Option<(DrainPhase, Duration)> {
         use DrainPhase::*;
         let phases = [Requests, Tasks, Messages, Entities, Actors, Hosts, LastTasks];
         let next = phases.into_iter().find(|phase| Some(*phase) > ended)?;
         self.reached = self.reached.max(Some(next));
-        // An Actix address can get messages without end.
+        // The phase `Messages` gets only half of the time, since an Actix address can receive messages without end.
         let share = if next == Messages { left / 2 } else { left };
         Some((next, share))
     }
@@ -84,7 +84,7 @@ impl DrainCore {
         }
     }
 
-    /// Whether a timer ticks. `count` adds a tick towards its limit, and returns the number of earlier ones.
+    /// Whether a timer may tick during a drain. `count` counts a tick towards the timer's limit, and returns the number of earlier ticks.
     pub(crate) fn admits_tick(timer: Recurrence, awaits_reply: bool, count: impl FnOnce() -> u32) -> bool {
         match timer {
             Recurrence::Never => true,
@@ -111,7 +111,7 @@ pub(super) struct Lull {
 }
 
 impl Lull {
-    /// `submitted` counts the tasks of the job, and is `None` while it has other work.
+    /// Returns whether all work has ended. `submitted` counts the submitted tasks of the job, and is `None` while the job has other work.
     pub(super) fn on_look(&mut self, now: Duration, tasks: TasksLeft, submitted: Option<u64>) -> bool {
         if tasks == TasksLeft::Some {
             self.busy_at = now;

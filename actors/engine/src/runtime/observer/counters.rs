@@ -10,7 +10,7 @@ use std::sync::{
 use actinic_actors_base::sorted::SortedMap;
 
 const SLOTS: usize = 16;
-/// The number of slots that are tried before the next table.
+/// The number of slots that a lookup tries before it moves to the next table.
 const PROBES: usize = 4;
 const TALLIES: usize = 6;
 

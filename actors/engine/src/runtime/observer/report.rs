@@ -1,7 +1,7 @@
 //! The answer of one process to a request for state.
 //!
-//! Unfinished tasks come from the [registry](task_registry), so they cost nothing before a request. The registry's references may be
-//! the last ones. So this can run user code, and must not run on a thread of the runtime.
+//! Unfinished tasks come from the [registry](task_registry), so they cost nothing before a request. A report may hold the last reference to
+//! a task, and dropping that reference runs user code. So a report must not be made on a thread of the runtime.
 
 use std::sync::Arc;
 
@@ -27,12 +27,12 @@ use crate::runtime::{
     task_registry,
 };
 
-/// The number of tasks in a page that are explained. Each may need an answer of the scheduler.
+/// The maximum number of tasks in a page that get an explanation. Each explanation may need an answer from the scheduler.
 const EXPLAINED_MAX: usize = 100;
 const RUNNING_NAMES_MAX: usize = 8;
 
 impl Engine {
-    /// The report of this process. That of an embedded runtime also has the parts that a node would add.
+    /// The report of this process. The report of an embedded runtime also has the parts that a node would add.
     #[must_use]
     pub fn report(self: &Arc<Self>, want: &Want) -> Report {
         let _entered = context::enter(self);
@@ -79,7 +79,8 @@ impl Engine {
         report
     }
 
-    /// The owner of a task cancels it. A call to an entity has another id in its host than in its caller, so the host does.
+    /// Whether this process may cancel the task. Usually the task's owner cancels it. A call to an entity is cancelled by its host, since
+    /// the call has a different id there than in its caller.
     fn may_cancel(&self, head: &TaskHead) -> bool {
         if !head.is_kept_here() {
             return true;
@@ -110,7 +111,7 @@ impl Engine {
             RunMark::Untimed | RunMark::Timed { .. } => return Some(TaskStatus::Running),
             RunMark::NotStarted => {}
         }
-        // Its actor was killed during an earlier call of the same batch. The caller has counted it as failed.
+        // The call's actor was killed during an earlier call of the same batch. The caller has already counted the call as failed.
         if let TaskKind::Method(actor) = head.kind()
             && head.is_kept_here()
             && self.actors.get(actor).is_none()
@@ -120,7 +121,7 @@ impl Engine {
         match state {
             TaskState::Waiting => Some(TaskStatus::Waiting),
             TaskState::Queued => Some(TaskStatus::Queued),
-            // It is claimed: about to start here, or sent to a worker.
+            // The task is claimed: it is about to start here, or was sent to a worker.
             _ if self.runs_here(head) => Some(TaskStatus::Queued),
             _ => None,
         }

@@ -1,6 +1,6 @@
 //! Tasks that wait for resources, with a fast search for the oldest one that fits.
 //!
-//! Tasks of equal demand form a class, and only the oldest task of each is considered. These tasks are the leaves of a tree,
+//! Tasks of equal demand form a class, and only the oldest task of each class is considered. These tasks are the leaves of a tree,
 //! ordered by their tickets. Each inner node has the minimum of each resource over all leaves below it, so a search skips subtrees
 //! that cannot fit. If demands differ in only one resource, a search takes logarithmic time.
 
@@ -87,7 +87,7 @@ impl<T> Waiting<T> {
         task
     }
 
-    /// The place in its class and the ticket of the task that `is_it` selects, if it is one of the newest or oldest there.
+    /// Finds the task that `is_it` selects among the newest and oldest tasks of its class. Returns its place in the class and its ticket.
     pub(super) fn find_near_ends(&self, demand: &ResourceSet, is_it: impl Fn(&T) -> bool) -> Option<(usize, u64)> {
         let class = self.classes.get(demand)?;
         let newest = class.iter().enumerate().rev().take(NEAR_MAX);
@@ -138,8 +138,7 @@ impl<T> Waiting<T> {
         removed
     }
 
-    /// The oldest task with a ticket from `from` on and a demand that fits into `free`. Without `free`, the oldest of
-    /// all.
+    /// The oldest task with a ticket of at least `from` and a demand that fits into `free`. If `free` is `None`, every demand fits.
     pub(super) fn first_within(&self, from: u64, free: Option<&ResourceSet>) -> Option<u64> {
         self.search(LEVELS - 1, 0..=u64::MAX, from, free)
     }

@@ -32,7 +32,7 @@ pub(super) enum Folder {
     Temporary(OwnFolder),
 }
 
-/// The remaining work for a control store on disk.
+/// The resources of a control store on disk that the shutdown must release.
 pub(super) struct OnDisk {
     control: Arbiter,
     folder: Folder,
@@ -44,7 +44,7 @@ impl OnDisk {
         Self { control, folder }
     }
 
-    /// Waits until all records are written, if the folder is permanent. The last one is the end of the job.
+    /// Waits until all records are written, if the folder is permanent. The last record is the end of the job.
     pub(super) fn keep_all(&self, engine: &Engine) {
         if matches!(self.folder, Folder::Temporary(_)) {
             return;
@@ -54,7 +54,7 @@ impl OnDisk {
         }
     }
 
-    /// Waits until the store is closed, after the system was stopped. On the thread of the client itself this is not possible.
+    /// Waits until the store is closed, after the system was stopped. On the client's own thread, the wait is impossible and is skipped.
     pub(super) fn end(self, engine: &Engine) {
         if !engine.gcs.is_client_thread() {
             let joined = self.control.join();
@@ -83,7 +83,7 @@ pub(super) fn open(config: &mut EngineConfig, id: NodeId) -> Result<Option<(Star
     let opened = RocksStore::open(&path, identity, options.clone())
         .map_err(|error| FolderError::from(ReplicaFailed::from(error)))?;
     match folder {
-        // The requests have a client id of their own, because the engine's client numbers its requests from the start. The job gets
+        // These requests use a separate client id, because the engine's client numbers its requests from the start again. The job gets
         // a new number.
         Folder::Named => config.job = close_previous_run(opened, ClientId(!id.0))?,
         // The folder is new.

@@ -1,7 +1,7 @@
 //! The Actix system of message-style actors.
 //!
-//! It is not the system of the engine, since a handler may call `System::current().stop()`. That ends all message-style actors, as
-//! in Actix, and nothing else. The next such actor starts a new system.
+//! This system is separate from the engine's system, since a handler may call `System::current().stop()`. Such a call ends all
+//! message-style actors, as in Actix, and nothing else. The next message-style actor starts a new system.
 
 use std::{
     cell::RefCell,
@@ -18,21 +18,21 @@ use super::StartError;
 use crate::runtime::{context, engine::Engine, shutdown};
 
 thread_local! {
-    /// Counts the thread of an arbiter until it ends. By then it has dropped its actors.
+/// Counts the thread of an arbiter until the thread ends. By then the arbiter has dropped its actors.
     static COUNTED: RefCell<Option<Arc<()>>> = const { RefCell::new(None) };
 }
 
 #[derive(Default)]
 pub(super) struct MessageSystem {
     running: Mutex<Option<RunningSystem>>,
-    /// The thread of each arbiter has a clone.
+    /// The thread of each arbiter holds a clone, so the reference count shows how many of these threads still run.
     threads: Arc<()>,
 }
 
 struct RunningSystem {
     system: System,
     thread: JoinHandle<()>,
-    /// The arbiters that actors share. Their handlers may block.
+    /// The arbiters that actors share. The handlers of these actors may block.
     shared: Vec<ArbiterHandle>,
     next: usize,
 }
@@ -54,7 +54,7 @@ impl RunningSystem {
 }
 
 impl MessageSystem {
-    /// The next of the shared arbiters, or a new one. A new one ends when it is stopped, or with the engine.
+    /// The next of the shared arbiters, or a new arbiter if `is_own` is set. A new arbiter ends when it is stopped, or with the engine.
     pub(super) fn arbiter(&self, engine: &Arc<Engine>, is_own: bool) -> Result<ArbiterHandle, StartError> {
         let mut running = self.running.lock();
         if engine.is_down() {
@@ -79,7 +79,7 @@ impl MessageSystem {
     }
 
     fn start_arbiter(&self, system: System, engine: &Arc<Engine>) -> Result<ArbiterHandle, StartError> {
-        // An arbiter belongs to the Actix system of the thread that starts it, and the caller may have another one.
+        // A new thread starts the arbiter: an arbiter belongs to the Actix system of its starting thread, and the caller's may differ.
         let start = move || {
             System::set_current(system);
             Arbiter::try_new().map(|arbiter| arbiter.handle())
@@ -101,7 +101,7 @@ impl MessageSystem {
     pub(super) fn stop(&self, until: Instant) {
         let Some(running) = self.running.lock().take() else { return };
         running.system.stop();
-        // A handler that shuts down cannot end meanwhile.
+        // If a handler has called the shutdown, its thread cannot end meanwhile, so that thread's clone remains.
         let lasting_clones = if self.counts_this_thread() { 2 } else { 1 };
         let is_caller = running.thread.thread().id() == thread::current().id();
         shutdown::wait_until(Some(until), || {

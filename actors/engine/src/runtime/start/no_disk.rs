@@ -1,4 +1,4 @@
-//! Stands for `disk.rs` without the feature `rocksdb`: no control store has a folder.
+//! Replaces `disk.rs` if the feature `rocksdb` is off. No control store has a folder then.
 
 use actinic_gcs::NodeId;
 use actix::Arbiter;

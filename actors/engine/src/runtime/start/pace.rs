@@ -1,7 +1,8 @@
 //! Holds the creators of actors back while the runtime's own actors lag behind.
 //!
 //! The end of an actor passes through its `UserActor` and the supervisor, and takes longer than a creation. So after each [`ROUND`] of
-//! creations, a creator sends a marker through both, and waits for the marker before it. Neither thread runs user code, so the wait is short.
+//! creations, a creator sends a marker along the same path, and waits for the previous marker. Neither the `UserActor` nor the supervisor
+//! runs user code, so the wait is short.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -1,6 +1,6 @@
 //! Counts the worker threads that run or wait for a CPU, by their state in `/proc` (proc_pid_stat(5)).
 //!
-//! Of the workers that are awake, it examines only those that have woken last, so the cost does not grow with the number of blocked ones.
+//! Only the most recently woken workers are examined, so the cost does not grow with the number of blocked workers.
 
 use std::time::{Duration, Instant};
 

@@ -5,20 +5,20 @@
 //! progress, not its reasons, so a method that blocks in foreign code is handled like one that blocks in `get`. The cost is an
 //! additional thread from time to time.
 //!
-//! If more workers compute than there are CPUs, a further one adds no throughput. Then the core waits for [`CPU_BOUND_TICKS`] without
-//! progress. Otherwise a thousand actors with methods of a millisecond would get a thread each.
+//! If more workers compute than there are CPUs, a further worker adds no throughput. Then the core adds one only after [`CPU_BOUND_TICKS`]
+//! without progress. Otherwise a thousand actors with methods of a millisecond would get a thread each.
 //!
-//! Many threads are still added while all workers are blocked, even by the lock of the allocator if its holder has lost its processor. So
-//! while a [crowd](ThreadPoolView::crowd) of workers computes, they rest one after the other at the ends of their turns.
+//! Many threads can still be added while all workers are blocked, for example on the allocator's lock while its holder is descheduled. So
+//! while a [crowd](ThreadPoolView::crowd) of workers computes, these workers go to sleep one after the other, at the ends of their turns.
 //!
 //! In an embedded runtime, turns that keep waiting get a thread for each CPU, unless fewer threads are faster (`core/width.rs`).
 //!
 //! Each tick takes processor time from the work. So the monitor ticks less often while a web server starts its own calls, and while the
 //! tasks of an embedded runtime hold all its CPUs. A thread that blocks wakes the monitor at once.
 //!
-//! Invariant: the ticks continue while a turn waits, or a task waits and a permit is free. After a bounded number of ticks without
-//! progress a worker is woken or, if none sleeps or is about to run, added, up to the limit. The same holds if no thread polls the
-//! connections to other processes.
+//! Invariant: the ticks continue while a turn waits, or while a task waits and a permit is free. After a bounded number of ticks without
+//! progress, a worker is woken. If no worker sleeps or is about to run, a worker is added instead, up to the limit. The same holds if no
+//! thread polls the connections to other processes.
 
 mod width;
 
@@ -28,13 +28,13 @@ pub use self::width::Tally;
 use self::width::{Width, WINDOW_TICKS};
 use crate::runtime::threads::leader::PollerState;
 
-/// The ticks without progress after which a worker is woken or added although the others use all CPUs.
+/// The number of ticks without progress after which a worker is woken or added, even if the other workers use all CPUs.
 pub const CPU_BOUND_TICKS: u32 = 64;
 
-/// The factor of the interval while the work needs no monitor.
+/// The factor by which the tick interval grows while the work needs no monitor.
 const SLOWDOWN: u32 = 8;
 
-/// After so many [saturated](ThreadPoolView::is_saturated) ticks in a row, the work probably needs no monitor.
+/// The number of [saturated](ThreadPoolView::is_saturated) ticks in a row after which the work probably needs no monitor.
 const SATURATED_TICKS_MIN: u32 = 16;
 
 /// The state of the thread pool at a tick.
@@ -73,7 +73,7 @@ pub struct ThreadPoolView {
 }
 
 impl ThreadPoolView {
-    /// So many computing workers are too many. The margin above the CPUs keeps workers from resting and waking in turn.
+    /// The number of computing workers that counts as too many. The margin above the CPUs keeps workers from resting and waking in turn.
     #[must_use]
     pub fn crowd(&self) -> usize {
         self.cpus + 5
@@ -97,11 +97,11 @@ pub enum ThreadPoolEffect {
     TickAgain(Duration),
     /// Sleep until work is submitted.
     Sleep,
-    /// Work waits, but the maximum number of threads is reached. Reported once each time.
+    /// Work waits, but the maximum number of threads is reached. Reported once each time that the limit is reached.
     AtLimit,
 }
 
-/// About a second.
+/// The number of stalled ticks at the thread limit after which the work counts as starved. They take about a second.
 pub const STARVED_TICKS: u32 = 5_000;
 
 /// Limits and intervals.
@@ -113,12 +113,12 @@ pub struct ThreadPoolLimits {
     pub tick_interval: Duration,
     /// The number of ticks without activity before the monitor sleeps.
     pub idle_ticks: u32,
-    /// The same if there was no activity since its last sleep.
+    /// As `idle_ticks`, if there was no activity since the monitor's last sleep.
     pub idle_ticks_after_sleep: u32,
 }
 
 impl ThreadPoolLimits {
-    /// The limits for a worker process. Hundreds of them can share a few processors, so their monitors sleep early.
+    /// The limits for a worker process. Hundreds of such processes can share a few processors, so their monitors sleep early.
     #[must_use]
     pub fn for_worker(self) -> Self {
         Self { idle_ticks: 6, idle_ticks_after_sleep: 1, ..self }
@@ -145,9 +145,9 @@ pub struct ThreadPoolCore {
     saturated_ticks: u32,
     at_limit: bool,
     width: Width,
-    /// The ticks with progress in the current window, and those of them at which a turn has waited.
+    /// The number of ticks with progress in the current window, and the number of these ticks at which a turn was waiting.
     window: (u32, u32),
-    /// The workers that were awake in the last window, but blocked or in long calls. The limit of the width omits them.
+    /// The number of workers that were awake in the last window, but blocked or in long calls. They do not count towards the width's limit.
     occupied: usize,
 }
 
@@ -167,7 +167,7 @@ impl ThreadPoolCore {
         }
     }
 
-    /// Whether work has waited in vain for another thread, for a further [`STARVED_TICKS`].
+    /// Whether work is waiting in vain for another thread. This is `true` once every [`STARVED_TICKS`] of such a stall.
     #[must_use]
     pub fn is_starved(&self) -> bool {
         self.at_limit && self.stalled_ticks > 0 && self.stalled_ticks.is_multiple_of(STARVED_TICKS)
@@ -272,7 +272,7 @@ impl ThreadPoolCore {
 
     fn add(&mut self, view: ThreadPoolView, effects: &mut Vec<ThreadPoolEffect>) {
         if view.awaiting_cpu > 0 {
-            // That thread will take the work. On a busy machine, each further one would delay it more.
+            // A thread that is about to run will take the work. On a busy machine, each further thread would delay it more.
             return;
         }
         if view.threads < self.limits.threads_max {
@@ -285,7 +285,8 @@ impl ThreadPoolCore {
         }
     }
 
-    /// The interval is longer when there is no activity, or when it needs no monitor. Each tick takes a processor from another thread.
+    /// The time until the next tick. It is longer if there is no activity or the work needs no monitor, since each tick takes a processor
+    /// from another thread.
     fn interval(&self, view: ThreadPoolView) -> Duration {
         let has_server = view.has_round && self.stalled_ticks == 0 && view.lead == PollerState::Led;
         if has_server || self.saturated_ticks >= SATURATED_TICKS_MIN {

@@ -6,11 +6,11 @@
 //! Rules:
 //! - A thread that waits in `get` becomes the leader if there is none. So it receives its result itself, without a wake-up of
 //!   another thread.
-//! - An idle worker thread becomes the leader, but not in the first ticks after a `get`: the thread that called it will probably do
-//!   so again soon.
+//! - An idle worker thread becomes the leader, but not in the first ticks after a `get`: the thread that called `get` will probably call
+//!   it again soon.
 //! - After [`VACANT_TICKS`] without a leader, the monitor wakes or adds a worker thread to lead.
 //!
-//! Invariants: there is at most one leader; without a leader the ticks continue, and there are no followers.
+//! Invariants: there is at most one leader. While there is no leader, the ticks continue and there are no followers.
 
 use std::collections::VecDeque;
 
@@ -26,7 +26,7 @@ pub enum PollerState {
     /// There is a leader, or no connection.
     #[default]
     Led,
-    /// There is no leader. The last one left since the previous tick, and is probably processing its message.
+    /// There is no leader. The last leader has left since the previous tick, and is probably processing its message.
     Busy,
     /// There is no leader. A thread that worked a moment ago will probably return.
     Vacant,

@@ -1,4 +1,4 @@
-//! Ends a wait if all worker threads wait for tasks that no thread is left to run.
+//! Fails a wait if all worker threads wait for tasks, and no thread is left to run these tasks.
 
 use std::sync::Arc;
 

@@ -27,7 +27,7 @@ use crate::runtime::{
     task_registry, thread_origin,
 };
 
-/// The time after which a sleeping worker thread ends. A few are kept.
+/// The time after which a sleeping worker thread ends. A few threads are always kept.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// The searches of a worker before it sleeps.
@@ -37,7 +37,7 @@ const SPIN_ALONE_MAX: Duration = Duration::from_micros(100);
 /// After such slow searches, the worker goes to sleep this many times without searching first.
 const SPINS_SKIPPED: u32 = 256;
 
-/// The size of a worker's stack, that of a program's main thread. Only what is used takes memory.
+/// The size of a worker's stack, the same as for a program's main thread. Only the used part takes memory.
 const STACK_BYTES: usize = 8 << 20;
 
 /// The minimum time between two log lines about threads that the operating system refuses. The monitor tries again at each tick.
@@ -80,12 +80,12 @@ impl Threads {
         self.has_blocked.store(true, Ordering::Release);
     }
 
-    /// Whether [`Threads::note_blocked`] was called since the last call.
+    /// Whether [`Threads::note_blocked`] was called since the last call of this function.
     fn take_blocked_note(&self) -> bool {
         self.has_blocked.swap(false, Ordering::AcqRel)
     }
 
-    /// Makes all threads end. Returns false if they do so already.
+    /// Makes all threads end. Returns `false` if they are already ending.
     pub(in crate::runtime) fn end(&self) -> bool {
         let was_down = self.down.swap(true, Ordering::SeqCst);
         !was_down
@@ -182,12 +182,12 @@ struct WorkerLoop<'a> {
     thread: Option<i32>,
     own: &'a Deque<Arc<dyn Task>>,
     permit: bool,
-    /// How often in a row queued tasks had to wait: the work was a turn, or came from the LIFO slot.
+    /// How many pieces of work in a row have run ahead of the queued tasks, because they were turns or came from the LIFO slot.
     ahead_of_tasks: u32,
     spins_to_skip: u32,
 }
 
-/// The maximum of [`WorkerLoop::ahead_of_tasks`]. Otherwise two actors that call each other would delay all others, and all tasks.
+/// The maximum of [`WorkerLoop::ahead_of_tasks`]. Without it, two actors that call each other would delay all other actors and all tasks.
 const AHEAD_MAX: u32 = 64;
 
 /// Returns tasks and permit of the worker, also after a panic. Such a panic would be a fault of the runtime, but must not cost a
@@ -214,7 +214,7 @@ impl WorkerLoop<'_> {
             self.ahead_of_tasks = 0;
             context::hand_over();
 
-            // Turns can run without a free permit, so that none may be left for tasks.
+            // Turns can take permits that are not free, and could leave none for tasks. So this worker forces a permit for a task.
             if !self.permit && self.engine.run_queue.free_permits() < 0 && self.engine.run_queue.has_tasks() {
                 self.engine.run_queue.force_permit();
                 self.permit = true;
@@ -253,7 +253,7 @@ impl WorkerLoop<'_> {
         }
     }
 
-    /// The monitor wakes this worker again if work stalls.
+    /// Sleeps if the monitor has requested a rest. The monitor wakes this worker again if work stalls.
     #[cold]
     fn rest(&mut self) {
         let must_rest = self.engine.threads.must_rest.swap(false, Ordering::Relaxed);
@@ -295,7 +295,8 @@ impl WorkerLoop<'_> {
             return false;
         };
         run_queue.note_progress();
-        // A task that another thread has run is dropped here. The drop of its result may wait, and must lend the permit then.
+        // If another thread has run the task, it is only dropped here. That needs the permit, too: the drop of its result may wait, and
+        // then lends the permit.
         let engine = self.engine;
         context::with_permit(move || {
             if task.head().claim() {
@@ -333,8 +334,8 @@ impl WorkerLoop<'_> {
         task
     }
 
-    /// This worker starts a task, and leaves others behind: the rest of a batch, or those that its last task has made ready. The woken
-    /// worker does the same.
+    /// Wakes another worker if this worker starts a task and leaves other tasks queued: the rest of a batch, or the tasks that its last
+    /// task has made ready. The woken worker does the same.
     fn wake_another(&self) {
         let run_queue = &self.engine.run_queue;
         let has_worker_and_permit = run_queue.parked() > 0 && run_queue.free_permits() > 0;
@@ -350,9 +351,11 @@ impl WorkerLoop<'_> {
         }
     }
 
-    /// Returns whether work has arrived. It often does so in quick succession, and a few more searches cost less than a sleep.
+    /// Searches for a moment, and returns whether work has arrived. Work often arrives in quick succession, and a few more searches cost
+    /// less than a sleep.
     ///
-    /// On a shared processor, a thread that yields waits for a whole time slice, while one that is woken runs at once.
+    /// The searches are skipped on a shared processor. There a thread that yields waits for a whole time slice, while a woken thread runs
+    /// at once.
     fn spin(&mut self) -> bool {
         if self.spins_to_skip > 0 {
             self.spins_to_skip -= 1;
@@ -378,7 +381,7 @@ impl WorkerLoop<'_> {
 
     /// Sleeps until woken. Returns `false` if this thread is no longer needed.
     fn sleep(&mut self) -> bool {
-        // In a cluster, messages wake the polling thread, which needs the CPU.
+        // A worker in a cluster does not spin: messages wake the polling thread, which needs the CPU.
         if self.engine.config.cluster.is_none() {
             let has_work = self.spin();
             if has_work {
@@ -407,7 +410,7 @@ impl WorkerLoop<'_> {
         !is_surplus
     }
 
-    /// Polls the connections to other processes while it sleeps, if no other thread does.
+    /// Polls the connections to other processes while this worker sleeps. Returns `false` if there is no cluster, or another thread polls.
     fn poll(&self, retracted: &mut bool) -> bool {
         let Some(cluster) = &self.engine.config.cluster else { return false };
         let run_queue = &self.engine.run_queue;
@@ -517,9 +520,9 @@ fn tick(
             ThreadPoolEffect::Sleep => {
                 task_registry::release_spent();
                 if run_queue.monitor_sleeps() {
-                    // Later events wake this thread.
+                    // Passes on the pending events once more. Later events wake this thread.
                     engine.announce_new_actors();
-                    // A leader that has left since the view was made has not woken this thread.
+                    // The poller is checked again, since a leader that left after the view was made did not wake this thread.
                     if tick_poller(engine) == PollerState::Led {
                         thread::park_timeout(Duration::from_secs(1));
                     }

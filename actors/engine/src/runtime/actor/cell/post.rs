@@ -5,8 +5,9 @@
 //! or in the *batch* that a turn has taken from the mailbox. The call is listed when one of these happens:
 //!
 //! 1. The state API, a drain or a shutdown takes a [snapshot](task_registry::snapshot), which first visits all mailboxes.
-//! 2. A thread begins to [wait](crate::runtime::cancel::on_wait) for it while its parent runs. A cancel of the parent must then reach it.
-//! 3. It leaves the mailbox and the batch while it is still referenced: by its future, its `Reply`, or a reference to its result.
+//! 2. A thread begins to [wait](crate::runtime::cancel::on_wait) for the call while the call's parent runs. A cancel of the parent must
+//!    then reach the call.
+//! 3. The call leaves the mailbox and the batch while it is still referenced: by its future, its `Reply`, or a reference to its result.
 //!
 //! Invariant: a drain or a shutdown sets its flag before it visits the mailboxes, and `post` reads these flags under the lock of the
 //! mailbox. So either the visit finds the call, or the call is not posted.
@@ -111,15 +112,15 @@ impl ActorCell {
         });
     }
 
-    /// A method has returned nothing. If no reference and no waiter can learn of that, this ends its call without storing a result,
-    /// and returns `true`.
+    /// Ends a call without storing a result, if its method has returned nothing and no reference or waiter can observe the result.
+    /// Returns whether the call was ended in this way.
     #[inline]
     pub fn end_if_unread(&self, call: &Arc<dyn Call>, head: &TaskHead) -> bool {
-        // One reference is that of the turn, and one that of the frame.
+        // The turn holds one reference, and the frame holds the other.
         if Arc::strong_count(call) != 2 {
             return false;
         }
-        // Makes visible what other threads have done before they have dropped their references.
+        // Makes visible the writes that other threads made before they dropped their references.
         fence(Ordering::Acquire);
         let is_unread = head.is_untouched_call() && self.engine.observer.count_unread(head);
         if is_unread {
@@ -139,7 +140,7 @@ impl ActorCell {
         }
     }
 
-    /// The calls of the batch that still exist. Drop them without the lock, since the last reference to a call runs user code.
+    /// The calls of the batch that still exist. Drop them without the lock, since dropping the last reference to a call runs user code.
     pub(super) fn batch(&self, inner: &Inner) -> Vec<Arc<dyn Call>> {
         let mut calls = Vec::new();
         if let Some(first) = inner.first.as_ref().and_then(Weak::upgrade) {
@@ -155,7 +156,7 @@ impl ActorCell {
         calls
     }
 
-    /// A thread waits for a call that a method of this actor has made. If that method still runs, the call becomes its child.
+    /// Makes `call` a child of the method of this actor that made it, if that method still runs. Called when a thread waits for `call`.
     pub(crate) fn link_to_parent(&self, call: &Arc<dyn Task>) {
         let head = call.head();
         let batch = self.batch(&self.inner.lock());

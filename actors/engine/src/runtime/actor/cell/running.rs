@@ -34,7 +34,9 @@ struct ConcurrentCalls {
     futures: Mutex<Vec<Weak<Inflight>>>,
 }
 
-/// The calls that a turn has taken from the mailbox, after the first one. Callers do not take its lock, which follows that of the mailbox.
+/// The calls that a turn has taken from the mailbox, except the first one.
+///
+/// Callers never lock the batch. In the lock order, the mailbox comes before the batch.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) running: Option<Weak<dyn Call>>,
@@ -44,8 +46,8 @@ pub(super) struct Batch {
 #[derive(Default)]
 pub(super) struct RunningCalls {
     pub(super) batch: OnceBox<BriefMutex<Batch>>,
-    /// The two halves of the id of the call that runs alone, or zero. Only the turn writes them. A read between the two writes gives the id
-    /// of no task. That is harmless: readers look for blocked calls, and the id does not change while its call is blocked.
+    /// The two halves of the id of the call that runs alone, or zero. Only the turn writes them. A read between the two writes gives an
+    /// invalid id. That is harmless: readers look for blocked calls, and the id does not change while its call is blocked.
     only: [AtomicU64; 2],
     /// The number of started calls of the current batch. The mailbox is informed only when necessary.
     begun: AtomicU8,
@@ -137,14 +139,14 @@ impl RunningCalls {
     /// The `async` call that has run for the longest time.
     pub(super) fn oldest_future(&self) -> Option<Arc<dyn Task>> {
         let calls = self.concurrent.get()?;
-        // A copy, since the drop of a call can run user code.
+        // The list is copied so that no call is dropped under the lock: such a drop can run user code.
         let all = calls.futures.lock().clone();
         all.iter().filter_map(Weak::upgrade).find_map(|future| future.running_task())
     }
 
     /// Ends all `async` calls. Their errors say that they may have run in part.
     pub(super) fn abandon(&self, reason: &str) {
-        // Allocated if it is missing, since its lock orders this call and the start of a future.
+        // `concurrent` is allocated if it is missing, since the lock of `futures` orders this function and the start of a future.
         let all = std::mem::take(&mut *self.concurrent.get_or_init(Box::default).futures.lock());
         for future in all.iter().filter_map(Weak::upgrade) {
             future.abandon(reason);
@@ -164,7 +166,7 @@ pub(super) struct TurnSignals {
     unheld: AtomicBool,
     /// The callers that wait for room in the mailbox.
     pub(super) callers: CallerQueue,
-    /// Whether a call was cancelled since the mailbox was searched for such calls.
+    /// Whether a call was cancelled since the last search of the mailbox for cancelled calls.
     has_cancelled: AtomicBool,
     /// Whether the state has crashed or moved, so that its hook `stopping` must not run.
     pub(super) skips_stopping: AtomicBool,
@@ -174,7 +176,7 @@ pub(super) struct TurnSignals {
     pub(super) has_begun: AtomicBool,
     /// Whether a request for a restart has ended the latest life.
     pub(super) is_restarted: AtomicBool,
-    /// Whether a check for [long reads](super::long_reads) is due.
+    /// Whether a check for [long reads](super::long_reads) is scheduled.
     pub(super) has_watched_reads: AtomicBool,
 }
 

@@ -1,10 +1,10 @@
-//! Saves the state or the call after each call that is due.
+//! After a call, saves a checkpoint of the state or a log entry for the call, if one is due.
 //!
-//! The state is encoded before the call is answered, so that a failure can become the answer. It is recorded afterwards, together
-//! with the answer.
+//! The state is encoded before the call is answered, so that an encoding failure can become the answer. The encoded state is recorded
+//! afterwards, together with the answer.
 //!
-//! Invariant: an actor that saves each call never restarts from a state without an answered call. If it has no other, as after the
-//! items of a stream, it ends.
+//! Invariant: an actor that saves each call never restarts from a state that lacks an answered call. If only such a state is saved, as
+//! can happen after a call has sent stream items, the actor ends.
 
 use std::{
     any::Any,
@@ -30,7 +30,7 @@ use crate::runtime::task::TaskHead;
 impl ActorCell {
     fn report_unsaved(&self, error: &str) {
         actinic_actors_base::log!(error, actor = %self.label(), error, "a checkpoint could not be saved");
-        // A program without a subscriber must see it, too.
+        // A program without a `tracing` subscriber must see the error, too.
         static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(1, Duration::from_secs(60)));
         if LINES.on_event(Instant::now()).is_some() {
             eprintln!("actinic: the state of {} is not checkpointed: {error}", self.label());
@@ -59,11 +59,12 @@ impl ActorCell {
         }
     }
 
-    /// A method has returned, and its call is not answered yet. Without `state`, the method has released the lock of the state.
+    /// Prepares the save that is due after a method has returned, before its call is answered. `state` is `None` if the method has released
+    /// the lock of the state.
     ///
     /// # Errors
-    /// The answer of the call, if a checkpoint is due and cannot be stored. The previous one stays. Once that has happened, only
-    /// calls on `&mut self` fail, so that the state can be read.
+    /// If a checkpoint is due and cannot be stored. The error becomes the answer of the call, and the previous checkpoint stays. After the
+    /// first such failure, only calls on `&mut self` fail, so that the state can still be read.
     pub fn prepare_save(&self, head: &TaskHead, is_change: bool, state: Option<&dyn Any>) -> Result<(), TaskError> {
         let Some(checkpoints) = &self.checkpoints else { return Ok(()) };
         let slot = if state.is_none() { self.state.slot().try_read() } else { None };
@@ -88,7 +89,7 @@ impl ActorCell {
 
     fn prepare(&self, checkpoints: &Checkpoints, head: &TaskHead, state: Option<&dyn Any>) -> Prepared {
         if head.is_cancelled() {
-            // It may have ended early, which a replay would not.
+            // A cancelled call is not logged: it may have ended early, while its replay would run to the end.
             checkpoints.on_start(head.id, || None);
         }
         let (done, due) = checkpoints.on_call(head.id);
@@ -121,7 +122,7 @@ impl ActorCell {
         Ok((state, bytes))
     }
 
-    /// A call has crashed or was abandoned, perhaps after its method has returned.
+    /// Discards the save that was prepared for a call that has crashed or was abandoned, perhaps after its method returned.
     pub(super) fn discard_prepared(&self, head: &TaskHead) {
         let prepared = self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.take_prepared(head.id));
         if let Some(Prepared { update: PreparedUpdate::Checkpoint(state, bytes), .. }) = prepared {
@@ -136,7 +137,7 @@ impl ActorCell {
         }
     }
 
-    /// A call has ended. Saves the state if that is due. `state` is `None` if another call is changing it.
+    /// Counts a call that has ended, and saves the state if a save is due. `state` is `None` if another call is changing the state.
     pub(super) fn count_and_checkpoint(&self, head: &TaskHead, state: Option<&dyn Any>) {
         let Some(checkpoints) = &self.checkpoints else { return };
         let Prepared { done, update } =

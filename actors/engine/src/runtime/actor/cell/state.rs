@@ -45,7 +45,7 @@ impl dyn AnyState {
     }
 }
 
-/// The place of a state. It is empty while the state is not built.
+/// The slot that holds a state. The slot is empty while the state is not built.
 pub trait StateSlot: Send + Sync {
     fn state(&self) -> Option<&dyn Any>;
     fn state_mut(&mut self) -> Option<&mut dyn Any>;

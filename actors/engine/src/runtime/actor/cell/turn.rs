@@ -1,7 +1,7 @@
 //! Turns: run the calls that the [mailbox](crate::runtime::actor::mailbox) starts, on a worker thread or on the thread of a caller
 //! that waits for its own call.
 //!
-//! The steps of an exclusive call are always inlined, since the calls between them would copy their arguments for each message.
+//! The functions that run an exclusive call are always inlined. Otherwise they would copy their arguments to each other for each message.
 
 use std::{
     any::Any,
@@ -24,7 +24,7 @@ use crate::runtime::{
     task::{CallsBefore, Grant, Task, TaskHead, TaskState},
 };
 
-/// Whether a caller that runs a turn for this call can stop. The answer may follow later.
+/// Whether `call` has started, so that a caller that runs a turn for it can stop. The answer may follow later.
 fn has_started(call: &TaskHead) -> bool {
     !matches!(call.state(), TaskState::Waiting | TaskState::Queued)
 }
@@ -62,13 +62,13 @@ impl ActorCell {
             BlockedBy::EachCall => CallsBefore::Each(self.running.ids()),
             BlockedBy::AnyOfGroup => CallsBefore::Any(self.running.of_group(group)),
             BlockedBy::Serial => CallsBefore::Each(self.running.only_with(Access::Serial).into_iter().collect()),
-            // The turn itself runs a reader.
+            // A reader is run by the turn itself, so the turn continues only after the reader.
             BlockedBy::Turn => CallsBefore::Each(self.running.only_with(Access::Reader).into_iter().collect()),
             BlockedBy::Nothing => CallsBefore::Each(Vec::new()),
         }
     }
 
-    /// Runs a turn that has begun. The turn of a waiting caller ends once its call `until` has started.
+    /// Runs a turn that has begun. If a waiting caller runs the turn, `until` is its call, and the turn ends once that call has started.
     ///
     /// The end of one step and the start of the next share one lock of the mailbox.
     #[inline(always)] // A worker's turn then has no checks of `until`.
@@ -115,10 +115,10 @@ impl ActorCell {
         if access == Access::Exclusive {
             return Some(self.run_batch(inner, call, group, until));
         }
-        // The turn runs a reader itself, since there is one at a time.
+        // The turn runs a reader itself, since only one reader runs at a time.
         let leaves_turn = !call.method().is_async && access != Access::Reader;
         if leaves_turn && until.is_some_and(|until| until.id != call.head().id) {
-            // A caller that waits for another call must not run this one: it may take longer, or wait for this thread. A worker
+            // A caller that waits for another call must not run this call, which may take longer or wait for this thread. A worker
             // thread continues the turn. The actor is alive, since the call has started under this lock.
             let place = self.place_of(&*call);
             inner.core.done(access, group);
@@ -157,7 +157,7 @@ impl ActorCell {
         }
     }
 
-    /// Runs an exclusive call and those directly after it, without a request to the mailbox for each.
+    /// Runs an exclusive call and the calls directly after it, without a request to the mailbox for each call.
     #[inline(always)]
     fn run_batch<'a>(
         self: &'a Arc<Self>,
@@ -167,7 +167,7 @@ impl ActorCell {
         until: Option<&TaskHead>,
     ) -> BriefGuard<'a, Inner> {
         inner.first = Some(Arc::downgrade(&first));
-        // A caller that runs its own call stops after it.
+        // A caller that runs its own call stops after that call, so it takes no batch.
         if inner.core.pending() > 0 && until.is_none_or(|until| until.id != first.head().id) {
             return self.run_several(inner, first, group, until);
         }
@@ -176,7 +176,7 @@ impl ActorCell {
         self.end_batch(self.inner.lock(), crash, group)
     }
 
-    /// Runs calls until one crashes or the turn must stop. The others return to the mailbox.
+    /// Runs the calls of a batch until one crashes or the turn must stop. The remaining calls return to the mailbox.
     #[inline(never)]
     fn run_several<'a>(
         self: &'a Arc<Self>,
@@ -209,7 +209,7 @@ impl ActorCell {
         }
         let mut rest = std::mem::take(&mut batch.lock().waiting);
         inner.core.give_back(group, &mut rest, |call| self.place_of(call.as_ref()));
-        // Only a dead actor takes no call back.
+        // Calls remain in `rest` only if the actor is dead.
         for call in &rest {
             post::list(call);
         }
@@ -242,7 +242,7 @@ impl ActorCell {
         self.inner.lock()
     }
 
-    /// Runs a call of a batch, and lists it if it lives on.
+    /// Runs a call of a batch, and lists the call if it has crashed or is still referenced.
     #[inline(always)]
     fn run_and_release(&self, call: Arc<dyn Call>, state: Option<&mut dyn Any>) -> Option<Crash> {
         let ran = self.run_exclusive(&call, state);
@@ -316,7 +316,7 @@ impl ActorCell {
         result
     }
 
-    /// Runs the drop of the state, which must not panic, with the resources of the actor. Like a method, it lends the CPUs while it waits.
+    /// Runs `drop_state`, which must not panic, with the resources of the actor. Like a method, the drop lends the CPUs while it waits.
     pub(super) fn with_resources(&self, drop_state: impl FnOnce()) {
         context::with_gpus(self.gpus(), || {
             let cpu = self.cpu();
@@ -368,7 +368,7 @@ impl ActorCell {
         if !access.is_exclusive() {
             self.watch_reads();
         }
-        // The life may have ended between the start of the call and its entry above.
+        // The life may have ended between the start of the call and `add_future` above.
         if let Some(reason) = self.abandons() {
             inflight.abandon(&reason);
         }
@@ -376,7 +376,7 @@ impl ActorCell {
     }
 
     pub(super) fn async_ended(self: &Arc<Self>, call: &Arc<dyn Call>, end: End, access: Access, group: usize) {
-        // The call ends before the next one starts, which would otherwise wait for the lock, or run on a broken state.
+        // The call is completed before the next call starts. Otherwise the next call would wait for the lock, or run on a broken state.
         if matches!(end, End::Completed) {
             let state = self.state.slot().try_read();
             self.count_and_checkpoint(call.head(), state.as_ref().and_then(|slot| slot.state()));

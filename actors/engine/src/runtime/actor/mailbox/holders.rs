@@ -2,7 +2,7 @@
 
 use super::{ActorPhase, MailboxCore};
 
-/// The holders of an actor. It ends some time after the last one.
+/// The holders of an actor. The actor ends some time after its last holder is released.
 #[derive(Default)]
 pub(super) struct Holders {
     pub(super) count: u32,
@@ -18,7 +18,7 @@ pub(super) struct Holders {
 }
 
 impl Holders {
-    /// Adds a holder, unless the actor is ending. Without a present holder, `revived` must be set.
+    /// Adds a holder, unless the actor is ending. If the actor has no holder at present, this succeeds only if `revived` is set.
     pub(super) fn add(&mut self, revived: bool) -> bool {
         let can_be_held = !self.ending && (revived || self.count > 0);
         if can_be_held {
@@ -78,7 +78,7 @@ impl<C> MailboxCore<C> {
         self.holders.stopped = true;
     }
 
-    /// Closes the mailbox unless a call waits or runs. Returns whether none does.
+    /// Closes the mailbox if the actor is idle: no call waits or runs. Returns whether the actor is idle.
     pub fn close_if_idle(&mut self) -> bool {
         let is_idle = self.pending == 0 && self.running() == 0;
         self.holders.stopped |= is_idle;
@@ -101,7 +101,7 @@ impl<C> MailboxCore<C> {
         self.holders.backlog = self.holders.backlog.saturating_add_signed(change);
     }
 
-    /// The backlog never delays the end again.
+    /// From now on, the backlog does not delay the end of the actor.
     pub fn abandon_backlog(&mut self) {
         self.holders.is_backlog_abandoned = true;
     }

@@ -28,7 +28,7 @@ pub(super) struct Queued<C> {
     pub(super) call: C,
     pub(super) access: Access,
     pub(super) sequence: u64,
-    /// Whether no newer call takes its place.
+    /// Whether the call is protected from being displaced by a newer call.
     pub(super) is_essential: bool,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct ConcurrencyGroup<C> {
     pub(super) running: u32,
     /// Whether one of the running calls is [`Access::Serial`].
     pub(super) runs_serial: bool,
-    /// In the order of their numbers.
+    /// The waiting calls, ordered by their sequence numbers.
     pub(super) queue: VecDeque<Queued<C>>,
 }
 
@@ -57,7 +57,7 @@ impl<C> ConcurrencyGroup<C> {
         self.queue.insert(place, call);
     }
 
-    /// The first call, if this group lets it start. Otherwise the calls behind it wait, too.
+    /// The first call, if this group lets it start. While the first call cannot start, the calls behind it wait, too.
     #[inline(always)]
     pub(super) fn startable_call(&self) -> Option<&Queued<C>> {
         let call = self.queue.front()?;
@@ -80,8 +80,8 @@ impl<C> ConcurrencyGroup<C> {
         self.queue.front().is_some_and(|call| call.access.is_exclusive() && call.sequence < sequence)
     }
 
-    /// Whether a serial call runs, and `is_wanted` selects one of the calls up to position `at`. These all wait for the first call,
-    /// which can take any time.
+    /// Whether a serial call runs, and `is_wanted` selects one of the calls up to position `at`. All these calls wait for the first call
+    /// of the queue, which can take any time.
     pub(super) fn delays_behind_serial(&self, at: usize, is_wanted: fn(Access) -> bool) -> bool {
         self.runs_serial && self.queue.range(..=at).any(|call| is_wanted(call.access))
     }

@@ -1,4 +1,4 @@
-//! The calls of a repeating timer. It skips its ticks while one of them waits.
+//! The calls of a repeating timer. The timer skips its ticks while one of these calls waits.
 
 use std::{
     cell::{Cell, RefCell},
@@ -16,7 +16,7 @@ thread_local! {
     static MADE: RefCell<OpenCalls> = RefCell::default();
 }
 
-/// A task, a thread or a timer calls an actor.
+/// Records a new call to `actor`, if `parent` is the timer that ticks on this thread.
 #[inline]
 pub fn on_call(parent: TaskId, actor: ActorId, call: impl FnOnce() -> Weak<dyn Task>) {
     if TICKING.get() == parent {
@@ -33,10 +33,10 @@ fn add(actor: ActorId, call: Weak<dyn Task>) {
 pub(super) struct OpenCalls(Vec<(ActorId, Weak<dyn Task>)>);
 
 impl OpenCalls {
-    /// Runs a tick, and adds its calls.
+    /// Runs a tick, and records the calls that it makes. Returns whether the timer goes on.
     pub(super) fn record(&mut self, timer: TaskId, tick: &Tick) -> bool {
         TICKING.set(timer);
-        // A panic may have left some.
+        // An earlier tick that panicked may have left calls in `MADE`.
         MADE.take();
         let goes_on = tick();
         let Self(made) = MADE.take();
@@ -44,8 +44,8 @@ impl OpenCalls {
         goes_on
     }
 
-    /// Whether a call of an earlier tick still waits. The mailbox of a remote actor is not visible, so there each unanswered call counts as
-    /// waiting, unless the next call could run beside it.
+    /// Whether a call of an earlier tick still waits. The mailbox of a remote actor is not visible, so each unanswered call to such an
+    /// actor counts as waiting, unless the next call could run beside it.
     pub(super) fn has_waiting(&mut self, target: &TimerTarget) -> bool {
         self.0.retain(|(actor, call)| is_open(call, target) && (target.has_id)(*actor));
         let concurrency = target.remote_concurrency.unwrap_or(1).max(1);

@@ -1,4 +1,4 @@
-//! The names of timers. A name outlasts its timer while the timer's call waits, so that a cancel can withdraw that.
+//! The names of timers. A name outlasts its timer while the timer's call waits, so that a cancel can withdraw that call.
 
 use std::{
     collections::HashMap,
@@ -22,7 +22,7 @@ pub struct LatestCall {
 }
 
 impl LatestCall {
-    /// Whether the timer has no call without an answer.
+    /// Whether the timer's latest call, if any, has been answered.
     pub fn is_done(latest: &Mutex<Self>) -> bool {
         let call = latest.lock().call.as_ref().and_then(Weak::upgrade);
         call.is_none_or(|call| call.head().state() == TaskState::Done)
@@ -39,7 +39,7 @@ impl LatestCall {
     }
 }
 
-/// Cancels a call unless it has started. An `async` method that sets its own timer anew must go on.
+/// Cancels a call unless it has started. A started call must continue: it may be an `async` method that sets its own timer again.
 fn withdraw(call: &Arc<dyn Task>) {
     if call.head().end_unstarted() {
         call.fail(call.head().cancelled_error());
@@ -90,7 +90,7 @@ pub(super) struct TimerNames {
 }
 
 impl TimerTable {
-    /// Names a timer, and cancels the former one with its name.
+    /// Names a timer, and cancels the earlier timer of the same name.
     pub fn name(&self, actor: ActorId, name: &str, timer: TimerHandle, latest: Arc<Mutex<LatestCall>>) {
         timer.mark_named();
         self.request(NameChange { name: (actor, name.into()), timer: Some(NamedTimer { timer, latest }) });
@@ -101,7 +101,7 @@ impl TimerTable {
         self.request(NameChange { name: (actor, name.into()), timer: None })
     }
 
-    /// Changes a name now, or at the end of a call that can be undone. Returns whether it had a timer.
+    /// Changes a name at once or, within a call that can be undone, at the end of that call. Returns whether the name had a timer.
     fn request(&self, change: NameChange) -> bool {
         let mut not_postponed = Some(change);
         let mut had_timer = false;
@@ -116,7 +116,7 @@ impl TimerTable {
         }
     }
 
-    /// Adds a change to those of a call. Returns whether the name had a timer.
+    /// Adds `change` to the postponed changes of a call. Returns whether the name had a timer.
     fn postpone(&self, change: NameChange, timers: &mut CallTimers) -> bool {
         let had_timer = match timers.names.iter().rfind(|earlier| earlier.name == change.name) {
             Some(earlier) => earlier.timer.is_some(),

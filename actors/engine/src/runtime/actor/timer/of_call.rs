@@ -1,6 +1,7 @@
-//! `CallTimers`: what a call that can be undone has done to timers.
+//! `CallTimers`: the timer changes of a call that can still be undone.
 //!
-//! Its timers count their time from their start, but are *held* until the call has taken effect. Their names change when it returns.
+//! The timers that such a call sets count time from their start, but are *held* until the call has taken effect. Changes of timer names
+//! apply when the call returns.
 
 use actinic_gcs::ActorId;
 
@@ -13,7 +14,7 @@ pub(super) struct NameChange {
     pub(super) timer: Option<NamedTimer>,
 }
 
-/// Its drop cancels the timers that are still held.
+/// The timers and name changes of one call. Dropping it cancels the timers that are still held.
 #[derive(Default)]
 pub struct CallTimers {
     pub(super) held: Vec<TimerHandle>,
@@ -38,7 +39,7 @@ impl CallTimers {
         result
     }
 
-    /// The call has returned, so its timers replace those with the same names. Returns whether it holds any.
+    /// The call has returned, so its timers replace the earlier timers of the same names. Returns whether any timer is held.
     pub fn on_returned(&mut self, table: &TimerTable) -> bool {
         for change in self.names.drain(..) {
             table.change_name(change);
@@ -46,7 +47,7 @@ impl CallTimers {
         !self.held.is_empty()
     }
 
-    /// The call has taken effect.
+    /// Releases the held timers, once the call has taken effect.
     pub fn release(mut self) {
         for timer in self.held.drain(..) {
             timer.release();

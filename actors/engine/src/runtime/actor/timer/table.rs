@@ -1,4 +1,4 @@
-//! All timers of a process. A timer has one or two owners, and ends with the first of them.
+//! All timers of a process. A timer has one or two owners, and ends as soon as one of them ends.
 //!
 //! Invariant: no timer is dropped while the table is locked, since that drops its callback.
 
@@ -15,14 +15,15 @@ use parking_lot::Mutex;
 use super::{names::TimerNames, Timer, TimerHandle};
 use crate::runtime::engine::Engine;
 
-/// A local owner has the address of its cell or handle, since an actor can return to a process with the same id.
+/// The owner of a timer. A local owner is identified by the address of its cell or handle, since an actor can return to a process with the
+/// same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TimerOwner {
     /// An actor of another process, and the process with which it ends.
     Remote(ActorId, Option<ProcessId>),
     /// An actor of this process, or a handle to an entity.
     Local(usize),
-    /// The last run of an actor's constructor. A restart from a checkpoint does not repeat it.
+    /// The last run of an actor's constructor. A restart from a checkpoint does not run the constructor again.
     Constructor(usize),
     /// The present life of an actor, for the hook `started` and replayed calls.
     Life(usize),
@@ -90,7 +91,7 @@ impl TimerTable {
         self.with_each(owner, |timer| TimerHandle(Arc::downgrade(timer)))
     }
 
-    /// The first actor of another process that has a timer and at least this id, with the process that owns it.
+    /// The remote actor with the least id from `actor` on that has a timer, together with the process that owns that actor.
     pub fn remote_from(&self, actor: ActorId) -> Option<(ActorId, ProcessId)> {
         let first_key = (TimerOwner::Remote(actor, None), 0);
         let timers = self.timers.lock();
@@ -101,7 +102,7 @@ impl TimerTable {
         }
     }
 
-    /// Whether each timer is paused, and no callback runs.
+    /// Whether all timers of `owner` are paused, and none of their callbacks runs.
     pub(crate) fn are_paused(&self, owner: TimerOwner) -> bool {
         self.timers
             .lock()
@@ -110,7 +111,8 @@ impl TimerTable {
             .all(|calls| calls.is_paused() && calls.frame.is_some())
     }
 
-    /// Removes `start`, a constructor or a life, as an owner of its timers, so that they outlast it. With `only_named`, only named timers.
+    /// Removes `start`, a constructor or a life, as an owner of its timers, so that the timers outlast it. With `only_named`, this affects
+    /// only named timers.
     pub(crate) fn disown(&self, start: TimerOwner, only_named: bool) {
         for timer in &self.with_each(start, Arc::clone) {
             if !only_named || timer.is_named.load(Ordering::Relaxed) {

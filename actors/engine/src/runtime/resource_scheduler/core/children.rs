@@ -1,13 +1,13 @@
 //! Starts children on the CPUs that actors hold in their bundle: see [`Ancestors`](actinic_actors_base::options::Ancestors).
 //!
-//! Such a task lacks its CPUs, like one that has blocked. It gets the next free ones.
+//! Such a child counts as lacking its CPUs, like a task that has blocked. It gets the next CPUs that become free.
 
 use actinic_gcs::{resources::CPU, PlacementGroupId, Quantity, ResourceSet};
 
 use super::{Granted, Pool, Role, SchedulerCore};
 
 impl<T> SchedulerCore<T> {
-    /// The bundles of a pool of children in which no task computes.
+    /// The bundles of `pool` in which no task computes. Empty unless `pool` is a pool of children.
     pub(super) fn idle_bundles(&self, pool: Pool) -> impl Iterator<Item = (Pool, &ResourceSet)> {
         let of_children = match pool {
             Pool::Group(group, bundle, Role::Child) => Some((group, bundle)),
@@ -16,7 +16,7 @@ impl<T> SchedulerCore<T> {
         of_children.into_iter().flat_map(move |(group, index)| self.idle_bundles_of(group, index))
     }
 
-    /// The idle bundles of a group. With `index`, at most that one.
+    /// The idle bundles of a group. If `index` is given, only the bundle with that index is considered.
     fn idle_bundles_of(
         &self,
         group: PlacementGroupId,
@@ -49,7 +49,7 @@ impl<T> SchedulerCore<T> {
         Some((grant, gpus))
     }
 
-    /// A grant has blocked or ended.
+    /// The task of `grant` has blocked or ended.
     pub(super) fn end_computing(&mut self, grant: u64) {
         let Some(granted) = self.grants.get(&grant) else { return };
         let Some(entry) = granted.as_computing(grant) else { return };
@@ -60,7 +60,7 @@ impl<T> SchedulerCore<T> {
 }
 
 impl Granted {
-    /// Its entry in [`SchedulerCore::computing`], if it is a task with CPUs in a bundle.
+    /// The entry of this grant in [`SchedulerCore::computing`]. `None` unless the grant belongs to a task with CPUs in a bundle.
     pub(super) fn as_computing(&self, grant: u64) -> Option<(PlacementGroupId, u32, u64)> {
         let Pool::Group(group, Some(bundle), Role::Task | Role::Child) = self.pool else { return None };
         if self.cpu_demand.is_empty() {

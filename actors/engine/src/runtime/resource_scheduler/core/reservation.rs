@@ -1,7 +1,7 @@
-//! Reserves resources for a task or placement group that later, smaller tasks keep from starting.
+//! Reserves resources for a task or placement group that cannot start because later, smaller tasks take the free resources.
 //!
-//! [`starvation`] decides when. Nothing is reserved for a demand that waits for earlier tasks, or for blocked ones: these may last for
-//! any time.
+//! [`starvation`] decides when a reservation begins. Nothing is reserved for a demand that waits for earlier tasks or for blocked tasks,
+//! since such tasks may last for any time.
 
 use actinic_actors_base::{placement::starvation, sorted::SortedMap};
 use actinic_gcs::{Millis, PlacementGroupId, Quantity, ResourceSet};
@@ -15,11 +15,11 @@ const GRANTS_MAX: usize = 4_096;
 
 #[derive(Default)]
 pub(super) struct Reservations {
-    /// Since when the oldest tasks and groups are observed, by ticket.
+    /// The time at which each of the oldest tasks and groups was first observed, by ticket.
     since: SortedMap<u64, Millis>,
     /// The ticket of the starving demand, and the resources that later tasks must leave free.
     current: Option<(u64, ResourceSet)>,
-    /// The ticket of the starving task of each bundle. No later task starts that could use the bundle.
+    /// The ticket of the starving task of each bundle. Later tasks that could use the bundle do not start.
     bundles: SortedMap<(PlacementGroupId, u32), u64>,
 }
 
@@ -34,7 +34,7 @@ impl Reservations {
         Some((*ticket, left))
     }
 
-    /// Whether a task of a group must leave a bundle to an earlier one.
+    /// Whether the task with this ticket must leave a bundle of its group to an earlier, starving task.
     pub(super) fn is_bundle_kept(&self, ticket: u64, pool: Pool) -> bool {
         let Pool::Group(group, bundle, _) = pool else { return false };
         let first = bundle.unwrap_or(0);
@@ -53,7 +53,7 @@ impl Reservations {
     }
 }
 
-/// The resources of `demand` of which too little is `free`, each with its whole quantity.
+/// The resources of `demand` that `free` does not cover, each with its whole demanded quantity.
 fn lacking_part(demand: &ResourceSet, free: &ResourceSet) -> ResourceSet {
     let mut lacking = ResourceSet::new();
     for (name, units) in demand.iter() {
@@ -83,7 +83,7 @@ impl<T> SchedulerCore<T> {
         !self.waiting.is_empty() || !self.groups.is_empty() || self.reservations.current.is_some()
     }
 
-    /// A tick: begins and ends reservations. A pass follows.
+    /// Begins and ends reservations at a tick. A dispatch pass follows.
     pub fn on_time(&mut self, now: Millis) {
         let candidates = self.oldest_demands();
         let free = self.free();
@@ -110,7 +110,8 @@ impl<T> SchedulerCore<T> {
         self.reservations = Reservations { since, current, bundles };
     }
 
-    /// The oldest tasks that wait for busy bundles, by ticket. Each has the bundle in which it would fit without smaller, later tasks.
+    /// The oldest tasks that wait for busy bundles, by ticket. The value is a bundle in which the task would fit without smaller, later
+    /// tasks, if there is such a bundle.
     fn overtaken_in_bundles(&self) -> SortedMap<u64, Option<(PlacementGroupId, u32)>> {
         let mut running: SortedMap<_, Vec<(u64, ResourceSet)>> = SortedMap::new();
         for (number, granted) in self.grants.iter().rev().take(GRANTS_MAX).filter(|(_, granted)| granted.waiting == 0) {
@@ -164,7 +165,7 @@ impl<T> SchedulerCore<T> {
         oldest
     }
 
-    /// What is free once the running tasks have ended that have started after this ticket was given.
+    /// The resources that would be free if the running tasks that started after `ticket` was issued had ended.
     fn free_without_later(&self, ticket: u64, mut free: ResourceSet) -> ResourceSet {
         for (_, granted) in self.grants.range(ticket..).rev().take(GRANTS_MAX) {
             if granted.pool == Pool::Node && granted.waiting == 0 {
@@ -177,7 +178,7 @@ impl<T> SchedulerCore<T> {
         free
     }
 
-    /// Whether a new task of the node would take reserved resources. One that can never start is not held back, so that it fails.
+    /// Whether a new task of the node would take reserved resources. A task that can never start is not held back, so that it fails.
     pub(super) fn is_held_back(&self, ticket: u64, demand: &ResourceSet) -> bool {
         let Some(node) = self.placement.node(self.node) else { return false };
         let Some((starving, left)) = self.reservations.limit(node.free()) else { return false };

@@ -24,12 +24,12 @@ pub struct Tally {
     at: Duration,
     /// The number of calls and tasks that have ended.
     ended: u64,
-    /// The number of workers that have a real share of them.
+    /// The number of workers that have ended a significant share of these calls and tasks.
     pub(super) busy: usize,
 }
 
 impl Tally {
-    /// `ended` has a number for each worker.
+    /// `ended` has the number of ended calls and tasks of each worker.
     #[must_use]
     pub fn of(at: Duration, ended: &[u64]) -> Self {
         let most = ended.iter().copied().max().unwrap_or(0);
@@ -43,7 +43,7 @@ pub(super) struct Width {
     /// The number of workers that should run brief calls. `None` if calls are long or rare.
     limit: Option<usize>,
     latest: Tally,
-    /// During a trial: the limit and the rate before it.
+    /// During a trial: the limit and the rate before the trial.
     before: Option<(usize, f64)>,
     tries_more: bool,
     pause: u32,
@@ -81,7 +81,7 @@ impl Width {
         }
     }
 
-    /// Returns the better of two limits, each with its rate.
+    /// Returns the better of two limits. Each argument is a limit with its measured rate.
     fn judge(&mut self, before: (usize, f64), tried: (usize, f64)) -> usize {
         let (fewer, more) = if self.tries_more { (before, tried) } else { (tried, before) };
         let (fewer_limit, fewer_rate) = fewer;
