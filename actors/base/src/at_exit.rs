@@ -1,4 +1,4 @@
-//! Runs a function when the process exits by itself, with its exit code.
+//! Runs a function when the process calls `exit` or returns from `main`. The function gets the exit code.
 #![allow(unsafe_code)]
 
 use std::{ffi::c_int, sync::OnceLock};
@@ -13,7 +13,7 @@ unsafe extern "C" {
     fn atexit(hook: extern "C" fn()) -> c_int;
 }
 
-/// Only the first call has an effect. Without glibc, the code is unknown, and `hook` gets 0.
+/// Registers `hook`. Only the first call has an effect. Without glibc, the exit code is unknown, and `hook` gets 0.
 pub fn register(hook: fn(i32)) {
     let is_first = HOOK.set((hook, std::process::id())).is_ok();
     if is_first {
@@ -44,7 +44,7 @@ fn run(code: c_int) {
     if *registered_by != std::process::id() {
         return;
     }
-    // The exiting thread has dropped its thread-locals.
+    // The hook runs on a new thread, because the exiting thread has dropped its thread-locals.
     if let Ok(thread) = std::thread::Builder::new().spawn(move || hook(code)) {
         let _ = thread.join();
     }

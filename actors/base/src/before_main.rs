@@ -2,11 +2,11 @@
 //!
 //! A worker is the driver's own executable. Whatever `main` does before it starts a runtime (print, open files, bind ports, run a
 //! test harness) must not happen again in each worker. So this module registers a constructor that checks the environment for a
-//! role, which takes less than a microsecond.
+//! role. The check takes less than a microsecond.
 //!
 //! Constructors run in link order. Those that register remote functions, and those of C++ libraries, can come later than this one.
-//! It therefore calls all remaining constructors of the table itself, as the C runtime would, and then starts the role. If a linker
-//! uses another layout, the worker finds fewer remote functions than its driver has, and reports that.
+//! This constructor therefore calls the remaining constructors itself, as the C runtime would, and then starts the role. If a linker
+//! lays out the table of constructors differently, the worker finds fewer remote functions than its driver has, and reports that.
 #![allow(unsafe_code)]
 
 use std::ffi::{c_char, c_int};

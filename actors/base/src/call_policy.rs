@@ -1,4 +1,4 @@
-//! `CallPolicy`: what follows if a method of a durable entity fails or hangs.
+//! `CallPolicy`: what happens if a method of a durable entity fails or hangs.
 
 use std::time::Duration;
 
@@ -13,17 +13,17 @@ pub struct CallPolicy {
 }
 
 impl CallPolicy {
-    /// A message that returns `Err` is undone and sent again. It is set aside after this many failures.
+    /// A message that returns `Err` is undone and sent again. It is set aside after `attempts` failures.
     pub fn max_attempts(self, attempts: u32) -> Self {
         Self { max_attempts: Some(attempts), ..self }
     }
 
-    /// The pause after the first failure. It doubles ten times at most.
+    /// The pause after the first failure. Each further failure doubles the pause, ten times at most.
     pub fn backoff(self, first: Duration) -> Self {
         Self { backoff: Some(first), ..self }
     }
 
-    /// A call that runs longer is undone, and fails with `LimitExceeded`.
+    /// A call that runs longer than `limit` is undone, and fails with `LimitExceeded`.
     pub fn time_limit(self, limit: Duration) -> Self {
         Self { time_limit: Some(limit), ..self }
     }
@@ -33,7 +33,7 @@ impl CallPolicy {
         Self { is_ordered: true, ..self }
     }
 
-    /// The pause after this many failures. `None` if no attempt is left. The defaults give up after about eight minutes.
+    /// The pause after `failures` failed attempts. `None` if no attempt is left. The defaults give up after about eight minutes.
     pub fn pause_after(self, failures: u32) -> Option<Duration> {
         if failures >= self.max_attempts.unwrap_or(20) {
             return None;

@@ -1,10 +1,11 @@
-//! The steps of a collective group. A core.
+//! The steps of a collective group, as a state machine without I/O.
 //!
 //! Invariants:
 //!
 //! - A step completes when all ranks have arrived with the same operation. So no rank is more than one step ahead.
-//! - A rank that moves its data itself arrives only to sleep. It stays until its step has completed, or until it arrives at a later one.
-//! - The first failure ends the group. If a rank has left in order, the others can still end the steps that it has completed.
+//! - A rank that exchanges its data without the group's actor arrives here only to sleep. Its arrival stays until its step has
+//!   completed, or until the rank arrives at a later step.
+//! - The first failure ends the group. If a rank has left cleanly, the other ranks can still finish the steps that it has completed.
 //! - Each arrival is answered at most once.
 
 use std::time::Duration;
@@ -22,7 +23,7 @@ pub enum CollectiveError {
     RankLost {
         /// The rank.
         rank: usize,
-        /// How it has left.
+        /// How the rank has left.
         reason: String,
     },
     /// Some ranks did not call the operation in time.
@@ -77,7 +78,7 @@ pub enum Target {
 /// The parts for one rank, in the order of their senders.
 pub type Received<P> = Result<Vec<P>, CollectiveError>;
 
-/// One rank in a step. `W` takes its answer.
+/// The arrival of one rank at a step. `W` is the waiter that receives the answer.
 pub struct Arrival<P, W> {
     pub step: u64,
     pub operation: String,
@@ -150,7 +151,7 @@ impl<P: Clone, W> GroupCore<P, W> {
         })
     }
 
-    /// A step has completed without this actor.
+    /// Records that `step` has completed without the group's actor.
     pub fn on_completed(&mut self, step: u64) -> Vec<(W, Received<P>)> {
         self.completed = self.completed.max(step);
         self.answer(|_, arrived_at| if arrived_at <= step { Some(Ok(Vec::new())) } else { None })
@@ -212,7 +213,7 @@ impl<P: Clone, W> GroupCore<P, W> {
         self.on_failure_after(0, failure)
     }
 
-    /// Fails the steps after `spared`.
+    /// Fails all steps after the step `spared`.
     pub fn on_failure_after(&mut self, spared: u64, failure: CollectiveError) -> Vec<(W, Received<P>)> {
         if self.failure_at(spared + 1).is_none() {
             self.failures.push((spared, failure));

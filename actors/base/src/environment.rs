@@ -7,7 +7,7 @@ use std::ffi::OsString;
 
 use crate::before_main::{has_more_rights_than_its_caller, ROLE};
 
-/// Names the uploaded working folder of a submission, which its node removes later.
+/// Names the uploaded working folder of a submission. The node removes that folder later.
 pub const UPLOAD_FOLDER: &str = "ACTINIC_UPLOAD_FOLDER";
 
 /// The value of a variable; `None` in a program with more rights than its caller.
@@ -25,8 +25,8 @@ pub fn variable(name: &str) -> Option<OsString> {
 pub fn take_role() -> Option<String> {
     let role = variable(ROLE);
     if std::env::var_os(ROLE).is_some() {
-        // SAFETY: only a node or a worker has the variable, and it takes its role before it starts a thread. Where it does so
-        // within `main`, the program's own threads must not read the environment through the C library meanwhile.
+        // SAFETY: only a node or a worker has the variable, and such a process takes its role before it starts a thread. If it takes the
+        // role within `main`, the program's own threads must not read the environment through the C library meanwhile.
         #[allow(unsafe_code)]
         unsafe {
             std::env::remove_var(ROLE);

@@ -28,7 +28,7 @@ use crate::text::{shortened, ERROR_BYTES_MAX};
 #[serde(transparent)]
 pub struct TaskError(Arc<Failure>);
 
-// A panic cannot leave an error half changed: each part is set once.
+// `TaskError` is unwind safe: each part is set only once, so a panic cannot leave an error half changed.
 impl std::panic::UnwindSafe for TaskError {}
 impl std::panic::RefUnwindSafe for TaskError {}
 
@@ -44,14 +44,14 @@ struct Failure {
 /// The failure of another task that made a task fail.
 #[derive(Clone, Serialize, Deserialize)]
 enum Cause {
-    /// The task returned the error `of` unchanged, after the tasks in `through`, the innermost first.
+    /// The task returned the error `of` unchanged. `through` lists the tasks that passed it on, the innermost first.
     PassedOn { of: TaskError, through: Vec<(String, u32)>, more: u32 },
     /// The error is a source of the error that the task returned.
     Source(TaskError),
 }
 
-/// Tells which `Err` of a function is a fault of the server, and not of its request. A web client then gets status 500 without the
-/// text, and the error is logged. Register it with `inventory::submit!`.
+/// Decides whether an `Err` of a function is the fault of the server rather than of the request. For such an error, a web client
+/// gets status 500 without the text, and the error is logged. Register a `ServerFault` with `inventory::submit!`.
 pub struct ServerFault(pub fn(&TaskError) -> bool);
 
 inventory::collect!(ServerFault);
@@ -223,7 +223,7 @@ fn chain(causes: &[String]) -> String {
     causes.iter().map(|cause| format!("\n  caused by: {cause}")).collect()
 }
 
-/// Marks a cancel that is an ordinary end, and no fault of the server.
+/// Marks a cancellation as the ordinary end of a run, rather than a fault of the server.
 #[derive(Debug, thiserror::Error)]
 #[error("the run was cancelled")]
 struct RunCancelled;
@@ -295,14 +295,14 @@ impl TaskError {
         Self(Arc::new(Failure { kind, value: Some(ErrorValue::new(error)), cause, reading: Default::default() }))
     }
 
-    /// A failure of which only the text of its [opaque error](TaskError::is_opaque) was stored.
+    /// Rebuilds a failure from the stored text of its [opaque error](TaskError::is_opaque).
     #[doc(hidden)]
     #[must_use]
     pub fn opaque(task: &str, node: &str, text: String) -> Self {
         Self::failed(task, node, Box::new(opaque::OpaqueError::of_text(text)))
     }
 
-    /// The result of a workflow's run after its cancel.
+    /// The result of a workflow's run that was cancelled.
     #[doc(hidden)]
     #[must_use]
     pub fn of_cancelled_run(workflow: &str) -> Self {
@@ -338,7 +338,7 @@ impl TaskError {
         }))
     }
 
-    /// The first failure: that of the innermost task if the error was passed on, otherwise this error.
+    /// The first failure: the error of the innermost task if the error was passed on, otherwise this error.
     #[must_use]
     pub fn origin(&self) -> &Self {
         match &self.0.cause {
@@ -348,12 +348,12 @@ impl TaskError {
         }
     }
 
-    /// The value of type `E` that the function returned as its `Err`. If a task passed the error on, the value of the first task.
+    /// The value of type `E` that the function returned as its `Err`. For an error that was passed on, this is the first task's value.
     ///
     /// The value is sent to other processes if `E` is the error type of a remote function and implements `Serialize` and
-    /// `Deserialize`. Otherwise only its text is.
+    /// `Deserialize`. Otherwise only its text is sent.
     ///
-    /// It also finds `E` within an error of `anyhow` or `eyre`. Between processes, that needs `register_error!(E)`.
+    /// This method also finds `E` within an error of `anyhow` or `eyre`. Between processes, that needs `register_error!(E)`.
     #[must_use]
     pub fn downcast_ref<E: Error + 'static>(&self) -> Option<&E> {
         if let Some(value) = &self.0.value
@@ -393,7 +393,7 @@ impl TaskError {
         matches!(self.origin().kind(), TaskErrorKind::Cancelled { .. })
     }
 
-    /// Whether a `get` timed out: that of the caller, or one in a task that passed the error on.
+    /// Whether a `get` timed out: either the caller's own `get`, or a `get` in a task that passed the error on.
     #[must_use]
     pub fn is_timeout(&self) -> bool {
         matches!(self.origin().kind(), TaskErrorKind::TimedOut { .. })
@@ -420,7 +420,7 @@ impl TaskErrorKind {
 
 impl From<TaskErrorKind> for TaskError {
     fn from(mut kind: TaskErrorKind) -> Self {
-        // serde quotes the value that it cannot decode.
+        // The message is shortened, because serde quotes the value that it cannot decode.
         if let TaskErrorKind::Codec { message, .. } = &mut kind {
             *message = shortened(message, ERROR_BYTES_MAX);
         }

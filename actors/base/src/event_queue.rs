@@ -3,7 +3,7 @@
 //! A sender wakes the actor with a [`Doorbell`] message only if no other sender has done so since the last batch. So a burst of a
 //! thousand events costs one Actix message.
 //!
-//! Invariants: an event is seen by every drain that starts after its push. After the end of the actor events are dropped, so the
+//! Invariants: an event is seen by every drain that starts after its push. Once the actor has ended, events are dropped, so that the
 //! sender of a request learns that there is no answer.
 
 use actix::Message;
@@ -22,18 +22,18 @@ pub struct Doorbell;
 /// run in between.
 const BATCH: usize = 1_024;
 
-/// When the actor must see an event. The order of the events does not depend on it.
+/// When the actor must see an event. This choice does not affect the order of the events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
     Now,
-    /// With the next event that is due now, or at the next [`EventQueue::flush`]. It saves a wake-up for each event.
+    /// With the next event that is due now, or at the next [`EventQueue::flush`]. This saves one wake-up for each event.
     Soon,
 }
 
 pub struct EventQueue<E> {
     queue: SegQueue<E>,
-    /// Whether a doorbell is on its way. Every write is a swap: so a drain synchronizes with each push that sent no doorbell,
-    /// and sees its event.
+    /// Whether a doorbell is on its way. Every write is a swap, so that a drain synchronizes with each push that sent no doorbell,
+    /// and sees the event of that push.
     rung: AtomicBool,
     closed: AtomicBool,
     doorbell: RwLock<Option<Recipient<Doorbell>>>,
@@ -48,13 +48,13 @@ impl<E> Default for EventQueue<E> {
 }
 
 impl<E> EventQueue<E> {
-    /// Sets the actor. It is notified of earlier events.
+    /// Sets the actor, and notifies it of the events that were pushed earlier.
     pub fn connect(&self, doorbell: Recipient<Doorbell>) {
         *self.doorbell.write() = Some(doorbell);
         self.ring();
     }
 
-    /// The actor has ended. Earlier events remain until they are drained.
+    /// Closes the queue after the actor has ended. Earlier events remain until they are drained.
     pub fn disconnect(&self) {
         self.closed.store(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
@@ -93,7 +93,7 @@ impl<E> EventQueue<E> {
     }
 
     fn ring(&self) {
-        // Both branches hold the lock, so that no doorbell is set before the flag has changed.
+        // Both branches hold the lock, so that `connect` cannot set a doorbell before `rung` has changed.
         let doorbell = self.doorbell.read();
         if let Some(doorbell) = &*doorbell {
             self.rung.swap(true, Ordering::AcqRel);
@@ -120,7 +120,7 @@ impl<E> EventQueue<E> {
         self.flush();
     }
 
-    /// Notifies the actor if events wait.
+    /// Notifies the actor if events are waiting.
     pub fn flush(&self) {
         if !self.queue.is_empty() {
             self.ring_unless_rung();

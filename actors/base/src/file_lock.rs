@@ -1,6 +1,7 @@
-//! `FileLock`: an advisory lock that ends at its drop.
+//! `FileLock`: an advisory lock that is released on drop.
 //!
-//! Closing the file does not suffice. While another thread starts a process, that process has a copy of the descriptor, and so the lock.
+//! Closing the file does not suffice. While another thread spawns a process, the child has a copy of the descriptor, which keeps the
+//! lock held.
 
 use std::fs::File;
 

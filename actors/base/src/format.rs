@@ -1,11 +1,12 @@
 //! The versions of stored formats, and the refusal of newer ones. `docs/FORMATS.md` lists the formats.
 //!
-//! Data without a mark has version 1. Each later version writes its mark before any other change, where these checks look for it.
+//! A *mark* states the version of stored data. Data without a mark has version 1. Each later version must write its mark where these
+//! checks look for it, before it changes anything else.
 //!
 //! # Checkpoints
 //!
-//! If an actor that saves each call has answered one without saving its state, its checkpoint is `0xFFFFFFFF` and the reason. No
-//! release starts an actor from it.
+//! An actor that saves its state after each call may answer a call without having saved the state. Its checkpoint then consists of
+//! `0xFFFFFFFF` and the reason. No release starts an actor from such a checkpoint.
 
 use std::{fs, io, path::Path};
 
@@ -30,7 +31,7 @@ impl FormatVersion {
     /// Checks a mark of decimal digits.
     ///
     /// # Errors
-    /// If the version is newer, or the mark is no number.
+    /// If the version is newer, or the mark is not a number.
     pub fn check_mark(self, mark: &[u8]) -> io::Result<()> {
         let Ok(found) = String::from_utf8_lossy(mark).trim().parse() else {
             return Err(io::Error::other("its format is not a number; restore it from a backup"));
@@ -41,7 +42,7 @@ impl FormatVersion {
     /// Checks the file `_format` of a folder. The folder need not exist.
     ///
     /// # Errors
-    /// As [`FormatVersion::check_mark`], or that of the system.
+    /// As [`FormatVersion::check_mark`], or if the file cannot be read.
     pub fn check_folder(self, folder: &Path) -> io::Result<()> {
         match fs::read(folder.join(MARK_FILE)) {
             Ok(mark) => self.check_mark(&mark),
@@ -50,7 +51,8 @@ impl FormatVersion {
         }
     }
 
-    /// The version and the body of a MessagePack struct. Its mark is a first byte below 128, with which no struct begins.
+    /// Splits a record into its version and its body, a MessagePack struct. The mark is a first byte below 128; no struct begins with
+    /// such a byte.
     ///
     /// # Errors
     /// If the version is newer.

@@ -11,10 +11,11 @@ pub static DEVICES: LazyLock<Vec<String>> = LazyLock::new(|| {
     detect(visible.as_deref(), Path::new("/dev"), Path::new(WSL_LISTER))
 });
 
-/// The program with which WSL 2 lists its GPUs. There, the one file `dxg` stands for all of them.
+/// The program with which WSL 2 lists its GPUs. In WSL 2, the single device file `dxg` stands for all GPUs.
 const WSL_LISTER: &str = "/usr/lib/wsl/lib/nvidia-smi";
 
-/// Without the variable, there is a file `nvidiaN` for each GPU. A container has only those of its own, and CUDA numbers them from 0.
+/// The names of the GPUs in `visible`, the value of the variable. If it is unset, the device files `nvidiaN` are counted. A container
+/// has only the files of its own GPUs, and CUDA numbers those GPUs from 0.
 fn detect(visible: Option<&str>, folder: &Path, wsl_lister: &Path) -> Vec<String> {
     if let Some(visible) = visible {
         // CUDA ignores the list from its first invalid entry on, such as -1.
@@ -45,7 +46,7 @@ fn count_of_wsl(lister: &Path) -> usize {
     lines.filter(|line| line.starts_with(b"GPU ")).count()
 }
 
-/// The value of [`VISIBLE_DEVICES`] for these indices. `None` if there are none, or if they are only logical.
+/// The value of [`VISIBLE_DEVICES`] for these indices. `None` if `indices` is empty, or names a logical GPU that has no device.
 #[must_use]
 pub fn visible(indices: &[u32], devices: &[String]) -> Option<String> {
     if indices.is_empty() {

@@ -5,7 +5,7 @@
 //! worker, so its last output has the right prefix, too.
 //!
 //! How output and name stay together:
-//! - The worker does not change the name while its pipes contain output that the node has not read, for up to `DRAIN_MAX`.
+//! - While the worker's pipes contain output that the node has not read, the worker delays a change of the name, for up to `DRAIN_MAX`.
 //! - The node reads the name after a pipe has data, and before it reads the data.
 //! - A worker without any output stops checking its pipes after `PIPE_CHECKS_MAX` names, until the node sets `PRINTED`. Tasks without
 //!   output then need no system call.
@@ -64,7 +64,7 @@ impl LogLabel {
     pub fn look(&self) -> Option<String> {
         let has_printed_before = self.printed.swap(true, Ordering::Relaxed);
         if !has_printed_before {
-            // After an error the first lines may have the wrong label.
+            // An error is ignored: at worst, the first lines get the wrong label.
             let _ = self.file.write_at(&1_u64.to_ne_bytes(), 8 * PRINTED as u64);
         }
         let mut before = self.read()?;

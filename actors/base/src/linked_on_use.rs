@@ -1,8 +1,9 @@
 //! Values that an executable contains only if it has code that requires them.
 //!
-//! A process looks for its role and its classes before `main`. A plain reference from there would link the whole node into each
-//! program. So such a value lies in a section of its own, which the lookup finds by its bounds. Only `require` refers to the value.
-//! LLD drops the section if no reachable code calls `require`. Other linkers and systems keep it, which costs only size.
+//! A process looks up its role and its classes before `main`. A plain reference from that lookup would link the whole node into each
+//! program. So such a value lies in a section of its own, and the lookup finds the value through the bounds of the section. Only
+//! `require` refers to the value. LLD drops the section if no reachable code calls `require`. Other linkers and systems keep the
+//! section, which costs only size.
 #![allow(unsafe_code)]
 
 use std::sync::atomic::{AtomicPtr, Ordering};
@@ -22,7 +23,7 @@ macro_rules! linked_on_use {
             // SAFETY: the section holds only these two pointers.
             #[cfg_attr(target_os = "linux", unsafe(link_section = $section))]
             static ENTRY: AtomicPtr<$kind> = AtomicPtr::new(ptr::from_ref(&VALUE).cast_mut());
-            // SAFETY: as above. This one makes the section exist in each executable.
+// SAFETY: as above. `EMPTY` makes the section exist in each executable.
             #[cfg_attr(target_os = "linux", unsafe(link_section = $section))]
             #[used]
             static EMPTY: AtomicPtr<$kind> = AtomicPtr::new(ptr::null_mut());
@@ -53,7 +54,7 @@ macro_rules! linked_on_use {
     };
 }
 
-/// The first value to which a table points.
+/// The value behind the first non-null pointer in the table from `start` to `stop`.
 ///
 /// # Safety
 /// The addresses must enclose a table of `AtomicPtr<T>`, each of which is null or points to a static.

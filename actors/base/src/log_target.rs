@@ -1,8 +1,8 @@
-//! Log events and names with the path under which `actinic-actors` or `actinic` exports their module.
+//! Gives log events and names the path under which `actinic-actors` or `actinic` exports their module.
 //!
-//! A program's filter, such as `actinic_actors::node=debug`, must not depend on the crate that contains the module. Nor must an id.
+//! Neither a program's log filter, such as `actinic_actors::node=debug`, nor an id may depend on the crate that contains the module.
 
-/// `log!(warn, ..)` is `tracing::warn!(..)` with that target.
+/// `log!(warn, ..)` is `tracing::warn!(..)` with the exported path of the current module as its target.
 #[macro_export]
 macro_rules! log {
     ($level:ident, $($event:tt)+) => {
@@ -18,7 +18,7 @@ macro_rules! log_target {
     };
 }
 
-/// A constant path, with the name of the crate that exports it.
+/// Replaces the crate name in a constant path with the name of the crate that exports the path.
 #[macro_export]
 macro_rules! exported_path {
     ($path:expr) => {{
@@ -51,7 +51,7 @@ const fn split(path: &str) -> (&str, &[u8]) {
     (exported, rest)
 }
 
-/// The exported form of `path`, with spaces up to its former length.
+/// The exported form of `path`, padded with spaces to the length of `path`.
 #[must_use]
 pub const fn padded<const LEN: usize>(path: &str) -> [u8; LEN] {
     let (name, module) = split(path);

@@ -37,7 +37,7 @@ pub struct TaskOptions {
     pub strategy: SchedulingStrategy,
     /// Conditions on the labels of the node.
     pub labels: LabelSelector,
-    /// The name for display, instead of that of the function.
+    /// The name to display instead of the function's name.
     pub name: Option<Arc<str>>,
     /// How often the task may run again after a failure. `None` for the default.
     pub max_retries: Option<u32>,
@@ -50,8 +50,8 @@ pub struct TaskOptions {
 }
 
 impl TaskOptions {
-    /// Whether a task runs again after it has failed with `error` and was retried `retries` times. If `error` is `None`: whether any error
-    /// could cause a retry. Runs user code.
+    /// Whether a task runs again after it has failed with `error` and was retried `retries` times. If `error` is `None`, returns whether
+    /// any error could cause a retry. Runs user code.
     #[must_use]
     pub fn retries(&self, retries: u32, error: Option<&TaskError>) -> bool {
         let Some(predicate) = &self.retry_exceptions else { return false };
@@ -69,7 +69,7 @@ impl TaskOptions {
         self.demand.clone().unwrap_or_else(default_demand)
     }
 
-    /// The CPUs of the task, rounded up. One at least.
+    /// The CPUs of the task, rounded up, and at least one.
     #[must_use]
     pub fn whole_cpus(&self) -> u32 {
         let of_demand = self.demand.as_ref().map(|demand| demand.of(CPU).units().ceil() as u32);
@@ -88,7 +88,7 @@ impl TaskOptions {
         self.demand.as_ref().is_some_and(|demand| !demand.of(GPU).is_zero())
     }
 
-    /// Sets one resource. The others keep their values, by default one CPU.
+    /// Sets one resource. The other resources keep their values; the default demand is one CPU.
     pub fn set_resource(&mut self, name: &str, units: f64) {
         let demand = self.demand.take().unwrap_or_else(default_demand);
         self.demand = Some(demand.with(name, units));
@@ -131,7 +131,7 @@ pub enum Lifetime {
 pub struct RestartOptions {
     /// The maximum number of restarts. `None` means no limit.
     pub max: Option<u32>,
-    /// The time window in which restarts are counted. `None` for the whole life.
+    /// The time window in which restarts are counted. `None` means the actor's whole life.
     pub window: Option<Duration>,
     /// After which kinds of end the actor restarts.
     pub policy: RestartPolicy,
@@ -180,11 +180,11 @@ pub struct ActorOptions {
     pub concurrency_groups: Vec<(String, usize)>,
     /// The maximum number of waiting calls, at least 1.
     pub max_pending_calls: usize,
-    /// What happens to further calls.
+    /// What happens to calls beyond `max_pending_calls`.
     pub overflow: OverflowPolicy,
     /// The supervisor. `None` means the root.
     pub supervisor: Option<u64>,
-    /// Whether a restart runs the calls again that have followed the last checkpoint.
+    /// Whether a restart replays the calls since the last checkpoint.
     #[serde(default)]
     pub replay_calls: bool,
 }
@@ -218,7 +218,7 @@ impl Default for ActorOptions {
 }
 
 impl ActorOptions {
-    /// The limits of concurrent calls: of methods without a concurrency group, then of each group.
+    /// The limits of concurrent calls: first the limit for methods without a concurrency group, then one limit for each group.
     #[must_use]
     pub fn concurrency_limits(&self, has_async_readers: bool) -> Vec<usize> {
         let default = if has_async_readers { ASYNC_CONCURRENCY_DEFAULT } else { 1 };
@@ -227,8 +227,8 @@ impl ActorOptions {
         std::iter::once(ungrouped).chain(groups).collect()
     }
 
-    /// Whether synchronous methods without a concurrency group run one at a time, although `async` ones run concurrently. If there
-    /// are no groups, the mailbox ensures this for all methods.
+    /// Whether synchronous methods without a concurrency group run one at a time, although `async` ones run concurrently. `false` for an
+    /// actor without groups, because its mailbox already ensures this for all methods.
     #[must_use]
     pub fn separates_synchronous(&self, has_async_readers: bool) -> bool {
         has_async_readers && self.max_concurrency.is_none() && !self.concurrency_groups.is_empty()

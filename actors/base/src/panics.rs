@@ -1,9 +1,10 @@
 //! Catches panics of user code, with message and location.
 //!
-//! A process-wide panic hook precedes that of the program. While user code runs in [`catch`], the hook records the location.
-//! It passes each panic on to the program's hook. Rust's default hook gets no caught panic, since every `get` returns the error.
+//! This module installs a process-wide panic hook in front of the program's hook. While user code runs in [`catch`], this hook
+//! records the location of a panic. It passes each panic on to the program's hook. If the program has no hook, a caught panic is not
+//! passed to Rust's default hook, since every `get` returns the error.
 //!
-//! If the program replaces the hook, it is installed again in front of the new one.
+//! If the program later replaces this module's hook, the module installs its hook again in front of the new one.
 
 use std::{
     any::Any,
@@ -20,17 +21,18 @@ pub struct Panic {
     pub message: String,
     /// File, line and column.
     pub location: String,
-    /// Whether it comes from [`lose_worker`].
+    /// Whether the panic comes from [`lose_worker`].
     pub is_loss: bool,
 }
 
 struct Loss(String);
 
-/// Ends the current task or call as if its worker were lost, since something that belongs to it is lost, such as a child process.
+/// Ends the current task or call as if its worker were lost. Use this when the task has lost something of its own, such as a child
+/// process.
 ///
-/// It unwinds like a panic. An actor crashes, and its call fails with `ActorUnavailable`. A function runs again by its
-/// `max_retries`, and then fails with `WorkerLost`. An embedded runtime can repeat only a function with `retry_exceptions`, since it
-/// keeps the arguments of no other.
+/// This function unwinds like a panic. An actor crashes, and its call fails with `ActorUnavailable`. A remote function runs again up
+/// to `max_retries` times, and then fails with `WorkerLost`. An embedded runtime can repeat only a function with `retry_exceptions`,
+/// since it does not keep the arguments of other functions.
 pub fn lose_worker(reason: &str) -> ! {
     if GUARDED.get() == 0 {
         panic!("{reason}");
@@ -46,7 +48,7 @@ thread_local! {
     static WITNESS: Cell<Option<fn(&Panic)>> = const { Cell::new(None) };
 }
 
-/// How the panics of Tokio and Actix begin on a thread without an arbiter.
+/// The beginnings of the panic messages of Tokio and Actix on a thread without an arbiter.
 const NO_ARBITER: [&str; 3] = ["`spawn_local` called from outside", "System is not running", "Arbiter is not running"];
 
 static HOOK: Once = Once::new();
@@ -56,17 +58,18 @@ pub fn install_hook() {
     HOOK.call_once(precede_hook);
 }
 
-/// From now on, the hook shows `witness` each panic of this thread, also one that is caught. `resume_unwind` runs no hook.
+/// Makes the hook call `witness` for each later panic of this thread, even a caught one. `resume_unwind` does not run the hook.
 pub fn show_to(witness: fn(&Panic)) {
     WITNESS.set(Some(witness));
 }
 
-/// While it is set, the hook prints no panic of this thread.
+/// While `is_quiet` is set, the hook does not print the panics of this thread.
 pub fn set_quiet(is_quiet: bool) {
     IS_QUIET.set(is_quiet);
 }
 
-/// Part of the hook. `set_hook` drops the former hook after it has released its lock.
+/// Owned by the hook, and installs the hook again when it is replaced. This cannot deadlock: `set_hook` releases its lock before it
+/// drops the replaced hook.
 struct Reinstall;
 
 impl Drop for Reinstall {
@@ -142,7 +145,7 @@ fn describe(payload: Box<dyn Any + Send>) -> Panic {
     Panic { message, location: location.unwrap_or_else(|| "an unknown place".to_owned()), is_loss: false }
 }
 
-/// Runs user code without a caller that could receive an error, such as a waker or a `Drop`. A panic is logged.
+/// Runs user code, such as a waker or a `Drop`, that has no caller to receive an error. A panic is logged.
 pub fn contain(what: &'static str, f: impl FnOnce()) {
     if let Err(panic) = catch(f) {
         log(what, panic);
@@ -162,7 +165,7 @@ pub fn contain_drop<T>(value: T) {
     }
 }
 
-/// As [`contain_drop`], for code that drops the value. It is compiled once.
+/// As [`contain_drop`], but takes a closure that drops the value. This function is not generic, so it is compiled only once.
 pub fn contain_drop_by(drop_value: &mut dyn FnMut()) {
     contain("the `Drop` of a value", drop_value);
 }

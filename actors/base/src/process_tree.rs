@@ -1,4 +1,4 @@
-//! The processes of this machine with their parents, from `/proc/PID/stat` (proc(5)). Without that folder, there are none.
+//! The processes of this machine with their parents, from `/proc/PID/stat` (proc(5)). Without `/proc`, no processes are found.
 
 use std::{fs, time::Duration};
 
@@ -8,13 +8,13 @@ use actinic_gcs::sorted::SortedMap;
 struct Process {
     id: u32,
     parent: u32,
-    /// Its processor time, with that of the children that it has waited for.
+    /// The processor time of the process, including the time of the children that it has waited for.
     ticks: u64,
 }
 
 fn read(id: u32) -> Option<Process> {
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
-    // The name before these fields can contain any character.
+    // The fields are taken after the last `)`, because the process name before them can contain any character.
     let (_, after_name) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = after_name.split_whitespace().collect();
     let times = fields.get(11..15)?;
@@ -27,7 +27,7 @@ fn read(id: u32) -> Option<Process> {
     Some(Process { id, parent, ticks })
 }
 
-/// The id of the process or thread, if the entry is the folder of one.
+/// The id of the process or thread, if the entry is the folder of a process or thread.
 fn id_of(entry: &fs::DirEntry) -> Option<u32> {
     let name = entry.file_name();
     name.to_str()?.parse().ok()
@@ -69,14 +69,14 @@ impl ProcessTree {
         all
     }
 
-    /// A process and all that it has started, directly or not. They leave the tree.
+    /// Removes the descendants of a process from the tree. Returns their ids and `id` itself.
     pub fn take_family(&mut self, id: u32) -> Vec<u32> {
         let descendants = self.take_descendants(id);
         descendants.iter().map(|process| process.id).chain([id]).collect()
     }
 }
 
-/// The processor time of this process and of all that it has started. `None` unless the system is Linux.
+/// The processor time of this process and its descendants. `None` unless the system is Linux.
 #[must_use]
 pub fn cpu_time() -> Option<Duration> {
     let own = read(std::process::id())?;
@@ -92,13 +92,13 @@ pub fn cpu_time() -> Option<Duration> {
 pub struct ThreadTimes {
     /// The time on a processor.
     pub running: Duration,
-    /// The time in which it has waited for a processor.
+    /// The time that the thread has spent waiting for a processor.
     pub waiting: Duration,
-    /// How often it has got a processor.
+    /// How often the thread has got a processor.
     pub turns: u64,
 }
 
-/// The times of each thread of this process and of all that it has started, by its id. It is empty unless the system is Linux.
+/// The id and times of each thread of this process and its descendants. Empty unless the system is Linux.
 #[must_use]
 pub fn thread_times() -> Vec<(u32, ThreadTimes)> {
     let mut times = Vec::new();
@@ -109,7 +109,7 @@ pub fn thread_times() -> Vec<(u32, ThreadTimes)> {
     times
 }
 
-/// The file `schedstat` has these three figures, with the times in nanoseconds.
+/// Reads the thread's file `schedstat`, which has the three figures of `ThreadTimes`, with the times in nanoseconds.
 fn times_of(thread: &fs::DirEntry) -> Option<(u32, ThreadTimes)> {
     let id = id_of(thread)?;
     let text = fs::read_to_string(thread.path().join("schedstat")).ok()?;

@@ -1,4 +1,4 @@
-//! Collections that forget: a bounded map of the latest entries, and lists without the entries that have ended.
+//! Collections that forget: a bounded map of the latest entries, and lists that drop the entries which are no longer needed.
 
 use std::hash::Hash;
 
@@ -21,8 +21,8 @@ impl<K, V, const MAX: usize> Default for Recent<K, V, MAX> {
 }
 
 impl<K: Copy + Eq + Hash, V, const MAX: usize> Recent<K, V, MAX> {
-    /// Replaces an earlier entry with the same key. The new one counts as the latest. Returns the key of the entry that was dropped
-    /// for it.
+    /// Inserts an entry as the latest, and replaces any entry with the same key. If the oldest entry was dropped to make room, returns
+    /// its key.
     pub fn insert(&mut self, key: K, value: V) -> Option<K> {
         self.remove(&key);
         let mut dropped = None;
@@ -62,7 +62,7 @@ impl<K: Copy + Eq + Hash, V, const MAX: usize> Recent<K, V, MAX> {
 const PRUNE_MIN: usize = 64;
 
 /// Adds an item to a list. If the list is full, `prune` first removes the items that are no longer needed. The cost is constant on
-/// average, however many remain.
+/// average, however many items remain.
 pub fn push_pruned<T>(all: &mut Vec<T>, item: T, prune: impl FnOnce(&mut Vec<T>)) {
     if all.len() >= PRUNE_MIN && all.len() == all.capacity() {
         prune(all);

@@ -1,4 +1,6 @@
-//! One answer to a thread that waits for it. `std::sync::mpsc` would compile its three kinds of channel for each type of answer.
+//! A channel for one answer to a waiting thread.
+//!
+//! Answers are boxed, because `std::sync::mpsc` would otherwise compile its three kinds of channel for each type of answer.
 
 use std::{
     any::Any,

@@ -1,6 +1,7 @@
-//! Warnings about problems of which no caller learns.
+//! Warnings about problems that cannot be returned to any caller.
 //!
-//! Invariant: they appear also in a process without a `tracing` subscriber. A worker has none, but its driver prints its error output.
+//! Invariant: the warnings appear even in a process without a `tracing` subscriber. A worker has no subscriber, but the driver prints
+//! the worker's error output.
 
 use std::{
     io::Write as _,
@@ -22,12 +23,12 @@ pub fn warn(text: &str) {
     }
 }
 
-/// Warns once in this process. The text is kept, so it may name types and options, but no values.
+/// Warns once in this process for each text. Each text stays in memory, so it may name types and options, but not values.
 pub fn warn_once(text: &str) {
     warn_once_for(text, || text.to_owned());
 }
 
-/// Warns once in this process for each `subject`, which is kept.
+/// Warns once in this process for each `subject`. Each subject stays in memory.
 pub fn warn_once_for(subject: &str, text: impl FnOnce() -> String) {
     static WRITTEN: Mutex<SortedSet<String>> = Mutex::new(SortedSet::new());
     let is_first = WRITTEN.lock().insert(subject.to_owned());
@@ -42,7 +43,7 @@ pub fn is_built_in(class: &str) -> bool {
     class.starts_with("actinic::") || class.starts_with("actinic_")
 }
 
-/// The text with escapes for the characters that begin another line, or steer a terminal.
+/// Escapes the characters in `text` that would begin another line or control a terminal.
 #[must_use]
 pub fn as_one_line(text: &str) -> String {
     let mut line = String::with_capacity(text.len());

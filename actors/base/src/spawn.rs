@@ -1,4 +1,4 @@
-//! Starts futures and blocking work in boxes. Tokio would compile its tasks again for each type of future or closure.
+//! Boxes futures and blocking work before spawning them. Otherwise Tokio's task code would be compiled for each type of future or closure.
 
 use std::{
     any::Any,

@@ -6,15 +6,15 @@
 //! An object is one contiguous extent: its meta part, then its buffers, each aligned to 64 bytes. A reader gets views, and the
 //! memory is kept while any view exists.
 //!
-//! - The first access to a page of shared memory costs tens of times a later write, so a background thread touches memory in
-//!   advance.
+//! - The first access to a page of shared memory costs tens of times as much as a later write, so a background thread touches memory
+//!   in advance.
 //! - Above the high-water mark, the background thread spills the least recently used objects. A spilled object is restored when it
 //!   is read. A pinned object, which has readers, stays in memory.
-//! - If all memory has readers, objects are read from their files and put into files. Only if the disk has no room either, a `put`
-//!   waits up to its timeout, and then fails with advice. No stored object is lost by that.
+//! - If all objects in memory have readers, spilled objects are read from their files, and new objects are put into files. Only if the
+//!   disk has no room either does a `put` wait. After its timeout it fails with advice. No stored object is lost in that case.
 //!
 //! Invariants:
-//! - No lock is held while bytes are copied, read or written, or while values of the caller are dropped.
+//! - No lock is held while bytes are copied, read or written, or while the caller's values are dropped.
 //! - Memory is backed before it is written, so a full `/dev/shm` causes an error and not the death of the process.
 //! - Nothing remains in `/dev/shm` or in the spill folder after the store, its objects and their views are dropped.
 
@@ -75,15 +75,15 @@ use self::{
     spill::SpillFolder,
 };
 
-/// The size of a background step, which takes milliseconds even if the first access is slow.
+/// The memory that one background step touches. Such a step takes only milliseconds, even if the first access is slow.
 const PRETOUCH_STEP_BYTES: usize = 4 << 20;
 /// The pause after a failure of background spilling.
 const SPILL_PAUSE: Duration = Duration::from_secs(1);
 /// A put without room tries the disk again at this interval.
 const DISK_AGAIN: Duration = Duration::from_millis(100);
-/// How long a request that must not wait for room still waits for objects that other threads are spilling.
+/// The longest wait for objects that other threads are spilling, for a request that otherwise must not wait for room.
 const SPILLING_MAX: Duration = Duration::from_secs(1);
-/// A request spills objects this many times. If others take the room each time, the object is put into a file or read from there.
+/// The most rounds of spilling for one request. If other requests take the room each time, the object is written to or read from a file.
 const SPILL_ROUNDS_MAX: u32 = 3;
 /// The minimum interval between log lines about a repeated failure.
 const SPILL_LINE_EVERY: Duration = Duration::from_secs(60);
@@ -96,7 +96,7 @@ pub struct ObjectStore {
     core: Mutex<Core>,
     /// Notified of changes that a put or a reader may wait for.
     changed: Condvar,
-    /// Created when first needed, like the spill folder.
+    /// Created when first needed, as is `spill_folder`.
     segment: OnceLock<Segment>,
     spill_folder: OnceLock<SpillFolder>,
     creating: Mutex<()>,
@@ -140,8 +140,8 @@ impl ObjectStore {
         }))
     }
 
-    /// Copies an encoded value into the store. If there is no room, it spills other objects. If all of them have readers, it writes
-    /// the value to a file. It waits up to `put_timeout` if the disk has no room either.
+    /// Copies an encoded value into the store. If there is no room, the store spills other objects. If all of them have readers, it writes
+    /// the value to a file. If the disk has no room either, it waits up to `put_timeout`.
     ///
     /// # Errors
     ///
@@ -301,8 +301,8 @@ impl ObjectStore {
         }
     }
 
-    /// Closes the store and removes its names from the file system, even if views exist. Objects in memory can still be read,
-    /// spilled ones cannot. No new names are created, so a put that needs one fails.
+    /// Closes the store and unlinks its segment and spill folder, even if views exist. Objects in memory can still be read, spilled
+    /// ones cannot. A put that would have to create the segment or the folder fails.
     pub fn close(&self) {
         let _creating = self.creating.lock();
         self.closed.store(true, Ordering::Release);
@@ -314,8 +314,8 @@ impl ObjectStore {
         }
     }
 
-    /// The memory above the high-water mark. The store spills objects until there is none, except for copies of objects on other
-    /// nodes: these are to be dropped.
+    /// The memory in use above the high-water mark. The store spills objects until no excess is left. It does not spill copies of objects
+    /// that other nodes hold: the caller should drop those.
     #[must_use]
     pub fn excess_bytes(&self) -> usize {
         self.core.lock().excess_bytes()
@@ -361,7 +361,7 @@ impl ObjectStore {
         Ok(self.spill_folder.get_or_init(|| folder))
     }
 
-    /// Allocates memory for an object: at once, after spilling others up to `rounds_max` times, or after waiting up to `longest`.
+    /// Allocates memory for an object: at once, after up to `rounds_max` rounds of spilling, or after waiting up to `longest`.
     fn reserve(&self, len: usize, longest: Duration, rounds_max: u32) -> Result<Extent, StoreError> {
         let mut deadline = None;
         let mut expired = false;
@@ -470,7 +470,7 @@ impl ObjectStore {
         self.pin_in_memory(key).or_else(|spilled| self.map_file(key, spilled))
     }
 
-    /// Pins an object if it is in memory. A spilled one counts as being restored from now on.
+    /// Pins an object if it is in memory. A spilled object is instead marked as being restored, and returned as the `Err`.
     fn pin_in_memory(self: &Arc<Self>, key: Key) -> Result<ObjectBytes, SpilledObject> {
         let mut core = self.core.lock();
         loop {
@@ -503,7 +503,7 @@ impl ObjectStore {
         pinned
     }
 
-    /// Maps the file of a spilled object. The file exists, because the object counts as being restored.
+    /// Maps the file of a spilled object. The file cannot be deleted meanwhile, because the object is marked as being restored.
     fn map_file(self: &Arc<Self>, key: Key, spilled: SpilledObject) -> Result<ObjectBytes, StoreError> {
         let SpilledObject { file, len, is_checked } = spilled;
         let mapped = self.spill_folder().and_then(|folder| folder.map(file, len, is_checked));

@@ -1,7 +1,8 @@
 //! Atomics, locks, threads and queues of the concurrent data structures that are model-checked.
 //!
-//! `event_queue.rs` and `run_queue.rs`, `slot.rs` and `task_head.rs` of `runtime/` import these names from `super::sync`, never
-//! from the libraries. The tests in `interleavings.rs` compile the same files below a `sync` made of `loom`.
+//! The model-checked files import these names from `super::sync`, never from the libraries. Those files are `event_queue.rs`, and
+//! `run_queue.rs`, `slot.rs` and `task_head.rs` in `runtime/`. The tests in `interleavings.rs` compile them again, with a `sync`
+//! module that is built on `loom`.
 
 pub use std::{sync::atomic, thread};
 
@@ -16,7 +17,7 @@ pub type BriefMutex<T> = spin::mutex::SpinMutex<T, Backoff>;
 
 pub type BriefGuard<'a, T> = spin::mutex::SpinMutexGuard<'a, T, Backoff>;
 
-/// Mostly spins. From time to time it yields or sleeps, since the holder of the lock may be waiting for a processor.
+/// A waiting thread mostly spins. From time to time it yields or sleeps, since the holder of the lock may be waiting for a processor.
 pub struct Backoff;
 
 impl spin::RelaxStrategy for Backoff {

@@ -1,9 +1,9 @@
 //! Proves once that a large struct is `Send` and `Sync`.
 //!
-//! The engine reaches thousands of types, in cycles. Without an explicit impl, rustc walks all of them again for nearly each handle,
-//! closure and future, also in the programs of users. That would be half of their compile time.
+//! The engine's types refer to thousands of other types, in cycles. Without an explicit impl, rustc walks all of them again for nearly
+//! every handle, closure and future, even in the programs of users. That would take half of the compile time of those programs.
 
-/// Implements `Send` and `Sync` for a struct. It compiles only if all fields are listed, and each has both traits.
+/// Implements `Send` and `Sync` for a struct. The macro compiles only if all fields are listed, and each field has both traits.
 ///
 /// ```
 /// struct Counter { name: String, count: std::sync::atomic::AtomicU64 }

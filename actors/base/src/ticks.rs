@@ -1,4 +1,5 @@
-//! The ticks of a component, which slow down while it has no work. An idle node spends most of its processor time on waking up.
+//! The periodic ticks of a component. They slow down while the component has no work, because an idle node spends most of its
+//! processor time on waking up.
 
 use std::time::Duration;
 
@@ -39,7 +40,8 @@ pub trait Ticking: Actor<Context = Context<Self>> {
         }
     }
 
-    /// Follows each event that can bring work. Only a tick slows the ticks down, so frequent changes cannot postpone it for ever.
+    /// Call this after each event that can bring work. It only speeds the ticks up. Slowing down is left to the next tick, so that frequent
+    /// changes cannot postpone that tick for ever.
     fn hasten_ticks(&mut self, ctx: &mut Context<Self>) {
         if self.ticks().is_slow() && self.is_busy() {
             self.start_ticks(ctx);

@@ -1,8 +1,8 @@
 //! The names of types, as identities in stored data and between processes.
 //!
-//! The ids of classes and methods derive from such names. Stored data calls the engine's types `actinic_actors::..`, whichever of
-//! its crates defines them. A detached `Stack<Tensor<f32>>` is found only under that name. It calls the types of `actinic-core`
-//! `actinic::..`.
+//! The ids of classes and methods derive from such names. In stored data, the engine's types are named `actinic_actors::..`, whichever
+//! crate defines them, and the types of `actinic-core` are named `actinic::..`. For example, a detached `Stack<Tensor<f32>>` is found
+//! only under its stored name.
 
 use parking_lot::Mutex;
 
@@ -21,7 +21,7 @@ const RENAMES: [(&str, &str); 9] = [
     ("actinic_core::", "actinic::"),
 ];
 
-/// As [`std::any::type_name`], with the names of the crates that stored data has.
+/// As [`std::any::type_name`], but with the crate names that stored data uses.
 #[must_use]
 pub fn type_name<T: ?Sized>() -> &'static str {
     stable(std::any::type_name::<T>())

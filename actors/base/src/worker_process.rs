@@ -4,7 +4,7 @@ use std::{io, os::fd::AsFd};
 
 use rustix::process::{getpgrp, getpid, getppid, kill_process, Pid, Signal};
 
-/// Takes a worker's standard input, which signals the end of its node, and replaces it by `/dev/null` for the tasks.
+/// Takes a worker's standard input, and replaces it with `/dev/null` for the tasks. The taken input signals the end of the worker's node.
 ///
 /// # Errors
 /// An I/O error.
@@ -15,7 +15,7 @@ pub fn own_input() -> io::Result<std::fs::File> {
     Ok(input.into())
 }
 
-/// Kills the other processes of the group that this worker leads. The node does so, too, unless it was killed.
+/// Kills the other processes of the group that this worker leads. The node also kills them, unless the node itself was killed.
 pub fn end_own_group() {
     let me = getpid();
     let group = getpgrp();
@@ -48,7 +48,7 @@ impl ParentNode {
         Self(getppid())
     }
 
-    /// Kills the node, unless it has ended and this process has another parent.
+    /// Kills the node. Does nothing if the node has ended, which shows in this process having another parent.
     pub fn kill(&self) {
         if let Some(node) = self.0
             && getppid() == Some(node)

@@ -4,13 +4,13 @@
 //! load return. `loom` was chosen over `shuttle` because most of these parts rely on fences, and `shuttle` assumes sequential
 //! consistency, under which a missing fence has no effect.
 //!
-//! The files are compiled a second time here. They import atomics, locks and queues from `super::sync`, which is
-//! `actinic_actors_base::sync` in the crate and [`sync`] in this module. So an ordinary build contains nothing of it, and an ordinary
-//! `cargo test` runs it.
+//! The files of these data structures are compiled a second time here. They import atomics, locks and queues from `super::sync`, which
+//! is `actinic_actors_base::sync` in the crate and [`sync`] in this module. So an ordinary build contains no `loom` code, and an
+//! ordinary `cargo test` runs the model checks.
 //!
-//! - A lost wake-up shows as a deadlock: timeouts of the real code, such as the monitor's second, never pass here. `loom` may abort
-//!   the process after it has printed the deadlock.
-//! - The number of preemptions per run is limited to [`PREEMPTIONS`]. `make interleavings` raises it.
+//! - A lost wake-up shows as a deadlock, because timeouts of the real code, such as the monitor's one second, never expire here. `loom`
+//!   may abort the process after it has printed the deadlock.
+//! - The number of preemptions per run is limited to [`PREEMPTIONS`]. `make interleavings` raises the limit.
 //! - `LOOM_LOG=trace LOOM_LOCATION=1` prints the operations of a failing run.
 #![allow(clippy::duplicate_mod, dead_code, unreachable_pub)]
 
@@ -26,7 +26,7 @@ mod slot;
 #[path = "runtime/task_head.rs"]
 mod task;
 
-/// Preemptions per run in `cargo test`. Most known faults of this kind need two (Musuvathi and Qadeer, PLDI 2007).
+/// Preemptions per run in `cargo test`. Two preemptions expose most known concurrency bugs (Musuvathi and Qadeer, PLDI 2007).
 const PREEMPTIONS: usize = 2;
 
 /// Runs `model` in all orders. `LOOM_MAX_PREEMPTIONS` overrides [`PREEMPTIONS`].

@@ -7,5 +7,5 @@
 mod interleavings;
 pub mod runtime;
 
-// The files of `scripts/exempt.txt` import these through `crate::`.
+// The files listed in `scripts/exempt.txt` import these modules through `crate::`.
 use actinic_actors_base::{error, options, placement, sorted};

@@ -6,16 +6,16 @@
 //! # The life of a task
 //!
 //! 1. `f.remote(a, &b)` derives the task's id from its parent's id and call counter. One allocation holds the task's head
-//!    (identity, state, edges), its arguments and its [result slot](slot). The returned `ObjectRef` points to it.
+//!    (identity, state, edges), its arguments and its [result slot](slot). The returned `ObjectRef` points to that allocation.
 //! 2. The task is entered into the [registry](task_registry), which answers questions about the task graph.
-//! 3. The task is [registered](dependencies) with each argument that is not ready. The thread that completes the last one queues
-//!    the task in its own LIFO slot, so a chain of tasks stays on one worker thread.
+//! 3. The task is [registered](dependencies) with each argument that is not ready. The thread that completes the last argument queues
+//!    the task in that thread's own LIFO slot, so a chain of tasks stays on one worker thread.
 //! 4. A task that needs one CPU goes to the [run queue](run_queue). Any other demand goes to the [resource
 //!    scheduler](resource_scheduler), which returns the task with a grant.
 //! 5. A worker thread, or the caller that [waits](blocking) for the result, claims the task and runs it. An `async` function holds
 //!    a CPU only while it is polled.
-//! 6. The result fills the slot and wakes its waiters. An error runs the task again if its options say so; otherwise it becomes the
-//!    value of all results, and passes on to dependent tasks.
+//! 6. The result fills the slot and wakes its waiters. After an error, the task runs again if its options say so. Otherwise the error
+//!    becomes the value of all results, and passes on to dependent tasks.
 //! 7. The task is dropped with the last reference to it, and leaves the registry.
 //!
 //! An ordinary task (one CPU, no constraints) needs no message, no global lock and no request to the control store.
@@ -25,7 +25,7 @@
 //! 1. `handle.method(..)` offers the call to the [mailbox](actor::mailbox), which assigns its place in the order of calls. The call
 //!    is refused if the mailbox is full or the actor is dead.
 //! 2. If the call can start and the actor has no queued or active turn, a *turn* is queued.
-//! 3. A worker thread, or the caller that waits for the result, runs the turn: up to 256 calls. An actor has one active turn. A
+//! 3. A worker thread, or the caller that waits for the result, runs the turn: up to 256 calls. An actor has at most one active turn. A
 //!    turn needs no CPU permit, since the actor's resources were granted for its life.
 //! 4. A panic ends the actor's current life. The supervision core decides whether the actor restarts.
 

@@ -1,7 +1,7 @@
 //! `Bytes`: immutable bytes that are encoded out of band.
 //!
-//! The type wraps `bytes::Bytes`, because serde needs a type of its own to recognise them. They are cheap to clone and to slice,
-//! and often a view of the object store's shared memory.
+//! The type wraps `bytes::Bytes`, because serde can recognise out-of-band bytes only by a separate type. The bytes are cheap to clone
+//! and to slice, and often a view of the object store's shared memory.
 
 use std::{fmt, ops::Deref};
 

@@ -52,7 +52,7 @@ pub fn serialize<T: Element, S: Serializer>(numbers: &[T], serializer: S) -> Res
 ///
 /// # Errors
 ///
-/// Those of the deserializer, and if the elements have another type or are incomplete.
+/// The errors of the deserializer. Also fails if the elements have another type or are incomplete.
 pub fn deserialize<'de, T: Element, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     if context::is_decoding() {
         deserializer.deserialize_any(EitherForm(PhantomData))

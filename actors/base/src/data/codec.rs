@@ -6,8 +6,8 @@
 //! - `buffers`, to which `meta` refers by index.
 //! - `refs`, the object references within the value, which keep their objects alive.
 //!
-//! Types with two forms, such as `IpAddr` and `Uuid`, use the human-readable one, because serde reads the content of tagged,
-//! untagged and flattened types only in that form.
+//! Types with a compact and a human-readable form, such as `IpAddr` and `Uuid`, use the human-readable form, because serde reads the
+//! content of tagged, untagged and flattened types only in that form.
 //!
 //! Invariant: the decoder does not trust lengths. Invalid input causes an error, never a panic, and no allocation larger than a
 //! small multiple of the input.
@@ -41,7 +41,7 @@ pub use key_order::in_key_order;
 pub(crate) use ref_index::BufferIndex;
 pub use ref_index::RefIndex;
 
-/// An object reference within a value, of a type that only the public API knows.
+/// An object reference within a value. Its concrete type is defined in the crate of the public API.
 pub type AnyRef = Arc<dyn Any + Send + Sync>;
 
 /// An encoded value.
@@ -153,7 +153,7 @@ pub trait Encodable: Any {
     ///
     /// # Errors
     ///
-    /// Those of its `Serialize`.
+    /// The errors of the value's `Serialize` implementation.
     fn write_meta(&self, meta: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error>;
     fn name_of_type(&self) -> &'static str;
 }
@@ -211,7 +211,7 @@ pub fn encode_if_larger(value: &dyn Encodable, limit: usize) -> Result<Measured,
     }
 }
 
-/// As [`encode_if_larger`], but it may take the buffer out of a larger value.
+/// As [`encode_if_larger`], but may take the buffer out of a value that exceeds `limit`, instead of copying it.
 ///
 /// # Errors
 ///
@@ -249,7 +249,7 @@ pub fn decode<T: DeserializeOwned + 'static>(parts: &Parts) -> Result<T, CodecEr
 /// Checks that a value is not nested too deeply to be decoded.
 ///
 /// # Errors
-/// A message for users, if it is.
+/// A message for users, if the value is nested too deeply.
 pub fn check_nesting(parts: &Parts) -> Result<(), String> {
     if parts.meta.starts_with(&[raw::RAW_MARKER]) || !reader::may_reach_depth(&parts.meta, reader::DEPTH_MAX) {
         return Ok(());
@@ -344,7 +344,7 @@ fn structured(value: &dyn Encodable) -> Result<Encoded, CodecError> {
 }
 
 fn measure_structured(value: &dyn Encodable, limit: usize) -> Result<Measured, CodecError> {
-    // A nested encode on this thread finds no buffer and allocates one.
+    // The buffer is taken out, so a nested encode on this thread finds no buffer and allocates its own.
     let mut scratch = SCRATCH.try_with(Cell::take).unwrap_or_default();
     scratch.clear();
     let encoding = context::Encoding::begin();

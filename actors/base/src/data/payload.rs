@@ -32,7 +32,7 @@ impl<'de> Deserialize<'de> for Payload {
     }
 }
 
-/// Accepts all forms of a buffer. Formats without bytes write them as a sequence of numbers.
+/// Accepts all forms of a buffer. Formats without a type for bytes write a buffer as a sequence of numbers.
 pub(super) struct PayloadVisitor;
 
 impl<'de> de::Visitor<'de> for PayloadVisitor {

@@ -86,8 +86,8 @@ fn write_stream(batch: &arrow::array::RecordBatch) -> ArrowResult<Vec<u8>> {
     writer.into_inner()
 }
 
-/// Refuses a truncated stream. Arrow would allocate up to 64 MiB for a claimed length before it notices. (Arrow Columnar Format,
-/// "Encapsulated message format".)
+/// Refuses a truncated stream. Arrow would allocate up to 64 MiB for a claimed length before it notices the truncation. For the
+/// layout, see Arrow Columnar Format, "Encapsulated message format".
 fn check_lengths(mut stream: &[u8]) -> ArrowResult<()> {
     let cut_off = || arrow::error::ArrowError::IpcError("the stream is cut off".to_owned());
     while !stream.is_empty() {

@@ -85,7 +85,7 @@ impl<T: Element> Tensor<T> {
     ///
     /// # Errors
     ///
-    /// [`TensorError::ElementCount`] if their number does not fit the shape.
+    /// [`TensorError::ElementCount`] if the number of values does not fit the shape.
     pub fn from_vec(shape: impl Into<Shape>, values: Vec<T>) -> Result<Self, TensorError> {
         let shape = shape.into();
         check(&shape, values.len())?;

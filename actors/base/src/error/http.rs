@@ -1,4 +1,4 @@
-//! A [`TaskError`] as an HTTP response. Only the crate of that type can implement `ResponseError` for it.
+//! A [`TaskError`] as an HTTP response. This code is here because only the crate that defines a type can implement `ResponseError` for it.
 
 use actix_web::{
     http::{header, StatusCode},
@@ -7,11 +7,11 @@ use actix_web::{
 
 use super::{KnownCause, RunCancelled, ServerFault, TaskError, TaskErrorKind as K};
 
-/// What a client may learn of an error.
+/// The part of an error that a web client may see.
 pub struct PublicError {
     pub status: StatusCode,
     pub text: String,
-    /// Whether the log must get the details.
+    /// Whether the details of the error must be logged.
     pub is_logged: bool,
 }
 

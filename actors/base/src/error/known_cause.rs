@@ -1,8 +1,8 @@
 //! [`KnownCause`]: the causes of errors on which the runtime itself acts.
 //!
-//! An error carries its cause as a *mark* within a text field of its kind. Errors travel between the builds of neighbouring releases,
-//! and are stored as answers, so a new field or variant could not be read by an older build. The same holds for the warnings and details
-//! in the reports of nodes.
+//! An error carries its cause as a *mark* within a text field of its kind. A new field or variant would be unreadable for an older
+//! build: errors travel between the builds of neighbouring releases, and are stored as answers. The warnings and details in the
+//! reports of nodes use marks for the same reason.
 //!
 //! Invariant: a mark never changes. To reword such an error, change the text around the mark, or its `Display`.
 
@@ -14,9 +14,9 @@ pub enum KnownCause {
     TimeLimit,
     /// A stored message has crashed its process too often.
     RepeatedCrashes,
-    /// A stored message has arrived before an earlier one of its sender.
+    /// A stored message has arrived before an earlier message from the same sender.
     EarlyMessage,
-    /// The stored state of an entity does not load, so another attempt of this build would fail, too.
+    /// The stored state of an entity does not load, so another attempt with this build would fail, too.
     UnloadableState,
     /// The constructor of an actor has failed or panicked.
     FailedConstructor,
@@ -26,19 +26,19 @@ pub enum KnownCause {
     Drain,
     /// The database has refused the row of a durable entity in the table of its class.
     RefusedRow,
-    /// A node has ended a worker because its grace time was over.
+    /// A node has ended a worker because the node's grace time was over.
     PlannedEnd,
     /// The spill file of an object is missing or damaged, so its node needs another copy.
     LostFile,
-    /// A node has left its cluster in order.
+    /// A node has left its cluster cleanly.
     LeftCluster,
-    /// A report lacks the rows of the control store, which has not answered.
+    /// A report lacks the rows from the control store, because the control store has not answered.
     SilentControlStore,
-    /// Work waits, because no node has the resources that it demands.
+    /// Work is waiting because no node has the resources that the work demands.
     FitsNowhere,
 }
 
-/// What surrounds the name of a task or method in a [`KnownCause::TimeLimit`].
+/// The texts before and after the name of a task or method in a [`KnownCause::TimeLimit`].
 const TIME_LIMIT: (&str, &str) = ("the time limit of ", ", in milliseconds");
 
 impl KnownCause {

@@ -1,6 +1,6 @@
 //! *Opaque errors*, such as those of `anyhow` and `eyre`, which can contain an error of any type.
 //!
-//! Their own conversion into a `Box<dyn Error>` hides that type.
+//! Their own conversion into a `Box<dyn Error>` hides the type of the contained error.
 
 use std::{error::Error, fmt, marker::PhantomData};
 
@@ -47,7 +47,7 @@ pub(super) fn typed_parts(error: &AnyError) -> impl Iterator<Item = &(dyn Error 
     std::iter::once(first).chain(sources.into_iter().flatten())
 }
 
-/// Boxes an error of the type `E`. The order of method resolution chooses how.
+/// Boxes an error of the type `E`. Method resolution picks the inherent `box_error` for opaque errors, and the trait's for all others.
 pub struct ErrorBoxer<E>(PhantomData<E>);
 
 impl<E> ErrorBoxer<E> {
@@ -57,7 +57,7 @@ impl<E> ErrorBoxer<E> {
     }
 }
 
-// For opaque errors. A `Box` or an `Arc` implements only one of these two `AsRef`s, so it does not match.
+// This impl is for opaque errors. A `Box` or an `Arc` implements only one of the two `AsRef`s, so it does not match.
 impl<E: AsRef<AnyError> + AsRef<dyn Error> + Send + Sync + 'static> ErrorBoxer<E> {
     pub fn box_error(self, error: E) -> Box<AnyError> {
         Box::new(OpaqueError(Box::new(error)))

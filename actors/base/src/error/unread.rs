@@ -16,21 +16,22 @@ use crate::{
     text::{shortened, REASON_BYTES_MAX},
 };
 
-/// The rate limits for other errors and for panics. They are separate, so that other errors cannot hide a panic.
+/// The rate limits for ordinary errors and for panics. They are separate, so that ordinary errors cannot hide a panic.
 static LINES: LazyLock<[LogRateLimit; 2]> =
     LazyLock::new(|| std::array::from_fn(|_| LogRateLimit::new(10, Duration::from_secs(10))));
 
 /// Whether any code has read an error. Several calls can share one error, and then share these flags.
 #[derive(Default)]
 pub(super) struct Reading {
-    /// Whether it has had no reader since it last became a result.
+    /// Whether the error is due to be logged: it has had no reader since it last became a result.
     is_due: AtomicBool,
-    /// Stays set, so that a later result does not hide the reader of an earlier one.
+    /// Whether the error has ever had a reader. Stays set, so that a later result does not hide that an earlier result was read.
     has_reader: AtomicBool,
 }
 
 impl TaskError {
-    /// The error becomes a result at its owner. A cancel and a shutdown are no failures, and the loss of an actor has its own report.
+    /// Called when the error becomes a result at its owner. Cancellations and shutdowns are exempt, since they are not failures. So is
+    /// the loss of an actor, which has its own report.
     #[doc(hidden)]
     pub fn mark_unread(&self) {
         use TaskErrorKind as K;
@@ -45,7 +46,7 @@ impl TaskError {
         self.0.reading.is_due.store(false, Ordering::Relaxed);
     }
 
-    /// Whether it waits for its first reader.
+    /// Whether the error still waits for its first reader.
     #[doc(hidden)]
     #[must_use]
     pub fn is_unread(&self) -> bool {
@@ -53,7 +54,7 @@ impl TaskError {
         is_due.load(Ordering::Relaxed) && !has_reader.load(Ordering::Relaxed)
     }
 
-    /// A copy for a reader.
+    /// Marks the error as read, and returns a copy for the reader.
     #[doc(hidden)]
     #[must_use]
     pub fn read(&self) -> Self {

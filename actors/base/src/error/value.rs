@@ -3,7 +3,7 @@
 //! Within a process the value is kept unchanged. It is sent to other processes if its type supports serde and is the error type of
 //! a remote function. Otherwise only its text is sent.
 //!
-//! Invariant: panics of the type's own code are caught, and that code never runs while the receiver handles a message.
+//! Invariant: panics in the error type's own code are caught. That code never runs while the receiving process handles a message.
 
 use std::{
     collections::BTreeMap,
@@ -56,7 +56,7 @@ impl ErrorCodec {
         }
     }
 
-    /// `None` if the error has another type, or cannot be sent. `mark` precedes the name of the type.
+    /// `None` if the error has another type, or cannot be sent. `mark` is put before the type name in the result.
     fn try_encode(&self, error: &(dyn Error + 'static), mark: &str) -> Option<Encoded> {
         let encoded = (self.encode)(error)?;
         match encoded {
@@ -69,8 +69,8 @@ impl ErrorCodec {
         None
     }
 
-    /// Warns once that this type is sent as text only. It prints, since a worker has no `tracing` subscriber, but its error output appears
-    /// at the driver.
+    /// Warns once that this type is sent as text only. The warning is printed rather than logged: a worker has no `tracing` subscriber,
+    /// but the worker's error output appears at the driver.
     fn warn(&self, why: &str) {
         self.warning.call_once(|| {
             eprintln!(
@@ -132,7 +132,7 @@ fn codecs() -> &'static BTreeMap<&'static str, ErrorCodec> {
     })
 }
 
-/// Precedes the name of the type in an opaque error. That name is empty if no part can be encoded.
+/// The prefix of the type name of an encoded opaque error. The name after the prefix is empty if no part of the error can be encoded.
 const OPAQUE: &str = "opaque ";
 
 /// An encoded error value.

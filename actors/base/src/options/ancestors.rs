@@ -1,13 +1,13 @@
 //! `Ancestors`: the actors above a child that runs in the placement group of its parent.
 //!
-//! An actor keeps its resources for life, also while it is idle. So that no child waits for ever for its own ancestors:
-//! - A bundle in which no task computes starts such a task, even if actors hold the CPUs.
-//! - Nothing else is lent. A captured child that fits into no bundle beside its ancestors is refused.
+//! An actor keeps its resources for life, even while it is idle. Two rules keep a child from waiting for ever for its own ancestors:
+//! - If no task is computing in a bundle, a child task can start there even if actors hold the bundle's CPUs.
+//! - No other resource is lent. A captured child is refused if no bundle has room for it beside its ancestors.
 
 use actinic_gcs::{resources::CPU, Quantity, ResourceSet};
 use serde::{Deserialize, Serialize};
 
-/// The demand of each actor, and its bundle if it has named one.
+/// For each ancestor: the bundle that it has named, if any, and its demand.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ancestors(Vec<(Option<u32>, ResourceSet)>);
 
@@ -18,7 +18,8 @@ impl Ancestors {
         }
     }
 
-    /// Why a child can never start, if each bundle that is large enough lacks room for it. `index` is the bundle that it has named.
+    /// The reason why a child can never start, if its ancestors leave too little room in every bundle that is large enough. `index` is
+    /// the bundle that the child has named.
     pub(super) fn refusal<'a>(
         &self,
         bundles: impl Iterator<Item = &'a ResourceSet> + Clone,
@@ -26,7 +27,7 @@ impl Ancestors {
         demand: &ResourceSet,
         is_actor: bool,
     ) -> Option<String> {
-        // An actor with a choice of bundles may be in another one, so only those with a single choice count.
+        // Only ancestors with a single possible bundle count, since an ancestor with a choice may be in another bundle.
         let mut certain = Vec::new();
         for (named_bundle, ancestor_demand) in &self.0 {
             let mut choices = suitable_bundles(bundles.clone(), *named_bundle, ancestor_demand);
@@ -63,7 +64,7 @@ impl Ancestors {
     }
 }
 
-/// The bundles that are large enough for `demand`, with their indices. If one is `named`, the others are left out.
+/// The bundles that are large enough for `demand`, with their indices. If `named` is set, only that bundle is considered.
 fn suitable_bundles<'a>(
     bundles: impl Iterator<Item = &'a ResourceSet>,
     named: Option<u32>,

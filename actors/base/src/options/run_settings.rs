@@ -1,7 +1,7 @@
 //! `RunSettings`: the options that concern the process of a task or actor, and its children.
 //!
-//! The records of options, demands and stored actors have fixed fields. All of them contain a label selector, so the settings travel
-//! there, as one condition that every node meets.
+//! The records of options, demands and stored actors have fixed fields. Each of these records contains a label selector, so the
+//! settings travel in that selector, as one condition that every node meets.
 
 use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{ActorOptions, Ancestors, SchedulingStrategy};
 
 const KEY: &str = "actinic.settings";
-/// The size limit of all names and values of variables. Linux refuses a single one of 128 KiB.
+/// The limit on the total size of the variables' names and values. Linux refuses a single variable of 128 KiB.
 const VARIABLES_BYTES_MAX: usize = 64 << 10;
 
 /// Environment variables by name.
@@ -26,11 +26,11 @@ pub type Variables = BTreeMap<String, String>;
 #[non_exhaustive]
 pub struct RunSettings {
     pub variables: Variables,
-    /// The number of tasks after which their process ends.
+    /// The number of tasks after which the worker process ends.
     pub max_calls: Option<NonZeroU32>,
     /// The longest time for one attempt of a task.
     pub time_limit: Option<Duration>,
-    /// Whether an actor needs no process of its own.
+    /// Whether an actor can share a process, rather than have its own.
     pub shares_process: bool,
     /// Whether children run in the same placement group.
     pub captures: bool,
@@ -67,7 +67,7 @@ impl RunSettings {
         labels
     }
 
-    /// The conditions on nodes alone. Only these may be printed, since a variable can be a secret.
+    /// The conditions on nodes, without the settings. Only the conditions may be printed, since a variable can be a secret.
     #[must_use]
     pub fn conditions(labels: &LabelSelector) -> LabelSelector {
         let mut labels = labels.clone();
@@ -75,7 +75,7 @@ impl RunSettings {
         labels
     }
 
-    /// Why the variables cannot be set. `has_process`: the work runs in a worker of a cluster.
+    /// The reason why the variables cannot be set, if any. `has_process` says that the work runs in a worker of a cluster.
     #[must_use]
     pub fn refusal(&self, has_process: bool) -> Option<String> {
         let size_bytes: usize = self.variables.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -95,7 +95,7 @@ impl RunSettings {
         None
     }
 
-    /// Why a captured child can never start in these bundles: see [`Ancestors`].
+    /// The reason why a captured child can never start in these bundles, if any. See [`Ancestors`].
     #[doc(hidden)]
     pub fn group_refusal<'a>(
         &self,
@@ -118,7 +118,7 @@ pub struct GroupContext {
     pub id: PlacementGroupId,
     /// See [`RunSettings::captures`].
     pub captures: bool,
-    /// The ancestors of this task's or actor's children. An actor is among them itself.
+    /// The ancestors that the children of this task or actor will have. For an actor, they include the actor itself.
     #[serde(default)]
     pub ancestors: Ancestors,
 }

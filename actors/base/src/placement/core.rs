@@ -7,8 +7,8 @@
 //! | placement groups | `create`, `remove_group`, `retry` |
 //! | queries | `node`, `can_ever_fit`, `explain`, `group_nodes` |
 //!
-//! Invariants: each resource of a node is either free, leased, or reserved by a bundle. A lease on an ended node or bundle
-//! returns nothing, even if another one has the same id now.
+//! Invariants: each resource of a node is either free, leased, or reserved by a bundle. Releasing a lease on an ended node or bundle
+//! frees nothing, even if a new node or bundle has the same id.
 
 use actinic_gcs::{NodeId, PlacementGroupId, Quantity, ResourceSet};
 
@@ -20,7 +20,7 @@ use super::{
 };
 use crate::sorted::{SortedMap, SortedSet};
 
-/// A node, for one membership.
+/// One membership of a node. A node that joins again gets a new `epoch`.
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     pub(super) epoch: u64,
@@ -91,7 +91,7 @@ pub struct PlacementCore {
     pub(super) groups: SortedMap<PlacementGroupId, Group>,
     /// Groups with bundles to place, by age.
     pub(super) waiting: SortedMap<u64, PlacementGroupId>,
-    /// The ages of waiting groups that no later one may overtake.
+    /// The ages of the waiting groups that later groups must not overtake.
     pub(super) overdue: SortedSet<u64>,
     /// Whether resources were freed since the last retry.
     pub(super) retry_due: bool,
@@ -104,8 +104,8 @@ impl PlacementCore {
         Self::default()
     }
 
-    /// Adds a node. It replaces one with the same id, as if that had left before. Call [`retry`](Self::retry) afterwards, since
-    /// waiting groups may now fit.
+    /// Adds a node. An existing node with the same id is removed first. Call [`retry`](Self::retry) afterwards, since waiting groups
+    /// may now fit.
     pub fn add_node(&mut self, node: NodeId, resources: NodeResources, effects: &mut Vec<PlacementEffect>) {
         self.remove_node(node, effects);
         let epoch = self.next_epoch();
@@ -113,7 +113,7 @@ impl PlacementCore {
         self.judge_waiting();
     }
 
-    /// Removes a node. Its bundles must be placed again, and its leases return nothing. Returns whether the node existed.
+    /// Removes a node. Its bundles must be placed again, and releasing its leases frees nothing. Returns whether the node existed.
     pub fn remove_node(&mut self, node: NodeId, effects: &mut Vec<PlacementEffect>) -> bool {
         let removed = self.nodes.remove(&node);
         if removed.is_none() {
@@ -158,7 +158,7 @@ impl PlacementCore {
         Ok(Lease { node, origin: Origin::Node { epoch: on.epoch }, allocation })
     }
 
-    /// Releases a lease. If its node or bundle has ended, nothing is returned. Waiting groups are tried only at the next
+    /// Releases a lease. If its node or bundle has ended, nothing is freed. Waiting groups are tried only at the next
     /// [`retry`](Self::retry), so a batch of releases costs one retry.
     pub fn release(&mut self, lease: Lease, effects: &mut Vec<PlacementEffect>) {
         match lease.origin {
@@ -176,7 +176,7 @@ impl PlacementCore {
         }
     }
 
-    /// Takes back a lease that was never used. No waiting group fits now that did not fit before.
+    /// Takes back a lease that was never used. No retry becomes due, since the resources are as they were before the lease.
     pub fn undo(&mut self, lease: Lease) {
         let retry_due = self.retry_due;
         self.release(lease, &mut Vec::new());
@@ -186,7 +186,7 @@ impl PlacementCore {
     /// Checks whether a present node could satisfy `demand` if it were empty.
     ///
     /// # Errors
-    /// Why none could.
+    /// The reason why no node could.
     pub fn can_ever_fit(&self, demand: &ResourceSet) -> Result<(), Infeasible> {
         if self.nodes.is_empty() {
             return Err(Infeasible::NoNodes);
@@ -209,7 +209,7 @@ impl PlacementCore {
         Err(Infeasible::Together { demand: demand.clone() })
     }
 
-    /// For a demand of one resource: the largest total of a node, if every node has too little of it.
+    /// For a demand of a single resource: the largest total that any node has, if every node has too little of the resource.
     fn largest_total_below(&self, demand: &ResourceSet) -> Option<Quantity> {
         let mut largest = Quantity::default();
         for node in self.nodes.values() {
@@ -244,7 +244,7 @@ impl PlacementCore {
     /// Checks every invariant that depends only on this core.
     ///
     /// # Panics
-    /// If one does not hold.
+    /// If an invariant does not hold.
     pub fn sanity_check(&self) {
         for node in self.nodes.values() {
             node.resources.sanity_check();

@@ -1,6 +1,6 @@
 //! Reasons why a task, actor or placement group cannot run, or must wait.
 //!
-//! Each is a type with details, and has a text for users.
+//! Each reason is a type with details, and has a text for users.
 
 use std::fmt;
 
@@ -23,7 +23,7 @@ pub enum Infeasible {
         /// The largest total. For a resource with devices and a whole `asked`, only whole devices count.
         total: Quantity,
     },
-    /// Each resource suffices, but not all of them in one place.
+    /// Each resource suffices somewhere, but no single node or bundle has enough of all of them.
     #[error("no node or bundle has all of {demand}")]
     Together { demand: ResourceSet },
     /// A quantity above one device must be a whole number.
@@ -129,7 +129,7 @@ pub enum GroupError {
         /// The maximum.
         max: usize,
     },
-    /// The group does not fit on the present nodes, and the request would not wait for others.
+    /// The group does not fit on the present nodes, and the request does not allow waiting for further nodes.
     #[error(transparent)]
     Infeasible(#[from] GroupInfeasible),
     /// Another group has this name.
@@ -161,7 +161,7 @@ pub enum GroupStatus {
     WaitsForNodes(GroupInfeasible),
     /// The group was removed, but tasks still use its resources.
     Removing {
-        /// The number of their leases.
+        /// The number of leases that these tasks hold.
         leases: u32,
     },
 }
@@ -182,7 +182,7 @@ impl fmt::Display for GroupStatus {
     }
 }
 
-/// Joins texts for users. Names at most eight.
+/// Joins the first eight texts for users, and counts the rest.
 pub fn list_first(texts: impl ExactSizeIterator<Item = String>) -> String {
     const NAMED_MAX: usize = 8;
     let others = texts.len().saturating_sub(NAMED_MAX);

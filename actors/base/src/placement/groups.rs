@@ -52,7 +52,7 @@ impl GroupRequest {
         for (index, bundle) in self.bundles.iter().enumerate() {
             bundle.check().map_err(|reason| GroupError::InvalidQuantity { bundle: index as u32, reason })?;
             if self.wait_for_nodes {
-                // If the present nodes are all that there will be, the placement of the group gives a better reason.
+                // Without `wait_for_nodes` this check is skipped, because the attempt to place the group gives a better reason.
                 check_demand(bundle).map_err(|reason| GroupError::Impossible { bundle: index as u32, reason })?;
             }
         }
@@ -67,7 +67,7 @@ impl GroupRequest {
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Misfit(usize, (Quantity, Quantity, u64));
 
-/// Work without a bundle index takes the bundle with the least misfit, since other work may fit only into the others.
+/// Work without a bundle index takes the bundle with the least misfit, since other work may fit only into the remaining bundles.
 pub fn misfit(bundle: &ResourceSet, demand: &ResourceSet) -> Misfit {
     if demand.is_empty() {
         return Misfit::default();
@@ -86,7 +86,7 @@ pub enum PlacementEffect {
         /// The node of each bundle.
         nodes: Vec<NodeId>,
     },
-    /// A node has left. These bundles must be placed again, and everything that used them has ended.
+    /// A node has left. Its `bundles` must be placed again, and everything that used them has ended.
     BundlesLost { group: PlacementGroupId, bundles: Vec<u32> },
     /// The group was removed, and its resources are free.
     Removed { group: PlacementGroupId },
@@ -109,7 +109,7 @@ pub(super) struct Bundle {
 }
 
 impl Bundle {
-    /// Its node, if it is placed.
+    /// The node of the bundle, if the bundle is placed.
     pub(super) fn node(&self) -> Option<NodeId> {
         self.place.as_ref().map(|place| place.node)
     }
@@ -156,8 +156,8 @@ impl PlacementCore {
     /// [`explain`](Self::explain). Returns whether it was placed.
     ///
     /// # Errors
-    /// If the request is invalid, or the present nodes can never satisfy it and `wait_for_nodes` is not set. The planner checks
-    /// this on empty nodes.
+    /// If the request is invalid, or the present nodes can never satisfy it and `wait_for_nodes` is not set. For that check, the
+    /// planner treats the nodes as empty.
     pub fn create(&mut self, request: GroupRequest, effects: &mut Vec<PlacementEffect>) -> Result<bool, GroupError> {
         request.check()?;
         let GroupRequest { id, bundles, strategy, wait_for_nodes } = request;
@@ -178,7 +178,7 @@ impl PlacementCore {
         Ok(self.try_newest(id, effects))
     }
 
-    /// Allocates `demand` from a bundle of a group. `None` means the one that fits best, of those with room.
+    /// Allocates `demand` from a bundle of a group. If `bundle` is `None`, takes the best-fitting bundle that has room.
     ///
     /// # Errors
     /// If the group or bundle does not exist, is not placed, is being removed, or has too few free resources.
@@ -211,7 +211,7 @@ impl PlacementCore {
                     let origin = Origin::Bundle { group: id, bundle: index, epoch: place.epoch };
                     return Ok(Lease { node: place.node, origin, allocation });
                 }
-                // A temporary reason is more useful than a permanent one.
+                // Keeps the earlier reason, since it may be temporary, which is more useful than a permanent reason.
                 Err(Refusal::Infeasible(_)) if refusal.is_some() => {}
                 Err(reason) => refusal = Some(reason),
             }
@@ -219,8 +219,8 @@ impl PlacementCore {
         Err(refusal.unwrap_or(Refusal::NotPlaced(id)))
     }
 
-    /// Removes a group. Without `force` it waits for the tasks that use its resources. With `force` their leases return nothing,
-    /// and the shell must end the tasks. Returns whether the group existed.
+    /// Removes a group. Without `force`, the removal waits for the tasks that use the group's resources. With `force`, the resources are
+    /// freed at once, not when their leases are released, and the shell must end the tasks. Returns whether the group existed.
     pub fn remove_group(&mut self, id: PlacementGroupId, force: bool, effects: &mut Vec<PlacementEffect>) -> bool {
         let Some(group) = self.groups.get_mut(&id) else {
             return false;
@@ -239,8 +239,8 @@ impl PlacementCore {
         true
     }
 
-    /// The largest free quantity of each resource in a bundle, or with `None` in any bundle of the group. A larger demand must
-    /// wait. `None` if the group does not exist or is being removed.
+    /// The largest free quantity of each resource in `bundle`, or in any bundle of the group if `bundle` is `None`. A larger demand must
+    /// wait. Returns `None` if the group does not exist or is being removed.
     #[must_use]
     pub fn free_in_group(&self, id: PlacementGroupId, bundle: Option<u32>) -> Option<ResourceSet> {
         let group = self.groups.get(&id)?;

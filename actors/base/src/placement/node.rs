@@ -1,4 +1,4 @@
-//! A pool of resources, of a node or a bundle, with numbered devices.
+//! The pool of resources of a node or a bundle, with numbered devices.
 //!
 //! Invariants: for each resource and each device, free and allocated quantities add up to the total; a device is never allocated
 //! twice.
@@ -16,7 +16,7 @@ pub struct Device {
     pub index: u32,
     /// The quantity that belongs to this pool: one, or a fraction in a bundle that requested a fraction.
     pub capacity: Quantity,
-    /// The free part of it.
+    /// The free part of `capacity`.
     pub free: Quantity,
 }
 
@@ -51,8 +51,8 @@ impl Allocation {
 
 /// A pool of resources.
 ///
-/// A *fraction* of a device goes to the device with the smallest sufficient rest, so that whole devices stay free; between equals,
-/// the lower number wins. A *whole number* takes that many free devices, the lowest numbers first.
+/// A *fraction* of a device goes to the device with the least free capacity that suffices, so that whole devices stay free. In a tie,
+/// the device with the lower number wins. A *whole number* takes that many free devices, the lowest numbers first.
 ///
 /// ```
 /// # use actinic_gcs::{resources::{CPU, GPU}, ResourceSet};
@@ -77,14 +77,14 @@ impl NodeResources {
     /// The maximum number of separate devices of one resource. A larger total is treated as a plain quantity.
     pub const DEVICES_MAX: u64 = 4_096;
 
-    /// An empty pool with `GPU` as devices.
+    /// A pool without allocations, in which the resource `GPU` has devices.
     #[must_use]
     pub fn new(total: ResourceSet) -> Self {
         Self::with_devices(total, &[GPU])
     }
 
-    /// An empty pool in which each resource in `names` has devices, numbered from 0. A fraction in the total becomes a last,
-    /// smaller device.
+    /// A pool without allocations, in which each resource in `names` has devices, numbered from 0. A fraction in the total becomes a
+    /// last, smaller device.
     #[must_use]
     pub fn with_devices(total: ResourceSet, names: &[&str]) -> Self {
         let mut devices = SortedMap::new();
@@ -105,7 +105,7 @@ impl NodeResources {
         Self { free: total.clone(), total, devices }
     }
 
-    /// The pool of a bundle that reserved `allocation`. It has the same devices.
+    /// The pool of a bundle that reserved `allocation`. The pool has the devices of that allocation.
     #[must_use]
     pub fn of_allocation(allocation: &Allocation) -> Self {
         let mut devices = SortedMap::new();
@@ -137,7 +137,7 @@ impl NodeResources {
         self.devices.get_mut(resource).map_or(&mut [], Vec::as_mut_slice)
     }
 
-    /// The largest demand for the devices of `resource` that fits now. `None` if it has none.
+    /// The largest demand for the devices of `resource` that fits now. `None` if the resource has no devices.
     #[must_use]
     pub fn largest_free(&self, resource: &str) -> Option<Quantity> {
         let free = self.devices(resource).iter().map(|device| device.free);
@@ -183,10 +183,10 @@ impl NodeResources {
         self.free.covers(demand) && self.choose(demand).is_ok()
     }
 
-    /// Returns an allocation.
+    /// Gives an allocation back to the pool.
     ///
     /// # Panics
-    /// If it does not belong to this pool.
+    /// If the allocation does not belong to this pool.
     pub fn release(&mut self, allocation: Allocation) {
         self.free.add(&allocation.demand);
         assert!(self.total.covers(&self.free), "more was released than was allocated");
@@ -256,7 +256,7 @@ impl NodeResources {
         Ok(chosen)
     }
 
-    /// The devices for `asked` units of a resource. Empty if it has no devices, `None` if too few are free.
+    /// The devices for `asked` units of a resource. Empty if the resource has no devices, `None` if too few are free.
     fn pick(&self, name: &str, asked: Quantity) -> Option<Vec<DeviceShare>> {
         let Some(devices) = self.devices.get(name) else {
             return Some(Vec::new());

@@ -1,13 +1,13 @@
-//! Plans the nodes of a group's bundles, all or none.
+//! Chooses a node for each bundle of a group. Either all bundles get a node, or none does.
 //!
-//! | strategy       | method                                                                                        |
-//! |----------------|-----------------------------------------------------------------------------------------------|
-//! | `StrictPack`   | the first node that fits all bundles                                                          |
-//! | `Pack`         | repeatedly the node that fits most of the remaining bundles, nodes of the group first         |
-//! | `StrictSpread` | a matching of bundles to different nodes (augmenting paths; Kuhn, 1955), if there is one      |
-//! | `Spread`       | as `StrictSpread`; if there is none, each bundle goes to the node with the fewest of the group |
+//! | strategy       | method                                                                                                  |
+//! |----------------|---------------------------------------------------------------------------------------------------------|
+//! | `StrictPack`   | the first node that fits all bundles                                                                    |
+//! | `Pack`         | repeatedly the node that fits most of the remaining bundles; nodes that the group already uses go first |
+//! | `StrictSpread` | a matching of bundles to different nodes (augmenting paths; Kuhn, 1955), if there is one                |
+//! | `Spread`       | as `StrictSpread`; without a matching, each bundle goes to the node with the group's fewest bundles     |
 //!
-//! If `Spread` finds no placement, it falls back to `Pack`. If that finds none, a bounded [search](super::search) follows.
+//! If `Spread` finds no placement, it falls back to `Pack`. If `Pack` finds none, a bounded [search](super::search) follows.
 //!
 //! A reservation has two phases: each bundle is *prepared* (allocated on its node), then all are *committed*, or all are released.
 //!
@@ -46,7 +46,7 @@ pub(super) struct Wanted<'a> {
     pub(super) strategy: PlacementStrategy,
     /// The bundles with their indices.
     pub(super) bundles: Vec<(usize, &'a ResourceSet)>,
-    /// The nodes of the group's other bundles, with repetitions.
+    /// The node of each bundle of the group that is already placed. A node can appear several times.
     pub(super) placed: Vec<NodeId>,
 }
 
@@ -93,7 +93,7 @@ pub fn check_fit<'a>(
 }
 
 /// Plans bundles on nodes with these free resources. Returns each bundle with its node, or `None` if not all fit. The bundles are
-/// allocated in `nodes`. For a planner that must then request each bundle from its node.
+/// allocated in `nodes`. This function is for a planner that must afterwards request each bundle from its node.
 #[must_use]
 pub fn plan_bundles(
     nodes: &mut SortedMap<NodeId, NodeResources>,
@@ -108,7 +108,8 @@ pub fn plan_bundles(
     Some(reserved.into_iter().map(|reserved| (reserved.bundle, reserved.node)).collect())
 }
 
-/// As [`plan_bundles`] for bundles without GPUs, on the nodes without a free one. `None` also if no node has one.
+/// As [`plan_bundles`], but keeps the bundles off the nodes with a free GPU. Also returns `None` if a bundle needs a GPU, or if no
+/// node has a free GPU.
 #[must_use]
 pub fn plan_beside_gpus(
     nodes: &mut SortedMap<NodeId, NodeResources>,
@@ -130,7 +131,7 @@ pub fn plan_beside_gpus(
     Some(plan)
 }
 
-/// Whether `demand` needs no GPU, but would take other resources from a node with GPUs. Work for these GPUs may need them.
+/// Whether `demand` needs no GPU, but would take other resources from a node with GPUs. Work on these GPUs may need those resources.
 #[must_use]
 pub fn blocks_gpus(resources: &ResourceSet, demand: &ResourceSet) -> bool {
     let has_gpu = !resources.of(GPU).is_zero();
@@ -181,12 +182,12 @@ impl Plan<'_> {
         true
     }
 
-    /// The second phase, if all were prepared.
+    /// The second phase, if all bundles were prepared.
     fn commit(self) -> Vec<Reserved> {
         self.prepared
     }
 
-    /// The second phase, if one could not be prepared.
+    /// The second phase, if a bundle could not be prepared.
     fn abort(&mut self) {
         for reserved in self.prepared.drain(..).rev() {
             let node = self.nodes.get_mut(&reserved.node).expect("invariant: no node leaves during a plan");
@@ -196,7 +197,8 @@ impl Plan<'_> {
 
     /// Prepares all bundles or none, after the method of their strategy has failed.
     fn tight(&mut self, strategy: PlacementStrategy, bundles: &[(usize, &ResourceSet)]) -> Result<(), NoPlan> {
-        // The failed method was exact for `StrictSpread`, which uses a matching, and for equal bundles, where the order does not matter.
+        // The failed method has proven that nothing fits if it was the matching of `StrictSpread`, or if the bundles are equal, so that
+        // their order does not matter.
         let are_equal = bundles.array_windows().all(|[(_, first), (_, second)]| first == second);
         let was_exact = strategy == PlacementStrategy::StrictSpread || are_equal;
         if was_exact || !self.has_enough(bundles) {
@@ -237,7 +239,7 @@ impl Plan<'_> {
         true
     }
 
-    /// Whether unequal fractions of GPUs might fit on other devices than those that their node chooses.
+    /// Whether the choice of devices may matter: unequal fractions of GPUs might fit if a node assigned them to other devices.
     fn devices_matter(&self, bundles: &[(usize, &ResourceSet)]) -> bool {
         let gpus = bundles.iter().map(|(_, demand)| demand.of(GPU));
         let fractions: SortedSet<_> = gpus.filter(|gpus| !gpus.is_zero() && *gpus < Quantity::ONE).collect();
@@ -273,8 +275,8 @@ impl Plan<'_> {
         true
     }
 
-    /// The index of the first candidate that takes all bundles, or that is an `own` node of the group and takes some. Without
-    /// such a candidate, that of the one which takes most.
+    /// The index of the first candidate that takes all bundles, or that is an `own` node of the group and takes some. Otherwise the
+    /// index of the candidate that takes the most bundles.
     fn best_to_pack(
         &self,
         candidates: &[NodeId],
@@ -364,9 +366,9 @@ struct Matching<F> {
 }
 
 impl<F: Fn(usize, usize) -> bool> Matching<F> {
-    /// Finds a node for `bundle`, and moves others if necessary. The recursion is at most as deep as the number of bundles.
+    /// Finds a node for `bundle`, and moves other bundles if necessary. The recursion is at most as deep as the number of bundles.
     fn augment(&mut self, bundle: usize, seen: &mut [bool]) -> bool {
-        // A free node ends the search, so these are tried first.
+        // A free node ends the search, so free nodes are tried first.
         let free = (0..seen.len()).find(|node| self.bundle_of[*node].is_none() && (self.fits)(bundle, *node));
         if let Some(node) = free {
             self.bundle_of[node] = Some(bundle);

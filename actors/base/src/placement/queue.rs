@@ -1,11 +1,11 @@
 //! Waiting placement groups: the order in which they are tried, and why they wait.
 //!
 //! Groups are tried from the oldest to the newest. A later group that fits may overtake an earlier one that does not, so small
-//! groups use resources that a large one cannot. But after [`PASSES_MAX`](PlacementCore::PASSES_MAX) overtakings a group blocks all
-//! later ones until it is placed, so it cannot starve. A group that the present nodes can never satisfy blocks no other group. A
-//! group that lost bundles keeps its age.
+//! groups use resources that a large one cannot. But a group that was overtaken [`PASSES_MAX`](PlacementCore::PASSES_MAX) times blocks
+//! all later groups until it is placed, so it cannot starve. A group that the present nodes can never satisfy blocks no other group.
+//! A group that lost bundles keeps its age.
 //!
-//! Plain leases are not delayed: they end by themselves, and the owner of a group may be waiting for a plain task.
+//! A waiting group never delays leases outside of groups: they end by themselves, and the group's owner may be waiting for such a task.
 //!
 //! A retry makes at most [`TRIES_MAX`](PlacementCore::TRIES_MAX) unsuccessful plans. Further groups are tried once enough earlier
 //! ones were placed or removed.
@@ -28,7 +28,7 @@ impl PlacementCore {
     /// The maximum number of unsuccessful plans in a retry.
     pub const TRIES_MAX: usize = 256;
 
-    /// Tries the waiting groups, if resources were freed since the last time. Call it once after a batch of events.
+    /// Tries the waiting groups, if resources were freed since the last retry. Call it once after a batch of events.
     pub fn retry(&mut self, effects: &mut Vec<PlacementEffect>) {
         if !self.retry_due {
             return;
@@ -111,7 +111,7 @@ impl PlacementCore {
         check_fit(empty, strategy, bundles.iter().copied())
     }
 
-    /// Repeats this check for all waiting groups, after nodes have joined or left.
+    /// Runs `judge` again for all waiting groups, after nodes have joined or left.
     pub(super) fn judge_waiting(&mut self) {
         let waiting: Vec<_> = self.waiting.values().copied().collect();
         for id in waiting {

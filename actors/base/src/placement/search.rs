@@ -1,6 +1,7 @@
 //! A bounded backtracking search for the nodes of bundles that fit only tightly.
 //!
-//! Two symmetries keep it short: nodes in the same state are tried once, and equal bundles go to nodes in ascending order.
+//! Two symmetries keep the search short: of several nodes in the same state only one is tried, and equal bundles go to nodes in
+//! ascending order.
 
 use actinic_gcs::{NodeId, ResourceSet};
 
@@ -9,10 +10,10 @@ use super::{
     plan::{NoPlan, Nodes},
 };
 
-/// How often one search examines a node. A waiting group is planned many times a second.
+/// The limit on the steps of one search; a step examines one node. A limit is needed, since a waiting group is planned many times a second.
 const STEPS_MAX: usize = 10_000;
 
-/// Returns a node for each of `bundles`. They fit if they are allocated in this order.
+/// Returns a node for each of `bundles`. The bundles fit on those nodes if they are allocated in the given order.
 pub(super) fn search(nodes: &Nodes, bundles: &[(usize, &ResourceSet)]) -> Result<Vec<NodeId>, NoPlan> {
     let mut ids = Vec::new();
     let mut pools = Vec::new();

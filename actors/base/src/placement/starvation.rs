@@ -1,13 +1,13 @@
-//! Decides when resources are reserved for a *starving* demand: one that smaller demands keep overtaking.
+//! Decides when resources are reserved for a *starving* demand, which is a demand that smaller demands keep overtaking.
 //!
-//! A reservation leaves resources idle, and a running task may wait for one that it holds back. So reservations take only a third
-//! of the time. Each is twice as long as the one before, until one outlasts the running tasks.
+//! A reservation leaves resources idle, and a running task may wait for a task that the reservation holds back. So reservations take
+//! only a third of the time. Each reservation is twice as long as the one before, until one outlasts the running tasks.
 
 /// The first reservation begins after this wait.
 pub const STARVING_MS: u64 = 480;
 
-/// For a demand that has waited `waited_ms`: the waiting times at which its latest reservation begins and ends. `None` before the first
-/// one.
+/// The waiting times at which the latest reservation begins and ends, for a demand that has waited `waited_ms`. `None` before the
+/// first reservation.
 fn latest(waited_ms: u64) -> Option<std::ops::Range<u64>> {
     let doublings = (waited_ms / STARVING_MS).checked_ilog2()?;
     let start = STARVING_MS << doublings;

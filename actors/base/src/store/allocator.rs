@@ -8,10 +8,10 @@
 
 use crate::sorted::{SortedMap, SortedSet};
 
-/// The alignment of extents, as SIMD code and Arrow require. Lengths are multiples of it, too.
+/// The alignment of extents, as SIMD code and Arrow require. The length of an extent is also a multiple of this value.
 pub(super) const ALIGNMENT_BYTES: usize = 64;
 
-/// Exclusive ownership of a range of the segment. A mutable reference allows writing, a shared one reading.
+/// Exclusive ownership of a range of the segment. A `&mut Extent` allows writing the range, and a `&Extent` allows reading it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Extent {
     offset: usize,

@@ -1,10 +1,10 @@
 //! The checksum of spilled objects: CRC-64/XZ (the .xz File Format 1.0.4, section 6).
 //!
-//! It uses carry-less multiplication if the processor has it.
+//! The computation uses carry-less multiplication if the processor supports it.
 
 use crc64fast::Digest;
 
-/// The size of a step for reading and writing, so that the data is still in the processor's cache for the checksum.
+/// The size of one read or write. It is small enough that the data is still in the processor's cache when its checksum is computed.
 pub(crate) const STEP_BYTES: usize = 256 << 10;
 /// The size of a checksum.
 pub(crate) const SUM_BYTES: usize = 8;

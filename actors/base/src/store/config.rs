@@ -12,7 +12,7 @@ pub struct StoreConfig {
     pub capacity_bytes: usize,
     /// The folder in which the store creates its spill folder. `None` for the system's temporary folder.
     pub spill_dir: Option<PathBuf>,
-    /// The maximum size of spilled objects. `None` for the size of the disk.
+    /// The maximum total size of the spilled objects. With `None`, only the size of the disk limits it.
     pub spill_bytes_max: Option<u64>,
     /// How much memory is touched in advance. By default 1 GiB, but at most a quarter of the capacity.
     pub pretouch_bytes: usize,

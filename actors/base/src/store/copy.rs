@@ -1,15 +1,15 @@
 //! Copies large values into shared memory with several threads, as Ray's plasma does (`memcopy_threads`).
 //!
-//! One processor uses half of the memory bandwidth or less. Other work on the machine has fewer processors during the copy.
+//! One processor alone uses at most half of the memory bandwidth. The price is that other work has fewer processors during the copy.
 #![allow(unsafe_code)]
 
 use std::{num::NonZeroUsize, sync::OnceLock, thread};
 
 use parking_lot::Mutex;
 
-/// The minimum number of bytes for each thread. Starting one takes a twentieth of the time for copying them.
+/// The minimum number of bytes for each thread. Starting a thread takes a twentieth of the time needed to copy this many bytes.
 const THREAD_BYTES: usize = 8 << 20;
-/// The maximum number of threads. More do not increase the bandwidth.
+/// The maximum number of threads. More threads do not increase the bandwidth.
 const THREADS_MAX: usize = 4;
 /// The size of the parts that the threads take in turn, so that a faster thread copies more of them.
 const PART_BYTES: usize = 1 << 20;
@@ -42,8 +42,8 @@ fn copy_by(threads: usize, from: &[u8], into: &mut [u8]) {
     });
 }
 
-/// Copies with streaming stores. An ordinary store reads its cache line first, which takes a third of the bandwidth. `memcpy` avoids that
-/// only for much larger parts.
+/// Copies with streaming stores. An ordinary store reads its cache line first, which takes a third of the bandwidth. `memcpy` avoids
+/// that read only for copies much larger than `PART_BYTES`.
 #[cfg(target_arch = "x86_64")]
 fn copy_past_caches(from: &[u8], into: &mut [u8]) {
     use std::arch::x86_64::{__m128i, _mm_sfence, _mm_stream_si128};
@@ -51,7 +51,7 @@ fn copy_past_caches(from: &[u8], into: &mut [u8]) {
     head.copy_from_slice(&from[..head.len()]);
     let (sources, rest) = from[head.len()..].as_chunks::<16>();
     tail.copy_from_slice(rest);
-    // SAFETY: x86-64 has SSE2. Each word is aligned and exclusively borrowed. The fence precedes any other access to them.
+    // SAFETY: x86-64 has SSE2. Each word is aligned and exclusively borrowed. The fence precedes any other access to the words.
     unsafe {
         for (word, source) in words.iter_mut().zip(sources) {
             _mm_stream_si128(word, bytemuck::cast(*source));

@@ -4,7 +4,7 @@
 //! is a counter of uses.
 //!
 //! An entry is *in memory* (with an extent, and possibly a file with the same content), *spilling* (still readable), *spilled*
-//! (only a file) or *restoring*. It is removed when it was released and its last pin has ended, in any order.
+//! (only a file) or *restoring*. It is removed once it has been released and its last pin has ended, whichever comes last.
 //!
 //! Invariants:
 //! - A pinned object is in memory and does not move.
@@ -196,13 +196,13 @@ impl Core {
         key
     }
 
-    /// The object is a copy of one on another node. Its handle is dropped when memory is short, so it is not spilled in the
-    /// background.
+    /// Marks the object as a copy of an object on another node. A copy is not spilled in the background, because its handle is dropped
+    /// when memory is short.
     pub(super) fn mark_copy(&mut self, key: Key) {
         self.entries[key.0].is_copy = true;
     }
 
-    /// The other node is lost, so the copy is spilled like other objects.
+    /// The node with the original is lost, so the copy is spilled like any other object.
     pub(super) fn unmark_copy(&mut self, key: Key) {
         self.entries[key.0].is_copy = false;
     }
@@ -269,7 +269,7 @@ impl Core {
         self.entries[key.0].phase = SpillPhase::Settled;
     }
 
-    /// The object stays spilled, since there was no room, and its reader uses the file. It exists until `unpin_file`.
+    /// The object stays spilled, since there was no room, and its reader uses the file. The file is kept until `unpin_file`.
     pub(super) fn pin_file(&mut self, key: Key) {
         self.entries[key.0].file_pins += 1;
         self.entries[key.0].is_checked = true;
@@ -305,7 +305,7 @@ impl Core {
 
     /// The next range to touch, so that a margin above the used memory stays warm. `None` if there is nothing to do.
     pub(super) fn next_pretouch(&self, step: usize) -> Option<Range<usize>> {
-        // A program that stores little must not occupy much.
+        // The margin depends on the peak use, so that a program that stores little does not occupy much memory.
         let margin = self.limits.pretouch_bytes.min(2 * self.totals.peak_bytes);
         let target = self.extents.top().saturating_add(margin).min(self.extents.capacity());
         self.warm.next_step(target, step)

@@ -43,13 +43,13 @@ pub enum StoreError {
         needed_bytes: usize,
         capacity_bytes: usize,
         used_bytes: usize,
-        /// The part of it that has readers, and must stay in memory.
+        /// The part of `used_bytes` that has readers, and must stay in memory.
         pinned_bytes: usize,
         /// The size of spilled objects.
         spilled_bytes: u64,
         /// How long the put waited.
         waited: Duration,
-        /// Why no more was spilled, if that is the cause.
+        /// Why no further objects were spilled, if a spill failure is the cause.
         #[source]
         spill: Option<SpillError>,
     },
@@ -65,12 +65,12 @@ impl StoreError {
         matches!(self, Self::Spill(SpillError::Corrupt { .. }))
     }
 
-    /// Whether the object could be stored elsewhere.
+    /// Whether memory lacks room for the object, so that a file could be used instead.
     pub(super) fn is_lack_of_room(&self) -> bool {
         matches!(self, Self::TooLarge { .. } | Self::Full { .. } | Self::Memory { .. })
     }
 
-    /// The same error with the whole time of the wait, and with the reason why the object could not be written to disk either.
+    /// The same error with the total waiting time, and with the reason why the object could not be written to disk either.
     pub(super) fn after(mut self, longest: Duration, no_disk: Self) -> Self {
         if let Self::Full { waited, spill, .. } = &mut self {
             *waited = longest;

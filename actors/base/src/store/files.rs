@@ -15,12 +15,12 @@ use crate::store::user_id;
 /// Opens an ordinary file of this user for reading and writing.
 ///
 /// # Errors
-/// That of the system, or `PermissionDenied` for anything other than an ordinary file of this user.
+/// The error of the system, or `PermissionDenied` for anything other than an ordinary file of this user.
 pub fn open_own(path: &Path) -> io::Result<File> {
     checked(OpenOptions::new().read(true).write(true), path)
 }
 
-/// Opens an ordinary file for reading that only this user (or root) can read and change.
+/// Opens a file for reading. It must be an ordinary file that only this user (or root) can read and change.
 ///
 /// # Errors
 /// As [`open_own`], and `PermissionDenied` if the file's mode gives other users access.
@@ -36,7 +36,7 @@ pub fn open_secret(path: &Path) -> io::Result<File> {
 /// Creates a file that only this user can read, for appending.
 ///
 /// # Errors
-/// That of the system. `AlreadyExists` if the path exists.
+/// The error of the system: `AlreadyExists` if the path exists.
 pub fn create_private(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).read(true).create_new(true).mode(0o600).open(path)
 }

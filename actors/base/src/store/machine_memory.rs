@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 /// Memory of a machine or a cgroup, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Used, without reclaimable caches.
+    /// The memory in use, not counting reclaimable caches.
     pub used: u64,
     /// The limit; 0 if unknown.
     pub total: u64,
@@ -28,7 +28,7 @@ pub fn tightest() -> Memory {
     all.max_by(|a, b| a.part().total_cmp(&b.part())).unwrap_or_default()
 }
 
-/// The memory limit of this process: that of the machine or of the smallest cgroup around it.
+/// The memory limit of this process: the smallest of the machine's memory and the limits of the cgroups around the process.
 pub fn bound_bytes() -> Option<u64> {
     let of_cgroups = cgroups().into_iter().map(|memory| memory.total);
     let of_machine = match machine() {
@@ -103,7 +103,8 @@ fn of_cgroup(folder: &Path, names: &CgroupNames) -> Option<Memory> {
     let [inactive, active] = names.cached.map(|name| stat_field(&stat, name));
     let [dirty, in_writeback] = names.unwritten.map(|name| stat_field(&stat, name));
     let clean = (inactive + active).saturating_sub(dirty + in_writeback);
-    // Written pages begin as inactive ones, and the kernel slows their writer down before it kills a process.
+    // Inactive pages count even if they are dirty: written pages begin as inactive, and the kernel slows their writer down before it
+    // kills a process.
     let reclaimable = inactive.max(clean);
     Some(Memory { used: used.saturating_sub(reclaimable), total })
 }

@@ -1,7 +1,7 @@
 //! `StoreMaintenance`: the Actix actor for the background work of an [object store](crate::store).
 //!
-//! It touches memory in advance, and spills objects above the high-water mark. Both are slow, so they run on a separate thread in
-//! bounded steps. The actor starts each step, and is notified of its end.
+//! The work is to touch memory in advance, and to spill objects above the high-water mark. Both jobs are slow, so they run on a
+//! separate thread in bounded steps. The actor starts each step, and is notified when the step ends.
 
 use std::{
     sync::{mpsc, Arc},
@@ -23,7 +23,7 @@ struct StepDone {
     more: bool,
 }
 
-/// Returns the store, unless it is not open or its owner ends.
+/// Returns the store, or `None` if the store is not open or its owner is shutting down.
 type StoreSource = Arc<dyn Fn() -> Option<Arc<ObjectStore>> + Send + Sync>;
 
 pub struct StoreMaintenance {
@@ -34,7 +34,7 @@ pub struct StoreMaintenance {
 }
 
 impl StoreMaintenance {
-    /// Creates the actor for the store that `store` returns. There is nothing to do while it returns `None`.
+    /// Creates the actor for the store that `store` returns. The actor is idle while `store` returns `None`.
     #[must_use]
     pub fn new(store: impl Fn() -> Option<Arc<ObjectStore>> + Send + Sync + 'static) -> Self {
         Self { store: Arc::new(store), steps: None, busy: false, ticks: Ticks::default() }

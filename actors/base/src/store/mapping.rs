@@ -1,12 +1,12 @@
 //! `Mapping`: the segment of a node, mapped into another process of the same machine.
 //!
-//! A driver or worker writes to memory that its node has reserved for it, and reads objects in place that its node has pinned. It
-//! can also map the segment of another node on the same machine, for reading.
+//! A driver or worker writes to memory that its node has reserved for it. Objects that the node has pinned are read in place. The
+//! process can also map the segment of another node on the same machine, for reading.
 //!
 //! An object without room in memory is in a file, which is mapped on its own.
 //!
-//! Invariants: only reserved memory is written; a view keeps the given pin as long as any part of it exists. Offsets come from
-//! another process, so one outside of the segment is an error and not a panic.
+//! Invariants: only reserved memory is written; a view keeps the given pin as long as any part of the view exists. Offsets come from
+//! another process, so an offset outside of the segment is an error and not a panic.
 
 use std::{ops::Range, path::Path, sync::Arc};
 
@@ -43,7 +43,7 @@ impl Placement {
         self.meta_bytes <= bytes && self.buffers.iter().all(|(start, end)| start <= end && *end <= bytes)
     }
 
-    /// The parts of the value `whole`. `None` if they are not within it.
+    /// The meta part and the buffers of the value `whole`. `None` if they do not lie within `whole`.
     #[must_use]
     pub fn cut(&self, whole: &Bytes) -> Option<(Bytes, Vec<Bytes>)> {
         if !self.fits(whole.len() as u64) {
@@ -63,7 +63,7 @@ impl From<Layout> for Placement {
     }
 }
 
-/// Writes a value to a file that its node has reserved for it.
+/// Writes a value to the file that the node has reserved for that value.
 ///
 /// # Errors
 ///
@@ -112,7 +112,7 @@ impl std::fmt::Debug for Mapping {
 }
 
 impl Mapping {
-    /// Maps the segment with this name. `mapping_guard` is dropped when it is no longer mapped, after the last view.
+    /// Maps the segment with this name. `mapping_guard` is dropped when the segment is unmapped, after the last view is dropped.
     ///
     /// # Errors
     ///
@@ -145,7 +145,7 @@ impl Mapping {
         Some(offset..end)
     }
 
-    /// Writes a value to reserved memory. Call this once for each reservation, which ends when it is sealed. `None` if the range is
+    /// Writes a value to reserved memory. Call this once for each reservation, before the reservation is sealed. `None` if the range is
     /// outside of the segment or too small.
     #[must_use]
     pub fn write(&self, offset: usize, len: usize, encoded: &Encoded) -> Option<Placement> {

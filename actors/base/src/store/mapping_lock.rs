@@ -1,12 +1,12 @@
-//! The mapping lock: tells a node whether processes of another node, or disconnected ones of its own, still map its memory.
+//! The mapping lock: tells a node whether its memory is still mapped by another node's processes, or by its own disconnected processes.
 //!
-//! Nodes of one machine read each other's objects in place. For each such node the lender creates a file, which the reading
-//! processes lock while they map the lender's memory. If the lender loses its connection to the other node, it checks the lock
-//! before it frees the objects. The system releases the lock when a process ends, however it ends. A process also locks a file of
-//! its own, since it can disconnect from its node and go on.
+//! Nodes of one machine read each other's objects in place. The node that owns the memory, the *lender*, creates a lock file for each
+//! reading node. The reading processes lock that file while they map the lender's memory. If the lender loses its connection to the
+//! reading node, it checks the lock before it frees the objects. The system releases the lock when a process ends, however it ends.
+//! Each process also locks a file of its own, since it can disconnect from its node and keep running.
 //!
-//! Invariant: after [`MappingLock::is_unused`] has returned `true`, no process can enter: the file is removed under an exclusive
-//! lock, and a process that had opened it before notices this after it has its own lock.
+//! Invariant: after [`MappingLock::is_unused`] has returned `true`, no process can enter. The file is removed under an exclusive
+//! lock. A process that had opened the file earlier notices the removal once it holds its own lock.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -26,7 +26,7 @@ impl MappingLock {
     /// Creates the lock file in the node's folder. The name must be new.
     ///
     /// # Errors
-    /// That of the system.
+    /// The error of the system.
     pub fn invite(folder: &Path, name: &str) -> io::Result<Self> {
         Self::create(folder.join(name))
     }
@@ -34,7 +34,7 @@ impl MappingLock {
     /// Creates the lock file of the process with this socket.
     ///
     /// # Errors
-    /// That of the system.
+    /// The error of the system.
     pub fn beside(socket: &Path) -> io::Result<Self> {
         Self::create(path_beside(socket))
     }
@@ -50,7 +50,7 @@ impl MappingLock {
         self.path.to_string_lossy().into_owned()
     }
 
-    /// Returns whether no process maps the memory. If so, none can do so from then on.
+    /// Returns whether no process maps the memory. After a result of `true`, no process can map it any more.
     #[must_use]
     pub fn is_unused(&self) -> bool {
         if self.file.try_lock().is_err() {
@@ -89,9 +89,9 @@ impl MappingGuard {
     /// Locks the file.
     ///
     /// # Errors
-    /// That of the system, or that the lender no longer allows it.
+    /// The error of the system, or `NotFound` if the lender has stopped sharing its memory.
     pub fn enter(path: &(impl AsRef<Path> + ?Sized)) -> io::Result<Self> {
-        // The path comes from another node, so a link is not followed, and a pipe does not block.
+        // The path comes from another node, so these flags refuse a link and keep a pipe from blocking.
         let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
         let file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
         let shut = || io::Error::new(io::ErrorKind::NotFound, "its node no longer shares memory with this node");

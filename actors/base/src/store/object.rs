@@ -51,7 +51,7 @@ impl Layout {
             if buffer.len() >= LARGE_BYTES_MIN {
                 start += bytes_to_same_place_in_page(into[start..].as_ptr() as usize, buffer.as_ptr() as usize);
             }
-            // Clears data of earlier objects between the parts, which must not reach a file.
+            // Clears the gap between the parts, since data of earlier objects must not reach a file.
             into[end..start].fill(0);
             end = start + buffer.len();
             copy(buffer, &mut into[start..end]);
@@ -73,8 +73,8 @@ impl Layout {
 }
 
 /// How far the aligned address `to` must be moved to have the same offset in its page as `from`, rounded down to the alignment. If
-/// the destination has a slightly higher offset than the source, a processor assumes that the reads depend on the writes, and loses
-/// two thirds of the speed.
+/// the destination has a slightly higher offset than the source, the processor assumes that the reads depend on the writes, and the
+/// copy loses two thirds of its speed.
 fn bytes_to_same_place_in_page(to: usize, from: usize) -> usize {
     let wanted_offset = from % PAGE_BYTES / ALIGNMENT_BYTES * ALIGNMENT_BYTES;
     let present_offset = to % PAGE_BYTES;
@@ -106,8 +106,8 @@ impl StoredObject {
         self.layout.size_bytes()
     }
 
-    /// The encoded value. No copy is needed if it is in memory, where the views keep it. A spilled object is restored first; if there
-    /// is no room, its file is mapped.
+    /// The encoded value. An object in memory is not copied, and the returned views keep it in memory. A spilled object is restored
+    /// first; if there is no room, its file is mapped.
     ///
     /// # Errors
     ///
@@ -134,7 +134,7 @@ impl fmt::Debug for StoredObject {
 
 /// The bytes of an object, for one reader.
 pub(super) enum ObjectBytes {
-    /// In the segment, where they stay as long as this exists.
+    /// In the segment, where the bytes stay as long as this view exists.
     InMemory(View),
     /// In the file of a spilled object that had no room in memory.
     OnDisk(FileView),

@@ -41,7 +41,7 @@ impl OwnFolder {
     /// Creates the folder again if another program has deleted it, as the cleaners of `/tmp` do.
     ///
     /// # Errors
-    /// Also if another user has taken its name meanwhile.
+    /// The error of the system, or `PermissionDenied` if another user has taken the folder's name meanwhile.
     pub fn restore(&self) -> io::Result<()> {
         if !self.is_removed.load(Ordering::Acquire) {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
@@ -67,7 +67,7 @@ impl Drop for OwnFolder {
     }
 }
 
-/// Removes the folders of dead owners in `base`. Returns their number.
+/// Removes the folders of dead owners in `base`. Returns the number of removed folders.
 pub fn reclaim_folders(base: &Path) -> usize {
     owner_lock::reclaim(base, |name| {
         let path = base.join(name);

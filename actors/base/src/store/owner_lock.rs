@@ -1,10 +1,10 @@
 //! Owner locks: show whether the process that owns a segment or a folder is alive.
 //!
 //! Each segment and each folder has a lock file beside it. The system releases the lock when the process ends, however it ends.
-//! Anything with a free lock can be removed.
+//! A segment or folder with a free lock can be removed.
 //!
-//! Invariants: the lock is held from before the creation of the thing until after its removal; only things with a name of this
-//! user, and owned by it, are removed.
+//! Invariants: the lock is held from before the segment or folder is created until after it is removed. A segment or folder is
+//! removed only if its name contains this user's id, and this user owns it.
 
 use std::{
     collections::hash_map::RandomState,
@@ -58,7 +58,7 @@ impl OwnerLock {
 }
 
 impl OwnerLock {
-    /// Removes the lock file, after the thing itself was removed. Dropping the lock later has no effect.
+    /// Removes the lock file, after its segment or folder was removed. Dropping the lock later has no effect.
     pub(super) fn release(&self) {
         let _ = fs::remove_file(&self.lock_path);
     }
@@ -73,7 +73,7 @@ impl Drop for OwnerLock {
     }
 }
 
-/// Removes the things of dead owners in `folder`, with `remove`. Returns their number.
+/// Calls `remove` for each segment or folder of a dead owner in `folder`. Returns how many were removed.
 pub(super) fn reclaim(folder: &Path, remove: impl Fn(&str) -> io::Result<()>) -> usize {
     let Ok(entries) = fs::read_dir(folder) else { return 0 };
     let prefix = prefix();
@@ -99,7 +99,7 @@ pub(super) fn reclaim(folder: &Path, remove: impl Fn(&str) -> io::Result<()>) ->
 }
 
 fn reclaim_one(lock_path: &Path, remove: impl FnOnce() -> io::Result<()>) -> io::Result<bool> {
-    // Other users can create files in this folder, even with names of this user.
+    // The owner of the file is checked, because other users can create files in this folder, even with this user's prefix.
     let lock = match files::open_own(lock_path) {
         Ok(lock) => lock,
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
@@ -116,7 +116,7 @@ fn reclaim_one(lock_path: &Path, remove: impl FnOnce() -> io::Result<()>) -> io:
     {
         return Err(error);
     }
-    // The lock file is removed last. If this process dies before, the next one tries again.
+    // The lock file is removed last, so that the next process tries again if this one dies earlier.
     fs::remove_file(lock_path)?;
     Ok(true)
 }

@@ -25,7 +25,7 @@ impl Page {
     /// Extends the file to the required length and maps it. The file must not be truncated while it is mapped.
     ///
     /// # Errors
-    /// That of the system.
+    /// The error of the system.
     pub fn of(file: &File) -> io::Result<Self> {
         let metadata = file.metadata()?;
         if metadata.len() < PAGE_BYTES as u64 {
@@ -51,7 +51,7 @@ impl Page {
 
 impl Drop for Page {
     fn drop(&mut self) {
-        // SAFETY: it was mapped with this length, and no reference to it exists.
+        // SAFETY: the page was mapped with this length, and no reference to it exists.
         unsafe { libc::munmap(self.words.as_ptr().cast(), PAGE_BYTES) };
     }
 }

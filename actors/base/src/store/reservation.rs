@@ -74,8 +74,8 @@ impl Reservation {
         SealedObject { store: self.store.clone(), key, len: self.len }
     }
 
-    /// Seals a copy of an object on another node. The handle is dropped when memory is short, see [`ObjectStore::excess_bytes`],
-    /// unless [`SealedObject::keep`] was called.
+    /// Seals a copy of an object that another node holds. When memory is short, the caller drops the returned handle (see
+    /// [`ObjectStore::excess_bytes`]), unless [`SealedObject::keep`] was called.
     #[must_use]
     pub fn seal_copy(self) -> SealedObject {
         let sealed = self.seal();
@@ -87,7 +87,7 @@ impl Reservation {
     ///
     /// # Errors
     ///
-    /// [`StoreError::Spill`] if its file cannot be mapped.
+    /// [`StoreError::Spill`] if the object's file cannot be mapped.
     pub fn fill(mut self) -> Result<Arc<ObjectWriter>, StoreError> {
         let store = self.store.clone();
         let len = self.len;
@@ -157,7 +157,7 @@ impl ObjectWriter {
         Some(Part { filling: self.clone(), lent })
     }
 
-    /// Ends writing. `None` if a part is still in use. A file then needs [`Reservation::write_checksum`].
+    /// Ends writing. `None` if a part is still in use. For an object in a file, call [`Reservation::write_checksum`] afterwards.
     #[must_use]
     pub fn finish(self: Arc<Self>) -> Option<Reservation> {
         let mut filling = Arc::into_inner(self)?;
@@ -257,7 +257,7 @@ impl SealedObject {
     }
 
     /// A view for a short read, such as one chunk of a transfer. A spilled object is read from its file, so it takes no memory
-    /// from others.
+    /// from other objects.
     ///
     /// # Errors
     ///
@@ -295,7 +295,7 @@ impl SharedView {
         }
     }
 
-    /// Reads a part from the disk if it is there, so that a later access does not block.
+    /// If the object is on disk, reads `range` into the page cache, so that a later access does not block.
     pub fn load(&self, range: Range<usize>) {
         let part = self.as_ref().get(range).unwrap_or_default();
         let one_byte_of_each_page = part.iter().step_by(PAGE_BYTES);
@@ -327,7 +327,7 @@ impl ObjectStore {
         None
     }
 
-    /// Reserves memory. Spills other objects, and waits up to `put_timeout` if all have readers.
+    /// Reserves memory. Spills other objects to make room, and waits up to `put_timeout` if all of them have readers.
     ///
     /// # Errors
     ///
@@ -352,7 +352,7 @@ impl ObjectStore {
         Ok(Reservation { store: self.clone(), room: Some(Room::Memory(extent)), len })
     }
 
-    /// Reserves memory or, if there is none, a file, like a put.
+    /// Reserves memory, or a file if no memory is available, as a put does.
     ///
     /// # Errors
     ///
@@ -362,8 +362,8 @@ impl ObjectStore {
         self.in_memory_or_on_disk(len, in_memory, || self.room_in_file(len))
     }
 
-    /// Reserves room for a transfer. It prefers memory, and waits briefly for it: readers often end soon. Then it takes a file. If
-    /// the disk has no room either, it waits for memory as [`ObjectStore::room`] does.
+    /// Reserves room for a transfer. Waits briefly for memory first, since readers often end soon, and then falls back to a file. If
+    /// the disk has no room either, waits for memory as [`ObjectStore::room`] does.
     ///
     /// # Errors
     ///

@@ -4,7 +4,7 @@
 //!
 //! A segment returns `&mut [u8]` for a `&mut Extent`, and `&[u8]` for an `&Extent`. Extents cannot be cloned, only the allocator
 //! creates them, and they never overlap. There is one allocator for each segment. So Rust's borrow rules for extents also apply to
-//! the bytes. Each slice borrows the segment, so the mapping outlives it. Other processes of this user could write to the segment,
+//! the bytes. Each slice borrows the segment, so the mapping outlives the slice. Other processes of this user could write to the segment,
 //! but are trusted not to.
 //!
 //! A process that maps its node's segment ([`Mapped`]) has two mappings. The read-only one is for views: a stray write through a
@@ -34,7 +34,7 @@ use crate::sorted::SortedMap;
 
 /// A shared-memory segment that only its user can open (mode 0600). Memory is allocated when it is touched.
 pub(super) struct Segment {
-    // Dropped before the lock, which also removes the name.
+    // Dropping this field removes the segment's name, so it must be dropped before the lock.
     memory: Shmem,
     lease: OwnerLock,
 }
@@ -127,7 +127,7 @@ impl Segment {
         }
     }
 
-    /// For kernels before 5.14 and other systems: one write for each page that does not change its byte.
+    /// For kernels before 5.14 and other systems: writes one byte in each page, without changing the value of that byte.
     fn touch_by_writing(&self, range: Range<usize>, page: usize) -> io::Result<()> {
         if free_bytes(&folder()).is_some_and(|free| free < range.len() as u64) {
             return Err(io::ErrorKind::OutOfMemory.into());
@@ -149,7 +149,7 @@ impl Segment {
 struct LentParts(Mutex<SortedMap<usize, usize>>);
 
 impl LentParts {
-    /// Lends a part of `len` bytes. `None` if it overlaps with one in use, or is out of bounds.
+    /// Lends a part of an object of `len` bytes. `None` if the part overlaps with one in use, or is out of bounds.
     fn lend(&self, part: Range<usize>, len: usize) -> Option<Range<usize>> {
         let mut lent = self.0.lock();
         let is_within = part.start < part.end && part.end <= len;
@@ -197,8 +197,8 @@ impl Shares {
     #[allow(clippy::mut_from_ref, reason = "exclusive by the loan")]
     pub(super) fn bytes_mut<'a>(&'a self, segment: &'a Segment, lent: &'a mut Range<usize>) -> &'a mut [u8] {
         self.lent.assert_lent(lent);
-        // SAFETY: lent parts do not overlap. Each has one borrower, which borrows it mutably here. `self` owns the extent and
-        // returns it only by value.
+        // SAFETY: lent parts do not overlap. Each part has one borrower, which borrows it mutably here. `self` owns the extent and
+        // gives the extent up only by value.
         unsafe { segment.part_mut(&self.extent, lent) }
     }
 
@@ -216,7 +216,7 @@ pub(super) struct FileShares {
 }
 
 impl FileShares {
-    /// Maps the `len` bytes from `offset` on. The file must have them, and no other writer.
+    /// Maps the `len` bytes from `offset` on. The file must be long enough, and must have no other writer.
     pub(super) fn open(path: &Path, offset: usize, len: usize) -> io::Result<Self> {
         let file = fs::File::options().read(true).write(true).open(path)?;
         let object = MmapOptions::new().offset(offset as u64).len(len).map_raw(&file)?;
@@ -232,7 +232,7 @@ impl FileShares {
     #[allow(clippy::mut_from_ref, reason = "exclusive by the loan")]
     pub(super) fn bytes_mut<'a>(&'a self, lent: &'a mut Range<usize>) -> &'a mut [u8] {
         self.lent.assert_lent(lent);
-        // SAFETY: a lent part is within the mapping, and overlaps with no other. It has one borrower, which borrows it mutably
+        // SAFETY: a lent part is within the mapping, and overlaps with no other part. It has one borrower, which borrows it mutably
         // here. The file has no reader before it is complete.
         unsafe { std::slice::from_raw_parts_mut(self.object.as_mut_ptr().add(lent.start), lent.len()) }
     }
@@ -243,7 +243,7 @@ impl FileShares {
     }
 }
 
-/// Memory in a node's segment that the node has reserved for this process, until it is sealed.
+/// Memory in a node's segment that the node has reserved for this process, until the object in that memory is sealed.
 #[derive(Debug)]
 pub(super) struct Grant {
     offset: usize,
@@ -267,8 +267,8 @@ impl MappedFile {
         if owner != user_id() {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the file belongs to another user"));
         }
-        // SAFETY: only this user can write to the file. No program of Actinic does after the object is complete: the file is only
-        // removed, and then the mapping remains.
+        // SAFETY: only this user can write to the file. No program of Actinic writes to it after the object is complete. The file may
+        // be removed, but the mapping then stays valid.
         let mapping = unsafe { Mmap::map(&file) }?;
         Ok(Self(mapping))
     }
@@ -282,13 +282,13 @@ impl MappedFile {
 pub(super) struct NewFile(MmapMut);
 
 impl NewFile {
-    /// Allocates `len` bytes of disk for an empty file. A write to a mapping without them would kill the process.
+    /// Allocates `len` bytes of disk for an empty file. Otherwise a write to the file's mapping would kill the process on a full disk.
     pub(super) fn allocate(file: &fs::File, len: u64) -> io::Result<()> {
         file.set_len(len)?;
         #[cfg(target_os = "linux")]
         {
             let len = libc::off_t::try_from(len).map_err(|_| io::ErrorKind::FileTooLarge)?;
-            // SAFETY: the descriptor is open, and the call has no other arguments than numbers.
+            // SAFETY: the descriptor is open, and the other arguments are plain numbers.
             let code = unsafe { libc::posix_fallocate(std::os::fd::AsRawFd::as_raw_fd(file), 0, len) };
             if code != 0 {
                 return Err(io::Error::from_raw_os_error(code));
@@ -311,11 +311,11 @@ impl NewFile {
     }
 }
 
-/// The segment of this process's node, or of another node of the machine, which is only read.
+/// The mapped segment of this process's node, or of another node of the machine. The segment of another node is only read.
 pub(super) struct Mapped {
     read: Shmem,
     write: Option<Shmem>,
-    /// Dropped after the mapping. Shows the node that its memory is mapped.
+    /// Shows the node that its memory is mapped. Dropped after the mappings.
     _guard: Box<dyn Send + Sync>,
 }
 
@@ -335,14 +335,15 @@ impl Mapped {
     /// As [`Mapped::open`], for reading only.
     pub(super) fn open_to_read(name: &str, mapping_guard: Box<dyn Send + Sync>) -> io::Result<Self> {
         let read = ShmemConf::new().os_id(os_id(name)).open().map_err(io_error)?;
-        // After the end of the owner another user may have taken the name. But a file of this user cannot be replaced by others.
+        // After the owner has ended, another user may have taken the name. Checking the owner suffices, since other users cannot replace
+        // a file of this user.
         if cfg!(target_os = "linux") {
             let metadata = fs::symlink_metadata(folder().join(name))?;
             if metadata.uid() != user_id() {
                 return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the segment belongs to another user"));
             }
         }
-        // SAFETY: the range is that of our own mapping, to which no reference exists yet.
+        // SAFETY: the range is this process's new mapping, to which no reference exists yet.
         let result = unsafe { libc::mprotect(read.as_ptr().cast(), read.len(), libc::PROT_READ) };
         if result != 0 {
             return Err(io::Error::last_os_error());
@@ -362,7 +363,7 @@ impl Mapped {
         self.write.is_some()
     }
 
-    /// Bytes that the node has pinned for this process, as long as they are pinned.
+    /// Bytes that the node has pinned for this process. They are valid only while they are pinned.
     pub(super) fn bytes(&self, range: &Range<usize>) -> &[u8] {
         assert!(range.start <= range.end && range.end <= self.len(), "invariant: a view lies within its segment");
         // SAFETY: within the mapping, which lives as long as `self`. Sealed bytes have no writer, and pinned ones do not move. The
@@ -383,18 +384,18 @@ impl Mapped {
 
 #[cfg(target_os = "linux")]
 const POPULATE_WRITE: libc::c_int = libc::MADV_POPULATE_WRITE;
-/// An advice that no system has, so that the fallback is used.
+/// An `madvise` value that no system supports, so that the fallback is used.
 #[cfg(not(target_os = "linux"))]
 const POPULATE_WRITE: libc::c_int = -1;
 
-/// Removes the segments of dead owners. Returns their number.
+/// Removes the segments of dead owners. Returns the number of removed segments.
 pub(super) fn reclaim_segments() -> usize {
     owner_lock::reclaim(&folder(), |name| {
         if cfg!(target_os = "linux") {
             return fs::remove_file(folder().join(name));
         }
         match ShmemConf::new().os_id(os_id(name)).open() {
-            // Dropping it as the owner removes the name.
+            // Dropping the segment as its owner removes its name.
             Ok(mut segment) => {
                 segment.set_owner(true);
                 Ok(())
@@ -405,7 +406,7 @@ pub(super) fn reclaim_segments() -> usize {
     })
 }
 
-/// The folder of the lock files. On Linux also that of the segments.
+/// The folder of the lock files. On Linux it also holds the segments.
 pub(super) fn folder() -> PathBuf {
     let linux = Path::new("/dev/shm");
     if cfg!(target_os = "linux") && linux.is_dir() {

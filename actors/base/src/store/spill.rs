@@ -25,9 +25,9 @@ use crate::{
 };
 
 const MAGIC: [u8; 8] = *b"actspil3";
-/// The buffers of an object are aligned in a mapped file, too.
+/// The header has the size of the store's alignment, so that the buffers of an object are also aligned in a mapped file.
 pub const HEADER_BYTES: usize = super::allocator::ALIGNMENT_BYTES;
-/// The maximum space that spilling leaves free. On small disks it is a twentieth of the disk.
+/// Spilling leaves a twentieth of the disk free, but not more than this.
 const SPARE_BYTES_MAX: u64 = 2 << 30;
 
 /// Why an object could not be spilled or restored.
@@ -89,14 +89,14 @@ impl SpillFolder {
         fs::rename(unfinished, path)
     }
 
-    /// Reads the bytes of an object. `into` must have their length.
+    /// Reads the bytes of an object. `into` must have the length of the object.
     pub(super) fn read(&self, file: FileId, into: &mut [u8]) -> Result<(), SpillError> {
         let path = self.path_of(file);
         let found = read_file(&path, into);
         checked(&path, found)
     }
 
-    /// Maps the bytes of an object of `len` bytes, which needs no memory of the store. Only the length is checked if `is_checked`.
+    /// Maps the file of an object of `len` bytes. This needs no memory of the store. If `is_checked`, the checksum is not verified again.
     pub(super) fn map(&self, file: FileId, len: usize, is_checked: bool) -> Result<SpilledView, SpillError> {
         let path = self.path_of(file);
         let mapped = MappedFile::open(&path).map_err(|source| failure(&path, source))?;
@@ -127,7 +127,7 @@ impl SpillFolder {
 
     pub(super) fn delete(&self, file: FileId) {
         let path = self.path_of(file);
-        // A closed store has removed its folder.
+        // A missing file is not an error, since a closed store has removed its folder.
         if let Err(error) = fs::remove_file(&path)
             && error.kind() != io::ErrorKind::NotFound
         {
@@ -165,7 +165,7 @@ impl SpillFolder {
     }
 }
 
-/// The bytes of a spilled object, read from a mapping of its file. They remain if the file is removed.
+/// The bytes of a spilled object, read from a mapping of its file. The bytes stay readable if the file is removed.
 pub(super) struct SpilledView {
     mapped: MappedFile,
     path: PathBuf,
@@ -206,8 +206,8 @@ pub(super) fn write_header(path: &Path) -> Result<(), SpillError> {
     Ok(())
 }
 
-/// Whether a disk with `free` of `total` bytes has room for `len` more, without its reserve. The control store may be on the same
-/// disk, and a full disk would end it. Some file systems have no size.
+/// Whether a disk with `free` of `total` bytes has room for `len` more, without using its reserve. The reserve protects the control
+/// store, which may be on the same disk and would end if the disk were full. Some file systems report a size of 0; they always pass.
 fn has_space(free: u64, total: u64, len: u64) -> bool {
     let spare = (total / 20).min(SPARE_BYTES_MAX);
     total == 0 || free >= len.saturating_add(spare)
@@ -221,7 +221,7 @@ fn checksum_of(object: &[u8]) -> Checksum {
     checksum
 }
 
-/// The kind of damage of a file with an object of `len` bytes, if there is any.
+/// The kind of damage, if any, in a file that should hold an object of `len` bytes.
 fn damage(file: &[u8], len: usize) -> Option<&'static str> {
     match file.split_first_chunk::<HEADER_BYTES>() {
         Some((found, object)) if object.len() == len => {

@@ -18,7 +18,7 @@ pub struct StoreStats {
     pub objects: usize,
     /// The number of objects that are only on disk.
     pub spilled_objects: usize,
-    /// The size of these objects.
+    /// The size of the objects that are only on disk.
     pub spilled_bytes: u64,
     /// The size of the spill folder, including files of restored objects.
     pub spill_file_bytes: u64,
@@ -28,7 +28,7 @@ pub struct StoreStats {
     pub restores: u64,
     /// The memory that was touched already, from the lowest address on.
     pub warm_bytes: usize,
-    /// The part of the free memory, from 0 to 1, that is outside of its longest range.
+    /// The fraction of the free memory, from 0 to 1, that lies outside of the longest free range.
     pub fragmentation: f64,
 }
 

@@ -1,17 +1,17 @@
-//! Records which memory of the segment is warm: touched before.
+//! Records which memory of the segment is *warm*, which means that it has been touched before.
 //!
-//! The first access to a page of shared memory costs tens of times a later write, so memory is touched in the background before it
-//! is needed. A warm byte stays warm.
+//! The first access to a page of shared memory costs tens of times as much as a later write, so memory is touched in the background
+//! before it is needed. A warm byte stays warm.
 
 use std::ops::Range;
 
 use crate::sorted::SortedMap;
 
-/// The warm ranges: one from the start, and some that concurrent puts have touched out of order.
+/// The warm ranges: one range that begins at offset 0, and further ranges that concurrent puts have touched out of order.
 #[derive(Debug, Default)]
 pub(super) struct Warm {
     end: usize,
-    /// The end of each range after `end`, by its start. They are not adjacent.
+    /// The warm ranges after `end`, as a map from start to end. No two of them are adjacent.
     islands: SortedMap<usize, usize>,
 }
 
@@ -51,7 +51,7 @@ impl Warm {
     /// The next range to touch, up to `step` bytes, until everything below `target` is warm.
     pub(super) fn next_step(&self, target: usize, step: usize) -> Option<Range<usize>> {
         let mut limit = target.min(self.end.saturating_add(step));
-        // Touching up to the start of the next warm range merges both.
+        // The step stops at the start of the next warm range, which merges that range with the first one.
         if let Some(next_start) = self.islands.keys().next() {
             limit = limit.min(*next_start);
         }

@@ -1,6 +1,6 @@
 //! Dead letters: messages that could not be delivered.
 //!
-//! A bounded ring keeps the latest ones, and all are counted.
+//! A bounded ring keeps the latest letters, and a counter counts all of them.
 
 use std::collections::VecDeque;
 
@@ -13,15 +13,15 @@ use serde::{Deserialize, Serialize};
 pub enum DeadLetterReason {
     /// The actor was dead.
     ActorDead,
-    /// The mailbox was full. With the overflow policy `DropOldest`, this is the oldest message and not the new one.
+    /// The mailbox was full. With the overflow policy `DropOldest`, the dead letter is the oldest message and not the new one.
     MailboxFull,
-    /// Only for programs that name it. The runtime never gives this reason.
+    /// The runtime never gives this reason. The variant exists only for programs that refer to it.
     DroppedAtRestart,
-    /// Only for programs that name it. The runtime never gives this reason.
+    /// The runtime never gives this reason. The variant exists only for programs that refer to it.
     DroppedAtShutdown,
-    /// Only for programs that name it. The runtime never gives this reason.
+    /// The runtime never gives this reason. The variant exists only for programs that refer to it.
     DroppedByCaller,
-    /// Only for programs that name it. The runtime never gives this reason.
+    /// The runtime never gives this reason. The variant exists only for programs that refer to it.
     Expired,
 }
 
@@ -38,7 +38,7 @@ pub struct DeadLetter {
     pub reason: DeadLetterReason,
 }
 
-/// The latest dead letters, and the number of all.
+/// The latest dead letters, and a count of all dead letters.
 ///
 /// ```
 /// # use actinic_gcs::ActorId;
@@ -62,13 +62,13 @@ impl DeadLetters {
     /// The maximum length of the message's name and the caller's id. The rest is cut off.
     pub const TEXT_BYTES_MAX: usize = 256;
 
-    /// Keeps the latest `capacity` letters. With 0 they are only counted.
+    /// Keeps the latest `capacity` letters. With a capacity of 0, letters are only counted.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
         Self { ring: VecDeque::new(), capacity, total: 0 }
     }
 
-    /// Adds `letter`. Returns the oldest one if it had to make room.
+    /// Adds `letter`. Returns the oldest letter if it was removed to make room.
     pub fn push(&mut self, mut letter: DeadLetter) -> Option<DeadLetter> {
         self.total = self.total.saturating_add(1);
         cut(&mut letter.message);

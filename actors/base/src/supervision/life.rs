@@ -1,7 +1,7 @@
-//! The state table of an actor's life. A core.
+//! The state table of an actor's life, as a state machine without I/O.
 //!
-//! The mailbox of each actor follows it, in any process, and so does the managing node on a cluster. The events `Stop` and `Restart`
-//! reach a mailbox through its supervised Actix actor. An event without an entry is late, and has no effect.
+//! The mailbox of each actor follows this table, in any process, and so does the managing node on a cluster. The events `Stop` and
+//! `Restart` reach a mailbox through its supervised Actix actor. An event with no entry for the current phase is late, and has no effect.
 
 /// The phase of an actor's life.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,9 +23,9 @@ pub enum LifeEvent {
     /// The constructor has its arguments and resources.
     Placed,
     Built,
-    /// A call or a timer has panicked, or a caller requests a restart. A life that has started since is not affected.
+    /// A call or a timer has panicked, or a caller requests a restart. The event does not affect a life that has started since then.
     Crash,
-    /// The present or starting life ends: by its supervisor, a failed constructor, or a lost worker.
+    /// The present or starting life is ended by its supervisor, a failed constructor, or a lost worker.
     Stop,
     /// The state is built again, in this process or another one.
     Restart,

@@ -1,7 +1,7 @@
-//! The names of `actinic_actors_base::sync`, made of `loom`.
+//! The items of `actinic_actors_base::sync`, built on `loom`.
 //!
-//! Queues are models: elements arrive in order, and a thread may find a queue empty that another one has filled, as far as
-//! orderings and fences of the code under test allow it.
+//! The queues are models. Elements arrive in order. A thread may find a queue empty although another thread has filled it, unless the
+//! orderings and fences of the code under test rule that out.
 
 use std::{
     collections::VecDeque,
@@ -66,7 +66,7 @@ impl<T> RwLock<T> {
     }
 }
 
-/// `parking_lot::Condvar`. No deadline passes.
+/// `parking_lot::Condvar`, except that a deadline never expires.
 #[derive(Default)]
 pub(crate) struct Condvar(model::Condvar);
 
@@ -117,7 +117,7 @@ impl<T> OnceLock<T> {
     }
 
     pub(crate) fn set(&self, value: T) -> Result<(), T> {
-        // No other thread runs between an operation of `loom` and the next one: both lines are one step.
+        // `loom` switches threads only at its own operations, so the `swap` and the `set` below are one step.
         let was_set = self.is_set.swap(true, Ordering::AcqRel);
         if was_set {
             return Err(value);
@@ -192,7 +192,7 @@ impl<T> Queue<T> {
         self.0.elements.lock().unwrap_or_else(PoisonError::into_inner).push_back(element);
     }
 
-    /// Removes up to `max` elements of those that this thread sees.
+    /// Removes up to `max` of the elements that this thread sees.
     fn take(&self, max: usize) -> VecDeque<T> {
         loop {
             let removed = self.0.removed.load(Ordering::Relaxed);
@@ -235,7 +235,7 @@ impl<T> Queue<T> {
         self.pop().map_or(deque::Steal::Empty, deque::Steal::Success)
     }
 
-    /// Between the two queues the batch is in neither, as in `crossbeam`.
+    /// While the batch moves between the two queues, it is in neither of them, as in `crossbeam`.
     pub(crate) fn steal_batch_and_pop(&self, own: &Self) -> deque::Steal<T> {
         let mut batch = self.take(2);
         let first = batch.pop_front();

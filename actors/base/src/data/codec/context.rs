@@ -18,7 +18,7 @@ pub(super) struct Collected {
     pub(super) refs: Vec<AnyRef>,
 }
 
-/// The buffers and references of all encodes on this thread, the outermost first. A nested encode starts at the given offsets.
+/// The buffers and references of all encodes on this thread, the outermost first. The innermost encode starts at the `_base` offsets.
 struct Collecting {
     active: bool,
     buffers_base: usize,
@@ -33,8 +33,8 @@ struct Referable {
     refs: Arc<[AnyRef]>,
 }
 
-// Without destructors, so a thread can encode and decode while its other thread-local variables are destroyed. Both are empty
-// between uses.
+// These variables have no destructors, so that a thread can encode and decode while its other thread-local variables are destroyed.
+// Both are empty between uses.
 thread_local! {
     static ENCODING: RefCell<ManuallyDrop<Collecting>> = const {
         RefCell::new(ManuallyDrop::new(Collecting {
@@ -70,7 +70,7 @@ impl Encoding {
         })
     }
 
-    /// The size of the buffers since the start of this encode.
+    /// The size of the buffers that were added since the start of this encode.
     pub(super) fn buffer_bytes(&self) -> usize {
         ENCODING.with_borrow(|context| context.buffers[context.buffers_base..].iter().map(Bytes::len).sum())
     }
@@ -178,7 +178,7 @@ pub(crate) fn push_buffer(buffer: impl FnOnce() -> Bytes) -> Option<u32> {
     if !is_encoding() {
         return None;
     }
-    // Created before the context is borrowed, since this may run user code.
+    // The buffer is created before the context is borrowed, since creating it may run user code.
     let buffer = buffer();
     ENCODING.with_borrow_mut(|context| {
         let base = context.buffers_base;

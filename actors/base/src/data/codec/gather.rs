@@ -9,7 +9,7 @@ use super::{context, raw, reader::Reader, CodecError, Parts};
 
 type Error = rmp_serde::decode::Error;
 
-/// Decodes a vector of these values. Each element is the same as [`super::decode`] returns for it.
+/// Decodes `elements` into one vector. Each element gets the value that [`super::decode`] returns for it.
 ///
 /// # Errors
 ///
@@ -32,7 +32,7 @@ impl<'de> Deserializer<'de> for Elements<'_, 'de> {
         visitor.visit_seq(self)
     }
 
-    // Every type of an argument compiles this deserializer, but only vectors get it. So the code of a struct is left out.
+    // This deserializer is compiled for every argument type, but runs only for vectors. Failing here avoids compiling code for structs.
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _: &'static str,

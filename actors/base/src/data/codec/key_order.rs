@@ -1,7 +1,7 @@
-//! Gives equal hash maps and hash sets equal bytes, where a value must be recognised in another run.
+//! Encodes equal hash maps and hash sets as equal bytes, for values that must be recognised in another run.
 //!
-//! Serde does not say whether the order of a collection matters, so these are recognised by the names of their types. Sorting costs
-//! time, so it is done only on request.
+//! Serde does not say whether the order of a collection matters, so hash maps and hash sets are recognised by their type names.
+//! Sorting costs time, so it is done only on request.
 
 use std::cell::Cell;
 
@@ -42,7 +42,7 @@ fn item<'a>(bytes: &'a [u8], starts: &[usize], at: usize) -> &'a [u8] {
     &bytes[starts[at]..end]
 }
 
-/// The indices of the items that begin at `starts`, in the order of their bytes. The last one ends with `bytes`.
+/// The indices of the items that begin at `starts`, in the order of their bytes. The last item extends to the end of `bytes`.
 pub(super) fn order_of(bytes: &[u8], starts: &[usize]) -> Vec<usize> {
     let mut order = Vec::from_iter(0..starts.len());
     order.sort_unstable_by_key(|at| item(bytes, starts, *at));

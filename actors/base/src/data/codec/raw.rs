@@ -30,7 +30,7 @@ pub(super) struct OwnedRaw {
     bytes: Bytes,
 }
 
-/// Calls the macro `$apply` with the element types of vectors and their codes, which must never change.
+/// Calls the macro `$apply` with each element type of a vector and its code. The codes must never change.
 macro_rules! vectors {
     ($apply:ident) => {
         $apply! {
@@ -60,7 +60,7 @@ pub(super) fn has_form(of: TypeId) -> bool {
     of == TypeId::of::<String>() || of == TypeId::of::<Vec<bool>>() || vectors!(is_vector)
 }
 
-/// The value as one buffer, if it has one of these types.
+/// The value as one buffer, if it is a `String`, or a vector of numbers or `bool`s.
 pub(super) fn view(value: &dyn Any) -> Option<Raw<'_>> {
     if !has_form(value.type_id()) {
         return None;
@@ -82,7 +82,7 @@ pub(super) fn view(value: &dyn Any) -> Option<Raw<'_>> {
     None
 }
 
-/// Whether it is a single number or `bool`, or `()`. These have no buffers and no references.
+/// Whether the type is a single number, `bool` or `()`. Such values have no buffers and no references.
 #[inline]
 pub(super) fn is_scalar(of: TypeId) -> bool {
     macro_rules! is_any_of {
@@ -91,7 +91,7 @@ pub(super) fn is_scalar(of: TypeId) -> bool {
     is_any_of!((), bool, i8, i16, i32, i64, isize, u8, u16, u32, u64, usize, f32, f64)
 }
 
-/// Takes the buffer out of the value, if it has one of these types.
+/// Takes the buffer out of the value, if it is a `String`, or a vector of numbers or `bool`s.
 pub(super) fn take(any: &mut dyn Any) -> Option<OwnedRaw> {
     if let Some(text) = any.downcast_mut::<String>() {
         let text = std::mem::take(text);
@@ -118,7 +118,7 @@ impl Raw<'_> {
         HEADER_BYTES + self.bytes.len()
     }
 
-    /// Copies a borrowed vector.
+    /// Encodes the value by copying its borrowed bytes.
     pub(super) fn encode(self) -> Encoded {
         if self.bytes.len() > INLINE_BYTES_MAX {
             let bytes = Bytes::copy_from_slice(self.bytes);
@@ -145,7 +145,7 @@ fn encode_inline(kind: u8, bytes: &[u8]) -> Encoded {
     Encoded { meta, buffers: Vec::new(), refs: Vec::new() }
 }
 
-/// Decodes the result of [`view`] or [`take`] into an `Option` of one of these types.
+/// Decodes the result of [`view`] or [`take`] into `any`, which is an `Option` of a `String` or of a vector.
 pub(super) fn decode(parts: &Parts, any: &mut dyn Any) -> Result<(), CodecError> {
     if let Some(slot) = any.downcast_mut::<Option<String>>() {
         let bytes = contents(parts, TEXT)?;
@@ -181,7 +181,7 @@ fn decode_vector<T: bytemuck::Pod>(parts: &Parts, kind: u8, slot: &mut Option<Ve
     Ok(())
 }
 
-/// Copies bytes into a vector of numbers. `None` if the length does not fit.
+/// Copies bytes into a vector of numbers. `None` if the length is not a multiple of the size of `T`.
 pub(crate) fn to_numbers<T: bytemuck::Pod>(bytes: &[u8]) -> Option<Vec<T>> {
     if let Ok(numbers) = bytemuck::try_cast_slice(bytes) {
         return Some(numbers.to_vec());
@@ -189,18 +189,18 @@ pub(crate) fn to_numbers<T: bytemuck::Pod>(bytes: &[u8]) -> Option<Vec<T>> {
     if !bytes.len().is_multiple_of(size_of::<T>()) {
         return None;
     }
-    // The bytes may not be aligned for `T`, for example inline ones.
+    // The bytes are not aligned for `T`, which happens with inline bytes, for example.
     let mut numbers = vec![T::zeroed(); bytes.len() / size_of::<T>()];
     bytemuck::cast_slice_mut::<T, u8>(&mut numbers).copy_from_slice(bytes);
     Some(numbers)
 }
 
-/// Whether the encoded value has this form.
+/// Whether the encoded value has the raw form of this module.
 pub(super) fn is_raw(parts: &Parts) -> bool {
     parts.meta.first() == Some(&RAW_MARKER)
 }
 
-/// Passes the elements to a visitor that knows its type.
+/// Passes the text, or the elements of the vector, to `visitor`.
 pub(super) fn visit<'de, V: de::Visitor<'de>, E: de::Error>(parts: &Parts, visitor: V) -> Result<V::Value, E> {
     let kind = parts.meta.get(1).copied().unwrap_or(u8::MAX);
     let bytes = contents(parts, kind).map_err(E::custom)?;

@@ -1,6 +1,7 @@
 //! Reads what the [writer](super::writer) or `rmp_serde` has written.
 //!
-//! Invariant: it accepts the conversions that `rmp_serde` accepts, such as bytes for a sequence. Stored values of changed types need them.
+//! Invariant: the reader accepts the same conversions as `rmp_serde`, such as bytes for a sequence. A stored value needs these
+//! conversions if its type has changed.
 
 use std::{any::type_name, collections::BTreeSet, io::ErrorKind::UnexpectedEof};
 
@@ -16,17 +17,17 @@ use super::writer::{MARK, NIL};
 /// The depth at which arrays and maps are refused.
 pub(super) const DEPTH_MAX: u16 = 1_024;
 
-/// Whether at least `depth` of the bytes can begin an array or a map. This cheap test rules out that depth for most values.
+/// Whether at least `depth` bytes look like the start of an array or a map. This cheap test rules out that depth for most values.
 #[inline]
 pub(super) fn may_reach_depth(bytes: &[u8], depth: u16) -> bool {
     let mut openings = bytes.iter().filter(|byte| matches!(byte, 0x80..=0x9f | 0xdc..=0xdf));
     openings.nth(usize::from(depth) - 1).is_some()
 }
 
-/// Takes a value from the start of the bytes, if it is to be presented as this text.
+/// Takes a value from the start of the bytes and returns it as text, if the visitor should get that value as text.
 type TakeAsText = fn(&mut &[u8]) -> Option<String>;
 
-/// How a type has read values. A place is the number of bytes from the start of a value to the end of the input.
+/// Records how a type has read its values. A place is the number of bytes from the start of a value to the end of the input.
 #[derive(Default)]
 pub(super) struct Places {
     pub(super) ignored: BTreeSet<usize>,
@@ -40,16 +41,16 @@ pub(super) struct Reader<'de> {
     /// The bytes that are not read yet.
     pub(super) bytes: &'de [u8],
     pub(super) depth_left: u16,
-    /// Applies to values that are requested without a type.
+    /// Tried on each value that is requested without a type.
     pub(super) take_as_text: Option<TakeAsText>,
-    /// Whether a value was requested without a type, as by tagged, untagged and flattened types, or was a mark.
+    /// Whether a value was requested without a type, as tagged, untagged and flattened types do, or a mark was read.
     pub(super) has_untyped: bool,
     /// Whether the type has ignored a value.
     pub(super) has_ignored: bool,
     /// If this is `Some`, the reader records places in it.
     pub(super) places: Option<Box<Places>>,
     is_human_readable: bool,
-    /// The visitors that get one `Some` less than a mark has; see [`Reader::run`].
+    /// The visitors that add a `Some` themselves, and so get one `Some` less than a mark encodes; see [`Reader::run`].
     adding_some: Vec<&'static str>,
     /// The last visitor that may have failed because of a mark.
     suspect: Option<&'static str>,
@@ -76,8 +77,8 @@ impl<'de> Reader<'de> {
         self.run(|reader| T::deserialize(reader))
     }
 
-    /// A common `deserialize_with` for `Option<Option<T>>` reads the inner option, and adds the outer `Some` itself. It fails at
-    /// a mark. Then `read` runs again, and that visitor gets one `Some` less.
+    /// Runs `read`, and retries if a visitor fails at a mark. A common `deserialize_with` for `Option<Option<T>>` reads the inner option
+    /// and adds the outer `Some` itself, so it fails at a mark. In the retry, that visitor gets one `Some` less.
     #[inline]
     pub(super) fn run<T>(&mut self, read: impl Fn(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
         let bytes = self.bytes;
@@ -320,7 +321,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         self.has_untyped = true;
         if let Some(somes) = self.take_mark(type_name::<V>())? {
-            // Serde buffers such a value, so a failure comes later.
+            // Serde buffers such a value and would fail only later, so the visitor becomes the suspect in advance.
             self.suspect = Some(type_name::<V>());
             return somes.deserialize_any(visitor);
         }
@@ -488,7 +489,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
     }
 }
 
-/// A `nil` within this number of `Some`s.
+/// A `nil` wrapped in the given number of `Some`s.
 struct Somes(u8);
 
 impl<'de> de::Deserializer<'de> for Somes {

@@ -7,7 +7,7 @@ use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
 };
 
-/// The MessagePack extension types. An untagged enum would take a plain number for another of its variants.
+/// The MessagePack extension types. An index is an extension, because an untagged enum would mistake a plain number for another variant.
 const REFERENCE: i8 = b'R' as i8;
 const BUFFER: i8 = b'B' as i8;
 

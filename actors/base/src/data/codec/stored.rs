@@ -6,8 +6,9 @@
 //! | 2 | `0xC1`, `2`, and the form of [`to_vec`](super::to_vec). MessagePack never uses `0xC1` |
 //!
 //! Invariants:
-//! - A value is written in the lowest version from which it reads back unchanged. One that does not load, or loses data, is refused.
-//! - A state with [unknown fields](super::unknown_fields) keeps their version instead, even with marks in version 1.
+//! - A value is written in the lowest version from which it reads back unchanged. A value that does not load, or loses data, is refused.
+//! - A state with [unknown fields](super::unknown_fields) keeps the version of those fields instead, even if this puts marks into
+//!   version 1.
 //! - A key always has version 1, since its bytes identify its entity.
 
 use std::{
@@ -68,7 +69,7 @@ pub fn write_key<T: Serialize>(key: &T, into: &mut Vec<u8>) -> Result<(), Stored
     Ok(())
 }
 
-/// Appends a value, and reads it back.
+/// Appends a value, and reads it back as a check.
 ///
 /// # Errors
 /// `Encode`, `TooDeep`, `Unreadable` or `Changed`.
@@ -101,8 +102,8 @@ pub fn write<T: Serialize + DeserializeOwned>(value: &T, into: &mut Vec<u8>) -> 
     Ok(())
 }
 
-/// Warns once for a type with values that load as other values. They are still stored: such a type loads the same way from any format, and
-/// a refusal would make its stored values read-only.
+/// Warns once for a type with values that load as other values. Such values are still stored: the type loads the same way from any
+/// format, and a refusal would make its stored values read-only.
 #[cold]
 fn warn_of_ambiguity(name: &'static str) {
     static WARNED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
@@ -116,7 +117,7 @@ fn warn_of_ambiguity(name: &'static str) {
 }
 
 fn loads_unchanged<T: Serialize + DeserializeOwned>(value: &T, bytes: &[u8]) -> Result<bool, StoredValueError> {
-    // A deeper value could exhaust the stack of a load.
+    // A value deeper than `DEPTH_MAX` is refused, since loading it could exhaust the stack.
     if may_reach_depth(bytes, DEPTH_MAX) {
         let mut reader = reader_of(bytes)?;
         reader.depth_left = DEPTH_MAX;
@@ -124,7 +125,8 @@ fn loads_unchanged<T: Serialize + DeserializeOwned>(value: &T, bytes: &[u8]) -> 
     }
     let mut reader = reader_of(bytes)?;
     let loaded: T = reader.read().map_err(StoredValueError::Unreadable)?;
-    // Serde guesses only at values without a type. A type with `skip_deserializing` loads as another value on purpose.
+    // Serde can guess wrong only for values that it reads without a type. A type with `skip_deserializing` loads as another value on
+    // purpose.
     if !reader.has_untyped || reader.has_ignored || shape_of(value) == shape_of(&loaded) {
         return Ok(true);
     }
@@ -169,7 +171,7 @@ pub(super) fn load<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Loaded), Sto
     }
 }
 
-/// Also returns the reader, where it has stopped.
+/// Reads a value, and also returns the reader at the position where it has stopped.
 pub(super) fn read_with<T: DeserializeOwned>(
     bytes: &[u8],
     notes_places: bool,
@@ -193,7 +195,7 @@ pub(super) fn read_with<T: DeserializeOwned>(
     Ok((result, reader))
 }
 
-/// The mark of the version, and the value.
+/// Splits the bytes into the version prefix and the value.
 pub(super) fn split(bytes: &[u8]) -> Result<(&'static [u8], &[u8]), StoredValueError> {
     match bytes {
         [RAW_MARKER, VERSION, value @ ..] => Ok((&[RAW_MARKER, VERSION], value)),
@@ -208,7 +210,8 @@ fn reader_of(bytes: &[u8]) -> Result<Reader<'_>, StoredValueError> {
     Ok(Reader::new(value, is_human_readable))
 }
 
-/// Version 1 has addresses in their compact form. Within tagged, untagged and flattened types, serde reads only their text.
+/// Reads an address as text. Version 1 stores addresses in their compact form, but within tagged, untagged and flattened types serde
+/// accepts only the text form.
 fn take_address(bytes: &mut &[u8]) -> Option<String> {
     fn take<A: DeserializeOwned + ToString>(bytes: &mut &[u8]) -> Option<String> {
         let mut reader = Reader::new(bytes, false);

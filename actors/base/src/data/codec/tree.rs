@@ -1,4 +1,5 @@
-//! `Node`: an encoded value as a tree, without its Rust type. The [unknown fields](super::unknown_fields) of a state are edited in it.
+//! `Node`: an encoded value as a tree, without its Rust type. The [unknown fields](super::unknown_fields) of a state are edited in this
+//! form.
 
 use rmp::{decode, encode, Marker};
 use serde::de::IgnoredAny;
@@ -7,9 +8,9 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::reader::{Reader, DEPTH_MAX};
 
 pub(super) struct Node<'a> {
-    /// Its bytes when it was parsed.
+    /// The bytes from which the node was parsed.
     pub(super) bytes: &'a [u8],
-    /// The number of bytes from its start to the end of the input.
+    /// The number of bytes from the start of the node to the end of the input.
     pub(super) place: usize,
     pub(super) content: Content<'a>,
 }
@@ -17,7 +18,7 @@ pub(super) struct Node<'a> {
 pub(super) enum Content<'a> {
     Leaf,
     Array(Vec<Node<'a>>),
-    /// With the bytes of each key.
+    /// Each entry is an encoded key and its value.
     Map(Vec<(&'a [u8], Node<'a>)>),
 }
 
@@ -67,7 +68,7 @@ impl<'a> Node<'a> {
         Some(Self { bytes: &start[..len_bytes], place: start.len(), content })
     }
 
-    /// Appends its present content.
+    /// Appends the current content of the node to `into`.
     pub(super) fn write(&self, into: &mut Vec<u8>) {
         // A write to a vector cannot fail.
         match &self.content {
@@ -88,7 +89,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// A hash of its present content. It ignores the order within maps, which a `HashMap` does not keep.
+    /// A hash of the node's current content. The hash ignores the order within maps, which a `HashMap` does not keep.
     pub(super) fn hash(&self) -> u64 {
         match &self.content {
             Content::Leaf => xxh3_64(self.bytes),
@@ -109,7 +110,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// Whether it is `nil`, `false`, zero, or has no elements.
+    /// Whether the value is `nil`, `false` or zero, or has no elements.
     pub(super) fn is_empty(&self) -> bool {
         let [marker, rest @ ..] = self.bytes else { return false };
         match Marker::from_u8(*marker) {
@@ -121,7 +122,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// Empty unless it is a map.
+    /// The entries of a map. Empty for any other node.
     pub(super) fn entries(&self) -> &[(&'a [u8], Self)] {
         match &self.content {
             Content::Map(entries) => entries,

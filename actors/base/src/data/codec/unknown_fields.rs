@@ -1,12 +1,12 @@
-//! `UnknownFields`: the fields of a stored state that its type ignores. They pass through the writes of an older build.
+//! `UnknownFields`: the fields of a stored state that its type ignores. An older build preserves them when it writes the state.
 //!
-//! A field is unknown only if the reader has seen the type ignore it. So nothing that the type has read can return.
+//! A field is unknown only if the reader has seen the type ignore it. So a field that the type has read is never restored from here.
 //!
 //! Invariants:
-//! - A field stays with its struct, which is found by the field names, map keys and variants above it.
-//! - An element of a sequence has no such name. It is found by its content, so a changed one loses its unknown fields.
-//! - The fields of a struct that a write lacks are gone for good.
-//! - If an unknown field turns out to be another name of a known one, the first of both counts. Empty fields are written last.
+//! - A field stays with its struct. The struct is identified by the path of field names, map keys and variants that leads to it.
+//! - An element of a sequence has no name. It is identified by its content, so a changed element loses its unknown fields.
+//! - If a write lacks a struct, the unknown fields of that struct are gone for good.
+//! - If an unknown field turns out to be an alias of a known field, the one that is stored first counts. Empty fields are written last.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ const UNREADABLE: &[u8] = &[0xD4, b'?', 0];
 #[derive(Clone)]
 pub struct UnknownFields {
     root: Kept,
-    /// The bytes of a field can be read only in the encoding in which they were written.
+    /// The version prefix of the stored state. The bytes of a field can be read only in the encoding in which they were written.
     prefix: &'static [u8],
 }
 
@@ -40,12 +40,12 @@ struct Kept {
     entries: BTreeMap<Bytes, Kept>,
     /// The unknown fields within the elements of a sequence, by the hash of each element's known content.
     items: BTreeMap<u64, Vec<Kept>>,
-    /// The hash of its known content, if a program can remove the value and add another one in its place.
+    /// The hash of the value's known content, if a program can remove the value and add another one in its place.
     removable: Option<u64>,
 }
 
 impl UnknownFields {
-    /// As [`stored::read`]. `is_flattened`: `T` has a field with `#[serde(flatten)]`.
+    /// As [`stored::read`], but also returns the unknown fields. `is_flattened` says that `T` has a field with `#[serde(flatten)]`.
     ///
     /// # Errors
     /// See [`stored::read`].
@@ -81,8 +81,8 @@ impl UnknownFields {
         Some(Box::new(Self { root, prefix }))
     }
 
-    /// Adds the fields to `written`, the stored form of `value`. Returns the new bytes, and the fields that remain.
-    /// `has_gap`: the state has changed several times since the last write, so a removal may not be visible.
+    /// Adds the unknown fields to `written`, the stored form of `value`. Returns the new bytes, and the unknown fields that remain.
+    /// `has_gap` says that the state has changed several times since the last write, so a removal may not be visible.
     ///
     /// `None` if the result would not load as the same value.
     #[must_use]
@@ -122,7 +122,7 @@ impl Kept {
         self.fields.is_empty() && self.entries.is_empty() && self.items.is_empty()
     }
 
-    /// Removes the ignored fields from `node`.
+    /// Removes the ignored fields from `node`, and returns them.
     fn take(node: &mut Node<'_>, places: &Places) -> Self {
         let mut kept = Self::default();
         let inner_places = node.place + 1 - node.bytes.len()..node.place;
@@ -157,7 +157,7 @@ impl Kept {
         kept
     }
 
-    /// Adds the unknown fields to `node`. Returns those that were added, because their struct still exists.
+    /// Adds the unknown fields to `node`, if their struct still exists. Returns the fields that were added.
     fn add_to<'a>(&'a self, node: &mut Node<'a>, has_gap: bool) -> Self {
         let mut kept = Self::default();
         if self.removable.is_some() {
@@ -177,7 +177,7 @@ impl Kept {
                 }
                 for (hash, before) in &self.items {
                     let Some(equal) = by_hash.remove(hash) else { continue };
-                    // If one of several equal elements is gone, it could be any of them.
+                    // If one of several equal elements is gone, there is no telling which, so all of them lose their unknown fields.
                     if equal.len() < before.len() {
                         continue;
                     }
@@ -235,8 +235,8 @@ fn body_of<T: Serialize>(value: &T, prefix: &[u8]) -> Option<Vec<u8>> {
     Some(body)
 }
 
-/// The places of the unknown fields of a flattened type. Serde ignores them in its own buffer, where the reader does not see it.
-/// So each field that `value` does not write is tested: it is unknown if its content does not matter.
+/// The places of the unknown fields of a flattened type. Serde ignores these fields within its own buffer, unseen by the reader.
+/// So each stored field that `value` does not write is tested: the field is unknown if its content does not affect the loaded value.
 fn ignored_in_buffer<T: Serialize + DeserializeOwned>(value: &T, prefix: &[u8], root: &Node<'_>) -> Option<Vec<usize>> {
     let body = body_of(value, prefix)?;
     let written = Node::parse(&body)?;
@@ -269,9 +269,9 @@ fn with_unreadable_field(prefix: &[u8], root: &Node<'_>, tested: &[u8]) -> Vec<u
     bytes
 }
 
-/// Removes the second name of a field, at which `reader` has failed. `None` for any other error.
+/// If `reader` has failed at a field that is stored under two names, removes the second entry. `None` for any other error.
 ///
-/// An older build does not know that a field is the renamed form of one of its own. So it stores both.
+/// An older build treats a renamed field as an unknown field, so it stores both the old and the new name.
 #[cold]
 pub(super) fn without_duplicate(bytes: &[u8], error: &Error, reader: &Reader<'_>) -> Option<Vec<u8>> {
     let Error::Syntax(message) = error else { return None };

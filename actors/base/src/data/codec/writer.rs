@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::key_order;
 
 pub(super) const NIL: u8 = 0xC0;
-/// A mark without its last byte, the number.
+/// A mark without its last byte, which is the number of `Some`s.
 pub(super) const MARK: [u8; 2] = [0xD4, b'S'];
 
 pub(super) struct Writer<'a> {
@@ -89,7 +89,7 @@ impl<'a> Writer<'a> {
         Ok(order)
     }
 
-    /// The bytes from `start` on are the content of a `Some`.
+    /// Replaces the content of a `Some` with a mark, if that content is a `nil` or a mark. The content is the bytes from `start` on.
     #[inline]
     fn mark_if_nil(&mut self, start: usize) -> Result<(), Error> {
         let somes = match self.bytes[start..] {
@@ -103,7 +103,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// The bytes from `start` on are a pair of a type and data, which is serde's form of an extension.
+    /// Rewrites the bytes from `start` on as an extension. They must be serde's form of an extension: a pair of a type and data.
     fn convert_to_extension(&mut self, start: usize) -> Result<(), Error> {
         let mut pair = &self.bytes[start..];
         let array_len = rmp::decode::read_array_len(&mut pair);
@@ -315,7 +315,7 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
                 let (key, _) = &entries[at];
                 key.serialize(writer)
             })?;
-            // The values are written in order, too, since their buffers and references get numbers.
+            // The values are also serialized in key order, since their buffers and references are numbered as they are written.
             for at in order {
                 let (key, value) = &entries[at];
                 ser::SerializeMap::serialize_entry(&mut map, key, value)?;

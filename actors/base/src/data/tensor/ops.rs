@@ -49,8 +49,8 @@ impl<T: Element> Tensor<T> {
         ArrayView::from(self.as_slice()).sum()
     }
 
-    /// The offset of the largest element in row-major order: the first one of several, `None` for an empty tensor. NaN is ignored
-    /// unless it is the first element.
+    /// The offset of the largest element in row-major order. In a tie, the first element wins. `None` for an empty tensor. NaN is
+    /// ignored unless it is the first element.
     #[must_use]
     pub fn argmax(&self) -> Option<usize> {
         let mut elements = self.as_slice().iter().enumerate();
@@ -90,7 +90,7 @@ impl<T: Element> Tensor<T> {
         self.try_dot(other).unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// As [`Tensor::dot`].
+    /// As [`Tensor::dot`], but returns an error instead of panicking.
     ///
     /// # Errors
     ///

@@ -1,8 +1,8 @@
 //! The encoded forms of a tensor.
 //!
-//! With this crate's codec it is `(dtype code, shape, payload)` with the numbers out of band. In any other format, such as JSON, it
-//! is a struct of `dtype`, `shape` and `data`. The codec reads both forms, because a format that is nested within a value cannot
-//! use buffers.
+//! With this crate's codec, a tensor is `(dtype code, shape, payload)` with the numbers out of band. In any other format, such as
+//! JSON, it is a struct of `dtype`, `shape` and `data`. The codec reads both forms, because another format that is nested within an
+//! encoded value cannot use out-of-band buffers.
 
 use std::{fmt, marker::PhantomData};
 
@@ -15,7 +15,7 @@ use crate::data::{
     DType,
 };
 
-/// The form in other formats.
+/// The form of a tensor in other formats, such as JSON.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Tensor")]
 struct Portable<S, D> {

@@ -31,7 +31,7 @@ impl Core {
         ReserveOutcome::Spill(orders)
     }
 
-    /// The memory above the high-water mark, without that of objects that are being spilled.
+    /// The memory above the high-water mark, not counting the objects that are being spilled.
     pub(in crate::store) fn excess_bytes(&self) -> usize {
         self.extents.used().saturating_sub(self.limits.high_water_bytes + self.totals.spilling_bytes)
     }
@@ -41,7 +41,7 @@ impl Core {
     }
 
     /// The objects to spill until the store is below the high-water mark: the least recently used first, about `step` bytes at a
-    /// time. Copies without readers are to be dropped instead.
+    /// time. Copies without readers are not spilled, since their handles are to be dropped instead.
     pub(in crate::store) fn over_high_water(&mut self, step: usize) -> Vec<SpillOrder> {
         let excess = self.excess_bytes();
         if excess == 0 {
@@ -97,7 +97,7 @@ impl Core {
         self.remove_if_done(key);
     }
 
-    /// Allows a file for an object of `len` bytes without room in memory. `None` if that would exceed the limit on spilled bytes.
+    /// Reserves a file for an object of `len` bytes that has no room in memory. `None` if that would exceed the limit on spilled bytes.
     pub(in crate::store) fn reserve_file(&mut self, len: usize) -> Option<FileId> {
         if !self.fits_spill_limit(len as u64, &[]) {
             return None;
@@ -105,7 +105,7 @@ impl Core {
         Some(self.count_file(len))
     }
 
-    /// The object of a file was not written. The caller removes the file.
+    /// Cancels the reservation of a file to which no object was written. The caller removes the file.
     pub(in crate::store) fn give_back_file(&mut self, len: usize) {
         self.totals.files -= 1;
         self.totals.file_bytes -= len as u64;
@@ -137,8 +137,8 @@ impl Core {
         Key(self.entries.insert(entry))
     }
 
-    /// Returns the id of a new spill file. Its size is counted before it is written, so that the limit on spilled bytes also holds
-    /// meanwhile.
+    /// Returns the id of a new spill file. The file's size is counted in advance, so that the limit on spilled bytes also holds during
+    /// the write.
     fn count_file(&mut self, len: usize) -> FileId {
         self.files_made += 1;
         self.totals.files += 1;
@@ -146,8 +146,8 @@ impl Core {
         FileId(self.files_made)
     }
 
-    /// Removes victims that have a file from memory, and returns orders to spill the others. Returns `None` and changes nothing if
-    /// that would exceed the limit on spilled bytes.
+    /// Frees the memory of the victims that already have a file, and returns orders to spill the others. Returns `None` and changes
+    /// nothing if spilling them would exceed the limit on spilled bytes.
     fn make_way(&mut self, victims: Vec<Key>) -> Option<Vec<SpillOrder>> {
         let (clean, dirty): (Vec<_>, Vec<_>) = victims.into_iter().partition(|key| self.entries[key.0].file.is_some());
         let needed: u64 = dirty.iter().map(|key| self.entries[key.0].len as u64).sum();

@@ -1,6 +1,6 @@
-//! Chooses adjacent objects to spill, so that one long enough range of memory becomes free.
+//! Chooses adjacent objects to spill, so that a contiguous range of the needed length becomes free.
 //!
-//! Spilling the least recently used objects anywhere can free much memory without a range that is long enough. So the store
+//! Spilling the least recently used objects, wherever they lie, can free much memory but no range that is long enough. So the store
 //! considers windows of adjacent objects and holes. Of all windows that are long enough, it chooses the one that was used least
 //! recently. This takes one pass over the segment, and happens only when the store is full.
 
@@ -79,8 +79,8 @@ impl Window {
     }
 }
 
-/// The objects to spill for a free range of `needed` bytes. `None` if there is no window. Tiles are ordered by offset; ranges
-/// between them must stay.
+/// The objects to spill for a free range of `needed` bytes. `None` if there is no window. `tiles` is ordered by offset. A gap between
+/// two tiles cannot be freed.
 pub(super) fn choose<K: Copy>(tiles: &[Tile<K>], needed: usize) -> Option<Vec<K>> {
     let mut best = None;
     let mut window = Window::default();

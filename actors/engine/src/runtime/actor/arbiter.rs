@@ -32,7 +32,7 @@ use crate::runtime::{blocking, context, engine::Engine, run_queue::Turn, thread_
 const STACK_BYTES: usize = 8 << 20;
 
 thread_local! {
-    /// What the present life has spawned.
+/// The `LocalSet` with everything that the actor's present life has spawned.
     static SPAWNED: RefCell<Option<(LocalEnterGuard, Rc<LocalSet>)>> = const { RefCell::new(None) };
     /// The futures of [`bound_to_thread`].
     static FUTURES: RefCell<SortedMap<u64, Box<dyn Any>>> = const { RefCell::new(SortedMap::new()) };
@@ -50,8 +50,8 @@ enum ArbiterThread {
 pub struct OwnArbiter(Mutex<ArbiterThread>);
 
 impl OwnArbiter {
-    /// Queues a turn. If the arbiter has ended or cannot start, a worker thread runs the turn instead. The actor is dead then, or its
-    /// constructor fails.
+    /// Queues a turn. If the arbiter has ended or cannot start, a worker thread runs the turn instead. In that case the actor is already
+    /// dead, or its constructor will fail.
     pub(super) fn push_turn(&self, engine: &Arc<Engine>, turn: Arc<dyn Turn>) {
         let mut thread = self.0.lock();
         if matches!(*thread, ArbiterThread::Missing) {
@@ -70,7 +70,7 @@ impl OwnArbiter {
         matches!(*self.0.lock(), ArbiterThread::Running(id, _) if id == thread::current().id())
     }
 
-    /// Drops what the present life has spawned, which runs user code.
+    /// Drops everything that the present life has spawned. The drop runs user code.
     pub(super) fn end_life(&self) {
         if self.is_current() {
             renew_spawned();
@@ -121,7 +121,7 @@ fn run_turns(engine: &Arc<Engine>, system: &SystemRunner, mut turns: UnboundedRe
     panics::contain_drop((FUTURES.take(), SPAWNED.take()));
 }
 
-/// Runs what the actor has spawned, until a turn arrives. `None` after the last one.
+/// Runs what the actor has spawned, until a turn arrives. `None` after the last turn.
 fn next_turn(
     engine: &Engine,
     system: &SystemRunner,
@@ -132,7 +132,7 @@ fn next_turn(
         Some(set.clone())
     })?;
     system.block_on(spawned.run_until(async {
-        // Otherwise a busy actor would starve what it has spawned.
+        // Without this yield, a busy actor would starve the futures that it has spawned.
         yield_now().await;
         if engine.is_down() {
             turns.close();
@@ -141,7 +141,7 @@ fn next_turn(
     }))
 }
 
-/// The key of a future in `FUTURES`. It is unique in the process, so a drop on another thread has no effect.
+/// The key of a future in `FUTURES`. The key is unique in the process, so dropping it on another thread has no effect.
 struct FutureKey(u64);
 
 impl FutureKey {
@@ -160,7 +160,7 @@ impl Drop for FutureKey {
     }
 }
 
-/// Keeps the future of a method on this thread, and returns a `Send` one that stands for it.
+/// Keeps the future of a method on this thread, and returns a `Send` future that stands in for it.
 ///
 /// # Panics
 /// If another thread polls the result.

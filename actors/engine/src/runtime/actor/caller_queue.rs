@@ -1,4 +1,4 @@
-//! Threads that wait for room in a full mailbox. [`core`] decides which of them looks for it.
+//! Threads that wait for room in a full mailbox. [`core`] decides which of these threads checks for room.
 
 pub mod core;
 pub mod excess;
@@ -24,7 +24,7 @@ use self::{
 pub struct CallerQueue {
     /// Boxed, since few actors ever have a full mailbox.
     waiting: OnceBox<(Mutex<CallerQueueCore<Thread>>, Arc<ExcessCalls>)>,
-    /// A copy of the core's decision, which each call to the actor reads.
+    /// A copy of the core's `has_precedence`. Each call to the actor reads this copy.
     has_precedence: AtomicBool,
 }
 

@@ -1,8 +1,8 @@
-//! One actor of a class: carries out the decisions of its [mailbox](super::mailbox) on its state.
+//! One actor of a class. The cell applies the decisions of the actor's [mailbox](super::mailbox) to the actor's state.
 //!
 //! Invariants:
-//! - The lock of the state is never contended, since the mailbox starts no call that would wait for it. The lock exists because the
-//!   compiler cannot know this.
+//! - The lock of the state is never contended, since the mailbox never starts a call that would wait for the lock. The lock exists only
+//!   because the compiler cannot prove this.
 //! - The state is built and dropped in turns on worker threads, since both run user code.
 
 mod admission;
@@ -66,13 +66,13 @@ use crate::runtime::{
     task::{Object, Task, TaskHead},
 };
 
-/// The maximum number of steps in a turn. Other work of the worker thread follows. A step is one call, or a batch of exclusive ones.
+/// The maximum number of steps in a turn, after which the worker thread does other work. A step is one call, or a batch of exclusive calls.
 const TURN_BUDGET: usize = 256;
 
 /// The maximum number of exclusive calls in a batch.
 const TURN_BATCH: usize = 64;
 
-/// The maximum length of the text that is kept of a constructor's failure.
+/// The maximum length of the stored text of a constructor's failure.
 const FAILURE_CHARS_MAX: usize = 1_024;
 
 /// The reason in the errors of calls to an actor that was stopped.
@@ -154,7 +154,7 @@ pub type Replay = fn(Arc<dyn AnyState>, FunctionId, Vec<WireArg>) -> Result<(), 
 /// Reports the end of an actor.
 pub type OnGone = Box<dyn FnOnce() + Send>;
 
-/// What the other components use of an [`ActorCell`].
+/// The part of an [`ActorCell`] that the other components use.
 pub trait AnyActor: Send + Sync {
     fn id(&self) -> ActorId;
     /// The class, and the actor's name if it has one.
@@ -174,9 +174,9 @@ pub trait AnyActor: Send + Sync {
     fn latest_call(&self) -> u64;
     /// The number of waiting and of running calls.
     fn load(&self) -> (usize, usize);
-    /// The cycle that a wait for room in the full mailbox would close on this thread. `None` if another call can start meanwhile.
+    /// The cycle of waits that would arise if this thread waited for room in the full mailbox. `None` if another call can start meanwhile.
     fn cycle_through_mailbox(&self) -> Option<Vec<String>>;
-    /// The index in `frames`, the tasks of this thread, of the call or constructor that keeps every other call from starting.
+    /// The index in `frames` of the call or constructor that keeps every other call from starting. `frames` holds the tasks of this thread.
     fn runs_alone_in(&self, frames: &[(TaskId, &'static str)]) -> Option<usize>;
     /// The constructor, as a task.
     fn creation(self: Arc<Self>) -> Arc<dyn Task>;
@@ -185,68 +185,69 @@ pub trait AnyActor: Send + Sync {
     fn running_start(&self) -> TimerOwner;
     /// The timers that end with the present life, such as those of the hook `started`. They do not prevent a move.
     fn timers_of_life(&self) -> Vec<TimerHandle>;
-    /// A copy of the state continues in another process. The hook `stopping` must not act on this one.
+    /// Called when a copy of the state continues in another process. The hook `stopping` must then not act on the local state.
     fn on_moved(&self);
     /// Ends the timers that the constructor has started.
     fn end_constructor_timers(&self);
-    /// Why the constructor has failed last. `None` after a success.
+    /// The reason for the constructor's latest failure. `None` after a success.
     fn constructor_failure(&self) -> Option<String>;
     /// Drops the state and builds it again, once no call runs.
     fn rebuild(self: Arc<Self>);
-    /// Ends the current life without a failed call. Returns `false` if it has already ended by a crash, which is reported
+    /// Ends the current life without a failed call. Returns `false` if the life has already ended by a crash, which is reported
     /// separately.
     fn take_down(self: Arc<Self>) -> bool;
     /// Ends the current life like a crash, so that the actor restarts by its policy. No effect if there is no state.
     fn crash(&self, reason: String);
-    /// The current life has done work outside of calls, so the back-off of the next restart begins anew.
+    /// Records that the current life has done work outside of calls. This resets the back-off of the next restart.
     fn on_served(&self);
-    /// Whether the latest life has completed a call, or has done such work.
+    /// Whether the latest life has completed a call, or has done work outside of calls.
     fn has_served(&self) -> bool;
     /// Ends the actor: every waiting call gets `reason` as its error. [`AnyActor::clear`] drops the state.
     fn die(self: Arc<Self>, reason: &str);
-    /// Drops the state of a dead actor once no call runs. This happens on a worker thread, or on this thread if `here` is set. It is set
-    /// if no worker is left.
+    /// Drops the state of a dead actor once no call runs. This happens on a worker thread, or on this thread if `here` is set. The
+    /// caller sets `here` if no worker thread is left.
     fn clear(self: Arc<Self>, here: bool);
-    /// Calls `on_gone` once the state of a dead actor is dropped, or at once if a call still runs: that may take any time.
+    /// Calls `on_gone` once the state of a dead actor is dropped. If a call is still running, `on_gone` is called at once, since that
+    /// call may take any amount of time.
     fn when_gone(&self, on_gone: OnGone);
-    /// Calls `after_drop` once the actor is dead and its state is dropped, however long that takes. It must not run user code.
+    /// Calls `after_drop` once the actor is dead and its state is dropped, however long that takes. The callback must not run user code.
     fn after_drop(&self, after_drop: OnGone);
     /// Whether a handle to the actor exists.
     fn is_held(&self) -> bool;
     /// Whether the actor is dead or will certainly end: it was killed, or has no handle and no call, or has crashed without restarts.
     fn is_ending(&self) -> bool;
-    /// Whether it was ended by a kill, and not by a crash or in order.
+    /// Whether the actor was ended by a kill, rather than by a crash or a clean stop.
     fn is_killed(&self) -> bool;
     /// Whether the actor ends after it has answered all calls: it was stopped, or no handle is left.
     fn ends_in_order(&self) -> bool;
-    /// Whether the current life must start no further call: it has crashed, or is being restarted or ended. It takes no lock.
+    /// Whether the current life is barred from starting calls, because it has crashed, or is being restarted or ended. Takes no lock.
     fn is_taken_down(&self) -> bool;
     /// Whether [`AnyActor::crash`] has ended the latest life.
     fn is_restarted(&self) -> bool;
     /// The calls that run, or the constructor.
     fn running_calls(&self) -> Vec<TaskId>;
-    /// No further call starts, since the actor is about to end.
+    /// Prevents any further call from starting, since the actor is about to end.
     fn refuse_calls(&self);
     /// Ends the actor now, whatever its restart policy.
     fn kill(&self, reason: &str);
-    /// A handle was dropped. After the last one the actor ends, once it has answered all waiting calls.
+    /// A handle was dropped. After the last handle is gone, the actor answers all waiting calls and then ends.
     fn handle_gone(self: Arc<Self>);
-    /// Refuses further calls. The actor ends once it has answered the waiting ones, whatever its handles and its restart policy.
+    /// Refuses further calls. The actor ends once it has answered the waiting calls, regardless of its handles and its restart policy.
     fn stop(self: Arc<Self>);
-    /// Refuses further calls, unless one waits or runs. Returns whether it does so; [`AnyActor::stop`] must then follow.
+    /// Refuses further calls, unless a call is waiting or running. If the result is `true`, the caller must call [`AnyActor::stop`] next.
     fn close_if_idle(&self) -> bool;
     /// Adds `change` to the backlog: the accepted messages that wait outside of the mailbox. A stop waits for them.
     fn change_backlog(self: Arc<Self>, change: i32);
-    /// A stop no longer waits for the backlog, since no life will run it.
+    /// Lets a stop proceed without waiting for the backlog, since no life will run those messages.
     fn abandon_backlog(self: Arc<Self>);
     /// The callback for the death of an actor that this one has created, if its class has that hook.
     fn child_watcher(self: Arc<Self>) -> Option<OnChildDeath>;
     /// The component that has created the actor for its own purposes.
     fn companion(&self) -> Option<Arc<dyn Companion>>;
-    /// Calls `tick` after `period`, and repeatedly if `repeat` is set, until it returns `false` or the actor is dead.
+    /// Calls `tick` after `period`, and repeatedly if `repeat` is set, until `tick` returns `false` or the actor is dead.
     fn start_timer(self: Arc<Self>, period: Duration, repeat: bool, tick: Tick) -> TimerHandle;
     /// Runs a tick of a timer that the actor has set itself, and returns whether the timer goes on. If the actor is ending or
-    /// `must_end`, the tick is skipped unless an accepted call runs.
+    /// `must_end` is set, the tick is skipped unless an accepted call is running.
     fn run_own_tick(&self, must_end: bool, tick: &dyn Fn() -> bool) -> bool;
 }
 
@@ -269,7 +270,7 @@ impl MethodRules {
         }
     }
 
-    /// Whether no other call runs beside one of this method.
+    /// Whether a call of this method runs with no other call beside it.
     fn runs_alone(&self, method: &MethodInfo) -> bool {
         method.exclusive || (self.one_reader && !self.has_async_readers)
     }
@@ -293,9 +294,9 @@ impl MethodRules {
 
 struct Inner {
     core: MailboxCore<Arc<dyn Call>>,
-    /// The first call of the batch that runs.
+    /// The first call of the running batch.
     first: Option<Weak<dyn Call>>,
-    /// `None` until the first failure, tick of a timer or the end, so that an idle actor stays small.
+    /// `None` until the first failure, the first tick of a timer, or the actor's end. This keeps an idle actor small.
     life_end: Option<Box<LifeEnd>>,
 }
 
@@ -338,7 +339,7 @@ impl Inner {
 ///
 /// A process can have millions of idle actors. So the parts that few actors need are allocated on demand.
 ///
-/// The order of the fields is fixed. Fields that a turn writes for each call share no cache line with those that callers only read.
+/// The order of the fields is fixed, so that the fields that a turn writes share no cache line with the fields that callers only read.
 #[repr(C)]
 pub struct ActorCell {
     /// The constructor, as a task.
@@ -351,10 +352,10 @@ pub struct ActorCell {
     extras: Option<Box<Extras>>,
     signals: TurnSignals,
     rules: MethodRules,
-    /// `None` for an actor without a name, which has the label of its class.
+    /// `None` for an actor without a name. Such an actor uses its class as its label.
     #[allow(clippy::box_collection)] // Half the size of a `Box<str>`.
     label: Option<Box<String>>,
-    /// Separate from the mailbox, which has a contended lock.
+    /// Kept outside of the mailbox, because the mailbox's lock is contended.
     running: RunningCalls,
     constructor: Constructor,
     myself: Weak<Self>,
@@ -380,10 +381,11 @@ pub struct ActorParts {
     pub extras: Option<Box<Extras>>,
 }
 
-/// The options of a new actor. They are large, so the actors of a thread share equal ones, also if their classes alternate.
+/// Shares the options of a new actor, since options are large. Actors that one thread creates with equal options use one copy, even if
+/// the thread alternates between classes.
 fn shared(options: ActorOptions) -> Arc<ActorOptions> {
     thread_local! {
-        /// The latest one is first.
+        /// The options that this thread has used recently, the latest first.
         static RECENT: RefCell<[Weak<ActorOptions>; 8]> = RefCell::default();
     }
     let found = RECENT.try_with(|recent| {
@@ -443,7 +445,7 @@ impl ActorCell {
         &self.engine
     }
 
-    /// Whether the actor has a handle, and its life goes on. Unlike [`AnyActor::is_ending`], it takes no lock, and may be a moment late.
+    /// Whether the actor has a handle, and its life goes on. Unlike [`AnyActor::is_ending`], this check takes no lock, and may lag briefly.
     #[must_use]
     #[inline]
     pub fn is_in_service(&self) -> bool {
@@ -476,7 +478,7 @@ impl ActorCell {
         self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.saves_each_call())
     }
 
-    /// Sets a saved state that replaces the first call of the constructor, and the calls that have followed it.
+    /// Sets a saved state, which replaces the first call of the constructor. `log` holds the calls that have followed that state.
     pub fn begin_with(&self, saved: Option<Parts>, log: Vec<Bytes>) {
         if let Some(checkpoints) = &self.checkpoints {
             checkpoints.begin_with(saved, log);
@@ -522,7 +524,7 @@ impl ActorCell {
         }
     }
 
-    /// Adds a registered call to the mailbox. `ready` tells whether all its arguments are.
+    /// Adds a registered call to the mailbox. `ready` says whether all arguments of the call are available.
     pub fn offer(self: &Arc<Self>, call: Arc<dyn Call>, ready: bool, thread: Option<&context::ThreadState>) {
         if self.signals.callers.has_precedence() && !self.may_overtake_callers(&*call, ready) {
             self.on_full(call, ready);
@@ -533,7 +535,7 @@ impl ActorCell {
         }
     }
 
-    /// Whether a call need not queue behind the threads that wait for room in the mailbox.
+    /// Whether a call may skip the queue of threads that wait for room in the mailbox.
     fn may_overtake_callers(&self, call: &dyn Call, ready: bool) -> bool {
         if call.head().is_essential() || self.cycle_through_mailbox().is_some() {
             return true;
@@ -555,7 +557,7 @@ impl ActorCell {
         let caller = call.caller();
         let group = self.group_of(method);
         let access = self.rules.access_of(method);
-        // Dropped after the lock, since a destructor is user code.
+        // Declared before the lock is taken, so that the cancelled calls are dropped after the unlock. Their destructors are user code.
         let _cancelled;
         let mut inner = self.inner.lock();
         let Inner { core, life_end, .. } = &mut *inner;
@@ -572,7 +574,7 @@ impl ActorCell {
             }
         };
         _cancelled = if inner.core.is_full() { self.make_room(&mut inner) } else { Vec::new() };
-        // Set before the call becomes visible.
+        // The sequence number is set before the call becomes visible.
         call.head().sequence.store(inner.core.next_sequence(), Ordering::Relaxed);
         let offered = if is_late {
             inner.core.offer_late(call, caller, group, access, ready)
@@ -582,7 +584,7 @@ impl ActorCell {
             inner.core.offer(call, caller, group, access, ready)
         };
         if let Offer::Full(call) | Offer::Dead(call) = &offered {
-            // The next accepted call gets this sequence number. A cancel of the refused call must not find that other call by it.
+            // The number is cleared because the next accepted call reuses it. Cancelling the refused call must not hit that call.
             call.head().sequence.store(0, Ordering::Relaxed);
         }
         match offered {
@@ -618,7 +620,7 @@ impl ActorCell {
             return;
         }
         let mut inner = self.inner.lock();
-        // The number is read under the lock, since a refused call has one for a moment.
+        // The sequence number is read under the lock, since a refused call briefly has a number that belongs to the next call.
         let sequence = call.head().sequence.load(Ordering::Relaxed);
         let wake = inner.core.on_cancelled(sequence, call.caller(), group);
         drop(inner);
@@ -632,7 +634,7 @@ impl ActorCell {
         let actor = self.label().to_owned();
         let method = call.head().function().to_string();
         let reason = reason.to_owned();
-        // A retried call has already run in part.
+        // A retried call has already run in part, so it must not get `ActorDied`, which says that the call did not run.
         let error = match call.head().attempts() {
             0 => TaskErrorKind::ActorDied { actor, method, reason },
             _ => TaskErrorKind::ActorUnavailable { actor, method, reason },
@@ -643,7 +645,7 @@ impl ActorCell {
     /// The arguments of a call are ready.
     pub fn call_ready(self: &Arc<Self>, call: &dyn Call) {
         call.head().mark_queued();
-        // Set before the call could become ready.
+        // The sequence number was set before the call could become ready.
         let sequence = call.head().sequence.load(Ordering::Relaxed);
         let wake = self.inner.lock().core.on_ready(sequence, call.caller());
         if wake {
@@ -666,7 +668,7 @@ impl ActorCell {
             arbiter.push_turn(&self.engine, self.clone());
             return;
         }
-        // A process can have several engines. The LIFO slot is only used if the thread belongs to this one.
+        // A process can have several engines. The LIFO slot is only used if the thread belongs to this actor's engine.
         if let Some(thread) = thread
             && Arc::ptr_eq(thread.engine(), &self.engine)
         {

@@ -1,12 +1,12 @@
 //! The calls of `async` code to a full mailbox with the policy `Block`.
 //!
-//! Such a caller must not block its executor. So its call takes its place in the mailbox at once, beyond the limit, and the `await`
-//! of the result slows the caller down. The call fails if it is still beyond the limit after the time of the policy.
+//! Such a caller must not block its executor. So its call enters the mailbox at once, beyond the limit, as an *excess call*. The `await`
+//! of the result slows the caller down. The call fails if it is still beyond the limit after the policy's timeout.
 //!
-//! A *batch* is a row of calls that one thread makes before it awaits any, as for `join_all`. A blocking thread would have the whole
-//! time for each of them. So the later calls of a batch fail only if the mailbox has stood still for that time.
+//! A *batch* is a series of calls that one thread makes before it awaits any of them, as for `join_all`. A blocking thread would get the
+//! whole timeout for each call. So the later calls of a batch fail only if the mailbox has made no progress for a whole timeout.
 //!
-//! Invariant: a thread that does not await its excess calls blocks after a bounded number of them.
+//! Invariant: a thread that does not await its excess calls blocks after a bounded number of such calls.
 
 use std::{
     collections::VecDeque,
@@ -24,16 +24,16 @@ use crate::runtime::{
 };
 use actinic_gcs::TaskId;
 
-/// The most calls in a batch, and the most calls with a dropped result among them. If the limit of the mailbox is larger, it replaces both.
+/// The most calls in a batch, and the most calls in a batch with a dropped result. A larger mailbox limit replaces either value.
 const BATCH_MAX: usize = 1_024;
 const DROPPED_MAX: usize = 16;
 
-/// The mailbox of an actor of this process, or the calls of this process to another one.
+/// The mailbox of an actor in this process, or the queue of this process's calls to an actor in another process.
 pub trait FullMailbox: Send + Sync {
     fn limit(&self) -> usize;
     /// The call at the front. It changes when the actor makes progress.
     fn front(&self) -> Option<TaskId>;
-    /// The time of an excess call is over. Fails it, unless it has got room.
+    /// Called when the timeout of an excess call has expired. Fails the call, unless it has moved within the limit.
     fn refuse_if_beyond_limit(self: Arc<Self>, call: Arc<dyn Task>);
 }
 
@@ -47,7 +47,7 @@ struct Entry {
 }
 
 impl Entry {
-    /// The call, unless it has finished. `seen` gets a reference to it, so that the last one is not dropped under the lock.
+    /// The call, unless it has finished. `seen` gets a reference to the call, so that its last reference is not dropped under the lock.
     fn unfinished_call(&self, seen: &mut Vec<Arc<dyn Task>>) -> Option<Arc<dyn Task>> {
         let call = self.call.upgrade()?;
         seen.push(call.clone());
@@ -58,9 +58,9 @@ impl Entry {
         }
     }
 
-    /// The batch up to and including this call. It is empty if the call has finished or was awaited, since that ends a batch.
+    /// The batch up to and including this call. The batch is empty if the call has finished or was awaited, since either ends a batch.
     fn open_batch(&self, seen: &mut Vec<Arc<dyn Task>>) -> Batch {
-        // The mailbox has one reference to a call, and its result another.
+        // The mailbox holds one reference to a call, and the call's result holds another. A count of 1 means that the result was dropped.
         let is_dropped = self.call.strong_count() == 1;
         let Some(call) = self.unfinished_call(seen) else { return Batch::default() };
         if call.head().was_watched() || call.is_awaited() {
@@ -109,7 +109,7 @@ fn is_alive_and_unfinished(call: &Weak<dyn Task>) -> bool {
 }
 
 impl ExcessCalls {
-    /// Returns whether `call` becomes an excess call. It is essential then, so that the mailbox accepts it.
+    /// Returns whether `call` becomes an excess call. If so, the call is marked as essential, so that the mailbox accepts it.
     pub fn admit(
         self: &Arc<Self>,
         engine: &Arc<Engine>,
@@ -120,7 +120,7 @@ impl ExcessCalls {
         if longest.is_zero() || !is_in_async_code() {
             return false;
         }
-        // Dropped after the lock, since the last reference to a call runs user code.
+        // `seen` is dropped after the lock is released, since dropping the last reference to a call runs user code.
         let mut seen = Vec::new();
         let front = mailbox.front();
         let thread = thread::current().id();
@@ -139,7 +139,7 @@ impl ExcessCalls {
             entries.all.pop_front();
         }
         if entries.all.len() == entries.all.capacity() {
-            // The first call may be a long one.
+            // Finished calls can pile up behind a long first call, so they are removed before the list grows.
             entries.all.retain(|entry| entry.unfinished_call(&mut seen).is_some());
             let len = entries.all.len();
             entries.all.reserve(len);
@@ -152,8 +152,8 @@ impl ExcessCalls {
         true
     }
 
-    /// For a thread that blocks: returns a check whether the excess call ahead of the thread has run. The thread may then exceed the limit,
-    /// too, since later excess calls could keep the mailbox full.
+    /// For a blocking thread: returns a function that checks whether the excess call ahead of the thread has run. Once it has, the thread
+    /// may exceed the limit, too, since later excess calls could otherwise keep the mailbox full.
     pub fn turn_of_thread(&self) -> impl FnMut() -> bool + '_ {
         let mut ahead: Option<(Weak<dyn Task>, Option<Instant>)> = None;
         move || {
@@ -165,7 +165,7 @@ impl ExcessCalls {
             if is_alive_and_unfinished(call) {
                 return false;
             }
-            // After its deadline, that call may have been refused.
+            // A call that is found finished after its deadline may have been refused, so it does not count as having run.
             let has_run = deadline.is_none_or(|at| Instant::now() < at);
             ahead = None;
             has_run

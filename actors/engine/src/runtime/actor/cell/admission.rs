@@ -1,8 +1,9 @@
 //! Calls that an actor accepts although it is ending, or refuses although it will restart.
 //!
-//! An accepted call may wait for a timer that its actor has set. So these timers continue while the actor ends. Their calls are *late*.
+//! An accepted call may wait for a timer that its actor has set. So the actor's own timers continue while the actor ends. The calls
+//! that they make during that time are *late*.
 //!
-//! Invariant: an ending actor gets a tick only while a call runs that is not late. So its timers cannot keep it alive.
+//! Invariant: an ending actor gets a tick only while a call that is not late is running. So its timers cannot keep the actor alive.
 
 use actinic_actors_base::error::TaskError;
 use actinic_gcs::TaskId;
@@ -12,11 +13,11 @@ use crate::runtime::{context, task::TaskKind};
 
 #[derive(Default)]
 pub(super) struct Admission {
-    /// The actor's own timers that are in a tick now, each with whether the actor was ending when the tick began.
+    /// The actor's own timers that are in a tick now. The flag says whether the actor was ending when the tick began.
     ticking: Vec<(TaskId, bool)>,
-    /// The late calls that may not have ended.
+    /// The late calls that might still be waiting or running.
     late: Vec<TaskId>,
-    /// A method, and the error of its calls until the next life.
+    /// A refused method, and the error that its calls get until the next life.
     pub(super) refused: Option<(&'static str, TaskError)>,
 }
 
@@ -26,10 +27,10 @@ impl Admission {
         self.ticking.is_empty() && self.late.is_empty() && self.refused.is_none()
     }
 
-    /// Returns whether even a closed mailbox accepts the call.
+    /// Returns whether the call is late, in which case even a closed mailbox accepts it.
     ///
     /// # Errors
-    /// If its method is refused.
+    /// If the call's method is refused.
     pub(super) fn on_call(&mut self, call: &dyn Call, is_held: bool) -> Result<bool, TaskError> {
         if let Some((method, error)) = &self.refused
             && *method == call.method().name
@@ -60,7 +61,7 @@ impl Drop for Ticking<'_> {
 }
 
 impl ActorCell {
-    /// Whether this thread runs the constructor, a method or an own timer of the actor.
+    /// Whether this thread runs the actor's constructor, one of its methods, or one of its own timers.
     #[must_use]
     pub fn runs_here(&self) -> bool {
         if let Some(task) = context::current_task() {
@@ -72,7 +73,7 @@ impl ActorCell {
         life_end.admission.ticking.iter().any(|(timer, _)| *timer == current)
     }
 
-    /// The tick lasts until the result is dropped. `None` if it must be skipped.
+    /// Begins a tick, which lasts until the returned guard is dropped. `None` if the tick must be skipped.
     pub(super) fn begin_own_tick(&self, must_end: bool) -> Option<impl Sized + '_> {
         let timer = context::current_id(&self.engine);
         let mut inner = self.inner.lock();
@@ -93,7 +94,7 @@ impl ActorCell {
         Some(Ticking(self, timer))
     }
 
-    /// Fails the waiting calls of a method, and further ones until the next life. No call may be running.
+    /// Fails the waiting calls of a method, and all further calls of it until the next life. Call this only while no call is running.
     pub fn refuse_until_restart(&self, method: &'static str, error: &TaskError) {
         let mut inner = self.inner.lock();
         inner.life_end().admission.refused = Some((method, error.clone()));

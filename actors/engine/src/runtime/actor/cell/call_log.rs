@@ -25,11 +25,11 @@ const CALL_BYTES_MAX: usize = 100 << 10;
 pub(super) struct CallLog {
     calls: Vec<Bytes>,
     bytes: usize,
-    /// The encoded call that runs alone.
+    /// The id and encoded form of the running call, which runs alone.
     running: Option<(TaskId, Bytes)>,
     /// The latest call, if it can still be logged.
     unlogged: Option<Bytes>,
-    /// Whether the state may have a change that is saved nowhere.
+    /// Whether the state may have a change that neither the checkpoint nor the log contains.
     has_gap: bool,
 }
 
@@ -50,7 +50,7 @@ impl CallLog {
 
     /// A call starts. `encoded` is `None` if it cannot be logged.
     pub(super) fn on_start(&mut self, call: TaskId, encoded: Option<Bytes>) {
-        // An earlier call was interrupted, perhaps after a change.
+        // If `running` is still set, an earlier call was interrupted, perhaps after it had changed the state.
         let was_interrupted = self.running.is_some();
         if was_interrupted || encoded.is_none() {
             self.has_gap = true;
@@ -58,8 +58,8 @@ impl CallLog {
         self.running = encoded.map(|encoded| (call, encoded));
     }
 
-    /// A call has ended. Returns whether it should be [logged](Self::append_latest), or else a checkpoint is due. `every` is zero for
-    /// no limit.
+    /// A call has ended. Returns `true` if the call should be [logged](Self::append_latest), and `false` if a checkpoint is due instead.
+    /// `every` is the number of calls between checkpoints; zero means no limit.
     pub(super) fn on_end(&mut self, call: TaskId, every: u64) -> bool {
         self.unlogged = None;
         if let Some((started, encoded)) = self.running.take() {
@@ -87,14 +87,14 @@ impl CallLog {
         Some(StateUpdate::Call { position: position as u32, call })
     }
 
-    /// A checkpoint was taken, so the log is cleared. Without `takes_calls`, the next call is not logged, but followed by another
-    /// checkpoint.
+    /// A checkpoint was taken, so the log is cleared. If `takes_calls` is `false`, the next call is followed by another checkpoint instead
+    /// of being logged.
     pub(super) fn on_checkpoint(&mut self, takes_calls: bool) {
         *self = Self { has_gap: !takes_calls, ..Self::default() };
     }
 }
 
-/// Encodes small values without references, since a log keeps no object alive.
+/// Encodes only small values without references, since a log does not keep objects alive.
 struct LogEncoder;
 
 impl TaskEncoder for LogEncoder {
@@ -129,7 +129,7 @@ thread_local! {
     static REPLAYING: Cell<Option<TaskId>> = const { Cell::new(None) };
 }
 
-/// Runs `replay`, which must not panic, in the frame of a constructor.
+/// Runs `replay` in the frame of a constructor. `replay` must not panic.
 pub fn replaying<R>(constructor: TaskId, replay: impl FnOnce() -> R) -> R {
     let outer = REPLAYING.replace(Some(constructor));
     let result = replay();

@@ -20,16 +20,16 @@ use super::{
 };
 use crate::runtime::references::{BorrowedRef, OwnedRef};
 
-/// A state, or why a restart would lose answered calls.
+/// A saved state, or the reason why a restart would lose answered calls.
 pub(super) type SavedOrLost = Result<Parts, String>;
 
 pub(super) struct Checkpoints {
     functions: Box<dyn StateCodec>,
-    /// The latest checkpoint, with the number of calls that had ended. Its references keep their objects and actors alive.
+    /// The number of calls that the latest checkpoint covers, and that checkpoint. Its references keep their objects and actors alive.
     saved: Mutex<(u64, Option<SavedOrLost>)>,
     calls_done: AtomicU64,
     has_replayed: AtomicBool,
-    /// Whether the latest checkpoint could not be stored. Then each call is due for one.
+    /// Whether the latest checkpoint could not be stored. If so, a checkpoint is due after each call.
     pub(super) is_overdue: AtomicBool,
     /// `None` if calls are not replayed.
     log: Option<Mutex<CallLog>>,
@@ -60,7 +60,7 @@ pub(super) enum Due {
     Checkpoint,
 }
 
-/// Whether a state refers to objects. They can be lost before a replay, which would then give another state.
+/// Whether a state refers to objects. Such objects can be lost before a replay, and the replay would then produce a different state.
 fn has_objects(state: &Parts) -> bool {
     state.refs.iter().any(|inner| inner.is::<OwnedRef>() || inner.is::<BorrowedRef>())
 }
@@ -83,7 +83,7 @@ impl Checkpoints {
         MutexGuard::map(self.saved.lock(), |(_, state)| state)
     }
 
-    /// Sets the first state, which replaces the constructor, and the calls that have followed it.
+    /// Sets the first state, which replaces the constructor. `calls` holds the calls that have followed that state.
     pub(super) fn begin_with(&self, saved: Option<Parts>, calls: Vec<Bytes>) {
         let takes_calls = !saved.as_ref().is_some_and(has_objects);
         *self.saved_state() = saved.map(Ok);
@@ -92,8 +92,8 @@ impl Checkpoints {
         }
     }
 
-    /// Sets the state after `done` calls. `record` also saves it elsewhere. Calls that run at the same time
-    /// can save their states in another order; an earlier state must not replace a later one.
+    /// Sets the state after `done` calls. `record` also saves the state elsewhere. Concurrent calls can save their states out of order,
+    /// so an earlier state never replaces a later one.
     ///
     /// Returns the state that is not kept. Its drop can run user code.
     #[must_use]
@@ -112,7 +112,7 @@ impl Checkpoints {
         saved_state.replace(state)
     }
 
-    /// Removes the saved state of a dead actor. Its drop can run user code.
+    /// Removes the saved state of a dead actor. Dropping the result can run user code.
     #[must_use]
     pub(super) fn clear(&self) -> Option<Parts> {
         let saved = self.saved_state().take();
@@ -149,7 +149,7 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// A replay has ended. Returns whether its calls had run in this process before.
+    /// A replay has ended. Returns whether the replayed calls had already run in this process.
     pub(super) fn on_replayed(&self) -> bool {
         self.has_replayed.swap(true, Ordering::Relaxed)
     }

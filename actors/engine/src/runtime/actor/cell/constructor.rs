@@ -10,9 +10,9 @@ use super::Factory;
 use crate::runtime::task::Object;
 
 pub(super) struct Constructor {
-    /// Contains the arguments. `None` once no further state is built, since handles and results keep the actor.
+    /// Holds the arguments. Cleared once no further state will be built, since handles and results can keep the actor's cell alive.
     factory: Mutex<Option<Arc<Factory>>>,
-    /// The object references among the arguments, until all are available. Boxed, since few actors have some.
+    /// The object references among the arguments, until all of them are available. Boxed, since few actors have any.
     dependencies: OnceBox<Mutex<Vec<Arc<dyn Object>>>>,
 }
 
@@ -36,7 +36,7 @@ impl Constructor {
         factory()
     }
 
-    /// Removes the constructor with its arguments. Their drop is user code.
+    /// Removes the constructor with its arguments. Dropping them runs user code.
     pub(super) fn take(&self) -> Option<impl Send + use<>> {
         let factory = self.factory.lock().take()?;
         let dependencies = self.take_dependencies();

@@ -20,7 +20,7 @@ pub struct Hooks<A: ?Sized> {
     pub started: Option<fn(&mut A)>,
     /// Whether the state has fields that are not saved.
     pub has_skipped_fields: bool,
-    /// Runs before a state is dropped that has neither crashed nor moved.
+    /// Runs before the state is dropped, unless the actor has crashed or moved.
     pub stopping: Option<fn(&mut A)>,
     /// Creates the callback for a child of this actor.
     pub on_child_death: Option<fn(Arc<dyn AnyActor>) -> OnChildDeath>,
@@ -30,7 +30,8 @@ impl<A: ?Sized> Hooks<A> {
     /// A class without hooks.
     pub const NONE: Self = Self { started: None, has_skipped_fields: false, stopping: None, on_child_death: None };
 
-    /// Whether calls can run again on a saved state. A replay precedes `started`, which may set a skipped field that they read.
+    /// Whether calls can be replayed on a saved state. A replay runs before `started`, so the calls could read a skipped field that
+    /// `started` has not set yet.
     #[must_use]
     pub fn allow_replay(&self) -> bool {
         self.started.is_none() || !self.has_skipped_fields
@@ -43,9 +44,9 @@ impl<A: ?Sized> Hooks<A> {
 pub trait Companion: Any + Send + Sync {
     /// The actor is dead, and none of its code runs any more. This may be called several times.
     fn on_gone(self: Arc<Self>);
-    /// Whether the hook `stopping` may run now. It can block.
+    /// Whether the hook `stopping` may run now. This method can block.
     fn allows_stopping(&self) -> bool;
-    /// The state is about to be dropped, and has not crashed. This may run user code.
+    /// Called before the state is dropped, unless the actor has crashed. This may run user code.
     fn before_stopping(&self, _state: &dyn Any) {}
     /// As [`Companion::before_stopping`], after the hook `stopping` has returned.
     fn after_stopping(&self, _state: &dyn Any) {}
@@ -53,11 +54,11 @@ pub trait Companion: Any + Send + Sync {
     fn predecessor(&self) -> Option<ActorId> {
         None
     }
-    /// Calls `change` if this running call can be undone.
+    /// If the given running call can be undone, calls `change` with the timers of that call.
     fn with_timers_of(&self, _call: TaskId, _change: &mut dyn FnMut(&mut CallTimers)) {}
 }
 
-/// What an actor has beside its constructor and methods. Few actors have any of it.
+/// The optional parts of an actor, besides its constructor and methods. Few actors have any of them.
 pub struct Extras {
     pub hooks: &'static Hooks<dyn Any>,
     pub companion: Option<Weak<dyn Companion>>,

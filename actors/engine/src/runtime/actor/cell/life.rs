@@ -34,10 +34,10 @@ use crate::runtime::{
 /// The reason in the errors of calls that a restart interrupts.
 const RESTARTING: &str = "it is being restarted";
 
-/// Marks the attempt of a constructor while it replays calls.
+/// A bit in the constructor's count of attempts, set while calls are replayed.
 const REPLAY_ATTEMPTS: u32 = 1 << 30;
 
-/// Marks the attempt of a constructor while the hook `started` runs.
+/// A bit in the constructor's count of attempts, set while the hook `started` runs.
 const STARTED_ATTEMPTS: u32 = 1 << 29;
 
 /// The number of earlier runs of a task. A constructor, its replay and the hook `started` count as one run.
@@ -54,7 +54,7 @@ impl ActorCell {
         self.drop_state();
         {
             let mut inner = self.inner.lock();
-            // Before the constructor, since a caller may see its effects before it has returned.
+            // The refusal is lifted before the constructor runs, since a caller may see the constructor's effects before it has returned.
             if let Some(life_end) = &mut inner.life_end {
                 life_end.admission.refused = None;
             }
@@ -65,9 +65,9 @@ impl ActorCell {
         }
         let is_restart = self.signals.has_begun.swap(true, Ordering::Relaxed);
         if is_restart {
-            // What the constructor creates has other ids in each life.
+            // A new attempt number gives the tasks and objects that the constructor creates different ids in each life.
             self.head.set_attempts(self.head.attempts() + 1);
-            // The constructor runs again, so it has not ended.
+            // The constructor runs again, so its task must not count as ended.
             self.head.unclaim();
         }
         self.head.mark_queued();
@@ -96,13 +96,13 @@ impl ActorCell {
         }
         self.engine.observer.on_constructed(&self.head, &self.engine.name, failure.as_deref());
         self.head.finish();
-        // Before the mailbox is alive, so that the report of a stop or a crash cannot overtake this one.
+        // This report is sent before the mailbox is alive, so that the report of a stop or a crash cannot overtake it.
         if failure.is_none() && self.inner.lock().core.awaits_constructor() {
             self.engine.supervisor.alive(self.id(), self.engine.urgency_of(&self.options, is_restart));
         }
         let mut inner = self.inner.lock();
         inner.on_constructed(failure.as_deref());
-        // Further attempts could delay the end of a stopped actor for ever.
+        // A stopped actor gets no further attempt, since attempts could delay its end for ever.
         let is_stopped = inner.core.refuses_calls();
         let is_current_life = inner.core.created(failure.is_none());
         drop(inner);
@@ -113,7 +113,7 @@ impl ActorCell {
                 Some(reason) => self.report_failed_start(reason, is_final),
             }
         } else if self.phase() == ActorPhase::Dead {
-            // The actor has died during its start. Its death has not ended the timers that were set since.
+            // The actor has died during its start. The timers that were set after its death are still running.
             self.end_timers();
         }
         self.engine.run_queue.announce();
@@ -127,7 +127,7 @@ impl ActorCell {
         }
     }
 
-    /// `is_final`: the actor ends, whatever its restart policy.
+    /// If `is_final` is set, the actor ends regardless of its restart policy.
     fn report_failed_start(&self, reason: String, is_final: bool) {
         self.report_constructor_failure();
         if is_final {
@@ -142,14 +142,14 @@ impl ActorCell {
         [TimerOwner::Local(address), TimerOwner::Constructor(address), TimerOwner::Life(address)]
     }
 
-    /// Whether it has timers that the hook `started` would not set again.
+    /// Whether the actor has timers that the hook `started` would not set again.
     #[must_use]
     pub fn has_timers_beyond_life(&self) -> bool {
         let [local, constructor, life] = self.timer_owners();
         self.engine.actors.timers.has(constructor) || self.engine.actors.timers.has_others_than(local, life)
     }
 
-    /// Whether a single timer waits that the hook `started` would not set again.
+    /// Whether the actor has a pending one-shot timer that the hook `started` would not set again.
     #[must_use]
     pub fn has_single_timer(&self) -> bool {
         let [local, _, life] = self.timer_owners();
@@ -170,7 +170,7 @@ impl ActorCell {
             );
         }
         let task: Arc<dyn Task> = self.clone();
-        // Calls wait for the constructor, which may wait for them.
+        // The constructor is recorded as running, because calls wait for it, and it may in turn wait for those calls.
         self.running.set_only(self.head.id);
         let built = self.framed(&self.head, false, task, || panics::catch(|| self.load_or_construct()));
         self.running.clear_only();
@@ -194,27 +194,28 @@ impl ActorCell {
                 TaskErrorKind::Codec { type_name: self.state.class_name().to_owned(), message }.into()
             });
         }
-        // A companion may load the state instead, so it ends the timers itself.
+        // A companion may load the state instead of constructing it, so the companion ends the constructor's timers itself.
         if self.companion().is_none() {
             self.end_constructor_timers();
         }
         self.constructor.run(self.state.class_name())
     }
 
-    /// Runs the calls again that have followed the last checkpoint, if they are logged.
+    /// Replays the calls since the last checkpoint, if calls are logged.
     fn replay(self: &Arc<Self>) -> Result<(), String> {
         let Some(checkpoints) = &self.checkpoints else { return Ok(()) };
         if !self.options.replay_calls {
             return Ok(());
         }
         self.running.set_only(self.head.id);
-        // What the calls create must not have the ids of what the constructor has created.
+        // The bit gives the tasks and objects that the calls create other ids than those that the constructor has created.
         self.head.set_attempts(self.head.attempts() ^ REPLAY_ATTEMPTS);
         let replay = || call_log::replaying(self.head.id, || checkpoints.replay(&self.state));
         let replayed = self.framed(&self.head, false, self.clone(), replay);
         self.head.set_attempts(self.head.attempts() ^ REPLAY_ATTEMPTS);
         self.running.clear_only();
-        // The next life may not replay these calls, so their timers outlast this life. Only duplicates of surviving timers end with it.
+        // The next life might not replay these calls, so their timers outlast this life. Only the duplicates of timers that have survived
+        // from an earlier life end with this life.
         let has_lived_here = checkpoints.on_replayed();
         self.engine.actors.timers.disown(TimerOwner::Life(self.address()), has_lived_here);
         replayed.map_err(|reason| format!("a logged call cannot be replayed: {reason}"))
@@ -228,7 +229,7 @@ impl ActorCell {
             checkpoints.on_unlogged_change();
         }
         self.running.set_only(self.head.id);
-        // What the hook creates must not have the ids of what the constructor has created.
+        // The bit gives the tasks and objects that the hook creates other ids than those that the constructor has created.
         self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
         let ran = self.framed(&self.head, false, self.clone(), || {
             panics::catch(|| {
@@ -247,7 +248,7 @@ impl ActorCell {
         Ok(())
     }
 
-    /// Reports why the actor does not start. If it restarts without limit, no caller gets an error.
+    /// Reports why the actor does not start. Without this report, an actor that restarts without limit would fail unnoticed by its callers.
     fn report_constructor_failure(&self) {
         static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(1, FAILURE_LINE_EVERY));
         let Some(failure) = self.constructor_failure() else { return };
@@ -260,14 +261,14 @@ impl ActorCell {
         }
         if let Some(cluster) = self.engine.managing_worker(self.id()) {
             if omitted.is_some() {
-                // The events of a worker have no subscriber, but its error output appears at the driver.
+                // A worker has no `tracing` subscriber, but its error output appears at the driver.
                 eprintln!("actinic: {} cannot start: {failure}", self.label());
             }
             cluster.hosted_constructor_failed(self.id(), &failure);
         }
     }
 
-    /// Returns the resources of a dead actor, and drops what only restarts need, once no user code of it runs.
+    /// Once none of a dead actor's user code runs, returns the actor's resources and drops the data that only restarts need.
     fn return_resources(&self) {
         let mut inner = self.inner.lock();
         if !inner.core.is_over() {
@@ -294,7 +295,7 @@ impl ActorCell {
             let saved = Contained::new(saved);
             self.engine.call_back("the drop of a checkpoint", move |_| drop(saved));
         }
-        // This may be the supervisor's thread, and the `Drop` of an argument is user code.
+        // The drop is handed off, because this may be the supervisor's thread, and the `Drop` of an argument is user code.
         if let Some(constructor) = self.constructor.take() {
             let constructor = Contained::new(constructor);
             self.engine.call_back("the drop of a constructor", move |_| drop(constructor));
@@ -323,7 +324,7 @@ impl ActorCell {
                 if let Err(Panic { message, location, .. }) = ran {
                     companion = None;
                     actinic_actors_base::log!(error, actor = %self.label(), message, location, "the hook `stopping` panicked");
-                    // No caller gets this error, and the events of a worker have no subscriber.
+                    // The error is also printed, because no caller gets it, and a worker has no `tracing` subscriber.
                     if !tracing::dispatcher::has_been_set() {
                         eprintln!("actinic: the hook `stopping` of {} panicked at {location}: {message}", self.label());
                     }
@@ -340,7 +341,7 @@ impl ActorCell {
         self.with_resources(|| names::dropping(self.id(), has_successor, end));
     }
 
-    /// The companion, if it may see the state before its drop.
+    /// The companion, if it is allowed to see the state before the state is dropped.
     fn companion_for_stopping(&self) -> Option<Arc<dyn Companion>> {
         let companion = self.companion()?;
         if self.signals.skips_stopping.load(Ordering::Relaxed) {
@@ -412,7 +413,7 @@ impl ActorCell {
         if again {
             self.engine.observer.on_call_retried(head);
             head.mark_requeued();
-            // The actor is not dead, see above.
+            // This cannot fail, since `again` implies that the actor is not dead.
             let _ = inner.core.put_back(call.clone(), group, self.place_of(call.as_ref()));
         }
         again
@@ -420,7 +421,7 @@ impl ActorCell {
 
     /// How a call uses the state, and its place in the order of calls.
     pub(super) fn place_of(&self, call: &dyn Call) -> Place {
-        // A cancelled call does not run.
+        // A cancelled call does not run, so it needs no exclusive access.
         let access =
             if call.head().state() == TaskState::Done { Access::Shared } else { self.rules.access_of(call.method()) };
         let sequence = call.head().sequence.load(Ordering::Relaxed);
@@ -430,7 +431,7 @@ impl ActorCell {
     /// Ends the current life by a crash. Returns `false` if it was over already.
     fn end_life(&self, inner: &mut Inner) -> bool {
         let was_alive = inner.core.crashed();
-        // Also if the actor is being ended: a call may have panicked meanwhile.
+        // The hook `stopping` is also skipped if the actor is already being ended, since a call may have panicked meanwhile.
         if was_alive || inner.core.is_serving() {
             self.signals.skips_stopping.store(true, Ordering::Relaxed);
         }
@@ -447,7 +448,7 @@ impl ActorCell {
         self.report_exit(reason);
     }
 
-    /// Reports the end of a life to the `UserActor`. A dead actor has none.
+    /// Reports the end of a life to the `UserActor`. A dead actor has no `UserActor`.
     fn report_exit(&self, reason: String) {
         if let Some(address) = self.engine.actors.address(self.id()) {
             let has_served = self.inner.lock().core.has_served();
@@ -487,14 +488,14 @@ impl ActorCell {
         }
     }
 
-    /// Adds a handle. Returns `false` if the actor has ended, or is ending because no handle was left. If there is no handle at
-    /// present, it also returns `false`, unless `revived` is set.
+    /// Adds a handle. Returns `false` if the actor has ended, or is ending because no handle was left. Unless `revived` is set, also
+    /// returns `false` if the actor has no handle at present.
     #[must_use]
     pub fn hold(&self, revived: bool) -> bool {
         let mut inner = self.inner.lock();
         let held = inner.core.hold(revived);
         if held && self.options.lifetime == Lifetime::Detached {
-            // The actor lives without handles, or its managing node counts them.
+            // The handle is not counted, because a detached actor lives without handles, or its managing node counts them.
             inner.core.release_holder();
         }
         self.signals.set_held(inner.core.is_held());
@@ -643,7 +644,7 @@ impl AnyActor for ActorCell {
     }
 
     fn rebuild(self: Arc<Self>) {
-        // Without a back-off, each restart can precede this check in the turn of a failed constructor.
+        // The turn of a failed constructor makes this check, too. But without a back-off, every restart could come before that check.
         self.end_if_drained();
         let wake = {
             let mut inner = self.inner.lock();
@@ -673,7 +674,7 @@ impl AnyActor for ActorCell {
 
     fn crash(&self, reason: String) {
         let mut inner = self.inner.lock();
-        // The life that is starting continues, and keeps its hook `stopping`.
+        // A crash does not affect a life that is still starting: that life continues, and keeps its hook `stopping`.
         let is_starting = inner.core.phase() == ActorPhase::Creating;
         let was_alive = if is_starting { false } else { self.end_life(&mut inner) };
         self.signals.is_restarted.fetch_or(was_alive, Ordering::SeqCst);
@@ -706,8 +707,8 @@ impl AnyActor for ActorCell {
         let mut batch = self.batch(&inner);
         let calls = inner.core.die();
         drop(inner);
-        // Unstarted calls of the batch fail now, since the running call before them may take any time. For a hosted actor, the core worker
-        // answers them.
+        // Unstarted calls of the batch fail now, since the running call before them may take any amount of time. For a hosted actor, the
+        // core worker answers them instead.
         let is_own = self.engine.managing_worker(self.id()).is_none();
         if is_own {
             batch.retain(|call| call.head().end_unstarted());
@@ -870,7 +871,7 @@ impl AnyActor for ActorCell {
             }),
         };
         let handle = timer::start(&self.engine, target, (period, repeat), tick);
-        // Checked after the insertion, since the actor's death ends only the timers that it finds.
+        // The phase is checked after the timer is added, since the actor's death ends only the timers that exist at that moment.
         if self.phase() == ActorPhase::Dead {
             handle.cancel();
         }

@@ -1,7 +1,8 @@
 //! Reports a call on `&mut self` that waits for an `async` call on `&self`.
 //!
-//! The reader may wait for exactly that change, through a channel or a `Notify` in the state. It may as well wait for a slow server.
-//! The runtime sees neither, so it fails no call: it explains the wait, and logs a long one.
+//! The `&self` call may be waiting for the very change that the `&mut self` call would make, through a channel or a `Notify` in the
+//! state. But it may just as well be waiting for a slow server. The runtime cannot tell which, so it does not fail either call. It
+//! only explains the wait, and logs a long wait.
 
 use std::{
     sync::{atomic::Ordering, Arc, LazyLock},
@@ -21,7 +22,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 pub(crate) const ADVICE: &str =
     "a method that waits for a change must keep a `Reply` instead, or the change must take `&self`";
 
-/// A call on `&mut self`, and a call that keeps it in the mailbox.
+/// A call on `&mut self`, and the `async` call on `&self` that keeps it waiting in the mailbox.
 pub struct BlockedWrite {
     pub write: Arc<dyn Task>,
     pub read: Arc<dyn Task>,
@@ -53,7 +54,7 @@ impl ActorCell {
         }
     }
 
-    /// `earlier`: the two calls that the last check has found.
+    /// `earlier` holds the two calls that the last check has found.
     fn check_reads_later(self: &Arc<Self>, earlier: Option<[TaskId; 2]>, is_logged: bool) {
         let actor = Arc::downgrade(self);
         self.engine.call_back_after(CHECK_EVERY, "the check for long reads", move |_| {
@@ -72,7 +73,7 @@ impl ActorCell {
         if !is_logged && let Some(blocked) = &lasting {
             self.log(blocked);
         }
-        // Reset first, so that a read that starts now is not missed.
+        // The flag is reset before the running reads are checked, so that a read that starts now is not missed.
         self.signals.has_watched_reads.store(false, Ordering::SeqCst);
         if self.running.oldest_future().is_none() {
             return;
@@ -88,7 +89,7 @@ impl ActorCell {
         let Some(omitted) = LINES.on_event(Instant::now()) else { return };
         let text = format!("a call of {} has waited for over {CHECK_EVERY:?}: {blocked}", self.label());
         actinic_actors_base::log!(warn, omitted, "{text}");
-        // The events of a worker have no subscriber, but its error output appears at the driver.
+        // A worker has no `tracing` subscriber, but its error output appears at the driver.
         if !tracing::dispatcher::has_been_set() {
             eprintln!("actinic: {text}");
         }

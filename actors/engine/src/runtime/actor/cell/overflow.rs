@@ -22,7 +22,7 @@ use crate::runtime::{
 const LONG_MAILBOX: usize = 50_000;
 
 impl ActorCell {
-    /// The mailbox has accepted a call.
+    /// Unlocks the mailbox after it has accepted a call, and warns if the mailbox has grown long.
     #[inline(always)]
     pub(super) fn unlock_after_call(&self, inner: BriefGuard<'_, Inner>) {
         let waiting = inner.core.pending();
@@ -89,7 +89,7 @@ impl ActorCell {
         has_room
     }
 
-    /// Calls that have started or were cancelled take no place in the mailbox. Returns the cancelled ones.
+    /// Frees the places in the mailbox of the calls that have started or were cancelled. Returns the cancelled calls.
     pub(super) fn make_room(&self, inner: &mut Inner) -> Vec<Arc<dyn Call>> {
         inner.core.on_begun(self.running.begun());
         if !inner.core.is_full() {
@@ -111,7 +111,7 @@ impl ActorCell {
         let actor = self.label().to_owned();
         let method = call.head().function().to_string();
         let kind = if call.head().attempts() > 0 {
-            // A retried call has already run in part.
+            // A retried call has already run in part, so its error must not say that it is safe to retry.
             let reason = "a newer call took its place in the full mailbox".to_owned();
             TaskErrorKind::ActorUnavailable { actor, method, reason }
         } else {
