@@ -68,7 +68,7 @@ use self::{objects::ObjectFigures, workload::Workload};
 pub const MANAGER: WorkerId = WorkerId(0);
 /// The label with the name of the instance on which the autoscaler has started a node.
 pub const INSTANCE_LABEL: &str = "actinic/instance";
-/// Number of ended processes that are remembered. Messages arrive seconds late at most.
+/// Number of ended processes that are remembered. The number can be limited, since messages arrive at most seconds late.
 const DEAD_PROCESSES_MAX: usize = 4_096;
 
 /// One process of a cluster: a driver or a worker, numbered by its node.
@@ -99,7 +99,7 @@ impl fmt::Debug for ProcessId {
 }
 
 impl ProcessId {
-    /// Worker numbers of drivers start here; those of workers are smaller.
+    /// The worker numbers of drivers start here; workers have smaller numbers.
     pub const FIRST_DRIVER: u32 = 1 << 31;
 
     /// The address of a node's actor manager.
@@ -148,7 +148,7 @@ pub struct ClassSpec {
     /// Resources that each task holds while it runs.
     pub demand: ResourceSet,
     pub strategy: SchedulingStrategy,
-    /// Label constraints in addition to those of the strategy.
+    /// Label constraints in addition to the strategy's constraints.
     pub labels: LabelSelector,
     /// The node that stores most input bytes of each task, if the inputs are large ([`workload::HOME_BYTES_MIN`]).
     pub near: Option<NodeId>,
@@ -195,7 +195,7 @@ impl fmt::Debug for ExecutableHash {
 pub struct ConnectionId {
     /// The process that opened the connection.
     pub caller: ProcessId,
-    /// Counts the connections that this process opened.
+    /// Counts the connections that `caller` has opened.
     pub number: u32,
 }
 
@@ -213,7 +213,7 @@ pub struct JobCode {
     pub cwd: String,
     /// Environment variables of the workers, in addition to those of their node.
     pub env: Vec<(String, String)>,
-    /// Number of remote functions in the driver's executable. A worker with fewer was built from other code and exits.
+    /// Number of remote functions in the driver's executable. A worker with fewer functions was built from other code, and exits.
     pub functions: u32,
     #[serde(default)]
     pub share: JobShare,
@@ -229,7 +229,7 @@ pub struct JobShare {
 }
 
 impl JobShare {
-    /// The largest fraction of any resource that is held, divided by the weight. The whole is 2^48.
+    /// The largest fraction of any resource that is held, divided by the weight. A fraction of one is represented as 2^48.
     #[must_use]
     pub fn dominant_share(&self, held: &ResourceSet, total: &ResourceSet) -> u128 {
         let mut largest_fraction = 0;
@@ -251,7 +251,7 @@ impl Default for JobShare {
 /// Addresses for direct connections to a process. If both are missing, nodes relay its messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoints {
-    /// Its Unix socket, for processes of the same machine.
+    /// The process's Unix socket, for processes of the same machine.
     pub socket: Option<String>,
     /// `host:port`, for processes of other machines.
     pub address: Option<String>,
@@ -260,7 +260,7 @@ pub struct Endpoints {
 /// In what state an owner returns a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseEnd {
-    /// No task runs under it.
+    /// No task runs under the lease.
     Idle,
     /// The owner has lost its worker. Tasks may still run there, so the worker must get no further lease.
     Abandoned,
@@ -272,7 +272,7 @@ pub struct RunTask {
     pub id: TaskId,
     /// The task that submitted it.
     pub parent: TaskId,
-    /// The caller of a method, if that is not `parent`: outside of tasks, each thread is a caller.
+    /// The caller of a method, if it differs from `parent`: outside of tasks, each thread counts as a separate caller.
     pub caller: Option<TaskId>,
     /// The number of earlier attempts.
     pub attempt: u32,
@@ -282,25 +282,25 @@ pub struct RunTask {
     pub args: Vec<WireArg>,
     /// Indices of the GPUs assigned to the task.
     pub gpus: Vec<u32>,
-    /// Whether the worker can run the task's children on the task's CPU, while it waits.
+    /// Whether the worker can run the task's children on the task's CPU while the task waits.
     pub has_cpu: bool,
-    /// Whether it runs beside other tasks of its worker, which wait. It takes no CPU permit. For a call: whether it is essential.
+    /// For a task: whether it runs beside waiting tasks of its worker, without a CPU permit. For a call: whether the call is essential.
     pub is_additional: bool,
     /// The name that the caller gave this call.
     pub name: Option<Arc<str>>,
-    /// The first objects among the arguments, for the state API. Small ones arrive as values.
+    /// The ids of the first objects among the arguments, for the state API. In `args`, small objects arrive as plain values.
     #[serde(default)]
     pub inputs: Vec<ObjectId>,
     /// The span in which the call was made.
     #[serde(default)]
     pub trace: Option<Box<TraceParent>>,
     /// Bytes that only the importer of `function` reads. Unlike an argument, they cost a single allocation. Usually empty.
-    /// In any other call: see [`RunTask::trace_context`].
+    /// In a call without such bytes, this field can carry trace data: see [`RunTask::trace_context`].
     #[serde(default, with = "as_bytes")]
     pub payload: Payload,
 }
 
-/// See [`RunTask::payload`]. A short one needs no allocation.
+/// See [`RunTask::payload`]. A short payload needs no allocation.
 pub type Payload = smallvec::SmallVec<[u8; PAYLOAD_INLINE_BYTES]>;
 pub const PAYLOAD_INLINE_BYTES: usize = 48;
 

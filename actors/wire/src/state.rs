@@ -9,7 +9,7 @@
 //! Invariants:
 //! - Each fact has one source, so merging reports is addition. An attempt is reported by the process that runs it, or else by its
 //!   owner. The outcome of a task is counted by its owner.
-//! - No decision of the runtime depends on these records. They are dropped under load, and the dropped ones are counted.
+//! - No decision of the runtime depends on these records. Records are dropped under load, and the dropped records are counted.
 
 pub mod archive;
 #[cfg(feature = "cluster")]

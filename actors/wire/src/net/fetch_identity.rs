@@ -14,7 +14,7 @@ use super::{
     Membership, NetError, NetLimits,
 };
 
-/// Requests the identity from the node at `address`. Blocks; for the start of a node, before it has a runtime.
+/// Requests the identity from the node at `address`. Blocks, since a starting node has no runtime yet.
 ///
 /// # Errors
 /// [`NetError`].

@@ -28,12 +28,12 @@ use thiserror::Error;
 
 /// The first bytes of every connection.
 pub const MAGIC: [u8; 8] = *b"ACTGCS\r\n";
-/// The newest version of the protocol that this build speaks. A release raises it by one at most, and still speaks the one before.
+/// The newest protocol version that this build speaks. A release raises it by one at most, and still speaks the previous version.
 ///
 /// A struct in a message may gain fields at its end, with `#[serde(default)]`. Fields are known by their position, so only the
-/// last one can have `skip_serializing_if`. A new variant may be sent only where both sides have agreed on its version.
+/// last field can have `skip_serializing_if`. A new variant may be sent only if the agreed version of the connection has that variant.
 pub const PROTOCOL_VERSION: u16 = 35;
-/// An earlier version of the protocol speaks only with itself.
+/// A build with an earlier protocol version than this connects only to builds with exactly the same version.
 const FIRST_AGREEING_VERSION: u16 = 35;
 pub const PREAMBLE_BYTES: usize = MAGIC.len() + 2;
 /// Size limit of a frame during the handshake.
@@ -42,14 +42,14 @@ pub const HELLO_BYTES_MAX: usize = 64 << 10;
 pub const FRAME_BYTES_MAX: usize = 32 << 20;
 /// Size limit of an actor's saved state.
 pub const STATE_BYTES_MAX: usize = 512 << 20;
-/// Size limit of a frame to or from a node. It has room for such a state beside the arguments of the constructor.
+/// Size limit of a frame to or from a node. It has room for an actor's saved state and the arguments of its constructor.
 pub const NODE_FRAME_BYTES_MAX: usize = STATE_BYTES_MAX + FRAME_BYTES_MAX;
 /// The size of a frame's length field.
 pub const LENGTH_BYTES: usize = 4;
 /// Limit of the unsent bytes of a connection.
 pub const OUTGOING_BYTES_MAX: usize = 256 << 20;
 
-/// Random bytes of one end, for one connection.
+/// Random bytes that one end generates for one connection.
 pub type Nonce = [u8; 32];
 
 /// The secret that all processes of a cluster share. It is neither printed nor sent: [`super::proof`] proves it.
@@ -96,7 +96,7 @@ pub enum Purpose {
         from: ReplicaId,
         /// The intended receiver.
         to: ReplicaId,
-        /// The caller's own address. A replica that has just joined does not know the others' addresses, and could not answer.
+        /// The caller's own address. A replica that has just joined does not know the others' addresses, and needs this one to answer.
         address: Option<String>,
     },
     /// A client sends requests to one shard.
@@ -120,7 +120,7 @@ pub enum Purpose {
         from: (actinic_gcs::NodeId, actinic_gcs::WorkerId),
         /// The intended receiver.
         to: (actinic_gcs::NodeId, actinic_gcs::WorkerId),
-        /// The number of the session among those of the caller. A known number resumes its session.
+        /// The number of the session among the caller's sessions. If the listener knows the number, that session is resumed.
         call: u32,
         /// Connections between the two processes that the caller has closed: the node and number of the process that opened each
         /// one, and the number of the attempt.
@@ -128,11 +128,11 @@ pub enum Purpose {
     },
     /// A tool requests a backup from the node that leads the control store.
     Backup,
-    /// A replica of a service calls the entities of another one.
+    /// A replica of a service calls the entities of another replica.
     Entities,
     /// A tool of another machine sends one request.
     Tool,
-    /// A rank of a collective group connects to the previous one, which listens on this address.
+    /// A rank of a collective group connects to the previous rank, which listens on this address.
     Ring(String),
     /// The node that writes a backup requests the rows of this shard from its leader. Only clusters with several shards use it.
     BackupShard(usize),
@@ -163,7 +163,7 @@ pub enum HandshakeReply {
     Challenge(Nonce),
     /// The connection is open.
     Accepted {
-        /// The addresses of the shard's replicas, as far as the listener knows them. Those of the caller may be outdated.
+        /// The addresses of the shard's replicas, as far as the listener knows them. The caller's list may be outdated.
         addresses: Vec<String>,
     },
     /// The listener closes the connection.
@@ -174,7 +174,7 @@ pub enum HandshakeReply {
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The protocol versions are no neighbours.
+    /// The protocol versions are too far apart.
     #[error(
         "the caller speaks version {caller} of the protocol, the listener version {listener}; use the same release, or \
          neighbouring ones"
@@ -281,7 +281,7 @@ pub fn preamble(version: u16) -> [u8; PREAMBLE_BYTES] {
     bytes
 }
 
-/// The version in which this build speaks with a process of another one, if there is any: the lower of two neighbours.
+/// The version that this build uses with a process of version `other`: the lower of the two. `None` if they are incompatible.
 #[must_use]
 pub fn agreed_version(other: u16) -> Option<u16> {
     let is_compatible = other >= FIRST_AGREEING_VERSION && other.abs_diff(PROTOCOL_VERSION) <= 1;

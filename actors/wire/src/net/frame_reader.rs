@@ -1,10 +1,10 @@
-//! Reads frames from a connection, all complete ones at once.
+//! Reads frames from a connection, and returns all complete frames at once.
 //!
 //! Invariants:
 //!
 //! - The buffer grows with the received data, not with an announced length.
 //! - A cancelled read loses nothing.
-//! - If silence has a limit, so has the time for a frame.
+//! - If the time without data is limited, the time that one frame takes to arrive is limited too.
 
 use std::{io, time::Duration};
 
@@ -27,8 +27,8 @@ const READ_BYTES_MAX: usize = 1 << 20;
 /// Limit of the frames that are returned at once.
 const FRAMES_MAX: usize = 512;
 
-/// The minimum data rate within a frame, once it has taken longer than the limit of silence. A slow network is faster. A peer that
-/// sends single bytes to keep the connection open is not.
+/// The minimum data rate within a frame that has taken longer than the limit of silence. Even a slow network exceeds this rate, but
+/// a peer that sends single bytes to keep the connection open does not.
 const BYTES_PER_SECOND_MIN: usize = 64 << 10;
 
 /// Why no more frames can be read.

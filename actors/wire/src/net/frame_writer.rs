@@ -1,6 +1,6 @@
 //! The queue of outgoing frames of a connection, and the task that writes them.
 //!
-//! Frames that are queued during a write go out together in the next one.
+//! Frames that are queued during a write go out together in the next write.
 //!
 //! Invariants:
 //!
@@ -76,12 +76,12 @@ impl FrameWriter {
         self.push_within(self.bytes_max, body)
     }
 
-    /// Queues a frame, unless more than `bytes_max` bytes are unwritten. This limit replaces that of the queue.
+    /// Queues a frame, unless more than `bytes_max` bytes are unwritten. This limit replaces the queue's own limit.
     pub(crate) fn push_within(&self, bytes_max: usize, body: &impl Serialize) -> Result<(), WriteError> {
         self.push_with(bytes_max, |bytes| encode_body(bytes, body))
     }
 
-    /// Queues a frame with this body. An empty one is a keepalive.
+    /// Queues a frame with this body. A frame with an empty body is a keepalive.
     pub fn push_bytes(&self, body: &[u8]) -> Result<(), WriteError> {
         self.push_with(self.bytes_max, |bytes| {
             bytes.put_slice(body);
@@ -94,8 +94,8 @@ impl FrameWriter {
         let _ = self.now.set(now);
     }
 
-    /// Writes a frame from the calling thread if no other frame is queued, so that the receiver does not wait for a thread to wake
-    /// up here. The queue accepts it without a limit.
+    /// Writes a frame from the calling thread if no other frame is queued, so that the receiver need not wait for the writing task
+    /// to wake up. Otherwise the frame is queued, regardless of the queue's limit.
     pub(crate) fn push_now(&self, body: &impl Serialize) -> Result<(), WriteError> {
         let mut queue = self.queue.lock();
         let is_idle = queue.waiting.is_empty() && queue.writing == 0;

@@ -2,8 +2,9 @@
 //!
 //! Invariants:
 //! - `TCP_NODELAY` is set before anything is sent.
-//! - The listener answers in the lower of two neighbouring versions. Any other caller gets a refusal in a format that is the same in all versions.
-//! - No bytes of the token are sent, and no connection is used before both ends have proved it ([`super::proof`]).
+//! - If the two versions are compatible, the listener answers in the lower one. Otherwise it sends a refusal, whose format is the
+//!   same in all versions.
+//! - No bytes of the token are sent, and no connection is used before both ends have proved the token ([`super::proof`]).
 
 use std::{io, net::SocketAddr, time::Duration};
 
@@ -117,7 +118,7 @@ pub fn is_beyond_loopback(address: SocketAddr) -> bool {
 
 /// The first message of a caller.
 pub enum FirstMessage {
-    /// A valid request of a caller that has proved the token. It waits for a decision.
+    /// A valid request from a caller that has proved the token. The caller waits for a decision.
     Hello(Box<Handshake>),
     /// The caller must be refused.
     Refuse(Refusal),
@@ -135,7 +136,7 @@ const TLS_BEGINS: u8 = 0x16;
 /// A caller that waits for a decision.
 pub struct Caller {
     pub stream: Stream,
-    /// Whether it has proved the previous token.
+    /// Whether the caller has proved the previous token instead of the current one.
     pub(crate) is_previous: bool,
     version: u16,
     answers: Answers,
@@ -143,7 +144,7 @@ pub struct Caller {
 
 /// The form of the reply depends on the state of the handshake.
 enum Answers {
-    /// With a preamble: the caller has not received one yet.
+    /// With a preamble, since the caller has not received a preamble yet.
     First,
     /// Without a proof: the caller has not proved the token.
     Unproven,
@@ -151,7 +152,7 @@ enum Answers {
     Proven(Challenge, Option<Token>),
 }
 
-/// Reads the request of an inbound connection. If `membership` has TLS, a caller without it is refused.
+/// Reads the request of an inbound connection. If `membership` has TLS, a caller without TLS is refused.
 pub async fn receive(socket: TcpStream, membership: &Membership) -> io::Result<(Caller, FirstMessage)> {
     socket.set_nodelay(true)?;
     let mut first = [0];
@@ -161,7 +162,7 @@ pub async fn receive(socket: TcpStream, membership: &Membership) -> io::Result<(
     let speaks_tls = first == [TLS_BEGINS];
     let peer = socket.peer_addr()?;
     let is_local = !is_beyond_loopback(peer);
-    // A rotation can begin or end the encryption on loopback.
+    // On loopback, a rotation of the token can turn encryption on or off.
     let fits_caller = |credentials: &Membership| credentials.tls.is_on() == speaks_tls;
     let tls = match &membership.previous {
         Some(previous) if is_local && !fits_caller(membership) && fits_caller(previous) => &previous.tls,
@@ -274,8 +275,8 @@ impl Caller {
         self.linger().await
     }
 
-    /// Closes the connection once the caller has done so, or after `LINGER`. With unread input, the system could discard the reason
-    /// that was sent.
+    /// Closes the connection once the caller has closed its end, or after `LINGER`. If a socket is closed with unread input, the
+    /// system can discard the reason that was sent to the caller.
     pub async fn linger(mut self) -> io::Result<()> {
         self.stream.shutdown().await?;
         let mut rest = [0; 1_024];

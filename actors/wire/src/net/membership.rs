@@ -1,4 +1,4 @@
-//! `Membership`: what a process needs to call the others of its cluster or service, and to admit their calls.
+//! `Membership`: what a process needs to call the other processes of its cluster or service, and to admit their calls.
 
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@ pub fn own_address() -> Option<IpAddr> {
     ELSEWHERE.into_iter().find_map(own_address_towards)
 }
 
-/// This machine's address on the route to another one. Connecting a UDP socket sends nothing.
+/// This machine's address on the route to `ip`. Connecting a UDP socket sends nothing.
 #[must_use]
 pub fn own_address_towards(ip: IpAddr) -> Option<IpAddr> {
     let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };

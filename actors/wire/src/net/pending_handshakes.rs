@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - There are at most `CALLERS_MAX` of them, with one task and one socket each.
-//! - When the limit is reached, a new connection replaces the oldest one of the origin that has the most. So an origin that opens
-//!   many silent connections loses its own. Others have time for a handshake over a slow network.
+//! - At the limit, a new connection replaces the oldest connection of the origin with the most connections. So an origin that opens
+//!   many silent connections displaces only its own, and other origins have time for a handshake over a slow network.
 
 use std::{
     cell::RefCell,
@@ -19,7 +19,7 @@ use tokio::task::AbortHandle;
 /// Limit of pending handshakes for one listener.
 pub(crate) const CALLERS_MAX: usize = 256;
 
-/// The source of connections that share one quota. A caller may have any number of addresses within it.
+/// The source of connections that share one quota. A caller may have any number of addresses within one origin.
 pub trait Origin: Copy + 'static {
     /// The machine or network of the caller.
     fn origin(&self) -> IpAddr;

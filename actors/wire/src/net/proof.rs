@@ -6,14 +6,14 @@
 //!
 //! - *side* separates the two directions, so that no proof can be reflected.
 //! - The *nonces* are 32 random bytes of each end, so that no recorded proof can be replayed.
-//! - The *channel* binds the proof to the connection, so that a process in between cannot relay it: under TLS the exported
-//!   keying material (`tls-exporter`, RFC 9266), on loopback in clear the address that the caller connected to. Another
-//!   process cannot listen at that address while the intended listener does.
+//! - The *channel* binds the proof to the connection, so that a process in between cannot relay the proof. Under TLS, the channel is
+//!   the exported keying material (`tls-exporter`, RFC 9266). On unencrypted loopback, it is the address that the caller connected
+//!   to. Another process cannot listen at that address while the intended listener does.
 //! - The *body* is the message that the proof covers: the request, or the answer.
 //!
-//! The caller proves first. A listener gives no proof to a caller without the token, which could otherwise try guesses of a
-//! short token against it. A program that took over the port of a node that has ended can do that: a token should be as long
-//! as a generated one (256 bits).
+//! The caller proves first. A listener gives no proof to a caller without the token, since that caller could test guesses of a
+//! short token against the proof. A program that takes over the port of an ended node does receive proofs from callers, and can test
+//! guesses. So a token should be as long as a generated one (256 bits).
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
@@ -27,9 +27,9 @@ pub const PROOF_BYTES: usize = 32;
 /// The end of a connection that makes a proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// It has connected.
+    /// The end that has opened the connection.
     Caller,
-    /// It has accepted.
+    /// The end that has accepted the connection.
     Listener,
 }
 
@@ -45,7 +45,7 @@ impl Side {
 /// Random bytes from the system, for secrets and nonces.
 ///
 /// # Errors
-/// The system has none.
+/// The system provides no random bytes.
 pub fn random<const N: usize>() -> std::io::Result<[u8; N]> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(|_| std::io::Error::other("the system has no random bytes"))?;
@@ -59,7 +59,7 @@ pub struct Challenge {
     pub caller: Nonce,
     /// The listener's nonce.
     pub listener: Nonce,
-    /// Identifies the connection at both ends, and no other connection.
+    /// A value that is the same at both ends of the connection, and differs for any other connection.
     pub channel: Vec<u8>,
 }
 
@@ -87,7 +87,7 @@ impl Challenge {
     /// Splits a sealed body, and returns whether its proof is valid. The check takes constant time.
     ///
     /// # Errors
-    /// [`FrameError::Unproven`] if it is too short for a proof.
+    /// [`FrameError::Unproven`] if `sealed` is too short to contain a proof.
     pub fn open<'a>(
         &self,
         side: Side,

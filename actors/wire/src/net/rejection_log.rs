@@ -1,6 +1,6 @@
 //! Logs refused connections, and remembers the latest.
 //!
-//! Memory and log lines are bounded: within a minute `LINES_MAX` refusals get a line each, and all others share one.
+//! Memory and log lines are bounded: within a minute, `LINES_MAX` refusals get a line each, and all further refusals share one line.
 
 use std::{
     collections::VecDeque,

@@ -97,7 +97,7 @@ impl Stream {
         matches!(self.line, Transport::Tls(_))
     }
 
-    /// Identifies this connection at both ends, and no other connection; see [`super::proof`].
+    /// A value that is the same at both ends of this connection, and differs for any other connection; see [`super::proof`].
     pub(super) fn channel(&self, side: Side) -> io::Result<Vec<u8>> {
         const LABEL: &[u8] = b"EXPORTER-Channel-Binding";
         let exported = match &self.line {
@@ -135,7 +135,7 @@ impl Stream {
         }
     }
 
-    /// Detaches the connection from this thread. Call [`Stream::arrive`] on the new one.
+    /// Detaches the connection from this thread. Call [`Stream::arrive`] on the new thread.
     ///
     /// # Errors
     /// The system's error.

@@ -121,7 +121,7 @@ impl Tls {
         Ok(Self(Some(Arc::new(Inside { connector, acceptor, kind: Kind::Pinned(identity) }))))
     }
 
-    /// The same, but a caller that has not named this certificate gets that of `previous`.
+    /// The same configuration, except that a caller that does not name the current certificate gets the certificate of `previous`.
     pub(super) fn also_presenting(&self, previous: &Self) -> Result<Self, TlsError> {
         let Some(inside) = &self.0 else { return Ok(self.clone()) };
         let Some(own) = self.identity() else { return Ok(self.clone()) };
@@ -188,7 +188,7 @@ impl Tls {
         }
     }
 
-    /// The configurations for callers and listeners, for tests. There is none for listeners without a certificate.
+    /// The configurations for callers and listeners, for tests. Without a certificate, the listener's configuration is `None`.
     #[doc(hidden)] // For tests.
     #[must_use]
     pub fn configs(&self) -> Option<(Arc<ClientConfig>, Option<Arc<ServerConfig>>)> {
@@ -212,7 +212,7 @@ impl Tls {
     /// Starts TLS as a listener.
     ///
     /// # Errors
-    /// The reason, and the connection without TLS. The alert for the caller is sent.
+    /// The reason, and the connection without TLS. The alert has already been sent to the caller.
     pub(super) async fn answer(&self, socket: TcpStream) -> Result<Stream, (io::Error, Stream)> {
         let Some(inside) = &self.0 else { return Ok(Stream::plain(socket)) };
         let Some(acceptor) = &inside.acceptor else {

@@ -22,7 +22,7 @@ pub struct NewActor {
     pub parent: TaskId,
     /// Options for placement and execution. Resources and name are in `spec`.
     pub options: ActorOptions,
-    /// Whether its state can be encoded, so that it can leave a node that is drained.
+    /// Whether the actor's state can be encoded, so that the actor can move away from a draining node.
     #[serde(default)]
     pub is_movable: bool,
 }
@@ -43,19 +43,19 @@ pub struct HostActor {
     pub gpus: Vec<u32>,
     /// The last saved state. If it is set, the actor is restored from it instead of constructed.
     pub checkpoint: Option<Bytes>,
-    /// The calls that have followed it, if the actor replays them.
+    /// The calls that have followed the checkpoint, if the actor replays calls.
     pub log: Vec<Bytes>,
-    /// The results of the latest calls in the checkpoint. A caller that has not received them repeats the call.
+    /// The results of the latest calls in the checkpoint, for callers that have not received a result and repeat their call.
     pub answers: Vec<SavedAnswer>,
 }
 
 /// The size limit of the calls that follow a checkpoint.
 pub const LOG_BYTES_MAX: usize = 1 << 20;
 
-/// A change of what is saved of an actor.
+/// A change to an actor's saved state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StateUpdate {
-    /// The encoded state. It replaces the former one and the log.
+    /// The encoded state. It replaces the former checkpoint and the log.
     Checkpoint(Bytes),
     /// An encoded call that follows the checkpoint. It is ignored if the log has this position already.
     Call { position: u32, call: Bytes },
@@ -73,8 +73,8 @@ pub struct SavedAnswer {
 pub const ANSWERS_MAX: usize = 4_096;
 pub const ANSWERS_BYTES_MAX: usize = 1 << 20;
 
-/// The results of the latest calls before a checkpoint. Only callers that were waiting at the loss of a connection or host repeat their
-/// calls, so the latest are enough.
+/// The results of the latest calls before a checkpoint. A caller repeats a call only if it was still waiting when a connection or
+/// host was lost, so older results are not needed.
 #[derive(Default)]
 pub struct SavedAnswers {
     answers: VecDeque<SavedAnswer>,
@@ -128,7 +128,7 @@ pub enum ActorStatus {
         /// The reason, for messages to users.
         reason: String,
         exit: Exit,
-        /// Whether the worker of the actor lives. Then it answers all calls that were sent there.
+        /// Whether the actor's worker is still alive. If so, the worker answers all calls that were sent to it.
         host_answers: bool,
     },
 }
@@ -158,7 +158,7 @@ pub enum ActorRequest {
     },
     /// From a caller or the worker: the actor was told to stop, so it does not restart after the loss of its worker.
     Stopping(ActorId),
-    /// From a caller without the actor's address: restart it, for this reason.
+    /// From a caller without the actor's address: restart the actor, for this reason.
     Restart(ActorId, String),
     /// From the worker: the actor's state is built.
     Up(ActorId, LeaseId),
@@ -184,9 +184,9 @@ pub enum ActorRequest {
         lease: LeaseId,
         /// Calls that the state includes.
         calls: u64,
-        /// Several, if they are repeated for a node that has taken over.
+        /// There are several updates if the worker repeats them for a node that has taken over.
         updates: Vec<StateUpdate>,
-        /// The results of the last calls, which are sent when the managing node has the checkpoint.
+        /// The results of the last calls. Their callers get them only when the managing node has the checkpoint.
         answers: Vec<SavedAnswer>,
     },
     /// From the worker: the present life has ended.
@@ -212,13 +212,13 @@ pub enum ActorRequest {
         actor: ActorId,
         round: u32,
     },
-    /// The reply of the worker to [`ActorNotice::SaveState`]: a checkpoint, or why there is none.
+    /// The reply of the worker to [`ActorNotice::SaveState`]: a checkpoint, or the reason why saving failed.
     StateSaved {
         actor: ActorId,
         round: u32,
         state: Result<Bytes, String>,
     },
-    /// From the worker: a call of the former life does not end, so the worker is about to.
+    /// From the worker: a call from the actor's former life does not end, so the worker is about to exit.
     Stuck(ActorId, LeaseId),
 }
 
@@ -226,16 +226,16 @@ pub enum ActorRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitReport {
     pub exit: Exit,
-    /// Whether it has completed a call since its last start.
+    /// Whether the actor has completed a call since its last start.
     pub has_served: bool,
-    /// Whether it follows an [`ActorNotice::Stop`].
+    /// Whether the exit follows an [`ActorNotice::Stop`].
     pub is_requested: bool,
 }
 
 /// A decision of a supervisor about a child in another process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SupervisorCommand {
-    /// End the present life. One [`ActorNotice::Exited`] follows, unless it is under way already.
+    /// End the present life. One [`ActorNotice::Exited`] follows, unless that notice is already on its way.
     Stop,
     /// Start the next life, unless the actor runs.
     Restart,
@@ -247,16 +247,16 @@ pub enum SupervisorCommand {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LinkedActor {
     pub id: ActorId,
-    /// The owner. Its node manages the actor, or did so before a takeover.
+    /// The actor's owner. The owner's node manages the actor, or did so before a takeover.
     pub owner: ProcessId,
 }
 
-/// Identifies a failure while it spreads over links, so that it stops each actor once.
+/// Identifies a failure while it spreads over links, so that the failure stops each actor only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     /// The actor that has failed first.
     pub origin: ActorId,
-    /// Its incarnation, or [`Failure::DEATH`].
+    /// The incarnation of `origin`, or [`Failure::DEATH`].
     pub life: u32,
 }
 
@@ -274,22 +274,22 @@ pub enum ActorNotice {
     Restart,
     /// To the host: all callers have paused, so save the state for a move.
     SaveState { round: u32 },
-    /// To the host: the state that it has saved in this round is not used.
+    /// To the host: the state that the host has saved in this round is not used.
     Stay { round: u32 },
-    /// To the host: end the actor without a report to its callers, since it continues elsewhere.
+    /// To the host: end the actor without a report to its callers, since the actor continues elsewhere.
     Moved(LeaseId),
-    /// To the owner of a supervised actor: its present life has ended.
+    /// To the owner of a supervised actor: the actor's present life has ended.
     Exited(ExitReport),
-    /// To the owner of a supervised actor: its state is built.
+    /// To the owner of a supervised actor: the actor's state is built.
     Up,
-    /// To the owner: keep the references of a checkpoint that `host` has sent, instead of those of the former one. If the checkpoint
-    /// is not `current`, release them.
+    /// To the owner: keep the references of a checkpoint that `host` has sent, in place of the previous checkpoint's references. If
+    /// `is_current` is false, release the new references instead.
     KeepRefs { host: ProcessId, refs: Box<WireValue>, is_current: bool },
     /// To the owner: the actor has loaded the state of a move, and has no checkpoints. The references are no longer needed.
     ReleaseRefs,
     /// To the sender of an [`ActorRequest::Link`] with this number.
     Linked(u64),
-    /// To the host: the kill that follows is the stop of a supervisor. Report it after the drop of the state.
+    /// To the host: the kill that follows is a supervisor's request to stop. Report the exit after the actor's state is dropped.
     EndsNormally,
     /// To the host: end the present life as a panic would, for this reason.
     Crash(String),

@@ -1,7 +1,7 @@
 //! The bytes of a checkpoint outside of its actor's process.
 //!
-//! They consist of the length of a [`CheckpointHeader`] (four bytes, little endian), the header, the buffers of the state, and its
-//! structure. So a node reads the references without decoding the state.
+//! The bytes are, in order: the length of a [`CheckpointHeader`] (four bytes, little endian), the header, the state's buffers, and the
+//! state's structure. So a node can read the references without decoding the state.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ const UNSAVED: [u8; 4] = [0xff; 4];
 /// The references of a checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct CheckpointHeader {
-    /// The process for which the references are counted. `None` if there are none, or no process keeps them.
+    /// The process for which the references are counted. `None` if there are no references, or no process keeps them.
     pub keeper: Option<ProcessId>,
     /// The references and handles, without bytes.
     pub refs: WireValue,
@@ -36,7 +36,7 @@ fn split(checkpoint: &Bytes) -> Option<(CheckpointHeader, Vec<usize>, Bytes)> {
 }
 
 impl CheckpointHeader {
-    /// The checkpoint that replaces an outdated one, so that no actor continues from that.
+    /// A marker that replaces an outdated checkpoint, so that no actor continues from the outdated state.
     #[must_use]
     pub fn unsaved(reason: &str) -> Bytes {
         [&UNSAVED, reason.as_bytes()].concat().into()
@@ -51,7 +51,7 @@ impl CheckpointHeader {
         }
     }
 
-    /// The header of a checkpoint. `None` if that is damaged.
+    /// The header of a checkpoint. `None` if the checkpoint is damaged.
     #[must_use]
     pub fn of(checkpoint: &Bytes) -> Option<Self> {
         split(checkpoint).map(|(header, ..)| header)

@@ -1,7 +1,7 @@
 //! A fixed layout for the most frequent messages on direct connections: tasks, calls and their results.
 //!
-//! Serde takes a quarter of the time of an empty task. This layout covers messages with *plain* values, which have no references
-//! and no buffers. All other messages are MessagePack. Numbers are little-endian.
+//! With Serde, serialization takes a quarter of the time of an empty task. This layout covers messages with *plain* values, which
+//! have no references and no buffers. All other messages are MessagePack. Numbers are little-endian.
 //!
 //! ```text
 //! message   MARKER  RUN     lease  task                    lease    node (16)  number (8)
@@ -281,7 +281,7 @@ impl Input<'_> {
 
     fn values<T>(&mut self, wrap: impl Fn(WireValue) -> T) -> Option<Vec<T>> {
         let count = self.u32()? as usize;
-        // Each value takes four bytes at least, so a false count reserves little memory.
+        // Each value takes at least four bytes. This check keeps a false count from reserving much memory.
         if count > self.0.len() / 4 {
             return None;
         }

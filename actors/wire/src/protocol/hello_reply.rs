@@ -11,9 +11,9 @@ use crate::net::{
 pub struct HelloReply {
     /// The id of the connecting process from now on.
     pub process: ProcessId,
-    /// The job that it belongs to.
+    /// The job that the process belongs to.
     pub code: JobCode,
-    /// The path of the Unix socket on which it must listen for peer connections.
+    /// The path of the Unix socket on which the process must listen for peer connections.
     pub listen: String,
     pub cluster: u128,
     /// The join token, if the cluster has one.

@@ -41,9 +41,9 @@ pub enum WorkerToNode {
     Vacated,
     /// The reply to [`NodeToWorker::Revoked`] if tasks still run, and no other process needs this worker.
     Expendable(LeaseId),
-    /// The reply to [`NodeToWorker::Probe`] if the lease has had no task since the last one.
+    /// The reply to [`NodeToWorker::Probe`] if the lease has had no task since the previous probe.
     Quiet(LeaseId),
-    /// The reply to the next probe of a quiet lease, unless its owner has answered. The worker runs no more tasks under it.
+    /// The reply to the next probe of a quiet lease, unless its owner has answered. The worker runs no more tasks under the lease.
     Expired(LeaseId),
     /// A message for a process without a direct connection.
     Relay {
@@ -76,7 +76,7 @@ pub enum WorkerToNode {
     /// The reply to [`NodeToWorker::NodeDied`]: the tasks and calls in flight to this node count as lost.
     LossConfirmed(NodeId),
     State(StateMessage),
-    /// The sender has a direct connection to a process of this other node, and needs the notice of its end.
+    /// The sender has a direct connection to a process of this other node, and must be notified when that process ends.
     Uses(NodeId),
     /// User code of the sender does not end: kill the sender, for this reason.
     Stuck(String),
@@ -98,32 +98,31 @@ pub enum NodeToWorker {
         endpoints: Endpoints,
         /// Indices of the GPUs assigned to the lease.
         gpus: Vec<u32>,
-        /// Whether its CPUs are lent by other leases, so that none is free.
+        /// Whether the lease's CPUs are on loan from other leases, so that no CPU is free.
         are_cpus_lent: bool,
     },
     /// Asks a worker that has been idle for long whether it may exit.
     MayExit {
         /// The reply repeats this number.
         question: u64,
-        /// Whether the worker's actor has ended, or the owner of its task was lost. Then the tasks and calls that still run there do
-        /// not matter. Those that the worker has submitted itself do.
+        /// Whether the worker's actor has ended, or the owner of its task was lost. If so, the tasks and calls that still run in the
+        /// worker do not prevent the exit, but those that the worker has submitted itself still do.
         retired: bool,
     },
     /// The node needs the lease back. Tasks that were already sent to its worker may finish.
     Recall(LeaseId),
-    /// To the worker of a lease: its placement group was removed, so its tasks must end.
+    /// To the worker of a lease: the lease's placement group was removed, so the lease's tasks must end.
     Revoked(LeaseId),
-    /// To the worker of a lease: another job claims its resources. The tasks that the worker submits need leases of their own.
+    /// To the worker of a lease: another job claims the lease's resources. The tasks that the worker submits need leases of their own.
     Yield(LeaseId),
     /// Checks whether a lease for tasks is in use.
     Probe(LeaseId),
-    /// A lease of this process is quiet. The process answers its worker with [`WorkerToWorker::KeepLease`].
+    /// A lease of this process is quiet. The process sends [`WorkerToWorker::KeepLease`] to the lease's worker.
     ProbeOwner {
         lease: LeaseId,
         worker: ProcessId,
     },
-    /// A node lacks resources for a class for which it has granted the owner no lease yet, while the owner holds other leases
-    /// there.
+    /// A node lacks the resources to grant the owner a first lease for this class, while the owner holds other leases on that node.
     ResourceShortage {
         class: ClassId,
         node: NodeId,
@@ -132,9 +131,7 @@ pub enum NodeToWorker {
     },
     /// These nodes have room for tasks of a class that is to be spread.
     SpreadNodes {
-        /// Which class.
         class: ClassId,
-        /// Which nodes.
         nodes: Vec<NodeId>,
     },
     /// No node can ever run the tasks of this class.
@@ -150,13 +147,13 @@ pub enum NodeToWorker {
         /// Names the demand and the resources of the cluster.
         reason: String,
     },
-    /// No node of the cluster can run an actor at present that the receiver created.
+    /// No node of the cluster can at present run an actor that the receiver created.
     ActorUnschedulable {
         actor: ActorId,
         /// Names the demand and the resources of the cluster.
         reason: String,
     },
-    /// A process has ended, and all leases on it with it.
+    /// A process has ended, so all leases on that process have ended too.
     ProcessDied {
         process: ProcessId,
         reason: String,
@@ -182,7 +179,7 @@ pub enum NodeToWorker {
         session: ConnectionId,
         segment: Bytes,
     },
-    /// A node had no room for a message of the receiver to another process.
+    /// A node had no room to relay a message that the receiver had sent to another process.
     NotRelayed {
         to: ProcessId,
         /// The message.
@@ -201,10 +198,10 @@ pub enum NodeToWorker {
     Object(ObjectUpdate),
     /// Create this actor in the receiving worker.
     Host(Box<HostActor>),
-    /// The managing node has a checkpoint of an actor that this worker hosts, so answers need not wait for it.
+    /// The managing node has a checkpoint of an actor that this worker hosts, so answers need not wait for that checkpoint.
     CheckpointSaved {
         actor: ActorId,
-        /// The number of calls that it includes.
+        /// The number of calls that the checkpoint includes.
         calls: u64,
     },
     /// End an actor that this worker hosts.
@@ -224,11 +221,11 @@ pub enum NodeToWorker {
         actor: ActorId,
         lease: LeaseId,
     },
-    /// End the detached actor with this lease without answers to its callers, since it may restart elsewhere.
+    /// End the detached actor with this lease without answers to its callers, since the actor may restart elsewhere.
     AbandonActor(LeaseId),
     ActorNotice(ActorId, ActorNotice),
-    /// To an actor manager: the node of this lease is drained, so its actor must move. To a worker without a lease: the node is
-    /// drained, so other processes must take over its objects. Older releases ignore that.
+    /// To an actor manager: the node of this lease is draining, so the lease's actor must move. To a worker without a lease: the node is
+    /// draining, so other processes must take over the worker's objects. Workers of older releases ignore the message.
     Vacate(LeaseId),
     State(StateMessage),
 }
@@ -249,12 +246,12 @@ pub enum StateMessage {
     Batch(Bytes),
 }
 
-/// Unsent bytes to a process or node, beyond which the output of workers is dropped. It must not displace other messages.
+/// The output of workers is dropped while more bytes than this are unsent to a process or node. Output must not displace other messages.
 const OUTPUT_BYTES_MAX: usize = 64 << 20;
 
 impl NodeToWorker {
-    /// The message is refused if more bytes than this are unsent. The receiver may wait for any other message, so these always have
-    /// room.
+    /// The message is refused if more bytes than this are unsent. Only output and refusable relays have a limit, since the receiver may
+    /// be waiting for any other message.
     #[must_use]
     pub fn queued_bytes_max(&self) -> usize {
         match self {
@@ -265,7 +262,7 @@ impl NodeToWorker {
     }
 }
 
-/// The limit of the unsent bytes before a message between two processes.
+/// The limit of the unsent bytes that may be queued ahead of a message between two processes.
 #[must_use]
 pub fn relay_bytes_max(is_refusable: bool) -> usize {
     if is_refusable {
@@ -302,8 +299,8 @@ pub enum WorkerToWorker {
     },
     /// Drop the task if it has not started; otherwise request its cancellation.
     Cancel(TaskId),
-    /// A task of the receiver is about to end, and tasks that it has submitted are not done. [`WorkerToWorker::Cancel`] reaches them
-    /// here.
+    /// A task of the receiver is about to end, but its children are not done. A [`WorkerToWorker::Cancel`] for the task that goes to
+    /// the sender still reaches the children.
     HasChildren(TaskId),
     /// Run a method of an actor.
     Call(ActorId, Box<RunTask>),
@@ -325,7 +322,7 @@ pub enum WorkerToWorker {
     RestartActor(ActorId, String),
     /// The sender shuts down: end those of these calls that have not started.
     WithdrawCalls(ActorId, Vec<TaskId>),
-    /// The owner requests tasks back that have not started, to run them elsewhere.
+    /// The owner asks for the return of tasks that have not started, to run them elsewhere.
     StealTasks {
         /// The lease under which they were sent.
         lease: LeaseId,
@@ -339,12 +336,12 @@ pub enum WorkerToWorker {
     },
     /// This lease has lent its CPUs for a while, so it may not get them back.
     LongLoan(LeaseId),
-    /// The owner of a probed lease is responsive, so the lease must not expire. It may still encode a task.
+    /// The owner of a probed lease is responsive, so the lease must not expire. The owner may still be encoding a task.
     KeepLease(LeaseId),
-    /// All tasks that the sender has under this lease wait at an `await`, so it can run more of them.
+    /// All tasks that the sender has under this lease wait at an `await`, so the sender can run more tasks.
     WaitingTasks {
         lease: LeaseId,
-        /// Their number. Zero if some continue.
+        /// The number of waiting tasks. Zero if some of the tasks continue.
         count: u32,
     },
     /// The sender has closed these connections. Messages in flight on them are lost.
@@ -356,7 +353,7 @@ pub enum WorkerToWorker {
     /// The sender releases references that the receiver passed to it.
     Release {
         object: ObjectId,
-        /// The number of references. Zero goes the other way: the sender is about to leave a drained node, and offers the object.
+        /// The number of references. Zero is not a release but an offer of the object, from a sender that is leaving a draining node.
         count: u32,
     },
     /// The value or error of a requested object.
@@ -365,7 +362,7 @@ pub enum WorkerToWorker {
     Recover { stored: StoredId, object: ObjectId },
     /// The object as it was computed again, or its error. Nothing if a copy of the object exists.
     Recovered { stored: StoredId, outcome: Result<Option<WireValue>, TaskError> },
-    /// To the process that has lent an object: its owner has ended. Answered by [`WorkerToWorker::Orphan`].
+    /// To the process that has lent an object: the object's owner has ended. Answered by [`WorkerToWorker::Orphan`].
     FetchOrphan(ObjectId),
     /// The value of the object that replaces an orphan, or an error.
     Orphan { id: ObjectId, outcome: WireOutcome },
@@ -380,25 +377,25 @@ pub enum WorkerToWorker {
         number: u64,
         result: QueryResult,
     },
-    /// As [`WorkerToWorker::Cancel`] for a function. If it does not end, its process does.
+    /// As [`WorkerToWorker::Cancel`] for a function. If the function does not end, its process is ended.
     ForceCancel(TaskId),
-    /// As [`WorkerToWorker::Cancel`] for a function, since its caller has left. Its worker has the same executable.
+    /// As [`WorkerToWorker::Cancel`] for a function whose caller has left. A function's worker has the sender's executable.
     CallerLeft(TaskId),
-    /// The host of an actor is about to end, and has not started these calls. They can be sent to the next one.
+    /// The host of an actor is about to end, and has not started these calls. They can be sent to the next host.
     NotStarted(ActorId, Vec<TaskId>),
-    /// Precedes a result that refers to the object. Only for the owner of a function, which has the same executable.
+    /// Precedes a result that refers to the object. Sent only to the owner of a function, since that process has the same executable.
     Bequest(Box<Bequest>),
     /// The reply to the offer of an object: the number of references that the sender has from the receiver. Zero if the sender still
     /// needs the receiver.
     TakenOver { object: ObjectId, count: u32 },
-    /// This function of the receiver has returned no reference, and tasks that it has submitted are not done. They would be lost
-    /// with the sender. `None` follows when all are done. Only for the owner of a function, which has the same executable.
+    /// The named function of the receiver has returned no reference, and its children are not done. They would be lost with the sender.
+    /// `None` follows when all are done. Sent only to the owner of a function, since that process has the same executable.
     UnreturnedChildren(Option<String>),
 }
 
 impl WorkerToWorker {
-    /// Whether the message can be refused if the receiver reads nothing for long: it brings work. Without any other message the
-    /// receiver would wait for ever, or keep an object.
+    /// Whether the message can be refused if the receiver reads nothing for a long time. This holds only for messages that bring work.
+    /// If any other message were lost, the receiver would wait for ever, or keep an object.
     #[must_use]
     pub fn is_refusable(&self) -> bool {
         matches!(self, Self::Run(..) | Self::Call(..))
@@ -423,8 +420,8 @@ impl WorkerToWorker {
 }
 
 impl ReplicaReport {
-    /// The reports of a node travel as the answer to this request of the state API, which no node makes. So releases up to 44262130
-    /// ignore them.
+    /// A node's replica reports travel as the answer to a state API request with this number. No node makes such a request, so releases
+    /// up to 44262130 ignore the reports.
     pub const REQUEST: u64 = u64::MAX;
 
     #[must_use]
@@ -492,7 +489,7 @@ pub enum NodeToNode {
     Object(ObjectMessage),
     Drain(DrainMessage),
     State(StateMessage),
-    /// To a hub: requests the loads of some nodes, after this one in a cyclic order.
+    /// To a hub: requests the loads of some nodes that follow the given node in a cyclic order.
     LoadsAfter(NodeId),
     Loads(Vec<(NodeId, NodeLoad)>),
     /// Through a hub: node `from` cannot reach node `to`.
@@ -500,13 +497,13 @@ pub enum NodeToNode {
         from: NodeId,
         to: NodeId,
     },
-    /// The sender may depend on processes of the receiver, which reports their ends from now on.
+    /// The sender may depend on processes of the receiver. From now on, the receiver reports when its processes end.
     Uses,
     Spread(ExecutableHash, SpreadMessage),
 }
 
 impl NodeToNode {
-    /// Whether it goes to all nodes, or answers such a message. It makes no node depend on a process of the other.
+    /// Whether the message goes to all nodes, or answers such a message. A broadcast does not make one node depend on another's processes.
     #[must_use]
     pub fn is_broadcast(&self) -> bool {
         matches!(

@@ -13,13 +13,13 @@ pub struct NodeLoad {
     pub free: ResourceSet,
     /// Resources of leases for tasks, which the node can recall for a placement group.
     pub recallable: ResourceSet,
-    /// Leases that were requested from it and not granted.
+    /// Leases that were requested from the node and not granted.
     pub waiting: u32,
-    /// Some placed demands that have waited long without any lease: for tasks, and for actors in any bundle of a group.
+    /// Some of the placed demands that have waited long without any lease. They are for tasks, or for actors in any bundle of a group.
     pub unserved: Vec<(super::ProcessId, super::ClassId)>,
-    /// The largest demand for GPUs that fits, since free fractions of several do not add up. `None` if unknown.
+    /// The largest GPU demand that fits. The free fractions of several GPUs cannot be combined. `None` if unknown.
     pub gpus_max: Option<actinic_gcs::Quantity>,
-    /// Tasks behind those leases.
+    /// The number of tasks behind the `waiting` leases.
     pub tasks: u64,
     /// Average duration of a task in microseconds, over the owners that wait for leases; 0 if unknown.
     pub task_us: u64,
@@ -27,9 +27,9 @@ pub struct NodeLoad {
     pub bandwidth: u64,
     /// Running workers.
     pub workers: u32,
-    /// Jobs with workers that fail to start here, with the reason. Schedulers avoid this node for them for a while.
+    /// Jobs with workers that fail to start here, with the reason. For a while, schedulers keep these jobs off this node.
     pub start_failures: BTreeMap<JobId, String>,
-    /// Set while the node is drained: what it still waits for.
+    /// Set while the node is draining: what the drain still waits for.
     #[serde(default)]
     pub draining: Option<Vec<String>>,
     /// The greater number is newer.
@@ -37,14 +37,14 @@ pub struct NodeLoad {
     /// The jobs with leases for tasks, and the resources of these leases.
     #[serde(default)]
     pub holders: Vec<(JobId, super::JobShare, ResourceSet)>,
-    /// The same for actors, bundles and blocked tasks.
+    /// As `holders`, for actors, bundles and blocked tasks.
     #[serde(default)]
     pub pinned: Vec<(JobId, super::JobShare, ResourceSet)>,
     #[serde(default)]
     pub contention: Box<Contention>,
 }
 
-/// What a replica of the control store knows of its own progress, and as the leader of that of the others.
+/// A control store replica's report on its own progress. The leader also reports on the progress of the other replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaReport {
     pub shard: usize,
@@ -61,11 +61,11 @@ pub struct Contention {
     pub lasting: ResourceSet,
     /// The expected maximum life of an actor or a bundle, in milliseconds.
     pub patience_ms: u64,
-    /// The jobs with blocked leases that hold what a higher priority lacks, with that priority.
+    /// The jobs whose blocked leases hold resources that a job of higher priority lacks, each with that higher priority.
     pub inheriting: Vec<(JobId, i32)>,
 }
 
-/// A demand that a local scheduler gives to a global scheduler, because it cannot or should not serve it.
+/// A demand that a local scheduler cannot or should not serve, and therefore passes to a global scheduler.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpilledDemand {
     pub owner: ProcessId,
@@ -81,11 +81,11 @@ pub struct SpilledDemand {
     pub inherited_priority: Option<InheritedPriority>,
 }
 
-/// The priority of a job that lacks resources. Another job inherits it while one of its blocked tasks or actors holds them.
+/// The priority of a job that lacks resources. Another job inherits the priority while its blocked tasks or actors hold those resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct InheritedPriority {
     pub priority: i32,
-    /// The number of further nodes that may pass it on. Without a limit, two nodes could renew it for each other without end.
+    /// The number of further nodes that may pass the priority on. Without a limit, two nodes could renew it for each other for ever.
     pub hops_left: u8,
 }
 
@@ -105,7 +105,7 @@ impl InheritedPriority {
 }
 
 impl SpilledDemand {
-    /// The inherited priority, or else that of its job.
+    /// The inherited priority, or else the priority of the demand's job.
     #[must_use]
     pub fn priority(&self) -> i32 {
         match self.inherited_priority {
@@ -115,7 +115,7 @@ impl SpilledDemand {
     }
 }
 
-/// Between a node that lacks an executable and the node of its driver, which chooses a source.
+/// Between a node that lacks an executable and the driver's node, which chooses a source for the executable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SpreadMessage {
     /// Requests a source. `Ended` follows in any case.
@@ -131,7 +131,7 @@ pub enum SpreadMessage {
 pub enum DrainMessage {
     /// Begins or cancels the drain of the receiver.
     Request(bool),
-    /// Whether the sender is drained. It is repeated for nodes that join.
+    /// Whether the sender is draining. The message is repeated for nodes that join.
     IsDraining(bool),
     /// The reply to [`ObjectMessage::Adopt`](super::objects::ObjectMessage::Adopt).
     Adopted(StoredId, Adoption),
@@ -178,7 +178,8 @@ pub struct ClusterStatus {
 pub struct GcsStatus {
     /// Intended number of replicas of each shard.
     pub wanted: u32,
-    /// By shard: the addresses of voting replicas, and whether they are healthy: their nodes are connected, and they keep up with the leader.
+    /// By shard: the address of each voting replica, and whether it is healthy. A healthy replica's node is connected, and the replica
+    /// keeps up with the leader.
     pub shards: Vec<Vec<(String, bool)>>,
     /// Whether the control store would survive the loss of any one node.
     pub survives_a_node: bool,

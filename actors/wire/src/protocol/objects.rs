@@ -1,6 +1,6 @@
 //! Messages about large objects, which stay in object stores while a [`Locator`] travels.
 //!
-//! Invariant: a locator from another process is checked before use; it is refused if its parts exceed its size.
+//! Invariant: a locator from another process is checked before use; it is refused if the value's parts exceed the value's size.
 
 use std::path::PathBuf;
 
@@ -46,7 +46,7 @@ pub enum ObjectRequest {
     Seal(StoredId),
     /// The reservation is not needed.
     Abort(StoredId),
-    /// Brings the object into memory on this node, or into reach by a shared mapping, and pins it there; answered by
+    /// Brings the object into this node's memory, or makes it readable through a shared mapping, and pins it. Answered by
     /// [`ObjectUpdate::Pinned`].
     Pin {
         /// Repeated in the answer.
@@ -55,7 +55,7 @@ pub enum ObjectRequest {
         owner: ProcessId,
         bytes: u64,
         /// The object is an argument of a task that has not started, see [`ObjectRequest::Gather`]. A running task does not wait
-        /// for the arguments of others.
+        /// for the arguments of other tasks.
         #[serde(default)]
         is_argument: bool,
     },
@@ -103,7 +103,7 @@ pub enum ObjectMessage {
     },
     /// Ends a shared mapping.
     Return { stored: StoredId, loan: SharedMapping },
-    /// The owner, or a node that is drained, requests the receiver to keep a copy. A node repeats it until the copy is complete.
+    /// The owner, or a draining node, asks the receiver to keep a copy. A node repeats the request until the copy is complete.
     Adopt { stored: StoredId, owner: ProcessId, bytes: u64 },
 }
 
@@ -145,7 +145,7 @@ pub enum ObjectUpdate {
         /// Nodes on the same machine. Their copies can be read through a shared mapping.
         near: Vec<NodeId>,
     },
-    /// A node has ended: unmap the memory of other nodes as soon as it is not read.
+    /// A node has ended: unmap the memory of other nodes as soon as that memory is no longer being read.
     Unmap,
     /// To the owner: a node has a complete copy.
     Copied { stored: StoredId, at: NodeId },
@@ -168,7 +168,7 @@ pub struct SegmentLocation {
     pub segment: String,
     /// In bytes.
     pub offset: u64,
-    /// The file that has the object instead of the segment.
+    /// The file that contains the object, if the object is not in the segment.
     #[serde(default)]
     pub file: Option<PathBuf>,
     /// Set if the memory belongs to another node: the file that the process locks while it maps the segment

@@ -1,6 +1,6 @@
 //! Messages that place a group's bundles on several nodes by two-phase commit.
 //!
-//! The global scheduler of the node on which the group was created decides (`placement_groups`).
+//! The placement is decided by the global scheduler of the node on which the group was created (`placement_groups`).
 //! The local scheduler of each node reserves the resources.
 //!
 //! ```text
@@ -13,13 +13,13 @@
 //!     │                  │  Where ───────────────────────────► all nodes, which route demands for bundles
 //! ```
 //!
-//! The bundles of a drained node are placed in the same way. That node then gets their `Release`.
+//! The bundles of a draining node are placed again in the same way. The draining node then gets a `Release` for them.
 //!
 //! Invariants:
 //! - A group is placed only when all its nodes have reserved their bundles in the same round.
 //! - Bundles that were prepared and not committed within a time limit are released.
-//! - If the node that decides is lost, its groups are removed on all nodes. A detached group keeps its bundles, and another
-//!   node takes it over by its [`GroupHome`].
+//! - If the deciding node is lost, its groups are removed on all nodes. A detached group is the exception: it keeps its bundles,
+//!   and another node takes the group over through its [`GroupHome`].
 
 use actinic_actors_base::placement::GroupRequest;
 use actinic_gcs::{JobId, NodeId, PlacementGroupId, ResourceSet};
@@ -60,7 +60,7 @@ pub struct Site {
     pub is_detached: bool,
 }
 
-/// The row of a detached group in the cluster's own key-values. It lasts until the group is removed.
+/// The row of a detached group in the cluster's own key-value table. The row lasts until the group is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupHome {
     /// The node that places the group.
@@ -83,7 +83,7 @@ impl GroupHome {
     }
 }
 
-/// The chances of a waiting group, from the reports of all nodes that it needs.
+/// The prospects of a waiting group, combined from the reports of all nodes that the group needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outlook {
     pub obstacle: Option<Obstacle>,
@@ -91,7 +91,7 @@ pub struct Outlook {
     pub patience_ms: u64,
 }
 
-/// Where lasting work keeps a group waiting, as seen from the node that gets the notice.
+/// Where long-running work keeps a group waiting, as seen from the node that gets the notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
     /// On this node, and perhaps on others.

@@ -8,40 +8,40 @@ use super::{waits, ProcessId};
 /// A query to the owner of objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Query {
-    /// A barrier: the answer follows all existing values that were requested before.
+    /// A barrier: the answer is sent after all values that were requested earlier and already exist.
     Ready,
     /// Why an object does not exist yet.
     Explain(ObjectId),
     /// Cancels the task that creates an object, and its child tasks.
     Cancel(ObjectId),
-    /// Requests a reference to an actor of the receiver, if a handle to it exists.
+    /// Requests a reference to an actor of the receiver, if a handle to the actor exists.
     HoldActor {
         actor: ActorId,
         /// Whether the sender has sent a handle to another process.
         has_lent: bool,
     },
-    /// Requests a reference to an actor of the receiver, if it lives. Pending calls are enough.
+    /// Requests a reference to an actor of the receiver, if the actor lives. Pending calls keep it alive, even without a handle.
     FindActor(ActorId),
-    /// What the process still does for a job, with the step that the drain of its driver has reached.
+    /// What the process still does for a job. The second field is the step that the drain of the job's driver has reached.
     Work(JobId, Option<DrainStep>),
     /// To the host of an actor: whether the actor has ended there, or will.
     HasEnded(ActorId),
-    /// As [`Query::Cancel`], in another mode than its `Settle`.
+    /// As [`Query::Cancel`], which always uses the mode `Settle`, but with the given mode.
     CancelAs(ObjectId, CancelMode),
-    /// What a task or object waits for within the receiver. Only for a process with a [`WorkReport`] that names any process.
+    /// What a task or object waits for within the receiver. Sent only to a process whose [`WorkReport`] names at least one process.
     Waits(waits::Awaited),
-    /// The driver returns. Its worker delivers the calls to actors and entities that outlive the job, and reports what is left.
+    /// The driver returns. The receiving worker delivers its calls to actors and entities that outlive the job, and reports what is left.
     LastCalls,
 }
 
 /// What a cancel does to a task that runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CancelMode {
-    /// It is interrupted, and what it returns is its result.
+    /// The task is interrupted, and what it returns is its result.
     Interrupt,
-    /// Also, the result of a function is `Cancelled` at once. The answer of a method tells what it has done to its actor.
+    /// As `Interrupt`, but a function's result is `Cancelled` at once. A method still answers, which shows its effect on the actor.
     Settle,
-    /// Also, a function that does not end loses its process, and the result of a method is `Cancelled`.
+    /// As `Settle`, but a function that does not end loses its process, and the result of a method is `Cancelled` too.
     Force,
 }
 
@@ -50,7 +50,7 @@ pub enum CancelMode {
 pub enum DrainStep {
     /// Repeating timers and reminders stop, and subscriptions end.
     StopSources,
-    /// Idle entities are passivated, while all hosts still take the messages of their hooks.
+    /// Idle entities are passivated, while all hosts still accept the messages that the entities' hooks send.
     Passivate,
 }
 
@@ -59,10 +59,10 @@ pub enum DrainStep {
 pub struct WorkReport {
     /// Whether a task or call has not ended.
     pub is_busy: bool,
-    /// The number of tasks and calls that it has submitted.
+    /// The number of tasks and calls that the process has submitted.
     pub submitted: u64,
-    /// The other processes that it knows, including the one that asks. A process of another job names only itself. A build of
-    /// another job that may lack [`Query::Waits`] names none.
+    /// The other processes known to this process, including the one that asks. A process of another job names only itself. If that
+    /// process's build may lack [`Query::Waits`], the list is empty.
     pub known: Vec<ProcessId>,
 }
 
@@ -83,7 +83,7 @@ impl TaskCount {
     }
 }
 
-/// The work of one process that the end of its job drops.
+/// The work of one process that is dropped when its job ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeftWork {
     /// The unanswered calls to actors and entities that outlive the job.
@@ -101,7 +101,7 @@ pub enum QueryResult {
     Explained(String),
     /// Whether there was a task to cancel.
     Cancelled(bool),
-    /// The reference that counts the actor's handles, which the receiver must release. None if the actor has no handle.
+    /// The reference that counts the actor's handles. The receiver must release this reference. `None` if the actor has no handle.
     HeldActor(Option<ObjectId>),
     Work(WorkReport),
     HasEnded(bool),

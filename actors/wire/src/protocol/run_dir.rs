@@ -1,12 +1,12 @@
 //! The run directory: a private folder of the user in which the nodes of a machine publish their descriptors and sockets.
 //!
-//! Each node has a folder in it, and holds a lock on a file there until its process ends. Each search removes the folders of dead
-//! nodes, which it recognizes by their free locks.
+//! Each node has a folder in the run directory, and holds a lock on a file in that folder until its process ends. Each search for
+//! nodes removes the folders of dead nodes, which are recognized by their free locks.
 //!
 //! Invariants:
 //!
 //! - Only the user can read the run directory (mode 0700).
-//! - The lock of a living node's folder is held from the moment at which the folder has its name.
+//! - A living node holds the lock of its folder from the moment the folder gets its final name.
 
 use std::{
     ffi::OsString,
@@ -123,7 +123,7 @@ pub fn private_folder(path: &Path, setting: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// The names of the nodes' folders begin with this. No search looks at others.
+/// The names of the nodes' folders begin with this. A search ignores all other entries.
 const NODE_PREFIX: &str = "node-";
 
 impl NodeRunDir {
@@ -137,7 +137,7 @@ impl NodeRunDir {
         Self::make_in(&run, node)
     }
 
-    /// The folder gets its name when its lock is held, so that no search takes it for that of a dead node.
+    /// The folder gets its final name only when its lock is held, so that no search mistakes it for a dead node's folder.
     fn make_in(run: &Path, node: NodeId) -> io::Result<Self> {
         let draft = run.join(format!("draft-{}", std::process::id()));
         let path = run.join(format!("{NODE_PREFIX}{}", node.short()));
@@ -191,10 +191,10 @@ impl NodeRunDir {
 
     /// Removes the folder, so that no process finds the node any more.
     pub fn remove(&self) {
-        // With a process id and without its descriptor, the node would count as starting.
+        // Clear the process id first: a folder with a process id and no descriptor counts as a starting node.
         let _ = self._lock.set_len(0);
         for _ in 0..REMOVALS_MAX {
-            // Another process can create a file between the deletion of the contents and that of the folder.
+            // Another process can create a file after the contents are deleted and before the folder is removed.
             match fs::remove_dir_all(&self.path) {
                 Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {}
                 _ => return,
@@ -292,7 +292,7 @@ fn has_node_of(nodes: &[Found], address: &str) -> bool {
     nodes.iter().any(|found| found.card.is_of(address))
 }
 
-/// Replaces the host names in a list of addresses by their IP addresses. Those that cannot be resolved are left out.
+/// Replaces the host names in a list of addresses by their IP addresses. Names that cannot be resolved are left out.
 fn resolve(addresses: &str) -> String {
     let mut resolved = Vec::new();
     for address in addresses.split(',') {

@@ -1,14 +1,15 @@
-//! The context that calls and messages carry: that of a distributed trace, and the [`Surroundings`] of a function.
+//! The context that calls and messages carry: the context of a distributed trace, and the [`Surroundings`] of a function.
 //!
-//! A [`RunTask`] carries state and baggage as its payload, which earlier builds of this protocol ignore. So a call with either cannot
-//! be a direct call of an entity, which needs the payload.
+//! A [`RunTask`] carries the trace's state and baggage in its payload, which earlier builds of this protocol ignore. A direct call of
+//! an entity needs the payload for itself, so a call with state or baggage cannot be direct.
 
 use actinic_actors_base::options::GroupContext;
 use serde::{Deserialize, Serialize};
 
 use super::{RunTask, TraceParent};
 
-/// The span in which a call was made, and the values that travel with it. Stored messages contain it, so its names never change.
+/// The span in which a call was made, and the values that travel with the call. Stored messages contain this type, so its field names
+/// never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TraceContext {
@@ -37,9 +38,9 @@ impl TraceContext {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Surroundings {
     pub group: Option<GroupContext>,
-    /// Whether it is an ordinary task without retries.
+    /// Whether the function runs as an ordinary task without retries.
     pub runs_once: bool,
-    /// Its CPUs, rounded up, if there are several.
+    /// The function's CPUs, rounded up, if it has more than one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpus: Option<u32>,
 }
@@ -55,7 +56,7 @@ struct Carried {
 
 impl RunTask {
     fn carried(&self) -> Carried {
-        // The payload of a direct call begins with the high byte of a counter, which is no array.
+        // A direct call's payload does not decode as `Carried`: it begins with the high byte of a counter, which never marks an array.
         rmp_serde::from_slice(&self.payload).unwrap_or_default()
     }
 

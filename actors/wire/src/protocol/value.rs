@@ -28,7 +28,7 @@ pub struct WireActor {
     pub max_pending_calls: usize,
     /// The number of calls that can run at once.
     pub max_concurrency: usize,
-    /// What happens to a call beyond that bound.
+    /// What happens to a call beyond `max_pending_calls`.
     pub overflow: OverflowPolicy,
     /// How often a call is retried after the loss of its actor.
     pub max_task_retries: u32,
@@ -52,10 +52,10 @@ impl WireRef {
     }
 }
 
-/// Identifies an object among those that another run of its creator has created. Their ids differ.
+/// Identifies the same object across several runs of its creator, although the object's id differs in each run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Fingerprint {
-    /// The upper half of a hash of the task's function and arguments, or of the value of `put`.
+    /// The upper half of a hash. The hash covers the task's function and arguments, or the value that was passed to `put`.
     pub function: u32,
     /// The lower half. Zero if the hash is unknown.
     pub arguments: u32,
@@ -126,7 +126,7 @@ pub struct Bequest {
     pub returned_by: TaskId,
     /// `None` if the object is not ready.
     pub value: Option<WireOutcome>,
-    /// The unfinished task of the object. It is sent with the last one of its results.
+    /// The unfinished task that creates the object. If the task has several results, it is sent with the last of them.
     pub call: Option<BequeathedCall>,
 }
 

@@ -24,7 +24,7 @@ pub enum Hindrance {
     Mailbox,
     Get,
     Await,
-    /// As `Mailbox`, while a call on `&mut self` waits for an `async` one on `&self`.
+    /// As `Mailbox`, while a call on `&mut self` waits for an `async` call on `&self`.
     AsyncRead,
 }
 

@@ -1,4 +1,4 @@
-//! The amount of work behind a demand and the locations of its inputs. Schedulers compare nodes by it.
+//! The amount of work behind a demand, and the locations of its inputs. Schedulers use both to compare nodes.
 //!
 //! All numbers are estimates, replaced with each new demand. A demand lists at most [`INPUT_NODES_MAX`] nodes.
 
@@ -51,7 +51,7 @@ impl InputBytes {
         }
     }
 
-    /// Input bytes on the selected nodes. An object on several of them is counted more than once, up to the total.
+    /// Input bytes on the selected nodes. An object on several of these nodes counts more than once, but the sum is capped at the total.
     #[must_use]
     pub fn at_any(&self, of: impl Fn(NodeId) -> bool) -> u64 {
         let mut sum = 0_u64;
@@ -63,7 +63,7 @@ impl InputBytes {
         sum.min(self.total)
     }
 
-    /// The node with more than half of the input bytes, if these are at least [`HOME_BYTES_MIN`]. Tasks with equal demands and
+    /// The node with more than half of the input bytes, if it has at least [`HOME_BYTES_MIN`] of them. Tasks with equal demands and
     /// different home nodes belong to different scheduling classes.
     #[must_use]
     pub fn home(&self) -> Option<NodeId> {

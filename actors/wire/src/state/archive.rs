@@ -1,15 +1,16 @@
-//! The files in which the history of a cluster outlives it.
+//! The files that keep the history of a cluster after the cluster has ended.
 //!
 //! | file in the folder of a cluster | contents |
 //! |---|---|
-//! | `NODE.batches`, `NODE.batches.old` | the [`Batch`]es of a node, each after its length; the first one of a file has the sums so far |
-//! | `NODE.logs`, `NODE.logs.old` | the same for its output, so that a flood of lines displaces no task event |
-//! | `NODE.tables` | the [`GcsRows`], when a job of that node has last started or ended, or when the node has ended |
+//! | `NODE.batches`, `NODE.batches.old` | the [`Batch`]es of a node, each after its length; a file's first batch has the sums so far |
+//! | `NODE.logs`, `NODE.logs.old` | the same for the node's output, so that a flood of lines displaces no task event |
+//! | `NODE.tables` | the [`GcsRows`] as of the last start or end of a job of that node, or as of the node's end |
 //! | `NODE.sID` | a [submission](submissions) that has ended on that node |
 //!
 //! Invariants:
 //! - Only the user can read the files.
-//! - A node needs at most four files of [`FILE_BYTES_MAX`] and one batch, besides its submissions. Of the folders of ended clusters, the newest [`ENDED_MAX`] remain.
+//! - Apart from its submissions, a node needs at most four files. Each file exceeds [`FILE_BYTES_MAX`] by one batch at most.
+//! - Of the folders of ended clusters, the newest [`ENDED_MAX`] remain.
 //! - A file is read up to its first cut or damaged batch. Each report has a warning for each file with an unreadable part.
 //! - A folder of a newer format is not read, written or removed.
 
@@ -40,7 +41,7 @@ const FORMAT: FormatVersion = FormatVersion(1);
 /// The name of a cluster's folder begins with this.
 const PREFIX: &str = "history-";
 
-/// A file of batches, and the one before it.
+/// A file of batches, and its predecessor with the ending `.old`.
 struct BatchFile {
     path: PathBuf,
     file: File,
@@ -87,7 +88,7 @@ impl BatchFile {
     }
 }
 
-/// Writes the files of one node. It holds a lock on the current ones.
+/// Writes the files of one node. It holds a lock on the current files.
 pub struct ArchiveWriter {
     tasks: BatchFile,
     logs: BatchFile,
@@ -97,7 +98,7 @@ impl ArchiveWriter {
     /// Creates the files of a node below `root`. An embedded runtime is its own `cluster`.
     ///
     /// # Errors
-    /// That of the system.
+    /// An I/O error.
     pub fn create(root: &Path, cluster: NodeId, node: NodeId) -> io::Result<Self> {
         let ended =
             archives(root).into_iter().filter(|folder| !is_written(folder) && FORMAT.check_folder(folder).is_ok());
@@ -113,10 +114,10 @@ impl ArchiveWriter {
         Ok(Self { tasks, logs })
     }
 
-    /// Appends a batch that `history` does not contain yet. It has either output or anything else.
+    /// Appends a batch that `history` does not contain yet. A batch with output must contain nothing else.
     ///
     /// # Errors
-    /// That of the system.
+    /// An I/O error.
     pub fn append(&mut self, batch: &Batch, history: &History) -> io::Result<()> {
         if batch.logs.is_empty() {
             let totals = || Batch { dropped_logs: 0, ..history.totals() };
@@ -130,7 +131,7 @@ impl ArchiveWriter {
     /// Replaces the rows of the control store.
     ///
     /// # Errors
-    /// That of the system.
+    /// An I/O error.
     pub fn save(&self, rows: &GcsRows) -> io::Result<()> {
         let draft = self.tasks.path.with_extension("draft");
         let _ = fs::remove_file(&draft);
@@ -188,7 +189,7 @@ impl Archive {
     /// Reads the folder of a cluster, or the newest such folder in `path`.
     ///
     /// # Errors
-    /// That of the system, or `NotFound` if there is no history. A newer format is an error too.
+    /// An I/O error, or `NotFound` if there is no history. A newer format is an error too.
     pub fn open(path: &Path) -> io::Result<Self> {
         let folder = archives(path).into_iter().next().unwrap_or_else(|| path.to_owned());
         FORMAT.check_folder(&folder)?;
@@ -218,7 +219,7 @@ fn unreadable(path: &Path, error: &io::Error) -> String {
     format!("{} cannot be read to its end: {error}", path.display())
 }
 
-/// The rows in the first of these files that can be read. Each file before it gets a warning.
+/// The rows in the first readable file of `paths`. Each unreadable file before that one gets a warning.
 fn read_first_tables(paths: &[PathBuf], warnings: &mut Vec<String>) -> GcsRows {
     for path in paths {
         match read_tables(path) {
@@ -264,7 +265,7 @@ fn read_node(path: &Path, warnings: &mut Vec<String>) -> io::Result<History> {
             history.add(Batch { tasks, logs, events, ..Batch::default() });
         }
         let mut current = read_batches(&path, warnings)?;
-        // The rows of the previous file count as dropped in the first batch of the current one.
+        // The first batch of the current file counts the rows of the previous file as dropped, although they were just read.
         if let Some(first) = current.first_mut() {
             first.dropped_tasks = first.dropped_tasks.saturating_sub(previous_tasks);
             first.dropped_logs = first.dropped_logs.saturating_sub(previous_logs);

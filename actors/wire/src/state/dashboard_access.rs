@@ -3,8 +3,8 @@
 //! | credential | valid | made by |
 //! |---|---|---|
 //! | token | as long as the cluster's token | any process with that token |
-//! | token to submit | the same; only it may run programs | the same |
-//! | login code | once, at one server, for ten minutes | that server; for that of a node, any process of its user |
+//! | token to submit | as long as the cluster's token; the only credential that may run programs | any process with that token |
+//! | login code | once, at one server, for ten minutes | that server; for a node's server, any process of the node's user |
 //! | session | for twelve hours, at that server, until a logout | that server, for a login code |
 //!
 //! All are HMAC-SHA-256 tags (RFC 2104), and travel in the header `Authorization`. There is no cookie, since browsers send cookies to
@@ -74,7 +74,7 @@ impl Keys {
         if has_expired {
             return None;
         }
-        // Tags of both texts are compared, so the time reveals nothing about the expected one.
+        // The tags of the two texts are compared, not the texts, so the duration reveals nothing about the expected text.
         let received = hmac::sign(&self.0, credential.as_bytes());
         for permission in [Permission::Read, Permission::Full] {
             let expected = self.sign(purpose, permission, expires_at_us);
@@ -147,7 +147,7 @@ impl Authenticator {
     }
 }
 
-/// Whether the header `Host` names this server. A name that an attacker resolves to this machine (DNS rebinding) does not.
+/// Whether the header `Host` names this server. A name that an attacker resolves to this machine (DNS rebinding) is rejected.
 pub fn is_own_host(host: &str, names: &[String]) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.parse::<u16>().is_ok() => name,

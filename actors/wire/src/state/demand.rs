@@ -6,18 +6,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::ClassSpec;
 
-/// The room of one node, and what its processes wait for.
+/// The free resources of one node, and what its processes wait for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeDemand {
     pub spec: NodeSpec,
     pub free: ResourceSet,
     pub is_draining: bool,
-    /// Whether it has a lease, a bundle, a driver or a submission.
+    /// Whether the node has a lease, a bundle, a driver or a submission.
     pub is_busy: bool,
     /// The missing leases of tasks and actors that any suitable node could grant, and queued submissions.
     pub waiting: Vec<(ClassSpec, u32)>,
     pub groups: Vec<WaitingGroup>,
-    /// Leases for placed demands that wait for a worker here. Their owners do not know of them yet.
+    /// Leases for placed demands that wait for a worker here. The owners have not been told of these leases yet.
     pub starting: Vec<(ClassSpec, u32)>,
 }
 
@@ -31,7 +31,7 @@ pub struct WaitingGroup {
 }
 
 impl NodeDemand {
-    /// The sum of all that waits.
+    /// The total resources that the waiting leases and bundles need.
     #[must_use]
     pub fn total(&self) -> ResourceSet {
         let mut total = ResourceSet::new();
@@ -48,7 +48,7 @@ impl NodeDemand {
     }
 }
 
-/// Takes the starting leases off the waiting ones, since they have their resources.
+/// Subtracts the starting leases from the waiting leases, since a starting lease already has its resources.
 pub fn settle(nodes: &mut [NodeDemand]) {
     let mut starting = Vec::new();
     for node in nodes.iter_mut() {

@@ -2,9 +2,9 @@
 //!
 //! Invariant: each part has a bound. The oldest records make room for new ones.
 //!
-//! Each process records a burst of 10,000 events, then 2,500 each second. Failures have a further 1,000, and 250 each second. Inline
-//! calls outside of tasks get a tenth of the budget. A process that is killed loses the last half second, and its unfinished tasks. At
-//! an orderly end of a job, these count as cancelled.
+//! Each process records a burst of 10,000 events, then 2,500 each second. Failures have an extra budget of 1,000, then 250 each second.
+//! Inline calls outside of tasks get a tenth of the budget. If a process is killed, the records of its last half second and of its
+//! unfinished tasks are lost. When a job ends in an orderly way, its unfinished tasks count as cancelled.
 
 use std::collections::VecDeque;
 
@@ -108,7 +108,7 @@ impl History {
         }
     }
 
-    /// The sums of all batches, as one batch without rows. So all rows count as dropped in it.
+    /// The sums of all batches, as one batch without rows. That batch counts all rows as dropped.
     #[must_use]
     pub fn totals(&self) -> Batch {
         Batch {
@@ -120,7 +120,7 @@ impl History {
         }
     }
 
-    /// All except the metrics, in batches that fit into a frame.
+    /// The whole history except the metrics, in batches that each fit into a frame.
     #[must_use]
     pub fn into_batches(mut self) -> Vec<Batch> {
         const ROWS_MAX: usize = 256;
@@ -141,7 +141,7 @@ impl History {
         batches
     }
 
-    /// The counters of `node`. They have its label, since a sum over nodes would fall when one is lost.
+    /// The counters of `node`. They carry the node as a label, since a sum over all nodes would decrease when a node is lost.
     #[must_use]
     pub fn counters(&self, node: NodeId) -> Vec<(Series, Sample)> {
         let mut functions = SortedMap::new();

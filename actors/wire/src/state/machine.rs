@@ -17,7 +17,7 @@ use crate::state::metrics::{Sample, Series};
 
 /// The kernel counts in ticks, so a shorter time gives no useful load.
 pub const LOAD_TIME_MIN: Duration = Duration::from_millis(500);
-/// The mean of a longer time is not the present load.
+/// A mean over a longer time than this does not show the present load.
 const LOAD_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// The CPUs that this process may use, and the time that all processes have spent on them.
@@ -48,7 +48,7 @@ impl LoadMeter {
 
 static LOAD: Mutex<Option<LoadMeter>> = Mutex::new(None);
 
-/// The metrics `actinic_machine_*`, without those that cannot be measured. The disk is that of `spill_folder`.
+/// The metrics `actinic_machine_*`, without those that cannot be measured. The disk is the one that contains `spill_folder`.
 #[must_use]
 pub fn metrics(node: NodeId, spill_folder: &Path) -> Vec<(Series, Sample)> {
     let mut all = Vec::new();
@@ -79,7 +79,7 @@ pub fn metrics(node: NodeId, spill_folder: &Path) -> Vec<(Series, Sample)> {
     all
 }
 
-/// Those of the cgroup with the lowest quota, or else the CPUs of the affinity mask.
+/// The CPUs of the cgroup with the lowest quota, or else the CPUs of the affinity mask.
 fn processors(root: &Path) -> Option<Processors> {
     let mut lowest = allowed_processors(root);
     for quota in quotas(root) {
@@ -95,7 +95,7 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
-/// The text after `name` in the line that begins with it.
+/// The rest of the line that begins with `name`.
 fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
 }

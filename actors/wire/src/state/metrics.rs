@@ -1,6 +1,6 @@
 //! The metrics that user code defines: one table for the process.
 //!
-//! A process sends the increments of its counters and histograms to its node, so they outlive it. Gauges are read on request.
+//! A process sends the increments of its counters and histograms to its node, so they outlive the process. Gauges are read on request.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -49,7 +49,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Adds a multiple of another sample. One with another type or other bounds is ignored.
+    /// Adds a multiple of another sample. A sample with another type or other bounds is ignored.
     pub fn add(&mut self, other: &Self, factor: f64) {
         let own_bounds = self.buckets.iter().map(|(bound, _)| *bound);
         let other_bounds = other.buckets.iter().map(|(bound, _)| *bound);

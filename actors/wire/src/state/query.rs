@@ -18,13 +18,13 @@ pub const LIMIT_MAX: usize = 10_000;
 ///
 /// | filter | holds if the column |
 /// |---|---|
-/// | `state=failed`, `state=waiting\|queued` | has one of the values, in any case |
+/// | `state=failed`, `state=waiting\|queued` | has one of the values, ignoring case |
 /// | `id=3fa9`, `name=square` | is an id with this beginning, or a path with this end (`app::square`) |
 /// | `actor!=null` | has none of the values |
 /// | `duration_us>1000`, also `<`, `<=`, `>=` | is greater |
-/// | `detail~timeout` | contains the text, in any case |
+/// | `detail~timeout` | contains the text, ignoring case |
 ///
-/// `=` holds for a list if it holds for an item, and for a map if it holds for an entry `key=value`: `labels=zone=a`.
+/// For a list, `=` holds if any item matches. For a map, it holds if any entry, written as `key=value`, matches: `labels=zone=a`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[must_use]
 pub struct StateQuery {
@@ -32,7 +32,7 @@ pub struct StateQuery {
     sort: Option<String>,
     limit: usize,
     cursor: Option<String>,
-    /// The time of the first page. Durations of running tasks and jobs end there, so their order stays the same.
+    /// The time of the first page. Durations of running tasks and jobs are measured up to this time, so their order stays the same.
     at_us: Option<u64>,
 }
 
@@ -60,7 +60,7 @@ impl StateQuery {
         self
     }
 
-    /// The number of rows in a page: from 1 to 10,000. Other values are moved into this range.
+    /// The number of rows in a page: from 1 to 10,000. Other values are clamped to this range.
     pub fn limit(mut self, rows: usize) -> Self {
         self.limit = rows;
         self
@@ -135,7 +135,7 @@ pub enum QueryError {
     /// A number is compared with a text.
     #[error("the filter '{0}' needs a number")]
     NoNumber(String),
-    /// The column has a fixed set of values, and this is none of them.
+    /// The column has a fixed set of values, and the filter's value is not among them.
     #[error("the filter '{filter}' can never hold; the values are: {known}")]
     NoSuchValue {
         /// The filter.
@@ -231,7 +231,7 @@ impl Condition {
                 alternatives.collect::<Result<_, _>>()?
             }
         };
-        // The description of a column with fixed values begins with them.
+        // If a column has a fixed set of values, its description begins with those values.
         let known = columns[column].doc;
         let has_fixed_values = known.bytes().take(3).all(|letter| letter.is_ascii_uppercase());
         let is_equality = matches!(operator, Operator::Equal | Operator::Unequal);
@@ -389,7 +389,7 @@ impl QueryPlan {
     }
 }
 
-/// Makes a page of any number of rows, with memory for twice its size.
+/// Selects one page from any number of rows. It holds about twice the page's number of rows in memory at most.
 pub struct Selection<R> {
     plan: QueryPlan,
     best: Vec<(Position, R)>,

@@ -28,12 +28,12 @@ use crate::{
 pub enum Want {
     /// Nodes, processes, jobs, counts of tasks, replicas and metrics.
     Usage,
-    /// The same, and all actors.
+    /// As `Usage`, plus all actors.
     Actors,
     Tasks(StateQuery),
     Objects(StateQuery),
     Entities(StateQuery),
-    /// With the last line of each node that the tool already has.
+    /// The map has, for each node, the number of the last line that the tool already has.
     Logs(StateQuery, BTreeMap<NodeId, u64>),
     CancelTask(TaskId),
     KillActor(ActorId),
@@ -44,7 +44,8 @@ pub enum Want {
     /// What waits for resources. Only nodes answer.
     Demand,
     ForceCancelTask(TaskId),
-    /// From a driver to its own node: the outcome of its job, unless a later one follows. Releases up to 44262130 refuse it.
+    /// From a driver to its own node: the outcome of its job. A later request can replace the outcome. Releases up to 44262130 refuse
+    /// this request.
     JobOutcome(JobId, actinic_gcs::spec::JobOutcome),
 }
 
@@ -96,7 +97,7 @@ pub struct NodeUsage {
     pub free: ResourceSet,
     pub store: ObjectFigures,
     pub is_draining: bool,
-    /// What its drain and its demands wait for.
+    /// What the node's drain and its demands wait for.
     pub waiting: Vec<String>,
     /// Only for [`Want::Demand`], since programs of release a10b2ba6 refuse further fields.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -110,7 +111,7 @@ pub struct ActorUsage {
     pub worker: ProcessId,
     pub waiting: u64,
     pub running: u64,
-    /// Whether the arguments of its constructor are ready.
+    /// Whether the arguments of the actor's constructor are ready.
     pub has_arguments: bool,
     pub constructor_failure: Option<String>,
 }
@@ -140,7 +141,7 @@ pub struct Report {
     pub warnings: Vec<String>,
 }
 
-/// An attempt can advance between two reports. Removes the rows for which `other` has a later state.
+/// Removes the rows of `page` for which `other` has a later state, since an attempt can advance between two reports.
 fn drop_outdated(page: &mut RowPage<TaskRow>, other: &RowPage<TaskRow>) {
     let other_states: SortedMap<_, _> = other.rows.iter().map(|row| ((row.id, row.attempt), row.state as u8)).collect();
     let before = page.rows.len();

@@ -4,21 +4,21 @@
 //!
 //! # What the rows omit
 //!
-//! - Plain Actix actors are listed with the class `ActixActor`, and their messages are not. On a cluster, in-process actors are not
-//!   listed.
+//! - Plain Actix actors are listed with the class `ActixActor`, but their messages are not listed. On a cluster, in-process actors are
+//!   not listed.
 //! - An embedded runtime has no workers, so it has no `logs`. Its `events` have only the latest restart of an actor, without the cause.
 //! - On a cluster, each call to an entity also counts as one `EntityHost.call`. A few of these count as failed when hosts start, move
 //!   or end.
 //! - Only a runtime of the service lists `messages`, `reminders` and `runs`, in `rt.state()` and its own dashboard. It reads up to
-//!   10,000 of each, failed messages first.
+//!   10,000 rows of each kind, failed messages first.
 //! - Entities are not listed as actors. Their calls are counted.
-//! - On a cluster, a synchronous call that runs on after the kill of its actor counts as failed for its caller, and as running until it
-//!   returns.
-//! - On a cluster, `waiting` of an actor counts the calls that have reached its process. `tasks` also has those that wait at a caller.
-//! - The lines of an actor are found by its class and name. Unnamed actors of one class in one worker share them.
-//! - A constructor that has not started is not counted, and on a cluster it is not listed. Its actor is.
+//! - On a cluster, a synchronous call can keep running after its actor is killed. It then counts as failed for its caller, and as
+//!   running until it returns.
+//! - On a cluster, an actor's `waiting` counts the calls that have reached its process. `tasks` also lists calls that wait at a caller.
+//! - An actor's log lines are found by its class and name. So unnamed actors of one class in one worker share their lines.
+//! - A constructor that has not started is not counted, and on a cluster it is not listed. Its actor is listed.
 //! - Attempts and output of a detached actor are listed under the job that has created it. Its calls are counted for their callers.
-//! - Each request reaches every process, and scans its unfinished tasks. The dashboard asks less often if that takes long.
+//! - Each request reaches every process, and scans that process's unfinished tasks. The dashboard polls less often if a request is slow.
 
 use std::{borrow::Cow, collections::BTreeMap};
 

@@ -16,7 +16,7 @@ pub enum SubmissionState {
     Succeeded,
     Failed,
     Stopped,
-    /// Its node was lost, and it has no retry left.
+    /// The submission's node was lost, and no retry is left.
     Lost,
 }
 
@@ -39,7 +39,7 @@ pub struct Submission {
     pub exit_code: Option<u8>,
     pub started_at_us: Option<u64>,
     pub ended_at_us: Option<u64>,
-    /// The stored size of its log, once it has ended.
+    /// The stored size of the log, once the submission has ended.
     pub log_bytes: u64,
     pub detail: Option<String>,
 }
@@ -47,14 +47,14 @@ pub struct Submission {
 /// The part of a record that never changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubmissionSpec {
-    /// For display. The package has the words and the variables.
+    /// For display. The actual arguments and environment variables are in the package.
     pub command: String,
     pub package: ExecutableHash,
-    /// The only node for a program that was not uploaded.
+    /// For a program that was not uploaded: the only node that can run it.
     pub home: Option<NodeId>,
-    /// The nodes that may run it. Without a condition, those with a replica of the control store.
+    /// The nodes that may run the program. Without a condition, these are the nodes with a replica of the control store.
     pub labels: LabelSelector,
-    /// The id of its cluster. A restored one has another id, and lacks the package.
+    /// The id of the submission's cluster. A restored cluster has another id, and lacks the package.
     pub cluster: NodeId,
     pub submitted_at_us: u64,
 }
@@ -66,7 +66,7 @@ impl Submission {
     }
 }
 
-/// How to start the program. It can contain secrets, so it is in the package and not in the record.
+/// How to start the program. These settings can contain secrets, so they are in the package and not in the record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Launch {
     pub command: Vec<OsString>,
@@ -88,14 +88,14 @@ pub struct SubmissionRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogStart {
     Offset(u64),
-    /// So many bytes before the end.
+    /// This number of bytes before the end of the log.
     Tail(u64),
 }
 
 /// A part of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPart {
-    /// The offset of `bytes`. It is beyond the requested one if earlier output was dropped.
+    /// The offset of `bytes`. It is greater than the requested offset if earlier output was dropped.
     pub start: u64,
     pub bytes: Bytes,
 }
@@ -106,7 +106,7 @@ impl Submission {
         Self { state, detail, ended_at_us: Some(now_us), ..self.clone() }
     }
 
-    /// The record after a request to stop it.
+    /// The record after a request to stop the submission.
     #[must_use]
     pub fn stopping(&self, now_us: u64) -> Self {
         match self.state {
@@ -115,7 +115,7 @@ impl Submission {
         }
     }
 
-    /// The record after its program has ended with this code, or could not start.
+    /// The record after the program has ended with this code, or has failed to start.
     #[must_use]
     pub fn exited(&self, code: Result<u8, String>, now_us: u64) -> Self {
         let (state, detail) = match &code {

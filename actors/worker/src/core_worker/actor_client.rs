@@ -5,9 +5,9 @@
 //! Invariants:
 //!
 //! - Calls leave in the order in which they were made, also when several threads make them: one thread at a time carries out
-//!   effects, and it holds no lock meanwhile. If the arguments of a call wait while they are encoded, another thread continues
+//!   effects, and it holds no lock meanwhile. If that thread blocks while it encodes a call's arguments, another thread continues
 //!   ([`EffectQueue`]).
-//! - An actor lives at least as long as any [`RemoteActor`] of it, unless it is killed. A [`WeakRemoteActor`] does not keep it alive.
+//! - An actor lives at least as long as any of its [`RemoteActor`]s, unless it is killed. A [`WeakRemoteActor`] does not keep it alive.
 
 pub mod core;
 mod kept_args;
@@ -64,7 +64,7 @@ pub struct PendingCall {
     caller: TaskId,
     /// Keeps the actor alive until the call is answered.
     actor: Arc<RemoteActor>,
-    /// Whether its sender has claimed the task.
+    /// Whether the sender of the call has already claimed the task.
     is_claimed: bool,
 }
 
@@ -139,14 +139,14 @@ impl QueuedCall for PendingCall {
 struct Inner {
     core: ActorCallCore<PendingCall>,
     effects: EffectQueue<PendingCall>,
-    /// The calls that were withdrawn since they got no room in time.
+    /// The calls that were withdrawn because the mailbox had no room for them in time.
     overdue: SortedSet<TaskId>,
 }
 
-/// Interval between checks whether calls can be sent to a process that reads slowly.
+/// How often to check whether calls can be sent again to a process that reads slowly.
 const CROWDED_PAUSE: Duration = Duration::from_millis(2);
 
-/// A reference to an actor in another process that does not keep it alive.
+/// A reference to an actor in another process. It does not keep the actor alive.
 #[derive(Clone)]
 pub struct WeakRemoteActor {
     pub(super) wire: WireActor,
@@ -172,23 +172,23 @@ pub struct RemoteActor {
     /// The reference that counts the handles to the actor.
     object: ObjectId,
     owner: ProcessId,
-    /// The placement group that it was created in, if this process is the owner.
+    /// The placement group in which the actor was created, if this process is the owner.
     group: Option<PlacementGroupId>,
     client: Weak<ActorClient>,
     /// Identifies the runtime without a change of a reference count.
     port: Weak<dyn ValueEvents>,
     /// Whether any process reads more slowly than this one sends.
     may_be_crowded: Arc<AtomicBool>,
-    /// The number of handles in this process. Calls without an answer keep the actor alive, too, but are no handles.
+    /// The number of handles in this process. Unanswered calls also keep the actor alive, but do not count as handles.
     handles: AtomicUsize,
     inner: Mutex<Inner>,
-    /// Whether a call was cancelled since the queues were searched for such calls.
+    /// Whether a call was cancelled since the last search of the queues for cancelled calls.
     has_cancelled: AtomicBool,
     /// Whether this process has told the actor to stop.
     is_stopping: AtomicBool,
-    /// Whether this process has created the actor, or has received a status of it.
+    /// Whether this process has created the actor, or has received the actor's status.
     has_status: AtomicBool,
-    /// The threads of this process that wait until it may make another call.
+    /// The threads of this process that wait for room for another call.
     callers: CallerQueue,
     /// The constructor's arguments, if this process is the owner.
     kept: Mutex<KeptArgs>,
@@ -266,7 +266,7 @@ impl RemoteActor {
         self.handles.load(Ordering::Relaxed) > 0
     }
 
-    /// The description of the actor that handles take to other processes.
+    /// The description of the actor that travels with a handle to another process.
     #[must_use]
     pub fn wire(&self) -> &WireActor {
         &self.wire
@@ -289,7 +289,7 @@ impl RemoteActor {
         Some(engine)
     }
 
-    /// As [`RemoteActor::engine`], unless that is `engine`. A process can have several.
+    /// As [`RemoteActor::engine`], but `None` if the handle belongs to `engine`. A process can have several engines.
     #[must_use]
     #[inline]
     pub fn engine_other_than(&self, engine: &Engine) -> Option<Arc<Engine>> {
@@ -345,7 +345,7 @@ impl RemoteActor {
         self.decide(|core, effects| core.on_ready(caller, effects));
     }
 
-    /// The host must not start these calls. It runs those that it has started.
+    /// Tells the host not to start these calls. Calls that have already started run to their end.
     pub(super) fn withdraw(self: &Arc<Self>, calls: &[TaskId]) {
         self.decide(|core, effects| core.on_withdrawn(calls, effects));
     }
@@ -363,7 +363,7 @@ impl RemoteActor {
         self.tell_actor_manager_to_end(reason, drain);
     }
 
-    /// This process tells the actor to stop. The managing node then no longer restarts it.
+    /// This process tells the actor to stop. The managing node then no longer restarts the actor.
     pub fn on_stop(&self) {
         let was_stopping = self.is_stopping.swap(true, Ordering::AcqRel);
         if !was_stopping && let Some(client) = self.client.upgrade() {
@@ -393,8 +393,8 @@ impl RemoteActor {
         }
     }
 
-    /// Frees the name of the actor, which this process has killed. The managing node also frees it, but a task submitted now could look
-    /// up the name before that.
+    /// Frees the name of the actor, which this process has killed. The managing node also frees the name, but a task that is submitted
+    /// now could look the name up before the node has done so.
     pub fn free_name(&self) {
         let Some(client) = self.client.upgrade() else { return };
         if !self.wire.is_named || client.link.is_gone() {
@@ -429,7 +429,7 @@ impl RemoteActor {
     pub fn on_death(&self, on_death: OnDeath) {
         let Some(client) = self.client.upgrade() else { return };
         client.watch(self, on_death);
-        // Checked after the insertion, since the actor's death calls only the callbacks that it finds, and so does a shutdown.
+        // Checked after the insertion, since a death or a shutdown handles only the callbacks that are registered at that moment.
         if let ActorStatus::Dead { exit, .. } = self.place() {
             client.notify_of_death(self.id(), &exit);
         } else if client.link.engine().is_none_or(|engine| engine.is_down()) {
@@ -449,7 +449,7 @@ impl RemoteActor {
         self.inner.lock().core.is_alive()
     }
 
-    /// `false` for a moment after the first handle has arrived in this process.
+    /// Whether the actor's status is known. It is unknown for a moment after the first handle has arrived in this process.
     #[must_use]
     pub fn has_status(&self) -> bool {
         self.has_status.load(Ordering::Acquire)
@@ -461,7 +461,7 @@ impl RemoteActor {
         matches!(self.inner.lock().core.place(), ActorStatus::Pending)
     }
 
-    /// Whether it waits for a restart, or its first constructor has failed.
+    /// Whether the actor waits for a restart, or its first constructor has failed.
     #[must_use]
     pub fn is_unavailable(&self) -> bool {
         matches!(self.inner.lock().core.place(), ActorStatus::Unavailable { .. })
@@ -566,7 +566,7 @@ impl RemoteActor {
         self.decide(|core, effects| core.on_not_run(call, reason, effects));
     }
 
-    /// The process that runs a call of this one, if the call was sent and has no answer.
+    /// The process that runs `call`, if the call was sent and has no answer yet.
     pub(crate) fn process_of(&self, call: &TaskHead) -> Option<ProcessId> {
         match self.inner.lock().core.place() {
             ActorStatus::Alive { process, .. } if call.state() == TaskState::Running => Some(*process),
@@ -598,7 +598,7 @@ impl RemoteActor {
         }
     }
 
-    /// Carries out queued effects until there are none, or until another thread does.
+    /// Carries out queued effects until none is left, or until another thread takes over.
     fn carry_out_all<'a>(self: &'a Arc<Self>, mut inner: MutexGuard<'a, Inner>) {
         while let Some(effect) = inner.effects.pop() {
             if let ActorCallEffect::Send { number, .. } = &effect
@@ -651,8 +651,8 @@ impl RemoteActor {
         self.decide(|core, effects| core.on_room(effects));
     }
 
-    /// This thread waits while it carries out an effect: a worker thread continues with the next ones. `caller` is set if the effect
-    /// sends a call.
+    /// This thread is about to wait in the middle of an effect, so a worker thread continues with the next effects. `caller` is set if
+    /// the effect sends a call.
     pub(super) fn leave_to_others(self: &Arc<Self>, caller: Option<TaskId>) {
         let needs_other_thread = self.inner.lock().effects.on_wait(held(caller));
         if !needs_other_thread {

@@ -4,7 +4,7 @@
 //! Another node takes over a detached actor if its managing node is lost. The node's actor manager
 //!
 //! 1. takes a lease for the actor's whole life;
-//! 2. has the leased worker host it; there it runs as in an embedded runtime, with supervision;
+//! 2. tells the leased worker to host the actor, which runs there as in an embedded runtime, with supervision;
 //! 3. sends the address of the actor to all processes with a handle;
 //! 4. starts the actor again in another worker when its worker is lost, from its last checkpoint if there is one.
 //!
@@ -14,7 +14,7 @@
 //!
 //! Invariants:
 //!
-//! - A process has one [`RemoteActor`] for each actor, so all its calls have one order.
+//! - A process has one [`RemoteActor`] for each actor, so all its calls to that actor have a single order.
 //! - A host reports the death of each of its actors exactly once.
 
 pub(super) mod host;
@@ -59,7 +59,7 @@ use super::{
 
 pub(super) use self::hosted::{Departure, HostedActors};
 
-/// Smaller calls through the nodes are not counted, since very many would be needed to fill a queue.
+/// Relayed calls below this size are not counted, since very many of them would be needed to fill a queue.
 const RELAYED_BYTES_MIN: usize = 1 << 10;
 
 /// Encodes the state of an actor of one class for a move.
@@ -91,7 +91,7 @@ fn record_death(gcs: &GcsPort, info: &ActorInfo, death: ActorDeath) -> Result<()
     let actor = info.spec.id;
     let step = ActorStep::Dead(death);
     match gcs.write(ActorWrite::Step { actor, incarnation: info.incarnation, step }) {
-        // The managing node was faster.
+        // A refusal means that the managing node has recorded the death first.
         Ok(_) | Err(GcsError::Refused(_)) => Ok(()),
         Err(error) => Err(error),
     }
@@ -120,7 +120,7 @@ impl ActorClient {
             self.on_start_over(actor.id());
         } else {
             self.link.to_actor_manager(actor.managing_node(), ActorRequest::Declare(Box::new(new)));
-            // Only now, since commands of the supervisor must follow the declaration.
+            // The supervisor is told only now, since its commands must follow the declaration.
             if let Some(options) = supervised
                 && let Some(engine) = self.link.engine()
             {
@@ -182,7 +182,7 @@ impl ActorClient {
         if owner == self.link.me() {
             return None;
         }
-        // The owner counts this process only once it has answered. Without that, the actor could end meanwhile.
+        // Wait for the owner's answer: until the owner counts this process, the actor could end at any time.
         let requested = self.request_actor(Query::FindActor(wire.id), wire, object, owner);
         requested.unwrap_or(None)
     }
@@ -247,7 +247,7 @@ impl ActorClient {
         (actor, is_new)
     }
 
-    /// The actor, if it lives, and if this process has a handle to it or has sent one to any process except `besides`.
+    /// The actor, if it lives and is held: this process has a handle to it, or has sent a handle to a process other than `besides`.
     fn held_actor(&self, actor: ActorId, besides: Option<ProcessId>) -> Option<Arc<RemoteActor>> {
         let known = self.live_actor(actor)?;
         let is_held = known.has_handles() || self.values.references.is_lent(known.object(), besides);
@@ -288,7 +288,7 @@ impl ActorClient {
         self.request_actor(Query::HoldActor { actor: id, has_lent }, weak.wire.clone(), object, owner)
     }
 
-    /// Whether a detached actor lives. Asks the control store if this process receives no status of it.
+    /// Whether a detached actor lives. Asks the control store if this process does not receive the actor's status.
     fn lives(&self, actor: ActorId) -> Result<bool, NoAnswer> {
         // Timers end with the actor.
         if self.find(actor).is_some() || self.timers_for(actor).is_some() {
@@ -302,8 +302,8 @@ impl ActorClient {
         Ok(info.is_some_and(|info| info.state != ActorState::Dead))
     }
 
-    /// Another process has no handle to an actor of this one, and requests a reference to it. `has_lent`: it has sent a handle to a
-    /// third process. Without that, its own reference can only be for calls that it waits for.
+    /// The process `from` has no handle to an actor of this process, and requests a reference. `has_lent` tells whether `from` has sent a
+    /// handle to a third process. If not, any reference that `from` still has serves only its unanswered calls.
     pub(super) fn hold_actor_for(&self, from: ProcessId, actor: ActorId, has_lent: bool) -> Option<ObjectId> {
         let besides = if has_lent { None } else { Some(from) };
         let actor = self.held_actor(actor, besides)?;
@@ -311,7 +311,7 @@ impl ActorClient {
         Some(actor.object())
     }
 
-    /// Another process has found an actor of this one by its name, and requests a reference to it.
+    /// Another process has found an actor of this process by name, and requests a reference to the actor.
     pub(super) fn find_actor_for(&self, from: ProcessId, actor: ActorId) -> Option<ObjectId> {
         let actor = self.live_actor(actor)?;
         self.values.references.send_actor(&(actor.clone() as _), from);
@@ -337,8 +337,8 @@ impl ActorClient {
         self.requested_death(actor).is_some()
     }
 
-    /// If the constructor's arguments of an actor have not arrived, makes its managing node check whether the actor exists. Its creator may
-    /// have ended after it had registered the name; then the node frees the name.
+    /// Makes the managing node check whether an actor exists, if the constructor's arguments have not arrived. The creator may have
+    /// ended after it registered the actor's name. In that case the node frees the name.
     ///
     /// # Errors
     /// If the control store does not answer.
@@ -352,7 +352,7 @@ impl ActorClient {
         Ok(())
     }
 
-    /// Frees the name of an actor that this process has ended. The managing node writes the same, but possibly later.
+    /// Frees the name of an actor that this process has ended. The managing node also records the death, but possibly later.
     ///
     /// # Errors
     /// If the control store does not answer.
@@ -361,7 +361,7 @@ impl ActorClient {
         if matches!(death, ActorDeath::OutOfScope)
             && let Some(engine) = self.link.engine()
         {
-            // Its `Drop` may save what the next actor with this name loads.
+            // Wait for the actor's `Drop`, which may save data that the next actor with this name loads.
             engine.wait_for_drop(|| self.link.is_gone() || is_dropping_here(actor) || !self.owns(actor));
         }
         let Some(info) = gcs.actor(actor)? else { return Ok(()) };
@@ -380,7 +380,8 @@ impl ActorClient {
         let values = || run.args.iter().flat_map(WireArg::values);
         let args_bytes: usize = values().map(WireValue::size_bytes).sum();
         let bytes = args_bytes + run.payload.len();
-        // The method may drop a handle and await the end of that actor. Retries and stored values still need the arguments.
+        // Arguments with handles are released early, since the method may drop a handle and await the end of that actor. They are
+        // kept if a retry or a stored value still needs them.
         let releases_args = task.max_task_retries() == 0
             && values().any(|value| !value.actors.is_empty())
             && values().all(|value| value.remote.is_none());
@@ -415,7 +416,7 @@ impl ActorClient {
         let Some(actor) = self.find(actor) else { return };
         if let Some(process) = actor.process_of(head) {
             if head.is_withdrawn() {
-                // Another thread may send the withdrawal, and the method must not see the cancel without it.
+                // The method must see the withdrawal before the cancel. The withdrawal above may be sent later, by another thread.
                 let _ = self.peers.send(process, &WorkerToWorker::WithdrawCalls(actor.id(), vec![head.id]));
             }
             let _ = self.peers.send(process, &WorkerToWorker::Cancel(head.id));
@@ -473,7 +474,7 @@ impl ActorClient {
         }
     }
 
-    /// The own node has ended: no remote actor can be reached or watched.
+    /// This process's node has ended: no remote actor can be reached or watched.
     pub(super) fn all_actors_lost(self: &Arc<Self>, reason: &str) {
         let mut actors = self.ids();
         actors.extend(self.timed_from(ActorId(0)).map(|(actor, _)| actor));
@@ -492,7 +493,7 @@ impl ActorClient {
         services.has_entity_calls()
     }
 
-    /// The status of an actor has changed. If its host has ended, the status waits until the last answers of the host are read.
+    /// The status of an actor has changed. If the actor's host has ended, the status is applied after the host's last answers are read.
     pub(super) fn on_actor_status(self: &Arc<Self>, actor: ActorId, place: ActorStatus) {
         let host = match self.find(actor).map(|known| known.place()) {
             Some(ActorStatus::Alive { process, .. }) => Some(process),
@@ -528,7 +529,8 @@ impl ActorClient {
 }
 
 impl ActorHost {
-    /// Frees the name of an actor that only drops its state. Returns false if the actor goes on, or does not run in any process.
+    /// Frees the name of an actor that has ended and is only dropping its state. Returns false if the actor still lives, or does not run
+    /// in any process.
     ///
     /// # Errors
     /// If the control store does not answer.

@@ -1,11 +1,11 @@
-//! Decides from the looks of the [idle monitor](super::idle_monitor) whether all tasks of a worker are blocked.
+//! Decides from the checks of the [idle monitor](super::idle_monitor) whether all tasks of a worker are blocked.
 
 use actinic_actors_engine::runtime::engine::Engine;
 use actinic_actors_wire::protocol::{LeaseId, ProcessId, WorkerToNode};
 
-/// Consecutive checks that must find all tasks blocked.
+/// The number of consecutive checks that must find all tasks blocked before the node is notified.
 const LOOKS: u32 = 2;
-/// As `LOOKS`, if the oldest task waits for a large argument: about a quarter of a second. A transfer usually ends sooner.
+/// Replaces `LOOKS` if the oldest task waits for a large argument. It is about a quarter of a second; a transfer usually ends sooner.
 pub(super) const LOOKS_FOR_ARGUMENT: u32 = 8;
 /// After this many checks that find all tasks blocked, a worker that makes no progress is checked less often.
 const LOOKS_UNTIL_SLOW: u32 = 4;
@@ -34,13 +34,13 @@ pub(super) struct Checked {
     pub(super) runs: bool,
     /// Whether the next check can wait. Otherwise dozens of blocked workers would use a core for their checks.
     pub(super) is_at_rest: bool,
-    /// Whether this is a worker for tasks that has had none since the last check.
+    /// Whether this worker is for tasks, and has had no task since the last check.
     pub(super) is_idle: bool,
     /// A change that the node must know.
     pub(super) for_node: Option<WorkerToNode>,
     /// A change that the owner of the tasks must know: their lease, and the number of tasks that wait at an `await`.
     pub(super) for_owner: Option<(ProcessId, LeaseId, u32)>,
-    /// The owner and the lease, once during each long loan.
+    /// The owner and the lease, if the lease has lent its CPUs for a long time. Set only once for each loan.
     pub(super) long_loan: Option<(ProcessId, LeaseId)>,
 }
 
@@ -49,17 +49,17 @@ pub(super) struct BlockedDetector {
     serving: Option<LeaseId>,
     /// The owner of the lease's tasks. `None` for an actor.
     owner: Option<ProcessId>,
-    /// Whether the lease has a CPU or a part of one, and is for tasks.
+    /// Whether the lease is for tasks, and has at least a fraction of a CPU.
     has_cpu: bool,
     /// The latest lease with resources that another job claims.
     yielding: Option<LeaseId>,
-    /// The last probed lease, and the number of its probes without a task or a message of its owner between them.
+    /// The last probed lease, and the number of consecutive probes with no task and no message from the owner in between.
     probed: Option<(LeaseId, u32)>,
     expired: Option<LeaseId>,
     progress: u64,
     looks: u32,
     notified: Option<LeaseId>,
-    /// The number of waiting tasks that the owner knows.
+    /// The number of waiting tasks that was last reported to the owner.
     reported: u32,
 }
 
@@ -138,7 +138,8 @@ impl BlockedDetector {
             long_loan: None,
         };
         let Some(serving) = self.serving else { return checked };
-        // Tasks at an `await` may have run for a moment since the last check. Others may have ended, so that the next ones follow.
+        // After progress, the worker does not count as blocked: a task may have ended, and the next task may follow. Tasks at an
+        // `await` are the exception, since they may have run for only a moment since the last check.
         let is_blocked = look.busy && look.all_wait && (!progressed || look.at_await > 0);
         self.looks = if is_blocked { self.looks.saturating_add(1) } else { 0 };
         checked.is_at_rest = self.looks >= LOOKS_UNTIL_SLOW && !progressed;
@@ -164,7 +165,7 @@ impl BlockedDetector {
         }
         let waiting = if look.can_take_more { look.at_await } else { 0 };
         let reported = std::mem::replace(&mut self.reported, waiting);
-        // The owner sends more after each report. So the same number is reported again after some have run.
+        // The owner sends more tasks after each report. So an unchanged number is reported again once some tasks have run.
         if waiting != reported || (waiting > 0 && progressed) {
             checked.for_owner = self.owner.map(|owner| (owner, serving, waiting));
         }
@@ -174,8 +175,8 @@ impl BlockedDetector {
 
 /// Whether no thread runs a task, and none is queued.
 ///
-/// A thread that a task has started lends a permit more while it waits. This makes up for its task, which runs and waits for the
-/// thread.
+/// A thread that a task has started lends one extra permit while the thread waits. The extra permit makes up for the task, which
+/// counts as running while it waits for the thread.
 pub(super) fn all_wait(engine: &Engine) -> bool {
     let run_queue = &engine.run_queue;
     let cpus = i64::try_from(engine.cpus_whole()).unwrap_or(i64::MAX);

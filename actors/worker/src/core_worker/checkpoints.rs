@@ -1,12 +1,13 @@
 //! The checkpoints of hosted actors on their way between processes, and the references in them.
 //!
-//! The references must outlive the host. So they are counted for the actor's owner, the *keeper*. The actor manager passes them on
-//! when it accepts the checkpoint, and the next host registers with the keeper. So the keeper can serve the objects that it has taken
-//! over from a drained node.
+//! The references must outlive the host, so they are counted for the actor's owner, the *keeper*. The actor manager passes them to the
+//! keeper when it accepts the checkpoint, and the next host registers with the keeper. So the keeper can serve the objects that it
+//! has taken over from a drained node.
 //!
-//! - Objects that the host owns are lost with it. The checkpoint contains their values if these are ready and small.
-//! - A detached actor has no keeper. Its objects must stay alive by other references while it restarts. During a move, its former host
-//!   keeps them. It does not move with the object of a worker, or with a child that ends with its process.
+//! - Objects that the host owns are lost with the host. The checkpoint contains their values if the values are ready and small.
+//! - A detached actor has no keeper. While it restarts, other references must keep its objects alive. During a move, its former host
+//!   keeps the objects.
+//! - A detached actor does not move while it holds an object of a worker, or a child that ends with the actor's process.
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,10 +36,10 @@ use super::{
     user_code::RunsUserCode,
 };
 
-/// The longest wait of a move for the calls that the actor has made. Two actors that move may wait for each other.
+/// How long a move waits at most for the calls that the actor has made. Without a limit, two moving actors could wait for each other.
 const OWN_CALLS_MAX: Duration = Duration::from_millis(700);
 
-/// The value of a referenced object that is lost with this process, if it is ready, small and without references.
+/// The value of a referenced object that would be lost with this process. `None` unless it is ready, small and without references.
 fn own_value(reference: &AnyRef) -> Option<WireValue> {
     let value = if let Some(owned) = reference.downcast_ref::<OwnedRef>() {
         match owned.object.borrowed() {
@@ -126,7 +127,7 @@ impl ActorHost {
     /// Decodes the checkpoint that a managing node has sent with an actor.
     ///
     /// # Errors
-    /// If it is damaged.
+    /// If the checkpoint is damaged.
     pub fn import_checkpoint(&self, managing_node: NodeId, checkpoint: &Bytes) -> Result<Parts, TaskError> {
         let damaged = || TaskErrorKind::codec("a checkpoint", CheckpointHeader::defect(checkpoint));
         let (state, values) = CheckpointHeader::decode(checkpoint).ok_or_else(damaged)?;
@@ -164,7 +165,7 @@ impl ActorHost {
             for timer in &timers {
                 timer.pause(round);
             }
-            // Without this wait, the calls of the next host could overtake those of this one.
+            // Without this wait, the calls that the actor makes from its next host could overtake its calls from this host.
             let is_quiet = || {
                 if timers.iter().any(TimerHandle::is_ticking) {
                     return false;
@@ -221,7 +222,7 @@ impl ActorHost {
 
     /// The manager has refused the saved state, so the actor continues here.
     pub(super) fn stay(self: &Arc<Self>, actor: ActorId, round: u32) {
-        // The last reference to a timer drops its callback, which is user code.
+        // On a worker thread, since dropping the last reference to a timer drops its callback, which is user code.
         self.on_worker_thread(move |host| {
             let cell = host.link.engine().and_then(|engine| engine.actors.get(actor));
             if let Some(cell) = &cell {
@@ -238,7 +239,7 @@ impl ActorClient {
     /// This process is the keeper of a checkpoint's references.
     pub(super) fn keep_refs(self: &Arc<Self>, actor: ActorId, host: ProcessId, refs: WireValue, is_current: bool) {
         let refs = self.values.import(host, refs);
-        // Counted for the manager, since a later host can register only for an object that is shared.
+        // The references are counted for the manager, since a later host can register only for an object that is shared.
         let manager = ProcessId::manager(self.link.me().node);
         let shared = self.values.export(manager, |exporter| exporter.value(refs.clone()));
         let objects = match &shared {

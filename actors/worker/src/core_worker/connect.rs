@@ -26,7 +26,7 @@ use crate::core_worker::poller::Poller;
 
 /// Limit for the node's reply: the node may have to read a large executable first.
 const WELCOME_MAX: Duration = Duration::from_secs(60);
-/// After this time without data from the node, a status request tests whether it is alive.
+/// After this time without data from the node, a status request tests whether the node is alive.
 const PROBE_AFTER: Duration = Duration::from_secs(3);
 /// Limit for the answer to a request.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -40,13 +40,13 @@ pub enum ConnectError {
     NoNode {
         /// The requested cluster.
         address: String,
-        /// The clusters that have nodes on this machine, as the end of the message.
+        /// The end of the error message, which lists the clusters that have nodes on this machine.
         here: String,
     },
     /// `auto` selects no cluster, because several run on this machine.
     #[error("several clusters run here; set ACTINIC_ADDRESS to the address of one of them: {addresses}")]
     SeveralClusters {
-        /// The address of one node of each.
+        /// The address of one node of each cluster.
         addresses: String,
     },
     /// The run directory cannot be read.
@@ -105,7 +105,7 @@ pub struct NodeConnection {
 
 impl NodeConnection {
     /// Connects as a driver to the cluster at `address`: `host:port` of any of its nodes, or `auto` for the only cluster with a
-    /// node on this machine, apart from those that other programs have started for themselves.
+    /// node on this machine. `auto` ignores the clusters that other programs have started for themselves.
     ///
     /// # Errors
     /// [`ConnectError`].
@@ -152,7 +152,7 @@ impl NodeConnection {
     }
 }
 
-/// The result of the first node that answers. If none does, the error of the first one.
+/// The result of the first node that answers. If no node answers, the error of the first node.
 fn first_to_answer<T>(
     nodes: &[Found],
     mut open: impl FnMut(&Found) -> Result<T, ConnectError>,
@@ -160,7 +160,7 @@ fn first_to_answer<T>(
     let mut first_error = None;
     for node in nodes {
         match open(node) {
-            // The node hangs or is ending. Others of the cluster may work.
+            // The node hangs or is ending. Other nodes of the cluster may work.
             Err(error @ (ConnectError::Silent { .. } | ConnectError::Io { .. })) => {
                 if first_error.is_none() {
                     first_error = Some(error);
@@ -172,8 +172,8 @@ fn first_to_answer<T>(
     first_error.map(Err)
 }
 
-/// Waits for the first byte of the node's reply, as long as the node answers status requests: it may have to copy a large
-/// executable.
+/// Waits for the first byte of the node's reply, as long as the node answers status requests. The reply can be slow, since the node
+/// may have to copy a large executable.
 fn first_byte(stream: &mut UnixStream, socket: &Path) -> Result<io::Cursor<[u8; 1]>, ConnectError> {
     let failed = |source| ConnectError::Io { socket: socket.to_owned(), source };
     let since = Instant::now();
@@ -229,8 +229,7 @@ pub fn node_of(address: &str) -> Result<Found, ConnectError> {
     Ok(chosen.swap_remove(0))
 }
 
-/// Those of this machine's nodes that belong to the cluster at `address`, at least one. A node that has this very address comes
-/// first.
+/// The nodes of this machine that belong to the cluster at `address`, at least one. A node with exactly this address comes first.
 fn choose(nodes: Vec<Found>, address: &str) -> Result<Vec<Found>, ConnectError> {
     let is_named = |found: &Found| address.split(',').any(|one| one.trim() == found.card.address);
     let heads: SortedSet<String> = nodes.iter().map(|found| found.card.head.clone()).collect();
@@ -296,10 +295,10 @@ impl DrainObserver {
         connect_unix(&socket, &hello).map(Self).map_err(|source| ConnectError::Io { socket, source })
     }
 
-    /// Whether the confirmation has arrived, or does so within a second. It precedes the end of the drained node.
+    /// Whether the confirmation has arrived, or arrives within a second. The confirmation precedes the end of the drained node.
     #[must_use]
     pub fn is_confirmed(mut self) -> bool {
-        // Some systems refuse a timeout for a closed connection, where a read does not block.
+        // The error is ignored: some systems refuse a timeout for a closed connection, but a read does not block there anyway.
         let _ = self.0.set_read_timeout(Some(Duration::from_secs(1)));
         self.0.read_exact(&mut [0]).is_ok()
     }

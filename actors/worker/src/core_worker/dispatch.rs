@@ -69,7 +69,7 @@ impl CoreWorker {
         spawn::local(tick(self.clone()));
     }
 
-    /// Handles a message of another process, on any thread. It may drop the last reference to a user value, and that may panic.
+    /// Handles a message of another process, on any thread. This may drop the last reference to a user value, whose destructor may panic.
     pub(super) fn on_message(self: &Arc<Self>, from: ProcessId, frame: WorkerToWorker) {
         if let Err(panic) = panics::catch(|| self.dispatch(from, frame)) {
             let at = panic.location;
@@ -88,7 +88,7 @@ impl CoreWorker {
             WorkerToWorker::Item { task, index, outcome, digest } => {
                 self.submitter.on_item(from, task, index, outcome, digest)
             }
-            // The owner has settled the result, if that is due.
+            // `Interrupt` is enough: if the result must be `Cancelled` at once, the owner has already set it.
             WorkerToWorker::Cancel(task) => self.runner.cancel_here(from, task, CancelMode::Interrupt),
             WorkerToWorker::CallerLeft(task) => self.runner.on_caller_left(from, task),
             WorkerToWorker::ForceCancel(task) => self.runner.cancel_here(from, task, CancelMode::Force),
@@ -174,7 +174,7 @@ impl CoreWorker {
         let (leases, effects) = self.submitter.on_worker_lost(process);
         let (ref_effects, lent) = self.values.references.on_process_died(process);
         if !lent.is_empty() {
-            // Processes with references from the lost one register with the owners meanwhile.
+            // During this delay, processes that got references from the lost process register with the owners.
             let core = Arc::downgrade(self);
             let delivery = self.link.delivery();
             self.peers.spawn(async move {
@@ -186,7 +186,7 @@ impl CoreWorker {
             });
         }
         self.submitter.carry_out_loss(effects, reason);
-        // A lost node may be connected again by now. Then its workers live, and it does not know that these leases have ended.
+        // A lost node may be connected again by now. Then its workers live, and the node does not know that these leases have ended.
         self.submitter.abandon_leases(leases);
         self.values.carry_out_refs(ref_effects);
         self.queries.on_lost(|_, to| to == process);
@@ -201,8 +201,8 @@ impl CoreWorker {
             let then = move |outcome| core.values.references.on_value(object, &outcome);
             self.lineage.recover_orphan(object, None, reason.to_owned(), Box::new(then));
         }
-        // No process reads the results of the dead owner's tasks, so they are cancelled. A worker that has lent objects could otherwise run
-        // them for ever.
+        // No process reads the results of the dead owner's tasks, so they are cancelled. A worker that has lent objects could otherwise
+        // run these tasks for ever.
         let orphans = self.runner.receiver.take_tasks(process);
         self.children.remember_orphans(&orphans);
         for task in orphans.into_iter().chain(self.runner.receiver.streams_of(process)) {
@@ -225,7 +225,8 @@ impl CoreWorker {
             self.on_end_reported(process, format!("its node was lost: {reason}"), true);
         }
         self.managing_node_died(node, reason);
-        // The node may be lost only from this process's point of view. Then no managing node reports a change of its actors by itself.
+        // The node may be lost only from this process's point of view. Then no managing node sends a new status for the actors on
+        // that node unless it is asked.
         for actor in self.actors.uncertain(node) {
             if matches!(actor.place(), ActorStatus::Alive { .. }) {
                 let reason = format!("the connection to its node was lost: {reason}");
@@ -237,7 +238,7 @@ impl CoreWorker {
 
     /// The connections to a live process were lost, and with them everything in flight. Tasks run again under other leases, calls
     /// follow the options of their actor, and requested values are requested again. References stay counted on both sides: a lost
-    /// message frees nothing early, and the count ends with its process.
+    /// message frees nothing early, and a count is dropped when its process ends.
     pub(super) fn connection_lost(&self, process: ProcessId, reason: &str) {
         actinic_actors_base::log!(info, %process, reason, "lost the connection to a process of another node");
         let reason = format!("the connection to it was lost: {reason}");
@@ -302,7 +303,8 @@ impl FrameHandler for NodeHandler {
     fn frames(&mut self, frames: Vec<Bytes>) -> Result<(), FrameError> {
         let core = &self.core;
         for (at, frame) in frames.iter().enumerate() {
-            // The node repeats a loss for each message to the lost process, and each report causes a search of all references.
+            // Repeated reports of a loss are skipped, since each causes a search of all references. The node sends one report for
+            // each message to the lost process.
             let is_repeated = || frames.get(at + 1) == Some(frame);
             let message: NodeToWorker = decode(frame)?;
             match message {

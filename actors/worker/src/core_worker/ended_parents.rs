@@ -1,9 +1,10 @@
-//! Attempts of tasks that ended before the tasks that they have submitted.
+//! Attempts of tasks that have ended before their children.
 //!
-//! A cancel of such a task has to reach its children. Its worker keeps the list of them and notifies the owner of the task, which
-//! remembers the worker. If that worker is lost, those of the running children take its place.
+//! A cancel of such a task has to reach its children. The task's worker keeps the list of children and notifies the task's owner,
+//! which remembers the worker. If that worker is lost, the workers of the running children take its place.
 //!
-//! If the result of such a task has no reference, no process can recover its children. Its owner then reports the loss of the worker.
+//! If the result of such a task has no reference, no process can recover the children. If the worker is then lost, the task's owner
+//! reports the loss.
 //!
 //! Invariant: all processes remember the latest tasks only.
 
@@ -34,13 +35,13 @@ const ENDED_MAX: usize = 16_384;
 pub(super) struct EndedParents {
     /// The children of tasks that ran here for other processes.
     children: Mutex<Recent<TaskId, Children, ENDED_MAX>>,
-    /// The workers of tasks of this process. Each attempt may have had another one.
+    /// The workers of this process's tasks. Each attempt may have run on a different worker.
     workers: Mutex<Recent<TaskId, Workers, ENDED_MAX>>,
     /// The functions of this process that were cancelled with force. A worker can report their children afterwards.
     forced: Mutex<Recent<TaskId, (), ENDED_MAX>>,
-    /// The owners that have a [`WorkerToWorker::UnreturnedChildren`] from this process. It is sent under this lock.
+    /// The owners that got a [`WorkerToWorker::UnreturnedChildren`] from this process. That message is sent under this lock.
     warned_owners: Mutex<SortedSet<ProcessId>>,
-    /// The tasks that ended functions have left behind. One that this process runs itself is unknown to its submitter.
+    /// The tasks that ended functions have left behind. The task submitter does not know of the ones that this process runs itself.
     left_behind: Mutex<Vec<Weak<dyn Task>>>,
     /// The workers that have sent `UnreturnedChildren` to this process, each with the name of the parent function.
     unreturned: Mutex<SortedMap<ProcessId, String>>,
@@ -117,8 +118,8 @@ impl RunsUserCode for ChildCancels {
 }
 
 impl ChildCancels {
-    /// A task of `owner` is done here: call this before the owner is told. Returns the name of a function that leaves unfinished
-    /// tasks behind.
+    /// A task of `owner` is done here: call this before the owner is told. If the task is a function that leaves unfinished tasks
+    /// behind, returns its name.
     pub(super) fn remember_children(&self, task: &Weak<dyn Task>, owner: ProcessId) -> Option<FunctionName> {
         let task = task.upgrade()?;
         let head = task.head();
@@ -135,7 +136,7 @@ impl ChildCancels {
         Some(head.function())
     }
 
-    /// The function `parent` has left unfinished tasks behind, and its result contains no reference. Notifies its owner, once.
+    /// The function `parent` has left unfinished tasks behind, and its result contains no reference. Notifies the function's owner, once.
     pub(super) fn on_unreturned(&self, parent: &str, owner: ProcessId) {
         let mut owners = self.ended_parents.warned_owners.lock();
         let is_first_warning = owners.insert(owner);
@@ -146,7 +147,7 @@ impl ChildCancels {
 
     /// No task of this process is queued or at a worker. Returns `false` if a child still runs here, so that the check must be repeated.
     pub(super) fn on_none_submitted(&self) -> bool {
-        // Dropped after the locks, since their destructors may run user code.
+        // Declared first, so that the tasks are dropped after the locks are released. Their destructors may run user code.
         let mut children: Vec<Arc<dyn Task>> = Vec::new();
         let mut owners = self.ended_parents.warned_owners.lock();
         let mut left_behind = self.ended_parents.left_behind.lock();
@@ -204,12 +205,12 @@ impl ChildCancels {
         }
     }
 
-    /// An attempt of a task of this process is about to end at a worker, or was lost. Its children may run.
+    /// An attempt of one of this process's tasks is about to end at a worker, or was lost. The attempt's children may still be running.
     pub(super) fn remember_worker(&self, task: TaskId, worker: ProcessId) {
         self.ended_parents.add_worker(task, worker);
     }
 
-    /// Cancels the children of all attempts that have ended of a task of this process.
+    /// Cancels the children of all ended attempts of one of this process's tasks.
     pub fn cancel_children_of(&self, task: TaskId) {
         for worker in self.ended_parents.take_workers(task) {
             self.lineage.cancel_lineage(task);
@@ -228,7 +229,7 @@ impl ChildCancels {
         let Some(children) = self.ended_parents.children.lock().remove(&task) else { return };
         cancel::cancel_children_as(&children, task, mode);
         if mode != CancelMode::Force {
-            // A forced cancel may follow.
+            // The children are kept, since a forced cancel may follow.
             self.keep_children(task, &children, &[owner]);
         }
     }

@@ -1,4 +1,4 @@
-//! Passes an event to all parts that it concerns. Most events come from the [ports](super::ports) of lower parts.
+//! Passes each event to all parts of the worker that it concerns. Most events come from the [ports](super::ports) of lower parts.
 
 use std::sync::{Arc, Weak};
 
@@ -107,7 +107,7 @@ impl CoreWorker {
         let effects = self.submitter.on_group_removed(group);
         self.submitter.carry_out(effects);
         self.link.send(&WorkerToNode::Group(PlacementGroupRequest::Remove(group)));
-        // The nodes end them, too, but a call that follows could arrive earlier.
+        // The nodes also end the group's actors, but a later call of this process could reach an actor before that happens.
         for actor in &self.actors.in_group(group) {
             actor.end(GROUP_REMOVED, false);
         }
@@ -120,7 +120,7 @@ impl CoreWorker {
         }
     }
 
-    /// A node was lost, and with it all actors that it managed, unless they are detached.
+    /// A node was lost, and with it all actors that it managed, except the detached actors.
     pub(super) fn managing_node_died(&self, node: NodeId, reason: &str) {
         let reason = format!("its managing node was lost: {reason}");
         self.queries.on_lost(|_, to| to == ProcessId::manager(node));
@@ -128,7 +128,7 @@ impl CoreWorker {
         owners.extend(self.actors.timed_from(ActorId(0)));
         for (actor, owner) in owners {
             if owner.is_manager() {
-                // The lost node may have taken the actor over, so the last request may be lost.
+                // The lost node may have taken the detached actor over, so the last request may be lost. It is sent again.
                 if self.actors.has_ended(actor) {
                     let end = ActorRequest::End { actor, reason: "it was killed".to_owned(), drain: false };
                     self.link.to_manager_of(actor, owner, end);

@@ -6,7 +6,7 @@
 //! | a value of `put` | all its bytes |
 //! | a result of a method | nothing: it depends on the state of the actor, so it has no fingerprint |
 //!
-//! A reference within an argument or a value counts with its own fingerprint. The bytes of hash maps and hash sets are
+//! A reference within an argument or a value contributes its own fingerprint to the hash. The bytes of hash maps and hash sets are
 //! [sorted](in_key_order).
 //!
 //! Invariants:
@@ -38,7 +38,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use self::pairing::ValueOutline;
 use super::ports::HandleRef;
 
-/// A value of `put` has a fingerprint if others are nested in it at most so deep.
+/// A value of `put` has a fingerprint only if other values are nested in it to at most this depth.
 const DEPTH_MAX: u32 = 32;
 
 /// Tags in front of the parts of a hash, so that parts of different kinds are never equal.
@@ -64,7 +64,7 @@ impl Hasher for FingerprintHasher {
 }
 
 impl FingerprintHasher {
-    /// Whether the running code creates objects that can be recovered. Those of drivers and actors cannot.
+    /// Whether the running code creates objects that can be recovered. The objects of drivers and actors cannot be recovered.
     #[inline]
     #[must_use]
     pub fn is_needed(engine: &Engine) -> bool {
@@ -181,7 +181,7 @@ pub(super) fn refs_of<'a>(values: &'a [&'a WireForm]) -> impl Iterator<Item = &'
 pub(super) fn outline_of(values: &[&WireForm]) -> ValueOutline {
     let mut hasher = FingerprintHasher::default();
     for value in values {
-        // Other results of the task, such as a duration, do not tell which reference is which.
+        // Results without references, such as a duration, are left out, since they do not help to tell the references apart.
         let has_refs = refs_of(&[*value]).next().is_some();
         if !has_refs {
             continue;

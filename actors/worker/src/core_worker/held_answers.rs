@@ -38,9 +38,9 @@ pub(super) struct Answer {
 pub(super) enum Repetition {
     /// The call has no retries.
     Never,
-    /// It gets the saved results. Without them, it runs again.
+    /// The repeated call gets the saved results. If none are saved, the call runs again.
     MayRun,
-    /// It gets the saved results, or an error. A second run of this method would change the state twice.
+    /// The repeated call gets the saved results, or an error. A second run of this method would change the state twice.
     MustNotRun(&'static str),
 }
 
@@ -75,7 +75,7 @@ impl Answer {
         }
     }
 
-    /// The results in the form that another host can repeat. `None` if they contain references, or are large.
+    /// The results in a form that another host can send again. `None` if they contain references, or are large.
     fn saved_results(&self) -> Option<SavedAnswer> {
         let mut bytes = 0;
         for value in self.outcomes.iter().flatten() {
@@ -100,7 +100,7 @@ impl TaskRunner {
     pub(super) fn send_answer(&self, answer: Answer) {
         let Answer { caller, actor, call, outcomes, at_once, .. } = answer;
         if self.hosted.is_abandoned(actor) {
-            // The actor restarts from a state that may lack the call, and the caller repeats it there.
+            // The answer is dropped: the actor restarts from a state that may lack the call, and the caller repeats the call there.
             let values: Vec<&WireValue> = outcomes.iter().flatten().collect();
             self.values.take_back(caller, &values);
             return;
@@ -112,7 +112,7 @@ impl TaskRunner {
         }
     }
 
-    /// A call of a hosted actor has ended. If a checkpoint with this number is taken now, the answer waits for it.
+    /// A call of a hosted actor has ended. If `checkpoint` is set, that checkpoint is being taken, and the answer waits for it.
     pub(super) fn on_call_ended(&self, actor: ActorId, call: TaskId, checkpoint: Option<u64>) {
         if checkpoint.is_some()
             && let Some(answer) = self.answer_for_lost_reply(actor, call)
@@ -124,7 +124,7 @@ impl TaskRunner {
         }
     }
 
-    /// If a call has kept its `Reply`: the error with which the next host answers a repetition, instead of running it again.
+    /// If a call has kept its `Reply`: the error with which the next host answers a repetition, instead of running the call again.
     fn answer_for_lost_reply(&self, actor: ActorId, call: TaskId) -> Option<SavedAnswer> {
         let task = self.receiver.task(call, ReplyTo::Call(actor))?;
         let is_needed = task.head().state() == TaskState::Suspended && task.max_task_retries() > 0;
@@ -147,15 +147,15 @@ impl TaskRunner {
         }
     }
 
-    /// A caller repeats a call after it has lost the connection to a host of the actor. Returns false if the state does not contain the
-    /// call, so that it must run. Otherwise the caller gets the results of the first run, now or when it ends.
+    /// A caller repeats a call after it has lost the connection to a host of the actor. Returns false if the actor's state does not contain
+    /// the call, so that the call must run. Otherwise the caller gets the results of the first run, now or when that run ends.
     pub(super) fn repeat_answer(&self, caller: ProcessId, actor: ActorId, call: TaskId) -> bool {
-        // A call is first running, then held. The checks follow that order, so they find a call that changes its state between them.
+        // A call is first running, then held. The two checks follow that order, so they cannot miss a call that moves on between them.
         let running = self.receiver.task(call, ReplyTo::Call(actor));
         if let Some(task) = &running
             && task.stream().is_some()
         {
-            // Items may be lost with the connection, and the method cannot yield them again.
+            // The stream is cancelled: items may have been lost with the connection, and the method cannot yield them again.
             cancel::cancel(task);
             return true;
         }

@@ -1,16 +1,16 @@
 //! Detects that all tasks of a worker are blocked, so that its node can lend their CPUs to other workers.
 //!
 //! A task that blocks returns its CPU permit to the run queue, and so does an async task between polls. So all tasks wait if all
-//! permits are free, no task is queued, and none has started between two checks. Tasks that wait at an `await` may continue for a
+//! permits are free, no task is queued, and no task has started between two checks. Tasks that wait at an `await` may continue for a
 //! moment between the checks. Tasks with accelerators and actors with CPUs use no permits; the threads that run them are counted instead.
 //!
-//! Regular checks cost less than a message at each blocking call; a CPU is lent up to 10 ms later. Checks are made only while the
-//! worker has tasks. A task that blocks while its children wait for a worker lends its CPU at once, since they may need it.
+//! Regular checks cost less than a message at each blocking call, but they delay a loan by up to 10 ms. Checks are made only while the
+//! worker has tasks. A task that blocks while its children wait for a worker lends its CPU at once, since the children may need it.
 //!
-//! Two steps come first, since each further worker is a process:
+//! Each further worker costs a process, so a worker tries two things before it lends its CPU:
 //!
 //! - The worker runs ordinary tasks that it has submitted itself and that no other worker has ([`IdleMonitor::help`]).
-//! - If all tasks wait at an `await`, it tells their owner, which can send more
+//! - If all tasks wait at an `await`, the worker tells their owner, which can send more tasks
 //!   ([`waiting`](super::task_submitter::core::waiting)).
 //!
 //! Each change is reported once, and only for the latest lease.
@@ -42,49 +42,49 @@ use super::{
     task_submitter::{TaskSubmitter, REST_TICK, WORK_TICK},
 };
 
-/// A retired worker exits after so many requests of the node, one for each second, although a task or method still runs.
+/// A retired worker exits after this many exit requests from the node (one each second), even if a task or method still runs.
 const RUNS_ON_MAX: u32 = 10;
 
 /// Why a retired worker cannot exit yet. Its actor has ended, or the owner of its task was lost.
 #[derive(Clone, Copy, Debug, Default)]
 struct RetiredProcess {
-    /// Whether other processes need something that it owns or has lent.
+    /// Whether other processes need something that the worker owns or has lent.
     is_owner: bool,
-    /// Whether it has messages for processes that read slowly. They still get the results.
+    /// Whether the worker has unsent messages for processes that read slowly. These processes must still get their results.
     has_unsent: bool,
-    /// Whether tasks that it has submitted are queued or at workers.
+    /// Whether tasks that the worker has submitted are queued, or are at other workers.
     uses_workers: bool,
-    /// Whether it has hosted an actor. Timers and unsent calls of the actor end with it. Not if it has only moved.
+    /// Whether the worker has hosted an actor that has ended rather than moved. The actor's timers and unsent calls end with the actor.
     is_for_actor: bool,
-    /// Whether its actor has ended normally, and has made calls that have no answer.
+    /// Whether the worker's actor has ended normally, and has made calls that have no answer.
     has_due_calls: bool,
-    /// Whether it has timers for actors of other processes, or calls without an answer.
+    /// Whether the worker has timers for actors of other processes, or unanswered calls.
     uses_actors: bool,
     /// Whether a received task has not ended.
     runs_task: bool,
     /// Whether a received call has not ended.
     runs_call: bool,
-    /// Whether the state of its actor is not dropped yet.
+    /// Whether the state of the worker's actor is not dropped yet.
     has_state: bool,
-    /// How often the node has asked before whether it may exit.
+    /// How often the node has asked before whether the worker may exit.
     questions: u32,
 }
 
 impl RetiredProcess {
-    /// Whether others may have its GPUs. User code that never ends keeps them only for a limited time.
+    /// Whether other workers may have this worker's GPUs. User code that never ends keeps the GPUs only for a limited time.
     fn has_vacated(&self, builds_or_drops: bool) -> bool {
         let runs_user_code = self.runs_task || self.runs_call || self.has_state || builds_or_drops;
         !runs_user_code || self.questions > RUNS_ON_MAX
     }
 
     fn may_exit(&self) -> bool {
-        // Earlier tasks in this process may have started timers and calls, and their owners live.
+        // In a worker for tasks, timers and calls count as a use: earlier tasks may have started them, and the owners of those tasks live.
         let is_used = self.uses_workers || self.has_due_calls || (self.uses_actors && !self.is_for_actor);
         // The hook `stopping` and the `Drop` of a killed actor get a limited time.
         let is_dropping = self.has_state && !self.runs_call && self.questions < RUNS_ON_MAX;
         let is_needed = self.is_owner || self.has_unsent || is_used || is_dropping;
-        // A killed actor can run on in a method that never ends, so its worker exits after a limit, even if it owns objects. A worker for
-        // tasks stays while it owns objects, since they may belong to other tasks.
+        // A killed actor can keep running in a method that never ends, so its worker exits after a limit, even if it owns objects. A
+        // worker for tasks stays while it owns objects, since these objects may belong to other tasks.
         let runs_on = self.runs_call || (self.runs_task && !self.is_owner);
         !is_needed || (runs_on && self.questions >= RUNS_ON_MAX)
     }
@@ -102,10 +102,10 @@ pub struct IdleMonitor {
 }
 
 impl IdleMonitor {
-    /// If all received tasks wait, starts one that this worker has submitted itself. Returns whether it did.
+    /// If all received tasks wait, starts a task that this worker has submitted itself. Returns whether a task was started.
     ///
-    /// The task runs under the worker's lease and takes no CPU permit. So a received task that continues meanwhile does not wait for
-    /// it.
+    /// The started task runs under the worker's lease and takes no CPU permit. So if a received task continues meanwhile, it does not
+    /// wait for the started task.
     pub(super) fn help(&self, engine: &Arc<Engine>) -> bool {
         if !self.submitter.has_queued_plain() || !self.runner.receiver.has_free_cpu(engine) {
             return false;
@@ -143,7 +143,7 @@ impl IdleMonitor {
         }
     }
 
-    /// Whether other processes need something that this one owns or has lent.
+    /// Whether other processes need something that this process owns or has lent.
     pub(super) fn is_owner(&self) -> bool {
         self.values.references.is_needed() || !self.groups.is_empty() || self.actors.keeps_any_for_move()
     }
@@ -159,8 +159,8 @@ impl IdleMonitor {
         tasks.iter().any(|task| task.head().state() != TaskState::Done)
     }
 
-    /// Whether this process may exit. `retired` means that its actor has ended, or that the owner of its task was lost: then received
-    /// tasks and calls do not matter, but those that it has submitted itself do.
+    /// Whether this process may exit. `retired` means that its actor has ended, or that the owner of its task was lost. Then received
+    /// tasks and calls do not prevent the exit, but those that the process has submitted itself still do.
     pub(super) fn may_exit(&self, retired: bool) -> bool {
         if !retired {
             return !self.peers.poller().has_unsent() && !self.is_needed();
@@ -192,9 +192,9 @@ impl IdleMonitor {
         }
     }
 
-    /// Sends `Vacated` to the node if the user code of this retired worker has ended. Returns whether it has.
+    /// Sends `Vacated` to the node if the user code of this retired worker has ended. Returns whether the message was sent.
     fn report_if_vacated(&self, process: &RetiredProcess) -> bool {
-        // The hosted actors are checked before the side work, in the order in which the state of an actor passes through them.
+        // An actor's state passes from the hosted actors to the side work, so the two are checked in that order.
         let builds_or_drops = !self.runner.hosted.is_empty()
             || self.link.engine().is_some_and(|engine| engine.actors.port.has_side_work());
         let has_vacated = process.has_vacated(builds_or_drops);
@@ -208,7 +208,7 @@ impl IdleMonitor {
     /// Checks whether all received tasks and actors wait, and tells the node and their owner about a change. Returns the time
     /// until the next check, if there is one.
     pub(super) fn check_blocked(&self, engine: &Arc<Engine>) -> Option<Duration> {
-        // For tasks that have become ready while all threads slept.
+        // Starts a task that has become ready while all threads slept.
         self.help(engine);
         let can_take_more = !self.submitter.has_queued_plain();
         let starts_or_ends =
@@ -238,7 +238,7 @@ impl IdleMonitor {
         Some(if checked.is_at_rest { REST_TICK } else { WORK_TICK })
     }
 
-    /// The tasks of a lease must end. Objects and children of earlier tasks must not be lost with this worker.
+    /// The tasks of a lease must end. The worker is not given up if objects or children of earlier tasks would be lost with it.
     pub(super) fn revoked(&self, lease: LeaseId) {
         let tasks = self.runner.receiver.tasks_under(lease);
         let must_stay = self.is_owner()

@@ -1,7 +1,7 @@
-//! Tells the node of a driver how its job ends. The node sees only that a connection closes, and it is not the driver's parent.
+//! Tells a driver's node how the job ends. The node is not the driver's parent process, so it sees only that a connection closes.
 //!
-//! A job counts as lost until its driver says otherwise: at the end of its runtime, or when its process exits. An exit code other than 0
-//! fails the jobs that still run, or else the last one.
+//! A job counts as lost until its driver reports an outcome: at the end of its runtime, or when its process exits. An exit code other
+//! than 0 fails the jobs that still run. If no job runs, it fails the last job.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -18,22 +18,22 @@ const ANSWER_MAX: Duration = Duration::from_millis(500);
 struct Job {
     socket: PathBuf,
     id: JobId,
-    /// `None` while it runs without a failure.
+    /// `None` while the job runs without a failure.
     outcome: Option<JobOutcome>,
 }
 
-/// The jobs of this process that run, or else the last one.
+/// The running jobs of this process. If no job runs, the last job.
 static JOBS: Mutex<Vec<Job>> = Mutex::new(Vec::new());
 
 impl Job {
     fn announce(&self, outcome: JobOutcome) {
         let request = Want::JobOutcome(self.id, outcome).encode();
-        // The node may have ended.
+        // An error is ignored, since the node may have ended.
         let _ = exchange(&self.socket, Caller::State(request), ANSWER_MAX);
     }
 }
 
-/// The node of a submission reads the exit status of its program itself.
+/// Whether this program is a submission. The node of a submission reads the program's exit status itself.
 fn is_submission() -> bool {
     std::env::var_os("ACTINIC_SUBMISSION").is_some()
 }

@@ -6,7 +6,7 @@
 //! Invariants:
 //!
 //! - Each written byte is read once and in order, if each path delivers a prefix of its segments.
-//! - A byte is acknowledged when it was read. So each end buffers at most [`WINDOW_BYTES`] for each direction.
+//! - A byte is acknowledged only after it has been read. So each end buffers at most [`WINDOW_BYTES`] for each direction.
 //! - Silence is counted in ticks, so a process that was paused does not give up its connections.
 
 use bytes::{Buf, BufMut, BytesMut};
@@ -19,7 +19,7 @@ pub const PAYLOAD_BYTES_MAX: usize = 64 << 10;
 pub const HEADER_BYTES: usize = 20;
 /// The segment that ends a session.
 pub const RESET: &[u8] = &[0xff; HEADER_BYTES];
-/// After this number of read bytes, an acknowledgement does not wait for a payload or a tick.
+/// Once this many bytes have been read, they are acknowledged without waiting for a payload or a tick.
 const ACKNOWLEDGE_BYTES: u64 = 256 << 10;
 /// A connection counts as broken after this number of ticks without received data.
 const SILENT_TICKS_MAX: u32 = 3;
@@ -49,7 +49,7 @@ pub struct SessionCore {
     /// Written bytes, from the offset `acknowledged` on.
     unacknowledged: BytesMut,
     acknowledged: u64,
-    /// The offset up to which the current path has the written bytes.
+    /// The offset up to which the written bytes have been sent on the current path.
     sent: u64,
     sent_at_tick: u64,
     /// Received bytes, from the offset `read` on.
@@ -111,7 +111,7 @@ impl SessionCore {
 
     // --- the path ----------------------------------------------------------------------------------------------------
 
-    /// Further segments take another path. Those on the former one may be lost, or arrive late.
+    /// Further segments take another path. Segments on the former path may be lost, or arrive late.
     pub fn on_new_path(&mut self) {
         self.sent = self.acknowledged;
         self.is_segment_due = true;
@@ -125,7 +125,7 @@ impl SessionCore {
         self.idle_ticks >= IDLE_TICKS && self.is_acknowledged() && self.unread.is_empty()
     }
 
-    /// Whether the other end may have found the session idle. Its ticks have another phase, and acknowledgements arrive late.
+    /// Whether the other end may already consider the session idle: it ticks at other moments, and acknowledgements arrive late.
     #[must_use]
     pub fn is_nearly_idle(&self) -> bool {
         self.idle_ticks + SILENT_TICKS_MAX >= IDLE_TICKS
@@ -215,7 +215,7 @@ impl SessionCore {
         }
     }
 
-    /// A second has passed on the relay of the nodes, which needs no keepalives.
+    /// A second has passed on a path that the nodes relay. Such a path needs no keepalives.
     pub fn on_relayed_tick(&mut self) {
         if self.read > self.reported {
             self.is_segment_due = true;

@@ -1,4 +1,4 @@
-//! Chooses the certificate that a caller expects, since a node has two while its token is rotated.
+//! Chooses the certificate that a caller expects, since a node has two certificates while its token is rotated.
 //!
 //! The caller names the fingerprint as an application protocol (ALPN, RFC 7301). The listener selects no protocol.
 
@@ -19,7 +19,7 @@ pub(super) fn label(fingerprint: Fingerprint) -> Vec<u8> {
     fingerprint.to_string().into_bytes()
 }
 
-/// A caller that names none of these gets the last one.
+/// A caller that names none of the `identities` gets the last of them.
 pub(super) fn resolver(
     identities: &[&Identity],
     provider: &CryptoProvider,

@@ -95,7 +95,7 @@ impl HandshakeError {
         })
     }
 
-    /// As [`HandshakeError::of`], for the start of TLS: a connection that is closed there belongs to another protocol.
+    /// As [`HandshakeError::of`], for the start of TLS: if the peer closes the connection at that point, it speaks another protocol.
     pub(crate) fn at_begin(error: &io::Error) -> Option<Self> {
         use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
         if let Some(error) = Self::of(error) {

@@ -1,8 +1,8 @@
 //! The certificate and key of a cluster.
 //!
 //! The head creates them and stores them in a file that only its user can read (mode 0600). Nodes that join receive them and
-//! present the same certificate. A certificate for each node would protect nothing more, since a holder of the token can run any
-//! code on any node. This way any node can admit others after the head is lost. The certificate does not expire.
+//! present the same certificate. So any node can admit others after the head is lost. Separate certificates would add no protection,
+//! since a holder of the token can run any code on any node. The certificate does not expire.
 
 use std::{
     fmt,
@@ -102,7 +102,7 @@ impl Identity {
         Self::of_key(&key, change)
     }
 
-    /// The identity that follows from a secret, so that a token can be made before its cluster. Ed25519 signs without random
+    /// Derives an identity from a secret, so that a token can be made before its cluster exists. Ed25519 signs without random
     /// bytes, so every node gets the same certificate.
     ///
     /// # Errors
@@ -156,7 +156,7 @@ impl Identity {
         Ok((vec![certificate], key))
     }
 
-    /// Reads the identity from a file. Creates both if the file does not exist.
+    /// Reads the identity from a file. If the file does not exist, creates a new identity and saves it there.
     ///
     /// # Errors
     /// [`TlsError`]; also if the file belongs to another user, or others can read or change it.

@@ -6,14 +6,15 @@
 //! SECRET.sha256-auto              the same, for the certificate that derives from the secret
 //! ```
 //!
-//! A token with an invalid fingerprint is an error; it is never taken as a secret without one.
+//! A token with an invalid fingerprint is an error; it is never treated as a plain secret without a fingerprint.
 
 use std::{fmt, str::FromStr};
 
 use super::{Fingerprint, Identity, TlsError};
 
 const SIGN: &str = ".sha256-";
-/// Any caller gets the certificate, and could test guesses of a short secret with it.
+/// The minimum length of a secret from which a certificate is derived. Any caller gets the certificate, and could use it to test
+/// guesses of a short secret.
 const DERIVING_BYTES_MIN: usize = 32;
 
 /// A join token. `Debug` does not show its secret.

@@ -2,7 +2,7 @@
 //!
 //! The node that has run an attempt writes the file `NODE.sID`: a frame with the record, and a frame with the end of the log.
 //!
-//! Invariant: the files of a node have at most `FILES_BYTES_MAX` together. The oldest are removed first.
+//! Invariant: a node's files take at most `FILES_BYTES_MAX` bytes in total. The oldest files are removed first.
 
 use std::{
     cmp::Reverse,
@@ -19,7 +19,7 @@ use crate::{
     state::submission::{LogPart, LogStart, Submission},
 };
 
-/// The end of a log that a history keeps.
+/// A history keeps at most this many bytes from the end of a log.
 pub const LOG_BYTES_MAX: u64 = 4 << 20;
 const FILES_BYTES_MAX: u64 = 16 << 20;
 const FILES_MAX: usize = 1_000;
@@ -50,7 +50,7 @@ fn parse(name: &str) -> Option<(&str, u64)> {
 
 impl SubmissionArchive {
     /// # Errors
-    /// That of the system.
+    /// An I/O error.
     pub fn save(&self, record: &Submission, log: &LogPart) -> io::Result<()> {
         let path = self.folder.join(format!("{}.s{}", self.node, record.id));
         let draft = path.with_extension(format!("s{}.draft", record.id));

@@ -3,14 +3,14 @@
 //! Rules:
 //!
 //! - Calls are sent in the order in which they were made, each once its arguments are available. A call without its arguments
-//!   delays the later calls of the same caller, but of no other caller (as in Ray).
+//!   delays the later calls of the same caller, but not the calls of other callers (as in Ray).
 //! - Calls wait while the actor is not available.
 //! - When the actor is lost, calls in flight may have run. Those with retries left are sent first after the restart, in their
 //!   order. The others fail.
 //! - A call *runs alone* if it is exclusive, or if the actor runs one call at a time. Such a call has certainly started only if it is
-//!   the oldest one, and then no later call has. For a call that may not have started, the first loss does not count as a retry.
-//! - A lost call may end the worker again. So if it runs alone, it is sent while no other call is in flight.
-//! - When the actor has ended in a worker that lives, the worker answers the calls in flight. If the worker ends first, they fail.
+//!   the oldest call in flight, and then no later call has started. If a call may not have started, its first loss costs no retry.
+//! - A lost call may crash the worker again. So a lost call that runs alone is resent only while no other call is in flight.
+//! - If the actor has ended but its worker lives, the worker answers the calls in flight. If the worker ends first, these calls fail.
 //! - While the actor is about to move, no call is sent.
 //! - Calls also wait while the actor's process reads more slowly than this one sends.
 //!
@@ -18,7 +18,7 @@
 //!
 //! - Each call is waiting, in flight, or finished.
 //! - No call overtakes an earlier call of its caller.
-//! - The number of waiting calls has a limit. If callers wait for room, it includes the calls in flight.
+//! - The number of waiting calls has a limit. If callers wait for room, the calls in flight count towards the limit too.
 //! - Nothing is sent to a dead actor.
 
 pub mod effect_queue;
@@ -42,26 +42,26 @@ pub trait QueuedCall {
     fn caller(&self) -> TaskId;
     /// The arguments are available.
     fn ready(&self);
-    /// Whether the call still waits for its arguments. A cancelled one does not.
+    /// Whether the call still waits for its arguments. False for a cancelled call.
     fn lacks_arguments(&self) -> bool;
     /// Whether the call was cancelled before it was sent.
     fn is_over(&self) -> bool;
     /// Takes the right to send the call. Returns false if it was cancelled.
     fn claim(&self) -> bool;
-    /// Whether no other call of the actor runs beside it.
+    /// Whether no other call of the actor may run beside this call.
     fn is_exclusive(&self) -> bool;
-    /// Whether the limits do not apply to the call.
+    /// Whether the call is exempt from the limits.
     fn is_essential(&self) -> bool {
         false
     }
-    /// Returns the claim of a call that has not started. Returns false if it cannot be sent again.
+    /// Gives up the claim on a call that has not started. Returns false if the call cannot be sent again.
     fn put_back(&self) -> bool {
         false
     }
     /// Whether the call was lost before.
     fn was_lost(&self) -> bool;
-    /// Prepares the call to be sent again. Returns false if it has no retries left. If it may not have started, its first loss takes
-    /// no retry.
+    /// Prepares the call to be sent again. Returns false if it has no retries left. Unless the call `has_started` for certain, its
+    /// first loss costs no retry.
     fn try_again(&self, has_started: bool) -> bool;
 }
 
@@ -71,7 +71,7 @@ pub enum ActorCallEffect<T> {
     Send {
         process: ProcessId,
         call: T,
-        /// The place of the call in the order of all that were sent ([`ActorCallCore::is_current`]).
+        /// The position of the call among all calls that were sent ([`ActorCallCore::is_current`]).
         number: u64,
         /// Whether no other call is in flight: then the call is not batched.
         at_once: bool,
@@ -82,11 +82,11 @@ pub enum ActorCallEffect<T> {
     Unavailable(T, String),
     /// The call did not run: too many calls wait.
     Full(T),
-    /// Tell the host not to start these calls. As an effect, this cannot overtake them.
+    /// Tell the host not to start these calls. The message is queued as an effect, so that it cannot overtake the calls.
     Withdraw(ProcessId, Vec<TaskId>),
     /// Call [`ActorCallCore::on_room`] once all calls before this effect are sent.
     SendFurther,
-    /// The actor's process reads slowly, and calls wait for it. Call [`ActorCallCore::on_room`] after a short time.
+    /// Calls wait because the actor's process reads slowly. Call [`ActorCallCore::on_room`] after a short time.
     AwaitRoom,
     /// The actor has ended, and its worker answers the calls in flight. After some time, call
     /// [`ActorCallCore::on_answers_overdue`].
@@ -110,14 +110,14 @@ impl CallLimits {
     }
 }
 
-/// Calls that leave at a time. Then the core checks again whether the actor's process has room.
+/// The maximum number of calls in one batch. After a batch, the core checks again whether the actor's process has room.
 pub const BATCH_MAX: usize = 64;
-/// Beyond this size of calls without an answer, no further ones leave through the nodes, which have limited queues.
+/// While the unanswered calls exceed this size, no further calls are relayed through the nodes, whose queues are limited.
 pub const RELAYED_BYTES_MAX: usize = 32 << 20;
-/// After this many checks for room, one more call is sent anyway, since the calls in flight may wait for it.
+/// After this many checks for room, one more call is sent anyway, since the calls in flight may be waiting for that call.
 pub const RELAYED_CHECKS_MAX: u32 = 50;
 
-/// Adapts the calls that leave to the speed of the actor's process.
+/// Adapts the rate at which calls are sent to the speed of the actor's process.
 #[derive(Default)]
 struct Flow {
     is_crowded: bool,
@@ -125,9 +125,9 @@ struct Flow {
     is_paused: bool,
     /// The sizes of all calls in flight that the nodes relay.
     relayed_bytes: usize,
-    /// Checks since a call has left.
+    /// The number of checks for room since the last call was sent.
     checks: u32,
-    /// Whether the last call that has left runs alone.
+    /// Whether the last call that was sent runs alone.
     last_runs_alone: bool,
 }
 
@@ -141,7 +141,7 @@ pub struct ActorCallCore<T> {
     place: ActorStatus,
     /// Calls that can be sent.
     waiting: VecDeque<T>,
-    /// Callers with a call that lacks arguments: that call and all later ones.
+    /// For each caller with a call that lacks arguments: that call and all later calls of the caller.
     stalled: SortedMap<TaskId, VecDeque<T>>,
     stalled_calls: usize,
     under_way: CallsInFlight<T>,
@@ -223,7 +223,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         self.pump(effects);
     }
 
-    /// This process kills the actor: unsent calls fail. The actor manager reports what happens to the others.
+    /// This process kills the actor: unsent calls fail. The actor manager reports what happens to the calls in flight.
     pub fn on_kill(&mut self, reason: &str, effects: &mut Vec<ActorCallEffect<T>>) {
         self.ending = Some(reason.to_owned());
         for call in self.take_waiting() {
@@ -269,7 +269,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         self.pump(effects);
     }
 
-    /// The host is about to end, and has not started these calls. Its loss takes none of their retries.
+    /// The host is about to end, and has not started these calls. The loss of the host costs them no retry.
     pub fn on_not_started(&mut self, calls: Vec<TaskId>) {
         self.unstarted.extend(calls);
     }
@@ -285,7 +285,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         }
     }
 
-    /// The host of a dead actor has not answered all calls in time. It gets more time as long as answers arrive.
+    /// The host of a dead actor has not answered all calls in time. The host gets more time as long as answers keep arriving.
     pub fn on_answers_overdue(&mut self, effects: &mut Vec<ActorCallEffect<T>>) {
         let has_new_answers = self.under_way.len() < self.awaited;
         if has_new_answers {
@@ -300,7 +300,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         self.lose(&self.place.clone(), effects);
     }
 
-    /// Removes the calls that were cancelled before they were sent. They take no place among the waiting ones.
+    /// Removes the calls that were cancelled before they were sent, so that they do not count towards the limit of waiting calls.
     pub fn remove_cancelled(&mut self) -> Vec<T> {
         let mut removed = Vec::new();
         for queue in self.stalled.values_mut().chain([&mut self.waiting]) {
@@ -408,7 +408,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         waiting.into_iter().chain(stalled.into_values().flatten())
     }
 
-    /// Removes the oldest call that can be sent. If there is none, the oldest of `caller`, or else of another caller.
+    /// Removes the oldest call that can be sent. If there is none, removes the oldest stalled call of `caller`, or else of another caller.
     fn take_oldest(&mut self, caller: TaskId) -> Option<T> {
         if let Some(oldest) = self.waiting.iter().position(|call| !call.is_essential()) {
             return self.waiting.remove(oldest);
@@ -461,7 +461,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         }
     }
 
-    /// Sends the next call without a pause, if none is in flight. Call it after an answer, if [`ActorCallCore::is_next_alone`].
+    /// Sends the next call without a pause, if no call is in flight. Use it after an answer, if [`ActorCallCore::is_next_alone`] holds.
     pub fn send_alone(&mut self, effects: &mut Vec<ActorCallEffect<T>>) {
         if let ActorStatus::Alive { process, .. } = self.place
             && self.under_way.is_empty()
@@ -490,7 +490,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
 
     // --- queries -----------------------------------------------------------------------------------------------------
 
-    /// Whether the next call waits until no other one is in flight.
+    /// Whether the next call must wait until no other call is in flight.
     #[must_use]
     pub fn is_next_alone(&self) -> bool {
         let Some(next) = self.waiting.front() else { return false };
@@ -518,14 +518,14 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     pub fn is_full(&self) -> bool {
         let (waiting, under_way) = self.load();
         let is_full = match self.limits.overflow {
-            // The host never refuses a call, so this process also counts those that wait there.
+            // The host never refuses a call, so this process also counts the calls that wait at the host.
             OverflowPolicy::Block(_) => waiting + under_way >= self.unanswered_max(),
             OverflowPolicy::Fail | OverflowPolicy::DropOldest => waiting >= self.limits.waiting,
         };
         is_full && !self.is_ended()
     }
 
-    /// With the policy `Block`: the limit of the calls without an answer. Those that can run now take no place in the mailbox.
+    /// With the policy `Block`: the limit of the unanswered calls. Calls that can run now take no place in the mailbox.
     fn unanswered_max(&self) -> usize {
         let running_max = if self.flow.last_runs_alone { 1 } else { self.limits.running };
         let running = running_max.min(self.under_way.len());
@@ -551,7 +551,8 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         calls_before >= room
     }
 
-    /// Calls that wait for arguments do not block a call that can run: its caller may compute these arguments.
+    /// Whether a call that can run may exceed the limit. It may if only calls that wait for arguments fill the mailbox, since its caller
+    /// may be the one that computes these arguments.
     #[must_use]
     pub fn may_exceed_limit(&self, caller: TaskId, ready: bool) -> bool {
         let all_are_stalled = self.is_full() && self.waiting.is_empty() && self.under_way.is_empty();

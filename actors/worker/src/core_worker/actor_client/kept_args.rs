@@ -7,7 +7,7 @@ use actinic_actors_wire::protocol::ActorStatus;
 #[derive(Default)]
 pub(super) struct KeptArgs {
     args: Option<Arc<dyn Any + Send + Sync>>,
-    /// Whether the actor needs them only until it runs.
+    /// Whether the arguments are needed only until the actor runs.
     until_alive: bool,
 }
 
@@ -17,7 +17,7 @@ impl KeptArgs {
         self.until_alive = true;
     }
 
-    /// Keeps the arguments. Those with references are kept until the actor is dead.
+    /// Keeps the arguments. If they contain references, they are kept until the actor is dead.
     pub(super) fn keep(&mut self, args: Arc<dyn Any + Send + Sync>, has_refs: bool) {
         if has_refs {
             self.until_alive = false;

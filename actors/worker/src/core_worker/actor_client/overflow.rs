@@ -1,4 +1,4 @@
-//! Gives a call its place among the calls of this process to an actor, or lets it wait for room.
+//! Queues a call among this process's calls to an actor, or makes the caller wait for room.
 
 use std::{
     sync::{atomic::Ordering, Arc},
@@ -36,7 +36,7 @@ impl RemoteActor {
         let mut call = Some(call);
         // Dropped without a lock, since a destructor is user code.
         let mut cancelled = Vec::new();
-        // With `waits`, the call is kept while there is no room. Returns whether it was passed on.
+        // With `waits`, the call is kept while there is no room. The closure returns whether the call was passed to the core.
         let mut offer = |waits: bool| {
             self.decide(|core, effects| {
                 if core.is_full() {
@@ -68,7 +68,7 @@ impl RemoteActor {
             }
         }
         if let Some(cycle) = self.cycle_through_mailbox() {
-            // Answers may have arrived that this process has not read yet.
+            // This process may not yet have read answers that have already arrived.
             self.wait_for_room(longest.min(UNREAD_MAX), || offer(true));
             if let Some(call) = call {
                 call.task.on_unanswered(TaskErrorKind::Deadlock { cycle }.into());
@@ -122,7 +122,7 @@ impl RemoteActor {
         no_room(self.wire.label.clone(), call.name().to_owned(), self.limit(), call.attempts()).into()
     }
 
-    /// The host has answered a call. If the call was withdrawn for lack of room, returns the error to use in case it has not run.
+    /// The host has answered a call. If the call was withdrawn for lack of room, returns the error to report if the call did not run.
     pub fn take_refusal(&self, call: &TaskHead) -> Option<TaskError> {
         let is_overdue = self.inner.lock().overdue.remove(&call.id);
         if !is_overdue {

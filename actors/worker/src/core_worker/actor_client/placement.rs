@@ -7,7 +7,7 @@ use actinic_gcs::{NodeId, ResourceSet};
 
 use super::RemoteActor;
 
-/// A notice of a drain counts for this time. The drained node repeats it much more often.
+/// A drain notice stays valid for this time. The draining node repeats the notice much more often.
 const DRAIN_NOTICE_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub(super) struct KnownPlacement {
     gpus: Option<Vec<u32>>,
     /// Why no node could take the actor.
     pub(super) unschedulable: Option<String>,
-    /// The latest notice that a drained node waits for the actor.
+    /// The latest notice that a draining node waits for the actor.
     drain: Option<(NodeId, Instant)>,
     /// Whether a move has ever begun.
     pub(super) may_have_moved: bool,
@@ -48,19 +48,19 @@ impl RemoteActor {
         !self.is_pending() || self.placement.lock().gpus.is_some()
     }
 
-    /// Whether it was lost, or its constructor has failed, and it does not run again yet.
+    /// Whether the actor was lost or its constructor has failed, and the actor does not run again yet.
     #[must_use]
     pub fn is_restarting(&self) -> bool {
         matches!(self.inner.lock().core.place(), ActorStatus::Unavailable { .. })
     }
 
-    /// The GPUs of its latest grant.
+    /// The GPUs of the actor's latest grant.
     #[must_use]
     pub fn gpus(&self) -> Vec<u32> {
         self.placement.lock().gpus.clone().unwrap_or_default()
     }
 
-    /// The node on which it runs.
+    /// The node on which the actor runs.
     #[must_use]
     pub fn node(&self) -> Option<NodeId> {
         match self.inner.lock().core.place() {
@@ -69,7 +69,7 @@ impl RemoteActor {
         }
     }
 
-    /// Whether its node is drained, and it cannot move at present.
+    /// Whether the actor's node is draining, and the actor cannot move at present.
     #[must_use]
     pub fn delays_drain(&self) -> bool {
         let notice = self.placement.lock().drain;

@@ -1,4 +1,4 @@
-//! A remote actor as other parts hold it: within values, and as the next work of a thread.
+//! The forms in which other modules hold a remote actor: as a handle within a value, and as the next work of a thread.
 
 use std::{
     any::Any,
@@ -22,7 +22,7 @@ impl RemoteActor {
         Arc::new(HandleRef(self))
     }
 
-    /// `None` if the reference is no handle to a remote actor.
+    /// `None` if the reference is not a handle to a remote actor.
     #[must_use]
     pub fn of_ref(reference: &AnyRef) -> Option<Arc<Self>> {
         let HandleRef(actor) = reference.downcast_ref::<HandleRef>()?;
@@ -57,7 +57,7 @@ impl SharedActor for RemoteActor {
     }
 }
 
-/// Sends further calls to an actor. Those of this caller must wait until its current call is sent.
+/// Sends further calls to an actor. Further calls of the given caller must wait until that caller's current call is sent.
 pub(super) struct FurtherCalls(pub(super) Arc<RemoteActor>, pub(super) Option<TaskId>);
 
 impl NextWork for FurtherCalls {
@@ -67,8 +67,8 @@ impl NextWork for FurtherCalls {
     }
 }
 
-/// References that were sent to the managing node with a constructor's arguments or a checkpoint. Hosts register with the owners of these objects
-/// themselves. So the actor's owner, which is this process, releases the managing node's references.
+/// References that were sent to the managing node with a constructor's arguments or a checkpoint. A host registers directly with the
+/// owners of these objects. So this process, the actor's owner, releases the references on behalf of the managing node.
 pub(crate) struct KeptRefs {
     pub(crate) client: Weak<ActorClient>,
     pub(crate) managing_node: ProcessId,

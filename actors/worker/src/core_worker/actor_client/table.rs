@@ -34,23 +34,23 @@ pub struct ActorClient {
 #[derive(Default)]
 struct RemoteActors {
     known: FxHashMap<ActorId, Weak<RemoteActor>>,
-    /// Those that this process has created in a placement group.
+    /// The actors that this process has created in a placement group.
     by_group: SortedSet<(PlacementGroupId, ActorId)>,
-    /// Callbacks for the deaths of actors, with the owner. They remain when the last handle of this process is dropped.
+    /// For each watched actor: its owner, and the callbacks for its death. An entry outlasts the last handle of this process.
     watched: FxHashMap<ActorId, (ProcessId, Vec<OnDeath>)>,
-    /// The latest actors that this process has ended: it has killed them, or dropped the last handle. They get no more calls.
+    /// The latest actors that this process has ended, by a kill or by dropping the last handle. They get no more calls.
     ended: Recent<ActorId, ActorDeath, ENDED_MAX>,
     /// The actors that end with this process, until they are reported dead.
     owned: FxHashSet<ActorId>,
-    /// Those of them that have not started. A constructor keeps its actor alive as a call does, since it may pass a handle on.
+    /// The owned actors that have not started. Like a call, a pending constructor keeps its actor alive, since it may pass a handle on.
     starting: FxHashMap<ActorId, Arc<RemoteActor>>,
     last_creation: Option<Instant>,
     dependants: FxHashMap<ActorId, Dependants>,
     /// The detached actors that move away from this process.
     moving: FxHashMap<ActorId, KeptForMove>,
-    /// Dead actors with calls in flight, by the host that must answer those.
+    /// Dead actors with calls in flight, by the host that must answer those calls.
     answering: FxHashMap<ProcessId, Vec<Weak<RemoteActor>>>,
-    /// The latest processes that have ended. The death of an actor can be reported after that of its host.
+    /// The latest processes that have ended. The death of an actor can be reported after the death of its host.
     ended_hosts: Recent<ProcessId, (), ENDED_MAX>,
 }
 
@@ -59,7 +59,7 @@ struct RemoteActors {
 pub(in crate::core_worker) struct Dependants {
     /// Whether a supervisor of this process has the actor as its child.
     pub(in crate::core_worker) is_supervised: bool,
-    /// A detached child lives without handles, as long as its supervisor.
+    /// The handle of a detached child. Such a child lives as long as its supervisor, even without other handles.
     handle: Option<Arc<RemoteActor>>,
     /// The references in the actor's last checkpoint.
     refs: Option<KeptRefs>,
@@ -70,7 +70,7 @@ pub(in crate::core_worker) type KeptForMove = (Arc<RemoteActor>, Arc<[AnyRef]>);
 
 /// Number of ended actors that are remembered.
 const ENDED_MAX: usize = 16_384;
-/// The time after the last creation in which a drain waits for constructors.
+/// A drain waits for constructors until this long after the last creation of an actor.
 const START_MAX: Duration = Duration::from_secs(5);
 
 impl RunsUserCode for ActorClient {
@@ -100,7 +100,7 @@ impl ActorClient {
         }
     }
 
-    /// The actor, if this process has a handle to it or waits for a call of it.
+    /// The actor, if this process has a handle to it or has an unanswered call to it.
     pub(in crate::core_worker) fn find(&self, actor: ActorId) -> Option<Arc<RemoteActor>> {
         self.state.lock().known.get(&actor).and_then(Weak::upgrade)
     }
@@ -121,7 +121,7 @@ impl ActorClient {
     ) -> (Arc<RemoteActor>, bool) {
         let mut state = self.state.lock();
         let known = state.known.get(&actor).and_then(Weak::upgrade);
-        // After a lost connection, an actor can count as dead here and live.
+        // After a lost connection, this process can consider an actor dead although the actor is alive.
         let is_killed = state.ended.contains(&actor);
         let outdated = match known {
             // The host of an ended actor may still answer the calls in flight.
@@ -143,7 +143,7 @@ impl ActorClient {
         callbacks.push(on_death);
     }
 
-    /// Whether this process watches an actor that another process owns, and has no handle to it.
+    /// Whether this process watches the actor without a handle to it, while another process owns the actor.
     #[must_use]
     pub fn is_watched_unheld(&self, actor: ActorId) -> bool {
         let owner = self.state.lock().watched.get(&actor).map(|(owner, _)| *owner);
@@ -173,7 +173,7 @@ impl ActorClient {
         self.state.lock().ended_hosts.remove(&host);
     }
 
-    /// A process has ended, and all its messages are handled. Fails the calls that it has not answered for its dead actors.
+    /// A process has ended, and all its messages are handled. Fails the unanswered calls to the dead actors that it hosted.
     pub(in crate::core_worker) fn on_process_died(&self, process: ProcessId) {
         let mut state = self.state.lock();
         state.ended_hosts.insert(process, ());
@@ -200,7 +200,7 @@ impl ActorClient {
         self.state.lock().ended.insert(actor, death);
     }
 
-    /// The cause of death that this process has requested for the actor, if it has ended it.
+    /// The cause of death that this process has requested, if this process has ended the actor.
     pub(in crate::core_worker) fn requested_death(&self, actor: ActorId) -> Option<ActorDeath> {
         self.state.lock().ended.get(&actor).cloned()
     }
@@ -215,7 +215,7 @@ impl ActorClient {
         }
     }
 
-    /// This process receives no status any more: drops all callbacks.
+    /// Drops all callbacks, since this process receives no further status of any actor.
     pub(in crate::core_worker) fn drop_watches(&self) {
         let watched = std::mem::take(&mut self.state.lock().watched);
         for on_death in watched.into_values().flat_map(|(_, on_death)| on_death) {
@@ -239,7 +239,7 @@ impl ActorClient {
         self.state.lock().dependants.insert(actor.id(), Dependants { is_supervised: true, handle, refs: None });
     }
 
-    /// Keeps the references of a checkpoint. Returns those that are no longer needed.
+    /// Keeps the references of a checkpoint. Returns the references that are no longer needed.
     #[must_use]
     pub(in crate::core_worker) fn replace_refs(&self, actor: ActorId, refs: KeptRefs) -> Option<KeptRefs> {
         let mut state = self.state.lock();
@@ -266,7 +266,7 @@ impl ActorClient {
         Some(dependants)
     }
 
-    /// Keeps the references of a detached actor until its next host has them. Returns those of an earlier attempt to move.
+    /// Keeps the references of a detached actor until its next host has them. Returns what was kept for an earlier attempt to move.
     #[must_use]
     pub(in crate::core_worker) fn keep_for_move(
         &self,
@@ -285,7 +285,8 @@ impl ActorClient {
         !self.state.lock().moving.is_empty()
     }
 
-    /// The status of an actor has changed. If it has left this process, its references go once the new host has had time to register.
+    /// The status of an actor has changed. If the actor has left this process, its references are dropped once the new host has had
+    /// time to register.
     pub(in crate::core_worker) fn end_move(self: &Arc<Self>, actor: ActorId, place: &ActorStatus) {
         let has_left = match place {
             ActorStatus::Alive { process, .. } => *process != self.link.me(),
@@ -305,7 +306,7 @@ impl ActorClient {
         });
     }
 
-    /// Whether this process owns the actor, or has its supervisor.
+    /// Whether this process owns the actor, or runs the actor's supervisor.
     pub(in crate::core_worker) fn ends_with_process(&self, actor: ActorId) -> bool {
         let state = self.state.lock();
         state.owned.contains(&actor) || state.dependants.get(&actor).is_some_and(|dependants| dependants.is_supervised)
@@ -318,7 +319,7 @@ impl ActorClient {
         drop(starting);
     }
 
-    /// Whether an actor of this process has no handle here, and waits for its constructor.
+    /// Whether an actor that this process owns is waiting for its constructor and has no handle here.
     #[must_use]
     pub fn is_starting_unheld(&self, actor: ActorId) -> bool {
         self.state.lock().starting.get(&actor).is_some_and(|actor| !actor.has_handles())
@@ -333,7 +334,7 @@ impl ActorClient {
         self.state.lock().owned.contains(&actor)
     }
 
-    /// Whether an actor of this process may be dropping its state, or will after its constructor.
+    /// Whether an actor that this process owns may be dropping its state, or will drop it after its constructor.
     pub(in crate::core_worker) fn has_ending(&self) -> bool {
         let state = self.state.lock();
         let is_dropped = |actor: &ActorId| match state.known.get(actor) {
@@ -343,13 +344,14 @@ impl ActorClient {
         state.owned.iter().any(is_dropped) || state.starting.values().any(|actor| !actor.has_handles())
     }
 
-    /// Whether an actor of this process is about to start. After [`START_MAX`] it may wait for resources that are never free.
+    /// Whether an actor that this process owns is about to start. False after [`START_MAX`], since the actor may be waiting for
+    /// resources that are never free.
     pub(in crate::core_worker) fn has_starting(&self) -> bool {
         let state = self.state.lock();
         !state.starting.is_empty() && state.last_creation.is_some_and(|at| at.elapsed() < START_MAX)
     }
 
-    /// The processes with living actors of this one.
+    /// The processes that host living actors that this process owns.
     pub(in crate::core_worker) fn hosts_of_owned(&self) -> Vec<ProcessId> {
         let mut hosts = Vec::new();
         for actor in self.all() {
@@ -362,7 +364,7 @@ impl ActorClient {
         hosts
     }
 
-    /// Ends the actors of this process after their calls. Those without a handle are ending already.
+    /// Ends the actors that this process owns, after their pending calls. Actors without a handle are ending already.
     pub(in crate::core_worker) fn end_owned(&self, reason: &str) {
         for actor in self.all() {
             if self.owns(actor.id()) {
@@ -389,8 +391,8 @@ impl ActorClient {
         self.all().iter().any(|actor| actor.has_calls())
     }
 
-    /// Whether a call waits in this process for its arguments, for room, or for a restart. An actor that has never started does not count:
-    /// it may need the resources of `ending`.
+    /// Whether a call waits in this process for its arguments, for room, or for a restart. Calls to an actor that has never started do
+    /// not count, since that actor may need the resources of `ending`.
     pub(in crate::core_worker) fn has_unsent_calls(&self, ending: ActorId) -> bool {
         self.all().iter().any(|actor| {
             let (waiting, _) = actor.load();
@@ -399,7 +401,7 @@ impl ActorClient {
     }
 
     /// Whether a call waits in this process for its arguments, for room, or for a restart. Calls to a moving actor do not count, since
-    /// its move may wait for this process.
+    /// the move may be waiting for this process.
     pub(in crate::core_worker) fn has_delayed_calls(&self) -> bool {
         self.all().iter().any(|actor| {
             let (waiting, _) = actor.load();
@@ -407,14 +409,14 @@ impl ActorClient {
         })
     }
 
-    /// The actors that this process calls at another one.
+    /// The actors that this process calls and that run in `process`.
     pub(in crate::core_worker) fn at(&self, process: ProcessId) -> Vec<Arc<RemoteActor>> {
         let mut actors = self.all();
         actors.retain(|actor| matches!(actor.place(), ActorStatus::Alive { process: host, .. } if host == process));
         actors
     }
 
-    /// The actors that outlive `node`, and that this process calls there or cannot call now.
+    /// The actors that outlive `node`, and that either run on `node` or cannot be called at present.
     pub(in crate::core_worker) fn uncertain(&self, node: NodeId) -> Vec<Arc<RemoteActor>> {
         let mut actors = self.all();
         actors.retain(|actor| {
@@ -433,7 +435,7 @@ impl ActorClient {
 
     /// The actors that this process calls or watches, with their owners.
     pub(in crate::core_worker) fn owners(&self) -> SortedMap<ActorId, ProcessId> {
-        // Dropped without the lock: dropping the last handle takes it again.
+        // `known` is dropped after the lock is released, since dropping the last handle takes the lock again.
         let known = self.all();
         let state = self.state.lock();
         let watched = state.watched.iter().map(|(id, (owner, _))| (*id, *owner));

@@ -1,4 +1,4 @@
-//! Timers of this process for actors in other ones. They belong to no handle, and end with their actor.
+//! Timers of this process for actors in other processes. A timer belongs to no handle, and ends with its actor.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,7 +12,7 @@ use actinic_gcs::ActorId;
 use super::{ActorClient, RemoteActor, WeakRemoteActor};
 
 impl RemoteActor {
-    /// Calls `tick` after a period, and repeatedly if that is set, until it returns `false` or the actor is dead.
+    /// `when` is the period, and whether the timer repeats. Calls `tick` after each period, until it returns `false` or the actor is dead.
     pub fn start_timer(self: &Arc<Self>, when: (Duration, bool), tick: Tick) -> TimerHandle {
         let Some(engine) = self.engine() else { return TimerHandle::ended() };
         let WeakRemoteActor { wire: WireActor { id, .. }, owner, client, .. } = self.downgrade();
@@ -29,7 +29,7 @@ impl RemoteActor {
             crash: Box::new(crash),
         };
         let handle = timer::start(&engine, target, when, tick);
-        // Checked after the insertion, since the actor's death ends only the timers that it finds.
+        // Checked after the insertion, since the actor's death ends only the timers that are registered at that moment.
         if self.is_ended() {
             handle.cancel();
         }
@@ -38,7 +38,7 @@ impl RemoteActor {
 }
 
 impl ActorClient {
-    /// The actors of other processes for which this one has timers, with their owners, from the id `first` on.
+    /// The remote actors for which this process has timers, with their owners, starting at the id `first`.
     pub(in crate::core_worker) fn timed_from(
         &self,
         first: ActorId,

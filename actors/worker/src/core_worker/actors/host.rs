@@ -101,13 +101,13 @@ impl ActorHost {
         }
     }
 
-    /// The own node has taken over a detached actor. The former managing node may have missed the last reports.
+    /// This process's node has taken over a detached actor. The former managing node may have missed the last reports.
     pub(in crate::core_worker) fn on_taken_over(&self, actor: ActorId, lease: LeaseId) {
         let node = self.link.me().node;
         self.hosted.take_over(actor, lease, node, |request| self.link.to_actor_manager(node, request));
     }
 
-    /// Ends actors without answers to their callers, which their managing node may send elsewhere.
+    /// Ends actors without answers to their callers, since the managing node may direct those callers to another host.
     pub fn abandon_hosted(&self, is_abandoned: impl Fn(&Hosted) -> bool, reason: &str) {
         for actor in self.hosted.all_with(is_abandoned) {
             self.hosted.abandon(actor);
@@ -138,7 +138,7 @@ impl ActorHost {
         match engine.actors.get(actor) {
             Some(cell) if drain => cell.handle_gone(),
             Some(cell) => cell.kill(reason),
-            // The report of its end, with the cause, follows.
+            // The actor is already ending. The report of its end, with the cause, follows.
             None if self.hosted.has_ended(actor) => {}
             None => {
                 let Some((_, lease)) = self.hosted.lease_of(actor) else { return };
@@ -190,14 +190,14 @@ impl ActorHost {
             Err(TaskErrorKind::ActorUnavailable { actor, method, reason }.into())
         };
         match imported {
-            // It is in a mailbox already, and has neither large arguments nor checkpoints.
+            // A direct call is in a mailbox already, and has neither large arguments nor checkpoints.
             Ok(imported) if direct.is_some() => self.runner.answer_when_done(from, ReplyTo::Call(actor), imported),
             Ok(imported) => {
                 self.values.objects.check_inputs(&imported.task, &inputs);
                 let call = imported.task.clone();
                 self.runner.answer_when_done(from, ReplyTo::Call(actor), imported);
-                // The call goes to the actor only after its reply is registered. If it ended earlier, it would be answered without its
-                // checkpoint.
+                // The call goes to the actor only after its reply is registered. If the call ended before that, its answer would not wait
+                // for its checkpoint.
                 call.pass_to_actor();
             }
             Err(_) if self.hosted.is_abandoned(actor) => {}
@@ -211,7 +211,7 @@ impl ActorHost {
         }
     }
 
-    /// Keeps what other processes need of a hosted actor to have a handle to it.
+    /// Stores the description of a hosted actor that other processes need for a handle to it.
     pub fn describe_hosted(&self, wire: WireActor, owner: ProcessId, save: StateSaver, cpus: Quantity) {
         if let Some(hosted) = self.hosted.state.lock().hosted.get_mut(&wire.id) {
             hosted.description = Some(Box::new((wire, owner, save, cpus)));
@@ -288,7 +288,7 @@ impl ActorHost {
         state.hosted.get(&actor).map(|hosted| hosted.lease)
     }
 
-    /// Answers the calls of a killed actor that still run: nothing interrupts a synchronous method.
+    /// Answers the still running calls of a killed actor, since nothing interrupts a synchronous method.
     fn answer_running_calls(&self, actor: ActorId, reason: &str) {
         for (owner, call) in self.runner.receiver.take_calls(actor) {
             let method = call.head().function().to_string();
@@ -302,8 +302,8 @@ impl ActorHost {
         }
     }
 
-    /// Reports the end of an actor. During a drain, waits first for the calls that its hook `stopping` has made: the drain stops the next
-    /// actor after this report, and that stop must not overtake those calls.
+    /// Reports the end of an actor. During a drain, first waits for the calls that the actor's `stopping` hook has made. The drain stops
+    /// the next actor after this report, and that stop must not overtake those calls.
     pub(in crate::core_worker) fn report_down_after_calls(
         self: &Arc<Self>,
         actor: ActorId,
@@ -311,7 +311,7 @@ impl ActorHost {
         reason: &str,
         exit: Exit,
     ) {
-        /// This long after the last call has left, those without an answer have probably arrived.
+        /// This long after the last call was sent, the unanswered calls have probably reached their actors.
         const ANSWERS_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(3);
         let draining_engine = match exit {
             Exit::Normal => self.link.engine().filter(|engine| engine.actors.port.is_draining()),

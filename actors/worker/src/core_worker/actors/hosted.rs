@@ -36,13 +36,13 @@ pub struct Hosted {
     pub(super) unconfirmed: VecDeque<(u64, usize)>,
     /// For an actor with checkpoints: its answers.
     pub(super) held: Option<HeldAnswers<Answer>>,
-    /// The encoded results of the latest calls that are in a checkpoint, also of those in earlier hosts.
+    /// The encoded results of the latest calls that are in a checkpoint, including calls that ran in earlier hosts.
     pub(super) answered: SavedAnswers,
-    /// Goes with the next checkpoint: the answer to a repetition of the last call, which has kept its `Reply`.
+    /// Set if the last call has kept its `Reply`: the answer to give if that call is repeated. It is sent with the next checkpoint.
     pub(super) deferred: Option<SavedAnswer>,
     /// For a detached actor: the latest updates with their numbers of calls, until the managing node has saved them.
     pub(super) unsaved: Vec<(u64, StateUpdate)>,
-    /// The content of a handle, the actor's owner, and how its state is saved for a move.
+    /// The content of a handle, the actor's owner, the function that saves the state for a move, and the CPUs of the lease.
     pub(super) description: Option<Box<(WireActor, ProcessId, StateSaver, Quantity)>>,
 }
 
@@ -55,7 +55,7 @@ pub(in crate::core_worker) struct HostedActors {
     pub(super) has_checkpoints: AtomicBool,
 }
 
-/// An end of an actor after which its own calls must still run.
+/// A way in which an actor leaves this process, after which the calls that the actor has made must still run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::core_worker) enum Departure {
     /// No handle was left.
@@ -66,7 +66,7 @@ pub(in crate::core_worker) enum Departure {
 #[derive(Default)]
 pub(super) struct HostedState {
     pub(super) hosted: FxHashMap<ActorId, Hosted>,
-    /// Those of them that build their state.
+    /// The hosted actors that are building their state.
     pub(super) starting: FxHashSet<ActorId>,
     /// Why the latest actors of this process have ended.
     pub(super) ended: Recent<ActorId, Arc<str>, ENDED_MAX>,
@@ -74,9 +74,9 @@ pub(super) struct HostedState {
     pub(super) exits_asked: u32,
     /// Whether the process has returned its resources since the first such request.
     has_vacated: bool,
-    /// How an actor has left this process in order.
+    /// Set once an actor has left this process in an orderly way.
     pub(super) departure: Option<Departure>,
-    /// The latest actors with a lost managing node. It may live, and then it reports to the callers what happens to their calls.
+    /// The latest actors whose managing node was lost. That node may still be alive, and then it tells the callers about their calls.
     pub(super) abandoned: Recent<ActorId, (), ENDED_MAX>,
 }
 
@@ -90,7 +90,7 @@ impl HostedActors {
         }
     }
 
-    /// The node asks this process to exit because its actor has ended. Returns how often it has asked before.
+    /// The node asks this process to exit because the hosted actor has ended. Returns how often the node has asked before.
     pub(in crate::core_worker) fn on_exit_asked(&self) -> u32 {
         let mut state = self.state.lock();
         let asked_before = state.exits_asked;
@@ -166,7 +166,7 @@ impl HostedActors {
         state.hosted.len() > state.starting.len()
     }
 
-    /// Returns the managing node of the actor, and its last answers. `None` if this process no longer hosts it under this lease.
+    /// Returns the actor's managing node and last answers. `None` if this process no longer hosts the actor under this lease.
     pub(super) fn remove(&self, actor: ActorId, lease: LeaseId) -> Option<(NodeId, Vec<Answer>)> {
         let mut state = self.state.lock();
         let current = state.hosted.get(&actor)?;
@@ -189,7 +189,7 @@ impl HostedActors {
         }
     }
 
-    /// Holds the answer to a call that is about to end, if its actor has checkpoints. Otherwise returns it.
+    /// Holds the answer to a call that is about to end, if the call's actor has checkpoints. Otherwise returns the answer.
     pub(in crate::core_worker) fn hold(&self, answer: Answer) -> Option<Answer> {
         if !self.has_checkpoints.load(Ordering::Relaxed) {
             return Some(answer);
@@ -241,7 +241,7 @@ impl HostedActors {
         }
     }
 
-    /// Whether the answer to a call waits for a checkpoint. `None` if the actor has none.
+    /// Whether the answer to a call waits for a checkpoint. `None` if the actor has no checkpoints.
     pub(in crate::core_worker) fn is_held(&self, actor: ActorId, call: TaskId) -> Option<bool> {
         self.with_held(actor, |held| held.contains(call))
     }
@@ -310,7 +310,7 @@ impl HostedActors {
         Some(*owner)
     }
 
-    /// Whether the actor saves its state faster than its managing node receives it.
+    /// Whether the actor saves checkpoints faster than its managing node receives them.
     pub(in crate::core_worker) fn is_ahead(&self, actor: ActorId) -> bool {
         let state = self.state.lock();
         let Some(hosted) = state.hosted.get(&actor) else { return false };
@@ -329,8 +329,8 @@ impl HostedActors {
         self.state.lock().hosted.iter().filter(|(_, hosted)| has(hosted)).map(|(id, _)| *id).collect()
     }
 
-    /// Changes the managing node of an actor, and passes the reports for it to `send`. The lock is held meanwhile, so that no newer
-    /// report is sent before them.
+    /// Changes the managing node of an actor, and passes the reports for the new node to `send`. The lock is held meanwhile, so that no
+    /// newer report is sent before these reports.
     pub(super) fn take_over(&self, actor: ActorId, lease: LeaseId, node: NodeId, send: impl Fn(ActorRequest)) {
         let state = &mut *self.state.lock();
         let Some(hosted) = state.hosted.get_mut(&actor).filter(|hosted| hosted.lease == lease) else {

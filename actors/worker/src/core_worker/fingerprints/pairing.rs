@@ -1,23 +1,23 @@
-//! Decides which reference in a recomputed value replaces which one in the original. A core.
+//! Decides which reference in a recomputed value replaces which reference in the original value. A core.
 //!
 //! The position is not enough: a task that iterates over a `HashMap` submits its children in another order in each run.
 //!
-//! Invariant: a reference is paired only with one that has the same fingerprint.
+//! Invariant: two references are paired only if they have the same fingerprint.
 
 use actinic_actors_base::sorted::{Entry, SortedMap};
 use actinic_actors_wire::protocol::Fingerprint;
 
-/// What is compared of the values of two runs.
+/// The parts of a value that are compared between two runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ValueOutline {
     /// The hash of the value without its references.
     pub(crate) hash: u64,
-    /// The references in their order. `None` for a handle, an object of this process, and one without a fingerprint.
+    /// The references in their order. `None` for a handle, for an object of this process, and for an object without a fingerprint.
     pub(crate) refs: Vec<Option<Fingerprint>>,
 }
 
 impl ValueOutline {
-    /// The positions of the fingerprints. `None` for one that occurs several times.
+    /// The position of each fingerprint. `None` for a fingerprint that occurs several times.
     fn positions(&self) -> SortedMap<Fingerprint, Option<usize>> {
         let mut positions = SortedMap::new();
         for (position, fingerprint) in self.refs.iter().enumerate() {
@@ -35,7 +35,7 @@ impl ValueOutline {
 
 /// For each reference of `before`, the position of its replacement in `after`.
 pub(crate) fn pair(before: &ValueOutline, after: &ValueOutline) -> Vec<Option<usize>> {
-    // Equal calls are told apart only by their places in an unchanged value.
+    // References with equal fingerprints can be told apart only by their positions, and only if the value is unchanged.
     if before == after {
         let mut same_positions = Vec::with_capacity(before.refs.len());
         for (position, fingerprint) in before.refs.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Holds the answers of an actor's calls until their effects are in a checkpoint that its managing node has. A core.
+//! Holds the answers of an actor's calls until the managing node has a checkpoint with the effects of these calls. A core.
 //!
 //! Without this, a caller could get an answer, and the actor could restart from a state without the call.
 //!
@@ -16,7 +16,7 @@ pub struct HeldAnswers<T> {
     ending: FxHashSet<TaskId>,
     /// The answers of calls that are about to end.
     new: FxHashMap<TaskId, T>,
-    /// The answers that wait for a checkpoint, by its number.
+    /// The answers that wait for a checkpoint, by the checkpoint's number.
     covered: SortedMap<u64, (TaskId, T)>,
     /// The keys of `covered` with an answer that has not been saved with a checkpoint yet.
     unsaved: SortedSet<u64>,
@@ -53,7 +53,8 @@ impl<T> HeldAnswers<T> {
         self.new.insert(call, answer);
     }
 
-    /// A call has ended. If a checkpoint with this number is taken now, the answer waits for it. Returns an answer that does not wait.
+    /// A call has ended. If `checkpoint` is set, that checkpoint is being taken, and the answer waits for it. Returns an answer that
+    /// does not wait.
     pub fn on_call_ended(&mut self, call: TaskId, checkpoint: Option<u64>) -> Option<T> {
         let answer = self.new.remove(&call)?;
         let Some(number) = checkpoint else { return Some(answer) };
@@ -65,7 +66,7 @@ impl<T> HeldAnswers<T> {
         displaced.map(|(_, answer)| answer)
     }
 
-    /// Passes the answers to `visit` that are to be saved with this checkpoint.
+    /// Calls `visit` for each answer that is to be saved with this checkpoint.
     pub fn on_checkpoint(&mut self, checkpoint: u64, mut visit: impl FnMut(&T)) {
         let later = self.unsaved.split_off(&(checkpoint + 1));
         let due = std::mem::replace(&mut self.unsaved, later);

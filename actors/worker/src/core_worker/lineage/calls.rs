@@ -1,7 +1,7 @@
-//! Repeats a call of an actor for its lost result.
+//! Repeats a call of an actor to recover the call's lost result.
 //!
-//! Invariant: a call runs again only on a state that cannot contain its effect. A state leaves its process only by a checkpoint or a
-//! move. So the actor must have neither, and must be in another process than at the last run.
+//! Invariant: a call runs again only on a state that cannot contain the call's effect. A state leaves its process only by a checkpoint
+//! or a move. So the actor must have no checkpoints, must never have moved, and must be in another process than at the last run.
 
 use std::sync::{Arc, Weak};
 
@@ -22,7 +22,7 @@ const SURVIVED: &str =
 pub(super) struct RepeatableCall {
     pub(super) actor: ActorId,
     pub(super) retries_max: u32,
-    /// The handle at the time of the call. While it lives, it has received each move of the actor since then.
+    /// The handle at the time of the call. As long as this handle lives, it has been notified of each move of the actor since the call.
     handle: Option<Weak<dyn SharedActor>>,
     /// The process of the last run.
     host: Mutex<ProcessId>,
@@ -69,8 +69,8 @@ impl RepeatableCall {
 
     /// The call is about to be sent to `host`.
     ///
-    /// A refused call is sent without its method, since the loss of `host` may not be reported yet. A living host answers with an
-    /// error. After the loss, the call is retried at the next one.
+    /// A refused call is still sent, but without its method, since `host` may be lost without a report yet. If the host lives, it
+    /// answers with an error. If the host is lost, the call is retried at the next host.
     pub(super) fn on_send(&self, lineage: Option<&Lineage>, host: ProcessId, run: &mut RunTask) {
         let actor = self.handle.as_ref().and_then(Weak::upgrade);
         let has_never_moved = actor.is_some_and(|actor| !actor.may_have_moved());
@@ -85,7 +85,7 @@ impl RepeatableCall {
         }
     }
 
-    /// Returns why the call must not run at `host`. Unless the actor may wait for the result, `host` counts as that of the last run.
+    /// Returns why the call must not run at `host`. Records `host` as the host of the last run, unless the actor may wait for the result.
     fn check_host(&self, lineage: &Lineage, host: ProcessId, call: TaskId) -> Option<&'static str> {
         if lineage.values.references.has_lent_result(call, host) {
             return Some("its actor has a reference to it, and may wait for it in a method");

@@ -1,12 +1,12 @@
 //! Decides which tasks run again when objects are lost. A core; each owner has one for its tasks.
 //!
-//! A task is entered when its first large result exists. Its *recipe* is what it needs to run again, and follows once it is encoded. A
-//! lost result is recovered by running the task again. Inputs that no longer exist are recovered first, in the same way.
+//! A task is entered when its first large result exists. Its *recipe* is what the task needs to run again, and is added once it is
+//! encoded. A lost result is recovered by running the task again. Inputs that no longer exist are recovered first, in the same way.
 //!
 //! Invariants:
 //!
-//! - An entry exists as long as a result of its task, or an entry that has such a result among its inputs.
-//! - Each task runs once at a time, however many readers and tasks wait for its results.
+//! - An entry exists as long as a result of its task exists, or another entry has such a result among its inputs.
+//! - A task has at most one run at a time, however many readers and tasks wait for its results.
 //! - Recipes take at most `bytes_max`. The oldest are dropped first; their results cannot be recovered any more.
 //! - Long chains of inputs cause no recursion.
 
@@ -60,10 +60,10 @@ struct KeptObject {
 }
 
 enum Known<R> {
-    /// It is being encoded.
+    /// The recipe is being encoded.
     Soon,
     Recipe(R),
-    /// There is none, for this reason.
+    /// There is no recipe, for this reason.
     Missing(String),
 }
 
@@ -78,14 +78,14 @@ struct Recovery<V> {
 struct Entry<R, V> {
     /// Orders the entries by age.
     number: u64,
-    /// The number of existing results, and of entries with a result of this task among their inputs.
+    /// The number of existing results, plus the number of entries that have a result of this task among their inputs.
     uses: usize,
     recipe: Known<R>,
     inputs: SortedSet<ObjectId>,
     kept: SortedSet<ObjectId>,
     bytes: u64,
     recovery: Option<Recovery<V>>,
-    /// Tasks that need a result of this one to run again.
+    /// Tasks that need a result of this task before they can run again.
     dependents: Vec<(TaskId, ObjectId)>,
     /// How often the task has run again because an owner of its children was lost.
     owner_losses: u32,
@@ -125,7 +125,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
         self.evict(effects);
     }
 
-    /// A result of a task exists. Each one is followed by [`LineageCore::on_released`].
+    /// A result of a task exists. For each result, a call of [`LineageCore::on_released`] follows.
     pub fn on_stored(&mut self, task: TaskId) {
         self.next += 1;
         let number = self.next;
@@ -144,7 +144,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
         entry.uses += 1;
     }
 
-    /// The recipe of an entered task is encoded, or there is none for this reason.
+    /// The recipe of an entered task is encoded. An error is the reason why the task has no recipe.
     pub fn on_recipe(
         &mut self,
         task: TaskId,
@@ -198,7 +198,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
             if let Known::Recipe(recipe) = entry.recipe {
                 effects.push(LineageEffect::DropRecipe(recipe));
             }
-            // A task that runs already ends in any case.
+            // A recovery that has started needs no `Fail`, since its run ends in any case.
             if let Some(recovery) = entry.recovery
                 && !recovery.has_started
             {
@@ -250,7 +250,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
         }
     }
 
-    /// A task has not run again, since an input was lost after its recovery. That input is recovered first.
+    /// A task could not run again, since one of its inputs was lost again after being recovered. That input is recovered first.
     pub fn on_inputs_lost(&mut self, task: TaskId, find: Find<'_, V>, effects: &mut Effects<R, V>) {
         match self.entries.get_mut(&task) {
             Some(entry) => {
@@ -263,12 +263,12 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
 
     /// A task could not run again, or failed.
     pub fn on_failed(&mut self, task: TaskId, reason: &str, effects: &mut Effects<R, V>) {
-        // One text for all that depend on it: their number is not limited.
+        // All dependent tasks share one text, since their number is not limited.
         let for_dependents: Arc<str> = format!("one of its inputs is lost: {reason}").into();
         let mut failed = vec![(task, Arc::from(reason))];
         while let Some((task, reason)) = failed.pop() {
             let Some(entry) = self.entries.get_mut(&task) else {
-                // Its results were freed meanwhile, but readers may wait.
+                // The task's results were freed meanwhile, but readers may still wait.
                 effects.push(LineageEffect::Fail { task, reason });
                 continue;
             };
@@ -354,7 +354,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
     fn provide(&mut self, task: TaskId, input: (ObjectId, V), effects: &mut Effects<R, V>) {
         let (object, _) = input;
         let Some(entry) = self.entries.get_mut(&task) else { return };
-        // Its recovery may have failed meanwhile, because of another input.
+        // The task's recovery may have failed meanwhile, because of another input.
         let Some(recovery) = &mut entry.recovery else { return };
         let was_awaited = recovery.awaited.remove(&object);
         if !was_awaited {
@@ -442,7 +442,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
     /// Checks the invariants.
     ///
     /// # Panics
-    /// If one is violated.
+    /// If an invariant is violated.
     pub fn sanity_check(&self) {
         let recipe_bytes: u64 = self.entries.values().map(|entry| entry.bytes).sum();
         let kept_bytes: u64 = self.kept.values().map(|kept| kept.bytes).sum();

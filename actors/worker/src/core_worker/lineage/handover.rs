@@ -1,4 +1,4 @@
-//! Lets a worker leave a drained node while other processes have references from it.
+//! Lets a worker leave a draining node while other processes hold references that the worker has sent.
 //!
 //! ```text
 //!  drained worker                    each process with a reference from it
@@ -8,14 +8,15 @@
 //! ```
 //!
 //! The [heir](super::inheritance) serves the processes to which it has lent the reference ([`orphans`](super::orphans)), and hands
-//! the object on if its own node is drained. A hold on the original bytes would not do: their copies on other nodes end with the
-//! owner, and only one process could direct their readers. References within a value are offered in the next round.
+//! the object on if its own node is drained. The heir copies the value, since a hold on the original bytes would not be enough: copies
+//! of those bytes on other nodes end with the owner, and only one process could direct their readers. References within a value are
+//! offered in the next round.
 //!
-//! The offer is a release of no references, because older releases ignore that. They never reply, so the worker stays.
+//! The offer is sent as a release of zero references, which older versions of Actinic ignore. They never reply, so the worker stays.
 //!
 //! Invariants:
 //!
-//! - A process accepts only when a read needs neither the sender nor its node.
+//! - A process accepts an offer only when it can read the object without the sender and without the sender's node.
 //! - The reply precedes the release of the reference.
 //! - A process copies one value at a time.
 
@@ -54,7 +55,7 @@ impl Takeovers {
         is_first
     }
 
-    /// Without a next one, the thread stops.
+    /// The next offered object. If there is none, the thread stops.
     fn next(&self) -> Option<Offered> {
         let mut queue = self.0.lock();
         let waiting = queue.as_mut()?;
@@ -67,7 +68,7 @@ impl Takeovers {
 }
 
 impl Lineage {
-    /// The node of this worker is drained. It repeats that before each question whether the worker may exit.
+    /// The node of this worker is draining. The node repeats this notice each time before it asks whether the worker may exit.
     pub(in crate::core_worker) fn on_drained(&self) {
         self.values.references.on_drained();
         self.offer();
@@ -106,7 +107,7 @@ impl Lineage {
         }));
     }
 
-    /// Serves a small value from a checkpoint to the processes that get its reference from this one.
+    /// Serves a small value from a checkpoint to the processes that get the value's reference from this process.
     pub(in crate::core_worker) fn keep_restored(&self, reference: &BorrowedRef, value: WireForm) {
         if reference.wire().owner != self.link.me() {
             self.inheritance.take_over(reference.wire().id, Ok(value));
@@ -138,7 +139,7 @@ impl Lineage {
             },
             small => small,
         };
-        // The sender cannot serve such an orphan either. This process may still recover it.
+        // An object with a lost owner is not taken over: the sender cannot serve it either, and this process may still recover it.
         let is_orphan = match &value {
             Ok(_) => false,
             Err(error) => loss_of_owner(error).is_some(),

@@ -6,12 +6,12 @@
 //! | is large | a hold on its bytes, which stay on their node |
 //! | is not ready | its [call](super::resubmission), until the owner sends the value |
 //!
-//! The same applies to the objects to which these refer. While the owner lives, it runs the task and directs the readers. After its
-//! loss, the heir does ([`orphans`](super::orphans)).
+//! The same applies to the objects that an inherited object refers to. While the owner lives, the owner runs the task and directs the
+//! readers. After the owner's loss, the heir does both ([`orphans`](super::orphans)).
 //!
 //! Invariants:
 //!
-//! - A [`Bequest`] arrives before the value with its reference, so a reader of that value can rely on it.
+//! - A [`Bequest`] arrives before the value that contains the reference, so a reader of that value can rely on the bequest.
 //! - An entry exists as long as this process awaits, has or has lent the reference.
 //! - No value is dropped while the lock is held.
 
@@ -34,7 +34,7 @@ struct Inherited {
     value: Option<Result<WireForm, TaskError>>,
     call: Option<Arc<InheritedCall>>,
     returned_by: Option<TaskId>,
-    /// The sender of the bequest, until its reference has arrived.
+    /// The sender of the bequest, until the reference has arrived from that sender.
     awaited_from: Option<ProcessId>,
     /// Whether the value depends on no other process or node ([`handover`](super::handover)).
     is_taken_over: bool,
@@ -44,7 +44,7 @@ struct Inherited {
 pub(super) struct Inheritance(Mutex<SortedMap<ObjectId, Inherited>>);
 
 impl Inheritance {
-    /// Whether the object is inherited. If `task` is set, the result of that task must have brought it.
+    /// Whether the object is inherited. If `task` is set, the object must have been inherited through the result of that task.
     pub(super) fn contains(&self, object: ObjectId, task: Option<TaskId>) -> bool {
         self.0.lock().get(&object).is_some_and(|entry| task.is_none() || entry.returned_by == task)
     }
@@ -57,7 +57,7 @@ impl Inheritance {
         self.0.lock().get(&object)?.call.clone()
     }
 
-    /// Sets the value, unless the object has one. Drops the inherited call, which would keep its inputs alive.
+    /// Sets the value, unless the object already has a value. Drops the inherited call, which would otherwise keep its inputs alive.
     pub(super) fn set_value(&self, object: ObjectId, value: &Result<WireForm, TaskError>) {
         let mut all = self.0.lock();
         let Some(entry) = all.get_mut(&object) else { return };
@@ -67,7 +67,7 @@ impl Inheritance {
         drop(call);
     }
 
-    /// Replaces the value by one that depends on no other process. The caller has a reference.
+    /// Replaces the value by a value that depends on no other process. The caller must hold a reference.
     pub(super) fn take_over(&self, object: ObjectId, value: Result<WireForm, TaskError>) {
         let mut all = self.0.lock();
         let entry = all.entry(object).or_default();
@@ -98,7 +98,7 @@ pub(super) fn borrowed_in(value: &WireForm) -> Vec<WireRef> {
 }
 
 impl Lineage {
-    /// Sends the objects that this process owns or has inherited, as far as the result of a task of `heir` reaches them.
+    /// Sends `heir` a bequest for each object that is reachable from the result of its task, and that this process owns or has inherited.
     pub(in crate::core_worker) fn bequeath(self: &Arc<Self>, heir: ProcessId, returned_by: TaskId, result: &WireValue) {
         let inheritance = &self.inheritance;
         let mut reached: VecDeque<WireRef> = result.refs.iter().copied().collect();
@@ -118,7 +118,8 @@ impl Lineage {
             if !is_new {
                 continue;
             }
-            // The call first: a task that ends meanwhile has its value before it drops its arguments.
+            // The call is read before the value. A task sets its value before it drops its arguments, so if the task ends meanwhile,
+            // the value is found.
             let call = if tasks.contains(&object.task) {
                 None
             } else {
@@ -197,7 +198,7 @@ impl Lineage {
         }
     }
 
-    /// Makes this process the heir of an object without a bequest. The caller has a reference.
+    /// Makes this process the heir of an object without a bequest. The caller must hold a reference.
     fn request_inheritance(&self, wire: WireRef) {
         let inheritance = &self.inheritance;
         if !inheritance.contains(wire.id, None) {
@@ -228,7 +229,7 @@ impl Lineage {
         inheritance.set_value(object, &held);
     }
 
-    /// Inherits the objects that a received value reaches. Waits for the values of those that are ready.
+    /// Inherits the objects that are reachable from a received value. Waits for the values of the objects that are ready.
     pub fn inherit(&self, value: &WireForm) {
         let mut seen = SortedSet::new();
         let mut reached = borrowed_in(value);
@@ -264,7 +265,7 @@ impl Lineage {
         }
     }
 
-    /// This process has no reference to an object of another one any more.
+    /// This process has dropped its last reference to an object of another process.
     pub(in crate::core_worker) fn on_forgotten(self: &Arc<Self>, object: ObjectId) {
         let mut all = self.inheritance.0.lock();
         if let Some(entry) = all.get(&object)
@@ -276,12 +277,12 @@ impl Lineage {
         drop(all);
         self.orphans.forget(object);
         if let Some(entry) = entry {
-            // It can refer to inherited objects, in a chain of any length.
+            // The drop is bounded, since the entry can refer to inherited objects in a chain of any length.
             self.run_user_code(move |_| recursion::bounded(move || drop(entry)));
         }
     }
 
-    /// A process has ended, perhaps between its bequests and their result.
+    /// A process has ended, perhaps after it sent its bequests but before it sent the result that refers to them.
     pub(in crate::core_worker) fn forget_unreceived(self: &Arc<Self>, process: ProcessId) {
         let mut unreceived = Vec::new();
         for (object, entry) in self.inheritance.0.lock().iter_mut() {
@@ -299,7 +300,7 @@ impl Lineage {
     pub(crate) fn fetch(&self, wanted: &Arc<BorrowedRef>) {
         let wire = wanted.wire();
         let is_first = self.values.references.await_value(wanted);
-        // Read before the value, which a takeover replaces.
+        // The flag is read before the value, since a takeover replaces the value.
         let is_taken_over = self.inheritance.is_taken_over(wire.id);
         if self.link.is_gone() {
             // Checked after the insertion: `node_died` fails only the references that were inserted before it.

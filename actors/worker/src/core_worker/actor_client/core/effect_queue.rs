@@ -1,9 +1,9 @@
-//! The effects of the calls to one actor. One thread at a time carries them out, and others only add theirs.
+//! The effects of the calls to one actor. One thread at a time carries them out; other threads only add effects.
 //!
-//! The arguments of a call can let its thread wait while they are encoded, even for another call to the same actor. Then another
-//! thread continues with the next effects.
+//! Encoding a call's arguments can block the thread, which may even wait for another call to the same actor. Then another thread
+//! continues with the next effects.
 //!
-//! Invariant: no call overtakes an earlier call of its caller, except one that the arguments of that call have made.
+//! Invariant: no call overtakes an earlier call of its caller, unless it was made while the earlier call's arguments were encoded.
 
 use std::collections::VecDeque;
 
@@ -15,7 +15,7 @@ pub struct EffectQueue<T> {
     effects: VecDeque<ActorCallEffect<T>>,
     /// Whether a thread is carrying out effects.
     busy: bool,
-    /// The callers of calls that wait while they are encoded. Their next calls are held back.
+    /// The callers with a call whose encoding is blocked. The next calls of these callers are held back.
     held: Vec<TaskId>,
 }
 
@@ -57,7 +57,7 @@ impl<T: QueuedCall> EffectQueue<T> {
         true
     }
 
-    /// The next effect. Without one, the thread stops.
+    /// The next effect. If there is none, the thread stops carrying out effects.
     pub fn pop(&mut self) -> Option<ActorCallEffect<T>> {
         let next = if self.held.is_empty() {
             self.effects.pop_front()
@@ -77,8 +77,8 @@ impl<T: QueuedCall> EffectQueue<T> {
         })
     }
 
-    /// The thread waits while it carries out an effect. `held` is the caller of the call that it sends, unless the thread itself runs
-    /// that caller: then all next calls of the caller come from the arguments. Returns whether another thread must continue.
+    /// The thread is about to wait in the middle of an effect. Returns whether another thread must continue. `held` is the caller of the
+    /// call being sent. It is `None` if this thread runs that caller, since any further call of the caller then comes from the encoding.
     pub fn on_wait(&mut self, held: Option<TaskId>) -> bool {
         if let Some(caller) = held {
             self.held.push(caller);
@@ -87,8 +87,8 @@ impl<T: QueuedCall> EffectQueue<T> {
         self.busy
     }
 
-    /// The thread has carried out the effect for which it waited, with the same `held`. Returns whether it continues with the next
-    /// one.
+    /// The thread has finished the effect in which it waited, with the same `held`. Returns whether the thread continues with the next
+    /// effect.
     pub fn on_waited(&mut self, held: Option<TaskId>) -> bool {
         if let Some(at) = self.held.iter().position(|caller| Some(*caller) == held) {
             self.held.swap_remove(at);

@@ -1,7 +1,7 @@
 //! The calls to one actor that were sent and have no answer.
 //!
-//! Answers mostly arrive in the order of the calls. So the calls are in a queue, and only those that an answer has overtaken move to
-//! a hash table, which costs a cache miss for each.
+//! Answers mostly arrive in the order of the calls, so the calls are kept in a queue. A call moves to a hash table only if a later call
+//! is answered first, since the table costs a cache miss for each call.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ pub(super) struct InFlight<T> {
     /// The place in the order in which the calls were sent.
     pub(super) number: u64,
     pub(super) call: T,
-    /// Its size, if the nodes relay it.
+    /// The call's size, if the nodes relay the call.
     pub(super) relayed_bytes: usize,
 }
 
@@ -63,7 +63,7 @@ impl<T> CallsInFlight<T> {
         all
     }
 
-    /// Counts the calls that were sent before this one. It may stop at `most`.
+    /// Counts the calls that were sent before `call`. Counting may stop at `most`.
     pub(super) fn count_before(&self, call: TaskId, most: usize) -> usize {
         if let Some(own) = self.overtaken.get(&call) {
             let earlier = self.overtaken.values().filter(|sent| sent.number < own.number);

@@ -5,15 +5,15 @@
 //! Invariants:
 //!
 //! - An anchor consists of the inputs of one task, and ends with the recipe of that task.
-//! - A chain has at most two anchors: the latest, which may still be in transit, and the one before.
-//! - Anchors take at most the part [`LIMIT_DIVISOR`] of the lineage's limit. This also bounds the traffic to the owner's node.
+//! - A chain has at most two anchors: the latest anchor, which may still be in transit, and its predecessor.
+//! - Anchors take at most the lineage's limit divided by [`LIMIT_DIVISOR`]. This also bounds the traffic to the owner's node.
 
 use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::{ObjectId, TaskId};
 
 use super::{Effects, LineageCore, LineageEffect};
 
-/// A chain gets an anchor once it has this duration, and this number of tasks. The few steps of a pipeline get none.
+/// A chain gets an anchor once it has reached both this duration and `REPLAY_TASKS_MIN` tasks. So a pipeline of few steps gets none.
 const REPLAY_US_MAX: u64 = 500_000;
 const REPLAY_TASKS_MIN: u64 = 8;
 const LIMIT_DIVISOR: u64 = 16;
@@ -23,7 +23,7 @@ const LIMIT_DIVISOR: u64 = 16;
 pub(super) struct Replay {
     duration_us: u64,
     tasks: u64,
-    /// The anchor at its start.
+    /// The anchor at the start of the chain.
     from: Option<TaskId>,
 }
 
@@ -63,7 +63,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
         before.duration_us >= REPLAY_US_MAX && before.tasks >= REPLAY_TASKS_MIN
     }
 
-    /// Keeps the inputs of a task as an anchor, if there is room for their `bytes`. Returns whether there is.
+    /// Keeps the inputs of a task as an anchor, if there is room for their `bytes`. Returns whether they are kept.
     pub fn anchor(&mut self, task: TaskId, objects: &[(ObjectId, V)], bytes: u64, effects: &mut Effects<R, V>) -> bool {
         let Some(entry) = self.entries.get_mut(&task) else { return false };
         let previous = entry.replay.from;
