@@ -23,7 +23,7 @@ macro_rules! linked_on_use {
             // SAFETY: the section holds only these two pointers.
             #[cfg_attr(target_os = "linux", unsafe(link_section = $section))]
             static ENTRY: AtomicPtr<$kind> = AtomicPtr::new(ptr::from_ref(&VALUE).cast_mut());
-// SAFETY: as above. `EMPTY` makes the section exist in each executable.
+            // SAFETY: as above. `EMPTY` makes the section exist in each executable.
             #[cfg_attr(target_os = "linux", unsafe(link_section = $section))]
             #[used]
             static EMPTY: AtomicPtr<$kind> = AtomicPtr::new(ptr::null_mut());
