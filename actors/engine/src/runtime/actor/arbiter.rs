@@ -32,7 +32,7 @@ use crate::runtime::{blocking, context, engine::Engine, run_queue::Turn, thread_
 const STACK_BYTES: usize = 8 << 20;
 
 thread_local! {
-/// The `LocalSet` with everything that the actor's present life has spawned.
+    /// The `LocalSet` with everything that the actor's present life has spawned.
     static SPAWNED: RefCell<Option<(LocalEnterGuard, Rc<LocalSet>)>> = const { RefCell::new(None) };
     /// The futures of [`bound_to_thread`].
     static FUTURES: RefCell<SortedMap<u64, Box<dyn Any>>> = const { RefCell::new(SortedMap::new()) };
