@@ -19,7 +19,7 @@ pub(crate) enum Mode {
     List,
     /// Measure the rows.
     Run,
-    /// Run one row or reference once, and print its figure. A separate process measures its own memory.
+    /// Run one row or reference once, and print its figure. Memory is measured this way, in a separate process.
     One(String),
     /// Internal: repeat one row under `perf`, with its control pipes in this folder.
     Profile(String, std::path::PathBuf),
@@ -35,13 +35,13 @@ pub(crate) enum Mode {
         tasks: u64,
         replicas: usize,
     },
-    /// Internal: run one series of that measurement.
+    /// Internal: run one series of the `Flushing` measurement.
     Series(Series),
     /// Internal: run a replica, with its id, the addresses of all replicas, and the folder.
     Replica(u64, String, std::path::PathBuf),
-    /// Internal: restore the state of the machine at the end. The argument is the name of a network.
+    /// Internal: run the keeper, which restores the state of the machine at the end. The argument is the name of a network.
     Keeper(Option<String>),
-    /// Internal: print a line and wait for the end of the input. The floor of starting processes.
+    /// Internal: print a line and wait for the end of the input. This is the floor for starting a process.
     Alive,
     /// Internal: run a driver of the cluster at this address, which submits this number of tasks on request.
     Driver(String, usize),
@@ -198,7 +198,7 @@ fn invalid(expected: &str, word: &str) -> clap::Error {
     Args::command().error(ErrorKind::ValueValidation, format!("'{word}' is not a valid {expected}"))
 }
 
-/// Without `*` the pattern must be part of the name. With `*` it must match the whole name, ignoring case.
+/// Without `*`, the pattern must be part of the name. With `*`, it must match the whole name. Both forms ignore case.
 fn matches(pattern: &str, name: &str) -> bool {
     let pattern = pattern.to_lowercase();
     let name = name.to_lowercase();

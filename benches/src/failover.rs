@@ -111,7 +111,7 @@ fn cut_apart(quick: bool) -> Outcome<Result<Measured, String>> {
         command.arg("--quick");
     }
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    // The child ends when this pipe is closed, and waiting for the child would close it.
+    // The child ends when this pipe closes. The pipe is taken out because `wait_with_output` would close it.
     let held = child.stdin.take();
     let output = child.wait_with_output()?;
     drop(held);
@@ -125,7 +125,7 @@ fn cut_apart(quick: bool) -> Outcome<Result<Measured, String>> {
 /// Measures the network cut from inside of the network with this name, and prints the result: implements `--failover-cut`.
 ///
 /// # Errors
-/// As [`run`].
+/// The same as for [`run`].
 pub(crate) fn cut(name: &str, folder: &Path, quick: bool) -> Outcome<()> {
     // If the parent has ended, this process ends, and the network is removed soon.
     thread::spawn(|| {
@@ -242,7 +242,7 @@ fn nothing_is_lost(client: &RemoteGcs, writes: usize) -> Outcome<()> {
 /// The prefix of names that belong to this program. The process id follows.
 const OURS: &str = "actinic-failover-";
 
-/// The names of ended processes, so that they can be removed.
+/// The names that belong to ended processes, so that their folders and networks can be removed.
 fn left_over(names: impl Iterator<Item = String>) -> Vec<String> {
     names.filter(|name| owner_of(name).is_some_and(has_ended)).collect()
 }
@@ -262,7 +262,7 @@ fn has_ended(pid: u32) -> bool {
 /// Runs a command until it ends.
 ///
 /// # Errors
-/// Its output, if it fails.
+/// If the command fails. The error contains its standard error output.
 fn run_to_end(command: &mut Command) -> Outcome<()> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.stdin(Stdio::null()).output().map_err(|error| format!("`{name}` cannot be run: {error}"))?;

@@ -1,7 +1,7 @@
 //! Floors and peers: references that rows are compared with.
 //!
-//! A *floor* is the mechanism that a feature needs at least (a spawn, a copy, a round trip). A *peer* is another library with the
-//! same function. `--floors` measures them alone.
+//! A *floor* is the bare mechanism that a feature cannot do without (a spawn, a copy, a round trip). A *peer* is another library with the
+//! same function. `--floors` measures only the floors and peers.
 
 pub(crate) mod actix;
 pub(crate) mod kameo;
@@ -78,13 +78,13 @@ fn row(reference: &Reference) -> Row {
     Row { name, unit, goal: Goal::NONE, measure, references: Vec::new() }
 }
 
-/// The number of operations for each second, if `work` does `count` of them.
+/// The operations per second, if `work` performs `count` operations.
 pub(crate) fn rate(count: usize, work: impl FnOnce() -> Outcome<()>) -> Outcome<f64> {
     let seconds = each(count, work)?;
     Ok(1.0 / seconds)
 }
 
-/// The seconds for each operation, if `work` does `count` of them.
+/// The seconds per operation, if `work` performs `count` operations.
 pub(crate) fn each(count: usize, work: impl FnOnce() -> Outcome<()>) -> Outcome<f64> {
     crate::profile::sample(true)?;
     let start = Instant::now();
@@ -106,7 +106,7 @@ where
     Ok(())
 }
 
-/// The memory for each of the `count` things that `make` creates. They exist until the memory is measured.
+/// The memory per item, if `make` creates `count` items. The items stay alive until the memory is measured.
 pub(crate) fn resident_each<T>(count: usize, make: impl FnOnce() -> Outcome<T>) -> Outcome<f64> {
     let before = resident_bytes().ok_or(NoMemoryFigure)?;
     let alive = make()?;

@@ -1,15 +1,15 @@
 //! Endless load on the control store: Figure 10b of the paper.
 //!
-//! The load is a chain of no-op tasks, each with the result of the previous one as its argument. In the paper their lineage stays
-//! in memory, and grows until the machine is full if it is not flushed. Here lineage is recorded in batches, and deleted in batches
-//! once it is no longer needed: when the result of a task and everything computed from it is out of scope. For a chain this means
+//! The load is a chain of no-op tasks, each with the result of the previous one as its argument. In the paper, unflushed lineage stays
+//! in memory and grows until the machine is full. Here lineage is recorded in batches, and deleted in batches once it is no longer
+//! needed: when the result of a task and everything computed from that result are out of scope. For a chain this means
 //! that a window of tasks is kept. There are two series, each in a separate process:
 //!
-//! - *flushed*: replicas with RocksDB and fsync. Lineage outside of the window is deleted, and at the end all of it.
+//! - *flushed*: replicas with RocksDB and fsync. Lineage outside of the window is deleted, and at the end all lineage is deleted.
 //! - *kept*: one replica in memory. Nothing is deleted until a limit is reached.
 //!
-//! [`series`](mod@series) runs one series, and [`plot`] draws `flushing.svg`. A series ends with its parent, because its standard
-//! input is closed then.
+//! [`series`](mod@series) runs one series, and [`plot`] draws `flushing.svg`. A series ends with its parent, because the parent's exit
+//! closes its standard input.
 
 mod plot;
 mod series;
@@ -28,14 +28,14 @@ const PLOT: &str = "flushing.svg";
 /// The maximum memory of the process including its client: a constant, and an amount for each replica.
 const MEMORY_BYTES_MAX: u64 = 128 << 20;
 const MEMORY_BYTES_MAX_EACH: u64 = 160 << 20;
-/// The maximum disk space of each replica: with the lineage of a window, and after all lineage was deleted. The latter is RocksDB's
-/// own log (64 MiB, and what is written until it is truncated).
+/// The maximum disk space of each replica: with the lineage of a window, and after all lineage was deleted. The second limit allows for
+/// RocksDB's own log: 64 MiB, plus the data written until the log is truncated.
 const DISK_BYTES_MAX_EACH: u64 = 768 << 20;
 const DISK_BYTES_LEFT_MAX_EACH: u64 = 128 << 20;
 /// The memory at which the series without deletion ends.
 const KEPT_BYTES_MAX: u64 = 1 << 30;
 const KEPT_BYTES_MAX_QUICK: u64 = 192 << 20;
-/// The number of tasks in the short form.
+/// The number of tasks with `--quick`.
 const TASKS_QUICK: u64 = 300_000;
 
 /// The kind of a series.

@@ -46,7 +46,7 @@ pub(crate) fn on_disk(folder: &Path, id: u64, durability: Durability) -> ShardSt
 }
 
 impl Group {
-    /// Starts one shard with this number of replicas. `store` returns the store for each id.
+    /// Starts one shard with `replicas` replicas. `store` returns the store for each id.
     ///
     /// # Errors
     /// If a server does not start, or there is no leader for ten seconds.
@@ -92,7 +92,7 @@ impl Group {
         Ok(())
     }
 
-    /// Sends `count` requests with a limited number of pending ones. `check` examines each answer.
+    /// Sends `count` requests, with at most `in_flight` of them pending. `check` examines each answer.
     pub(crate) fn pipeline(
         &self,
         count: usize,

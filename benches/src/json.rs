@@ -30,7 +30,7 @@ struct Spread {
     percent: f64,
 }
 
-/// One of the references, the strongest first.
+/// One of the references of a row. The list has the strongest reference first.
 #[derive(Serialize)]
 struct Other<'a> {
     name: &'a str,

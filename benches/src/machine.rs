@@ -1,6 +1,6 @@
 //! The state of the machine: its load, and running compilers.
 //!
-//! The information comes from `/proc`. Without it the result is "unknown", and never an error.
+//! The information comes from `/proc`. Without `/proc`, the result is "unknown", and never an error.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use actinic_bench_harness::machine::cores;
 /// Programs that use whole cores during a measurement.
 const COMPILERS: [&str; 8] = ["rustc", "cc1plus", "cc1", "clang", "lld", "ld", "cargo", "clippy-driver"];
 
-/// The maximum load for each core before a measurement. A higher load comes from other programs.
+/// The maximum load per core before a measurement. A higher load comes from other programs.
 const LOAD_PER_CORE_MAX: f64 = 0.5;
 
 /// Reasons why the figures may be wrong. Empty on a quiet machine.
@@ -54,7 +54,7 @@ fn compilers() -> Vec<String> {
     found
 }
 
-/// The name of a process, if the folder belongs to one and it is not a zombie.
+/// The name of the process that this folder of `/proc` describes. `None` for other folders, and for zombies.
 fn running(folder: &std::path::Path) -> Option<String> {
     let stat = fs::read_to_string(folder.join("stat")).ok()?;
     let (_pid, after_pid) = stat.split_once('(')?;

@@ -27,8 +27,8 @@ use args::{Args, Mode};
 use row::{Ctx, Outcome, Row};
 use run::Measured;
 
-/// The allocator of all rows and peers. Results are mostly freed on another thread than the one that allocated them, and with the
-/// malloc of glibc both threads wait for this. `make bench ALLOCATOR=system` measures it.
+/// The allocator of all rows and peers. A result is usually allocated on one thread and freed on another, and glibc's malloc makes
+/// both threads wait in that case. `make bench ALLOCATOR=system` measures with the system allocator.
 #[cfg(feature = "mimalloc")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -99,7 +99,7 @@ fn selected(args: &Args) -> Vec<Row> {
     } else if args.floors {
         floors::rows()
     } else if args.quick {
-        // The short form runs every row, so that none stops working unnoticed.
+        // `--quick` runs every row, so that no row stops working unnoticed.
         every_row().collect()
     } else {
         rows::goals()

@@ -1,7 +1,7 @@
 //! Lets `perf record` sample only the measured parts of a row.
 //!
-//! The start of nodes and the first touch of memory take longer than most measurements, and would hide them. `scripts/profile.sh` starts
-//! `perf` with its events disabled, and this module switches them through the control pipes of perf-record(1).
+//! The start of nodes and the first touch of memory take longer than most measurements, and would dominate a profile. `scripts/profile.sh`
+//! starts `perf` with its events disabled, and this module turns the events on and off through the control pipes of perf-record(1).
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};

@@ -1,7 +1,7 @@
 //! What the loss of nodes costs: Figures 11a and 11b of Ray's paper, and the lost node of *Ownership* (Wang et al., NSDI 2021).
 //!
 //! All nodes are processes of this machine, and are killed with SIGKILL. The head has the driver and no CPUs. Tasks sleep, so that
-//! the machine's cores do not limit them. Each execution appends a line to a file, from which the figures follow.
+//! the machine's cores do not limit them. Each execution appends a line to a file, and the figures are computed from that file.
 
 mod actors;
 mod chains;
@@ -31,7 +31,7 @@ pub(crate) fn run(quick: bool) -> Outcome<()> {
 #[remote]
 fn warm_up() {}
 
-/// A head without CPUs, and this number of further nodes.
+/// Starts a head without CPUs, and `nodes` further nodes.
 fn cluster_of(nodes: usize, cpus: f64) -> Outcome<(Cluster, Runtime)> {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 0.0)]])?;
     for _ in 0..nodes {

@@ -22,13 +22,13 @@ pub(crate) const WORKERS: usize = 2;
 /// The unit of a figure, which also determines whether more is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unit {
-    /// Operations for each second.
+    /// Operations per second.
     PerSecond,
-    /// Bytes for each second.
+    /// Bytes per second.
     BytesPerSecond,
-    /// Seconds for each operation.
+    /// Seconds per operation.
     Seconds,
-    /// Bytes of memory for each thing.
+    /// Bytes of memory per item.
     Bytes,
     /// A plain number. More is better.
     Count,
@@ -75,7 +75,7 @@ pub(crate) struct Goal {
     pub(crate) text: &'static str,
     /// The required figure in the base unit.
     pub(crate) figure: Option<f64>,
-    /// The minimum ratio to the strongest reference, or to the named one.
+    /// The minimum ratio to the strongest reference, or to the reference that `of` names.
     pub(crate) ratio: Option<f64>,
     /// The name of the reference for the ratio, if it is not the strongest.
     pub(crate) of: Option<&'static str>,
@@ -118,7 +118,7 @@ impl Ctx {
         Self { quick, kept: HashMap::new() }
     }
 
-    /// Returns `full`, or in the short form a two-hundredth of it, but at least ten.
+    /// Returns `full`. With `--quick`, returns a two-hundredth of `full`, but at least ten and at most `full`.
     pub(crate) fn size(&self, full: usize) -> usize {
         if self.quick {
             (full / 200).max(10).min(full)
@@ -130,7 +130,7 @@ impl Ctx {
     /// The value of this type from an earlier run of the row, or a new one.
     ///
     /// # Errors
-    /// Those of `make`.
+    /// If `make` fails.
     pub(crate) fn kept<T: 'static>(&mut self, make: impl FnOnce(&Self) -> Outcome<T>) -> Outcome<&mut T> {
         if !self.kept.contains_key(&TypeId::of::<T>()) {
             let value = make(self)?;
@@ -148,10 +148,10 @@ impl Ctx {
         self.kept(|_| Ok(tokio::runtime::Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build()?))
     }
 
-    /// Runs the future as a task of that runtime, so that a worker thread runs it.
+    /// Runs the future as a task of the tokio runtime, so that a worker thread runs it.
     ///
     /// # Errors
-    /// Those of the future, and its panic.
+    /// If the future fails or panics.
     pub(crate) fn within_tokio<T: Send + 'static>(
         &mut self,
         work: impl Future<Output = Outcome<T>> + Send + 'static,

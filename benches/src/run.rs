@@ -84,7 +84,7 @@ fn measure(row: &Row, args: &Args) -> Outcome<Figures> {
     Ok(Figures { summary, beside, ratio, met })
 }
 
-/// One run of each that is not counted: starts threads, touches memory and fills caches.
+/// Runs the row and each reference once without counting the figures. This starts threads, touches memory and fills caches.
 fn warm_up(row: &Row, ctx: &mut Ctx) -> Outcome<()> {
     caught(row.measure, ctx)?;
     for reference in &row.references {

@@ -13,7 +13,7 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    /// Summarises the runs. `None` if there are none, or one is not a finite number.
+    /// Summarises the runs. `None` if there are no runs, or if a run is not a finite number.
     pub(crate) fn of(runs: &[f64]) -> Option<Self> {
         if runs.is_empty() || runs.iter().any(|run| !run.is_finite()) {
             return None;

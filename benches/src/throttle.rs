@@ -1,4 +1,4 @@
-//! A link with limited bandwidth: a forwarder with a maximum number of bytes for each second and direction.
+//! A link with limited bandwidth: a forwarder that passes a maximum number of bytes per second in each direction.
 //!
 //! All connections through one link share its bandwidth, like a network card. Bytes stay in order. The listener ends with the link,
 //! and the threads end with their connections.
@@ -28,7 +28,7 @@ impl Lane {
         Arc::new(Self { bytes_a_second, free_at: Mutex::new(Instant::now()) })
     }
 
-    /// Waits as long as these bytes take, after all earlier ones.
+    /// Waits until `bytes` more bytes have passed the lane, behind all earlier bytes.
     fn pass(&self, bytes: usize) {
         let takes = Duration::from_secs_f64(bytes as f64 / self.bytes_a_second);
         let until = {
@@ -50,7 +50,7 @@ impl Link {
     /// Opens a link on loopback to `to`, which need not accept connections yet.
     ///
     /// # Errors
-    /// That of the system.
+    /// If the system cannot open the listener.
     pub(crate) fn open(to: SocketAddr, bytes_a_second: f64) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;

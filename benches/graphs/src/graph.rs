@@ -1,6 +1,6 @@
 //! The graphs and the work of their tasks.
 //!
-//! A graph has rows of tasks, and each task reads outputs of the row before. The patterns follow the description of Task Bench
+//! A graph has rows of tasks, and each task reads outputs of the previous row. The patterns follow the description of Task Bench
 //! (Slaughter et al., SC 2020).
 
 use std::fmt::Write;
@@ -21,7 +21,7 @@ pub(crate) enum Pattern {
 }
 
 impl Pattern {
-    /// `width` is a power of two, from 2 on.
+    /// `width` is a power of two, and at least 2.
     fn tasks_in(self, row: usize, width: usize) -> usize {
         let levels = width.ilog2() as usize;
         match self {
@@ -33,7 +33,7 @@ impl Pattern {
         }
     }
 
-    /// Whether the task in `column` reads the one in column `from` of the row before.
+    /// Whether the task in `column` reads the output of the task in column `from` of the previous row.
     fn has_edge(self, (row, width): (usize, usize), from: usize, column: usize, random: &mut fastrand::Rng) -> bool {
         match self {
             Self::Independent => false,
@@ -66,22 +66,22 @@ pub(crate) struct Shape {
     pub(crate) width: usize,
     /// The size of each output: a multiple of 8.
     pub(crate) bytes: usize,
-    /// Whether lengths are uniform between nothing and twice their mean.
+    /// Whether the lengths of the tasks are uniformly distributed between zero and twice their mean.
     pub(crate) is_uneven: bool,
 }
 
 pub(crate) struct Vertex {
-    /// The place in its row, from 0 to below 1. OpenMPI assigns ranks by it.
+    /// The task's position in its row, from 0 to below 1. The OpenMPI peer assigns tasks to ranks by this position.
     place: f64,
     pub(crate) rounds: u64,
     pub(crate) inputs: Vec<usize>,
     pub(crate) readers: Vec<usize>,
 }
 
-/// Its result is the XOR of the first words of all outputs that no task reads.
+/// The result of a graph is the XOR of the first words of all outputs that no task reads.
 pub(crate) struct Graph {
     pub(crate) bytes: usize,
-    /// Each comes after its inputs.
+    /// Each task comes after its inputs.
     pub(crate) tasks: Vec<Vertex>,
 }
 
@@ -126,7 +126,8 @@ impl Graph {
         outputs.into_iter().flatten().collect()
     }
 
-    /// For the peers: the number of tasks and the size of an output; then for each task its place, rounds, number of inputs, and inputs.
+    /// The graph as the peers read it: the number of tasks and the size of an output, then a line for each task with its place, rounds,
+    /// number of inputs, and inputs.
     pub(crate) fn text(&self) -> String {
         let mut text = format!("{} {}\n", self.tasks.len(), self.bytes);
         for task in &self.tasks {

@@ -1,6 +1,7 @@
-//! Runs task graphs with ever shorter tasks, and reports their efficiency: the time on one thread, over the time of all cores.
+//! Runs task graphs with ever shorter tasks, and reports their efficiency: the time on one thread, divided by the parallel time and by
+//! the number of cores.
 //!
-//! Each run must give the result of that on one thread.
+//! Each run must give the same result as the run on one thread.
 
 mod graph;
 mod report;
@@ -18,7 +19,7 @@ use self::{
 };
 
 const LENGTHS_US: [f64; 9] = [1.0, 3.0, 10.0, 30.0, 100.0, 300.0, 1e3, 3e3, 1e4];
-/// The work of a graph for each core, unless it would have fewer or more rows than [`ROWS`].
+/// The work of a graph per core, unless that would put the graph's number of rows outside [`ROWS`].
 const WORK_US: f64 = 25e3;
 const ROWS: (usize, usize) = (3, 2_000);
 const SERIAL_RUNS: usize = 3;
@@ -78,13 +79,13 @@ fn sorted(runs: &[Timed]) -> Vec<Timed> {
     runs
 }
 
-/// The fastest run, since a disturbed one would flatter all systems.
+/// The fastest of several runs on one thread. A disturbed run would make all systems look more efficient.
 fn serial(graph: &Graph) -> Outcome<Timed> {
     let runs = (0..SERIAL_RUNS).map(|_| on_one_thread(graph)).collect::<Outcome<Vec<_>>>()?;
     Ok(sorted(&runs)[0])
 }
 
-/// One for each length that suffices to read the inputs and to write the output.
+/// One sample for each task length that is long enough to read the inputs and to write the output.
 fn samples(shape: &Shape, lengths_us: &[f64], cpus: usize) -> Outcome<Vec<Sample>> {
     const PROBE_ROUNDS: u64 = 5_000_000;
     let round_us = work::round_us(PROBE_ROUNDS);

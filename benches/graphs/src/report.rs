@@ -21,7 +21,7 @@ fn length(us: f64) -> String {
     }
 }
 
-/// METG(50 %): the length from which on the efficiency stays above a half. It is interpolated over the logarithm of the length.
+/// METG(50 %): the task length above which the efficiency stays over 50 %. It is interpolated over the logarithm of the length.
 fn metg(points: &[(f64, f64)]) -> Option<String> {
     let Some(below) = points.iter().rposition(|(_, percent)| *percent < 50.0) else {
         return points.first().map(|(us, _)| format!("< {}", length(*us)));

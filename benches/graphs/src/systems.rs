@@ -18,7 +18,7 @@ use crate::{
     Outcome,
 };
 
-/// After this pause a graph must get its own workers, and does not inherit those of the one before.
+/// After this pause, a graph must lease its own workers instead of inheriting the workers of the previous graph.
 const LEASES_END: Duration = Duration::from_millis(300);
 
 /// The time and the result of one run.
@@ -52,7 +52,7 @@ impl Runner {
         matches!(self, Self::Mpi | Self::Ray | Self::Dask)
     }
 
-    /// Shorter tasks would take minutes, at an efficiency of a few percent.
+    /// The shortest task length to measure. With shorter tasks, a run would take minutes, at an efficiency of a few percent.
     pub(crate) fn length_us_min(self) -> f64 {
         match self {
             Self::Ray | Self::Dask => 1_000.0,
@@ -61,7 +61,7 @@ impl Runner {
         }
     }
 
-    /// Starts the system, runs the graphs one after another, and ends it.
+    /// Starts the system, runs the graphs one after another, and stops the system.
     pub(crate) fn run(self, graphs: &[&Graph], cpus: usize, peers: &Path) -> Outcome<Vec<Timed>> {
         match self {
             Self::Embedded => {
@@ -99,7 +99,7 @@ impl Runner {
     }
 }
 
-/// Sleeps for `pause` before each new graph, but not between the repetitions of one.
+/// Sleeps for `pause` before each new graph, but not between repetitions of the same graph.
 fn in_runtime(rt: &Runtime, graphs: &[&Graph], pause: Duration) -> Outcome<Vec<Timed>> {
     let mut runs = Vec::new();
     for repeated in graphs.chunk_by(|one, other| std::ptr::eq(*one, *other)) {

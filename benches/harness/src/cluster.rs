@@ -21,7 +21,7 @@ impl Connected {
         Ok(Self { runtime, cluster })
     }
 
-    /// Starts this number of nodes, each with the CPUs of this machine.
+    /// Starts `nodes` nodes, each with the CPUs of this machine.
     pub fn local(nodes: usize) -> Outcome<Self> {
         let cluster = Cluster::local(nodes)?;
         Ok(Self::to(cluster)?)

@@ -1,4 +1,4 @@
-//! What two or more of the benchmark packages do alike. The installers of their peers share `peers.sh`.
+//! Code that two or more of the benchmark packages share. The installers of their peers share `peers.sh`.
 
 pub mod cluster;
 pub mod figures;

@@ -24,7 +24,7 @@ pub fn upper_median(figures: Vec<f64>) -> f64 {
     figures[figures.len() / 2]
 }
 
-/// An [upper median](upper_median) between the ends of its 95 % confidence interval.
+/// An [upper median](upper_median) with the bounds of its 95 % confidence interval.
 #[derive(Debug, PartialEq)]
 pub struct Interval {
     pub low: f64,
@@ -46,7 +46,7 @@ impl Interval {
     }
 }
 
-/// The value that has this share of the sorted values before it. `None` if there is no value, or for 100 percent.
+/// The value that is preceded by `percent` percent of the sorted values. `None` if there is no value, or for 100 percent.
 pub fn percentile<T: Copy>(sorted: &[T], percent: usize) -> Option<T> {
     sorted.get(sorted.len() * percent / 100).copied()
 }

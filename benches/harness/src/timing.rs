@@ -11,7 +11,7 @@ pub fn timed<T>(work: impl FnOnce() -> Outcome<T>) -> Outcome<(Duration, T)> {
     Ok((began.elapsed(), result))
 }
 
-/// The operations for each second, if `work` does `count` of them.
+/// The operations per second, if `work` performs `count` operations.
 pub fn rate(count: u64, work: impl FnOnce() -> Outcome) -> Outcome<f64> {
     let (elapsed, ()) = timed(work)?;
     Ok(count as f64 / elapsed.as_secs_f64())

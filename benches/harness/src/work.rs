@@ -4,7 +4,7 @@ use std::{hint::black_box, time::Instant};
 
 pub const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Each round needs the result of the one before, so no compiler makes it faster.
+/// Each round needs the result of the previous round, so a compiler cannot speed up the loop.
 #[inline(never)]
 pub fn churn(state: u64, rounds: u64) -> u64 {
     (0..rounds).fold(state, |state, _| (state ^ (state >> 29)).wrapping_mul(FACTOR))

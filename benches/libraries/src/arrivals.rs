@@ -1,7 +1,7 @@
 //! An open-loop load for an HTTP route: requests arrive at random times, at a given mean rate (a Poisson process).
 //!
-//! A latency counts from the planned time of its request. So a stall of the server, or of this thread, delays each request that it
-//! affects (no *coordinated omission*). `wrk` cannot keep a rate: its pauses are whole milliseconds, so it sends bursts.
+//! A latency counts from the planned time of its request. So a stall of the server, or of this thread, shows in the latency of every
+//! delayed request (no *coordinated omission*). `wrk` cannot keep a rate: its pauses are whole milliseconds, so it sends bursts.
 
 use std::{
     collections::VecDeque,
@@ -14,13 +14,13 @@ use actinic_bench_harness::stats::percentile;
 
 use crate::Outcome;
 
-/// The sleep between two looks at the connections. The operating system adds 50 µs or more, which count as latency.
+/// The sleep between two polls of the connections. The operating system adds 50 µs or more, which count as latency.
 const PAUSE: Duration = Duration::from_micros(10);
 /// The longest wait for an answer.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The start of a successful response.
 const OK: &[u8] = b"HTTP/1.1 200";
-/// The end of a response: with a length, and in chunks.
+/// The end of a response with a `Content-Length`, and the end of a chunked response.
 const ENDINGS: [&[u8]; 2] = [b"\r\n\r\n42", b"\r\n42\r\n0\r\n\r\n"];
 
 struct Connection {
@@ -36,7 +36,7 @@ impl Connection {
         Ok(Self { stream, response: Vec::new() })
     }
 
-    /// Whether the response is complete, and is the double of 21.
+    /// Whether the response is complete, with 42 (the double of 21) as its body.
     fn is_answered(&mut self) -> Outcome<bool> {
         let mut bytes = [0; 512];
         match self.stream.read(&mut bytes) {

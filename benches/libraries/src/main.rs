@@ -1,8 +1,13 @@
 //! Benchmarks of `actinic-serve` and `actinic-data`.
 //!
-//! Arguments: `--quick` for tiny sizes, `serve`, `data`, `tpch` or `pool` for one section, and `--peers FOLDER` with the result of `peers/install.sh`. Without
-//! peers, the data are synthetic. `--without-ray` omits the slowest peer, and `--rounds N` sets the rounds over HTTP.
-//! `--scale S` is that of TPC-H.
+//! Arguments:
+//!
+//! - `serve`, `data`, `tpch` or `pool` runs only that section.
+//! - `--quick` uses tiny sizes.
+//! - `--peers FOLDER` names the folder that `peers/install.sh` has filled. Without peers, the data are synthetic.
+//! - `--without-ray` omits the slowest peer.
+//! - `--rounds N` sets the number of rounds of the HTTP measurements.
+//! - `--scale S` sets the scale factor of TPC-H.
 
 mod arrivals;
 mod data;
@@ -32,7 +37,7 @@ fn peer(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("peers").join(name)
 }
 
-/// What a command prints, if it succeeds.
+/// Runs a command, and returns its standard output if it succeeds.
 fn output_of(command: &mut Command) -> Outcome<String> {
     let output = command.output()?;
     if !output.status.success() {

@@ -1,4 +1,4 @@
-//! How busy a pool of actors is with one small file, and how the memory of a pipeline follows its input.
+//! How busy one small file keeps a pool of actors, and how the memory of a pipeline depends on the size of its input.
 
 use std::{
     fs,
@@ -18,7 +18,7 @@ use crate::{output_of, script, Options, Outcome};
 
 const ACTORS: usize = 4;
 const BATCH_ROWS: usize = 64;
-/// As for a model on a GPU, the actor only waits.
+/// The time per batch. The actor only waits, as it would for a model on a GPU.
 const BATCH_TIME: Duration = Duration::from_millis(20);
 
 fn now() -> f64 {
@@ -37,7 +37,7 @@ impl Model {
         Self
     }
 
-    /// Returns when the call began and ended.
+    /// Returns the start time and the end time of the call.
     fn infer(&mut self, _batch: RecordBatch) -> Result<RecordBatch, ArrowError> {
         let began = now();
         std::thread::sleep(BATCH_TIME);
@@ -67,7 +67,7 @@ fn busy_share(prompts: &Path) -> Outcome<f64> {
     Ok(busy_seconds / (last_ended - first_began) / ACTORS as f64)
 }
 
-/// Converts the file in this process, and prints its peak of resident bytes.
+/// Converts the file in this process, and prints the peak resident memory of the process, in bytes.
 pub(crate) fn convert(prompts: &Path) -> Outcome {
     let _rt = Runtime::init()?;
     let target = tempfile::tempdir()?;

@@ -78,11 +78,11 @@ fn wrk(url: &str, connections: u32, delay_ms: u32, seconds: u32) -> Outcome<(f64
     }
 }
 
-/// The rate of a route at full load. Then the 99th percentile at half of that: with random arrivals, and with the bursts of `wrk`.
+/// The rate of a route at full load, then its 99th percentile latency at half that rate: with random arrivals, and with `wrk`'s bursts.
 fn rate_and_latencies(url: &str, seconds: u32) -> Outcome<[f64; 3]> {
     let (full, _) = wrk(url, CONNECTIONS, 0, seconds)?;
     let random_ms = arrivals::p99_ms(url, full / 2.0, CONNECTIONS, Duration::from_secs(seconds.into()))?;
-    // `wrk` cannot keep a rate, so a first run finds the connections that give about this one.
+    // `wrk` cannot keep a rate, so a trial run finds the number of connections that gives about half the full rate.
     let delay_ms = (2e3 * f64::from(CONNECTIONS) / full).ceil() as u32;
     let (delayed, _) = wrk(url, CONNECTIONS, delay_ms, seconds)?;
     let connections = f64::from(CONNECTIONS) * full / 2.0 / delayed;

@@ -1,6 +1,6 @@
-//! The 22 queries of TPC-H, with the parameters that its specification validates with. DuckDB checks the answers.
+//! The 22 queries of TPC-H, with the validation parameters from its specification. DuckDB checks the answers.
 //!
-//! The crate `tpchgen` has the texts, and its command makes the tables. These are no official results of that benchmark.
+//! The crate `tpchgen` has the query texts, and its command generates the tables. The figures are not official TPC-H results.
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command, time::Instant};
 
@@ -14,7 +14,7 @@ const TABLES: [&str; 8] = ["customer", "lineitem", "nation", "orders", "part", "
 /// On the cluster, a node is killed during this query, which scans the largest table three times.
 const KILLED_IN: usize = 21;
 
-/// The parameters of each query, and its end: a key that decides ties, and the limit of its rows.
+/// The parameters of each query, and a suffix for its text: a sort key that breaks ties, and the row limit.
 const QUERIES: [(&str, &str); 22] = [
     ("90", ""),
     ("15|BRASS|EUROPE", " limit 100"),
@@ -68,13 +68,13 @@ fn query(number: usize, folder: &Path) -> Outcome<Dataset> {
     Ok(sql(&text, TABLES.map(table)).progress(false))
 }
 
-/// With the interpreter of `scripts/python.sh`.
+/// Runs a command of `peers/tpch.py` with the interpreter of `scripts/python.sh`.
 fn python(command: &str, folder: &Path, scale: f64) -> Outcome<String> {
     let python = std::env::var_os("ACTINIC_PYTHON").ok_or("set ACTINIC_PYTHON to the output of scripts/python.sh")?;
     output_of(Command::new(python).arg(peer("tpch.py")).arg(command).arg(folder).arg(scale.to_string()))
 }
 
-/// Writes all answers, and lets DuckDB compare them. `before` gets the number of each query.
+/// Writes all answers, and lets DuckDB compare them. `before` is called before each query, with the query's number.
 fn check(place: &str, folder: &Path, mut before: impl FnMut(usize) -> Outcome) -> Outcome {
     let began = Instant::now();
     for number in 1..=QUERIES.len() {
@@ -97,7 +97,7 @@ fn check_on_cluster(folder: &Path) -> Outcome {
         let rt = &rt;
         let killer = scope.spawn(move || {
             let finished = started.recv().unwrap_or(0);
-            // Tasks of the query have ended, and others run.
+            // Waits until two tasks of the query have ended, so that the kill comes while other tasks run.
             while rt.stats().tasks_finished < finished + 2 {
                 std::thread::yield_now();
             }

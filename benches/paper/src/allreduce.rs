@@ -1,4 +1,4 @@
-//! Figure 12a: the sum of `f32` in place, with one process for each rank, beside OpenMPI.
+//! Figure 12a: an in-place sum of `f32` values, with one process for each rank, compared with OpenMPI.
 
 use std::{process::Command, time::Instant};
 

@@ -17,7 +17,7 @@ use actinic_rl::{
 use crate::{page::Block, programs::NOT_MEASURED, Options, Outcome};
 
 const ENVS: [&str; 5] = ["CartPole-v1", "Pendulum-v1", "Acrobot-v1", "MountainCar-v0", "Crane-v0"];
-/// The mean return at which each of them counts as solved here.
+/// The mean return at which each of `ENVS` counts as solved here.
 const TARGETS: [f32; 5] = [475.0, -200.0, -100.0, -130.0, -15.0];
 const HUMANOID: &str = "gymnasium:Humanoid-v5";
 const SOLVED_HEADER: [&str; 6] = ["", "target", "seeds that reach it", "median seconds", "longest", "median steps"];
@@ -61,7 +61,7 @@ pub(crate) fn environments(options: &Options) -> Outcome {
     ])
 }
 
-/// The steps for each second: the median of three runs.
+/// The steps per second: the median of three runs.
 fn simulation_rate(instances: usize, rounds: usize, schedule: Schedule) -> Outcome<f64> {
     let mut rates = Vec::new();
     for _ in 0..3 {
@@ -167,7 +167,7 @@ pub(crate) fn ppo(options: &Options) -> Outcome {
     Ok(blocks)
 }
 
-/// The seconds until the last 100 episodes with exploration have the target of CartPole as their mean.
+/// The seconds until the mean return of the last 100 training episodes, with exploration, reaches the target of CartPole.
 fn seconds_with_exploration(options: &Options, seed: u64) -> Outcome<f64> {
     let began = Instant::now();
     let mut returns = Vec::new();
@@ -212,7 +212,7 @@ pub(crate) fn ppo_on_humanoid(options: &Options) -> Outcome {
     let steps = options.size(1, 300_000);
     on_humanoid(options, steps, |cpus| {
         let standard = PpoSettings::for_control(HUMANOID);
-        // The samples of an update stay the same up to 16 CPUs.
+        // The number of samples in an update stays the same up to 16 CPUs.
         let envs = (standard.rollouts * standard.envs / cpus).max(1);
         let horizon = options.size(4, standard.horizon);
         let settings = PpoSettings { seed: 1, actors: cpus, rollouts: cpus, envs, horizon, ..standard };
@@ -294,7 +294,7 @@ pub(crate) fn algorithms(options: &Options) -> Outcome {
     Ok(vec![Block::table(&SOLVED_HEADER, rows)])
 }
 
-/// PPO on three nodes. With `loses_node`, one is killed after the fourth evaluation.
+/// PPO on three nodes. With `loses_node`, one node is killed after the fourth evaluation.
 fn on_cluster(training: &Training, seed: u64, loses_node: bool) -> Outcome<Curve> {
     let mut cluster = Cluster::local(3)?;
     let _rt = connect(&cluster)?;

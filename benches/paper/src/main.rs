@@ -1,7 +1,8 @@
 //! Makes the figures and tables of the Ray paper (Moritz et al., OSDI 2018) with Actinic, as one HTML page.
 //!
-//! The figures of the runtime come from the programs `actinic-bench` and `actinic-scale`, which must be beside this one. Other tools
-//! are measured in the same run if `peers/install.sh` has installed them. A section that fails says so, and the others still run.
+//! The figures of the runtime come from the programs `actinic-bench` and `actinic-scale`, which must be in this program's folder. Other
+//! tools are measured in the same run if `peers/install.sh` has installed them. If a section fails, the page shows its error, and the
+//! other sections still run.
 
 mod allreduce;
 mod learning;
@@ -41,7 +42,7 @@ struct Options {
 }
 
 impl Options {
-    /// The first value in the short form, otherwise the second one.
+    /// Returns `quick` with `--quick`, and `full` otherwise.
     fn size<T>(&self, quick: T, full: T) -> T {
         if self.quick {
             quick

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::{Options, Outcome};
 
-/// In a cell of a peer that is not installed.
+/// The text in the table cells of a peer that is not installed.
 pub(crate) const NOT_MEASURED: &str = "not measured";
 
 /// Returns the standard output of a command.

@@ -52,7 +52,7 @@ async fn respond(
 /// A way to have one batch evaluated.
 type Way<'a> = &'a dyn Fn() -> Outcome<Vec<usize>>;
 
-/// The states for each second. Each answer must be the expected one.
+/// The states per second. Each answer must equal `expected`.
 fn rate(way: Way<'_>, expected: &[usize], duration: Duration) -> Outcome<f64> {
     let began = Instant::now();
     let mut batches = 0;
@@ -66,7 +66,7 @@ fn rate(way: Way<'_>, expected: &[usize], duration: Duration) -> Outcome<f64> {
     Ok((batches * BATCH) as f64 / began.elapsed().as_secs_f64())
 }
 
-/// The states for each second of one client: directly, with bytes over HTTP, and with JSON over HTTP.
+/// The states per second for one client: directly, with bytes over HTTP, and with JSON over HTTP.
 fn rates(width: usize, duration: Duration) -> Outcome<Vec<f64>> {
     let server = web::Data::new(Server::remote(width));
     let listener = TcpListener::bind("127.0.0.1:0")?;

@@ -1,4 +1,4 @@
-//! Figure 13: samples for each second and accuracy of data-parallel SGD, beside PyTorch's DDP.
+//! Figure 13: the samples per second and the accuracy of data-parallel SGD, compared with PyTorch's DDP.
 
 use actinic_bench_harness::cluster::Connected;
 use actinic_plot::short;
@@ -15,7 +15,7 @@ const STRATEGIES: [(&str, Strategy); 3] = [
     ("asynchronous parameter server, 2 shards", Strategy::AsyncParameterServer { shards: 2 }),
 ];
 
-/// The version of PyTorch, its samples for each second and its accuracy.
+/// The version of PyTorch, its samples per second and its accuracy.
 fn ddp(options: &Options, settings: &Sgd, (train, test): &(Dataset, Dataset)) -> Outcome<Option<(String, f64, f64)>> {
     let folder = options.out.join("ddp");
     std::fs::create_dir_all(&folder)?;
@@ -36,7 +36,7 @@ fn table(options: &Options, name: &str, settings: &Sgd, data: &(Dataset, Dataset
     let train = cluster.runtime.put(train_data.clone())?;
     let mut rows = Vec::new();
     for workers in [1, 2] {
-        // The samples in a step stay the same, so the accuracy should, too.
+        // The total number of samples in a step stays the same, so the accuracy should not change either.
         let settings = Sgd { workers, batch: settings.batch / workers, ..settings.clone() };
         let peer = ddp(options, &settings, data)?;
         let row = |name: &str, rate: f64, accuracy: f64| {

@@ -1,6 +1,6 @@
-//! The speed of `actinic-tune` and the quality of its TPE, beside Optuna.
+//! The speed of `actinic-tune` and the quality of its TPE, compared with Optuna.
 //!
-//! The test functions are from Surjanovic and Bingham's *Virtual Library of Simulation Experiments*, minus their minima.
+//! The test functions are from Surjanovic and Bingham's *Virtual Library of Simulation Experiments*. Each is shifted to a minimum of 0.
 
 use std::f64::consts::{PI, TAU};
 
@@ -67,7 +67,7 @@ fn lowest(problem: usize, settings: impl FnOnce(Tuner) -> Tuner) -> Outcome<f64>
     Ok(results.best().and_then(|trial| trial.score()).ok_or("all trials have failed")?)
 }
 
-/// Trials for each second, with random search and with TPE.
+/// Trials per second, with random search and with TPE.
 fn rates(options: &Options, concurrency: usize) -> Outcome<Vec<String>> {
     let mut rates = Vec::new();
     for (search, trials) in [(Search::Random, 200_000), (Search::Tpe, 20_000)] {

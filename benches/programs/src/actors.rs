@@ -1,4 +1,4 @@
-//! Actor programs after the descriptions of Savina (Imam and Sarkar, AGERE 2014). Each is written once, and runs on all systems.
+//! Actor programs based on the descriptions of Savina (Imam and Sarkar, AGERE 2014). Each is written once, and runs on all systems.
 
 mod programs;
 mod systems;
@@ -16,9 +16,9 @@ use crate::{Effort, Outcome};
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 struct Note {
-    /// Chosen by the program. Zero starts an actor.
+    /// The program defines the kinds. A note of kind zero starts an actor.
     kind: u8,
-    /// The number of an actor, mostly of the sender.
+    /// The number of an actor, usually the sender.
     actor: u32,
     value: u32,
 }
@@ -34,19 +34,19 @@ type Behaviour = Box<dyn FnMut(Note, &dyn Post) + Send + Sync>;
 
 struct Program {
     actors: Vec<Behaviour>,
-    /// The first actors, up to this number, get a note that starts them.
+    /// The first `started` actors get a note that starts them.
     started: u32,
-    /// The program ends with this number of reports, which must have this sum.
+    /// The program ends after this many reports. Their values must add up to `sum`.
     reports: u32,
     sum: u64,
 }
 
 pub(crate) const WORK_US: [u32; 2] = [0, 10];
 
-/// A program with work passes this many times fewer notes.
+/// Divides the number of notes if the actors compute for each note.
 const WORK_DIVISOR: u32 = 10;
 
-/// Computes, so a thread without a processor makes no progress.
+/// Computes a fixed number of steps, so the work advances only while its thread has a processor.
 #[inline(never)]
 fn work(steps: u64) {
     let mix = |hash: u64, step: u64| (hash ^ step).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23);
@@ -65,7 +65,7 @@ fn steps_per_us() -> f64 {
     fastest
 }
 
-/// Computes before it handles each note.
+/// Wraps `behaviour` so that it computes `steps` steps before it handles each note.
 fn after_work(mut behaviour: Behaviour, steps: u64) -> Behaviour {
     Box::new(move |note, post| {
         work(steps);

@@ -22,7 +22,7 @@ enum Operation {
     Start,
 }
 
-/// Each with its name and its repetitions.
+/// Each operation with its name and its number of repetitions.
 const OPERATIONS: [(Operation, &str, u32); 3] = [
     (Operation::Send, "send without waiting", 500_000),
     (Operation::Ask, "await each answer", 100_000),
@@ -191,7 +191,7 @@ async fn repeat<A: Adder>(operation: Operation, count: u64) -> Outcome<u64> {
 #[derive(Clone, Copy)]
 struct Cost {
     elapsed: f64,
-    /// Of all threads.
+    /// The processor time of all threads.
     processor: f64,
 }
 
@@ -201,7 +201,7 @@ fn processor_time() -> Outcome<Duration> {
 
 fn measure<A: Adder>(operation: Operation, count: u64) -> Outcome<Cost> {
     System::new().block_on(async {
-        // Threads start, and the allocator gets its memory.
+        // A warm-up, in which threads start and the allocator gets its memory.
         repeat::<A>(operation, BURST).await?;
         let used_before = processor_time()?;
         let began = Instant::now();
@@ -222,7 +222,7 @@ fn with_runtime<A: Adder>(operation: Operation, count: u64) -> Outcome<Cost> {
     measure::<A>(operation, count)
 }
 
-/// Only the operations and systems with these texts in their names run.
+/// Runs the operations that have `only` in their names, on the systems that have `only_system` in their names.
 pub(crate) fn run(effort: Effort, only: &str, only_system: &str) -> Outcome<()> {
     let systems: Vec<_> = SYSTEMS.into_iter().filter(|(name, _)| name.contains(only_system)).collect();
     let mut rows = Vec::new();

@@ -6,7 +6,7 @@ use actinic_bench_harness::{stats::sorted, timing::in_turns};
 
 use crate::Outcome;
 
-/// If the middle half of the runs differ by more than this part of their median, their spread is wide.
+/// The spread of the runs counts as wide if their interquartile range exceeds this fraction of their median.
 const SPREAD_MAX: f64 = 0.2;
 
 #[derive(Clone, Copy)]
@@ -24,7 +24,7 @@ impl Effort {
     }
 }
 
-/// It is shown after a `≈` if its runs have a wide spread.
+/// The median of several runs. It is displayed with a leading `≈` if the runs have a wide spread.
 #[derive(Clone, Copy)]
 pub(crate) struct Median {
     pub(crate) value: f64,

@@ -7,7 +7,7 @@ use actinic_bench_harness::cluster::connect;
 
 use crate::{Effort, Outcome};
 
-/// The processor time of each thread of a process, in nanoseconds. The total of a process is counted only in ticks of 10 ms.
+/// The processor time of each thread of a process, in nanoseconds. The process's own total is too coarse: it counts ticks of 10 ms.
 struct ThreadTimes(BTreeMap<PathBuf, u64>);
 
 impl ThreadTimes {

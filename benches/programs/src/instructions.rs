@@ -1,6 +1,6 @@
 //! Counts of instructions. Unlike times, they hardly depend on the machine or on its load.
 //!
-//! A caller that waits runs its task or call itself, so the count of its thread includes all of it.
+//! A waiting caller runs its task or call on its own thread, so the count of that thread covers the whole operation.
 
 use std::{fs, hint::black_box, process::Command};
 
@@ -8,7 +8,7 @@ use actinic::prelude::*;
 
 use crate::Outcome;
 
-/// For x86-64 with glibc. A deliberate change of speed, or a new compiler, needs new figures.
+/// The expected counts for x86-64 with glibc. Update them after a deliberate change of speed, or for a new compiler.
 const STORED: [(&str, f64); 2] = [("task", 2_790.0), ("call", 3_200.0)];
 const TOLERANCE: f64 = 0.05;
 const REPETITIONS: u64 = 50_000;
@@ -44,7 +44,7 @@ fn counted_loop(step: &dyn Fn(u64) -> ObjectRef<u64>) -> Result<u64, TaskError> 
 }
 
 pub(crate) fn repeat(operation: Operation) -> Outcome<()> {
-    // Events have a budget for each second, so a slower run would record more of them.
+    // Task events are off: their budget is per second, so a slower run would record more of them.
     let _rt = Runtime::builder().num_cpus(2).task_events(0).init()?;
     let counter = Counter::remote();
     counter.after(0).get()?;

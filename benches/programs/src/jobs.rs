@@ -1,4 +1,4 @@
-//! What a node keeps of many short jobs, each with another executable.
+//! The resources that a node retains after many short jobs, each with a different executable.
 
 use std::{fs, io::Write, path::Path, process::Command};
 

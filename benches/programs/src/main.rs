@@ -1,4 +1,4 @@
-//! Small programs with the system's allocator, beside their peers. Each result is checked.
+//! Small programs that use the system allocator, compared with their peers. Each result is checked.
 
 mod actors;
 mod awaits;

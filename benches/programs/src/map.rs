@@ -1,4 +1,4 @@
-//! `f.map` beside rayon's `par_iter`. Both collect their results in order.
+//! `f.map` compared with rayon's `par_iter`. Both collect their results in order.
 
 use actinic::prelude::*;
 use actinic_bench_harness::{
@@ -10,7 +10,7 @@ use rayon::prelude::*;
 
 use crate::{Effort, Outcome};
 
-/// The time of all inputs on one thread.
+/// The time that one thread needs for all inputs.
 const WORK_US: f64 = 1e6;
 
 #[remote]

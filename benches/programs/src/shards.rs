@@ -1,4 +1,4 @@
-//! The share of the control store's writes that the busiest node handles. It is counted, so it does not depend on the machine.
+//! The share of the control store's writes that the busiest node handles. It is a count, so it does not depend on the machine.
 
 use std::{collections::BTreeMap, thread::sleep, time::Instant};
 
@@ -34,7 +34,7 @@ fn settle(rt: &Runtime) -> Outcome<()> {
     Ok(())
 }
 
-/// The log entries that a replica has committed beyond those of its shard's leader in `before`.
+/// The number of log entries that the replica `row` has committed, minus the number that its shard's leader had committed in `before`.
 fn new_entries(before: &[ShardRow], row: &ShardRow) -> u64 {
     let leader = before.iter().find(|other| other.shard == row.shard && other.role == "LEADER");
     if let Some(leader) = leader
@@ -46,7 +46,7 @@ fn new_entries(before: &[ShardRow], row: &ShardRow) -> u64 {
         0
     }
 }
-/// The largest share of the new log entries among the nodes, counting the replicas in these roles.
+/// The largest share of the new log entries that one node has, in percent. Only replicas in one of `roles` count.
 fn busiest(before: &[ShardRow], after: &[ShardRow], roles: &[&str]) -> f64 {
     let all: u64 = after.iter().filter(|row| row.role == "LEADER").map(|row| new_entries(before, row)).sum();
     let mut by_node: BTreeMap<&str, u64> = BTreeMap::new();
@@ -67,7 +67,7 @@ pub(crate) fn run(effort: Effort) -> Outcome<()> {
         let rt = connect(&cluster)?;
         settle(&rt)?;
         let before = replicas(&rt)?;
-        // One at a time, so that each write is one entry.
+        // The puts run one at a time, so that each write is one log entry.
         for key in 0..4_000 / effort.divisor {
             rt.kv_put(key.to_string(), "value", true)?;
         }

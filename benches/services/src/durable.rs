@@ -61,7 +61,7 @@ fn load(count: u64, clients: usize, mut call: impl FnMut(u64) -> ObjectRef<()>) 
     Ok((count as f64 / began.elapsed().as_secs_f64(), latencies))
 }
 
-/// Records of 32 bytes per second in a file that is synced after each `batch` of them.
+/// The records of 32 bytes that can be appended per second to a file that is synced after every `batch` records.
 fn synced_appends(folder: &std::path::Path, batch: usize, syncs: u64) -> Outcome<f64> {
     let mut file = std::fs::File::create(folder.join("floor"))?;
     timing::rate(syncs * batch as u64, || {

@@ -1,4 +1,4 @@
-//! Entities in memory, beside actors.
+//! Entities in memory, compared with actors.
 
 use std::{collections::HashMap, sync::RwLock};
 
@@ -85,12 +85,12 @@ pub(crate) fn activations(scale: Scale) -> Outcome {
     record("memory of an entity", bytes as f64, "B")
 }
 
-/// Calls to random ones of many receivers, most of which are not in the processor's cache.
+/// Calls to receivers that are picked at random from a large set. Most receivers are not in the processor's cache.
 pub(crate) fn crowd(scale: Scale) -> Outcome {
     crowd_in(Runtime::builder(), "embedded", scale.of(100_000), scale)
 }
 
-/// As [`crowd`]. It has fewer receivers, since each actor of a cluster takes several writes to the control store.
+/// Like [`crowd`], but on a cluster. It has fewer receivers, since each actor of a cluster takes several writes to the control store.
 pub(crate) fn remote_crowd(scale: Scale) -> Outcome {
     let cluster = Cluster::local(1)?;
     crowd_in(Runtime::builder().address(cluster.address()), "cluster", scale.of(20_000), scale)
@@ -113,7 +113,7 @@ fn crowd_in(builder: RuntimeBuilder, place: &str, count: u64, scale: Scale) -> O
     let mut devices = Vec::new();
     let mut counters = Vec::new();
     for id in 0..count {
-        // Each starts right after its handle is made, so both kinds are equally far from their handles in memory.
+        // Each receiver starts right after its handle is made, so entities and actors are equally far from their handles in memory.
         let device = Device::of(id);
         actinic::get([device.add(), device.add()])?;
         let counter = Counter::remote();
@@ -139,7 +139,7 @@ fn crowd_in(builder: RuntimeBuilder, place: &str, count: u64, scale: Scale) -> O
     compare_any(scale, row, "an actor", receivers, &|at| devices[at].add(), &|at| counters[at].add())
 }
 
-/// The rate of `count` calls to a random one of the receivers, after one window of calls that is not measured.
+/// The rate of `count` calls to one randomly picked receiver, after a warm-up of one window of calls.
 fn rate_of_one(count: u64, window: u64, call: &Call<'_>) -> Outcome<f64> {
     let at = fastrand::usize(..RECEIVERS as usize);
     rate(window, window, || call(at))?;
@@ -155,7 +155,7 @@ pub(crate) fn calls(scale: Scale) -> Outcome {
         }
         let _rt = builder.init()?;
         let count = scale.of(count);
-        // The calls take turns among several of each. The place of a single one in memory can change its rate by some percent.
+        // The measurements use several receivers of each kind, since a receiver's place in memory can change its rate by a few percent.
         let devices: Vec<_> = (0..RECEIVERS).map(Device::of).collect();
         let counters: Vec<_> = (0..RECEIVERS).map(|_| Counter::remote()).collect();
         let controls: Vec<_> = (0..RECEIVERS).map(|_| Counter::remote()).collect();

@@ -1,9 +1,12 @@
-//! Benchmarks of entities, durable state, reminders and web handlers, each beside its floor in the same run.
+//! Benchmarks of entities, durable state, reminders and web handlers, each compared with its floor in the same run.
 //!
-//! It is a program of its own, since a durable class makes each runtime of its executable open a storage. Arguments: `--quick` for tiny
-//! sizes, and the names of sections. The variable `POSTGRES_URL` adds that database to the stores. `DBOS_FOLDER` is the result of
-//! `peers/install.sh`, and adds DBOS.
-//! The variable `ROW` selects the paired rows that contain its text, for a profiler. `BLOCKS` sets their number of blocks.
+//! This is a separate program, since a durable class makes every runtime in its executable open a storage. Arguments: `--quick` for tiny
+//! sizes, and the names of sections. Environment variables:
+//!
+//! - `POSTGRES_URL` adds that database to the stores.
+//! - `DBOS_FOLDER` names the folder that `peers/install.sh` has filled, and adds DBOS as a peer.
+//! - `ROW` selects the paired rows whose names contain its text, for a profiler.
+//! - `BLOCKS` sets the number of blocks of each paired row.
 
 mod durable;
 mod entities;
@@ -19,7 +22,7 @@ use actinic_bench_harness::{
     Outcome,
 };
 
-/// The pairs of measurements in a block, and the blocks of a row.
+/// The number of pairs of measurements in a block, and the number of blocks in a row.
 const PAIRS: u64 = 15;
 const BLOCKS: u64 = 21;
 
@@ -42,7 +45,7 @@ impl Scale {
     fn block(self, measures: [&dyn Fn() -> Outcome<f64>; 2]) -> Outcome<Block> {
         let mut rates = [Vec::new(), Vec::new()];
         for _ in 0..self.of(PAIRS) {
-            // A measurement changes the caches and the heap for the next one.
+            // The order is random, since a measurement changes the caches and the heap for the next measurement.
             let first = fastrand::usize(..2);
             for at in [first, 1 - first] {
                 let rate = measures[at]()?;
@@ -64,7 +67,8 @@ impl Scale {
         Ok(self.of(count.get()))
     }
 
-    /// Prints the median ratio of several blocks, with its 95 % confidence interval. The pairs within a block are not independent.
+    /// Prints the median ratio of several blocks, with its 95 % confidence interval. The interval is computed from blocks, since the
+    /// pairs within a block are not independent.
     fn compare_blocks(self, row: &str, floor: &str, block: impl Fn() -> Outcome<Block>) -> Outcome {
         if std::env::var("ROW").is_ok_and(|part| !row.contains(&part)) {
             return Ok(());
@@ -87,7 +91,7 @@ struct Block {
     floor_rate: f64,
 }
 
-/// Prints a rate beside that of its floor.
+/// Prints a rate beside the rate of its floor.
 fn compare(row: &str, rate: f64, floor: &str, floor_rate: f64) {
     println!("{row:<52} {rate:>10.0}/s   {:.2} × {floor} ({floor_rate:.0}/s)", rate / floor_rate);
 }
@@ -97,7 +101,7 @@ fn record_rates(row: &str, rate: f64, floor_rate: f64) -> Outcome {
     record(&format!("{row} / floor"), floor_rate, "1/s")
 }
 
-/// The median and the 99th percentile. Records the latter.
+/// Formats the median and the 99th percentile, and records the 99th percentile.
 fn percentiles(row: &str, mut times: Vec<Duration>) -> Outcome<String> {
     times.sort_unstable();
     let at = |percent| percentile(&times, percent).unwrap_or_default();
@@ -132,7 +136,7 @@ fn main() -> Outcome {
         if chosen.len() == 1 {
             return section(Scale { is_quick: !flags.is_empty() });
         }
-        // Each section gets a process, since memory that an earlier section has freed would hide the growth of a later one.
+        // Each section gets a process, since memory that an earlier section has freed would hide the memory growth of a later section.
         let program = std::env::current_exe()?;
         let status = std::process::Command::new(program).args(&flags).arg(name).status()?;
         if !status.success() {

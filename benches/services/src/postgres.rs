@@ -1,7 +1,7 @@
-//! Durable calls and workflows on PostgreSQL, beside what they replace on the same database.
+//! Durable calls and workflows on PostgreSQL, compared with the approaches that they replace, on the same database.
 //!
-//! The database is that of `POSTGRES_URL`, where the rows of Actinic remain, or else a temporary one. Actinic runs with its defaults. A
-//! reference is measured in several settings, and counts with its best one.
+//! `POSTGRES_URL` names the database, and Actinic's rows remain there after the run. Without that variable, a temporary database is used.
+//! Actinic runs with its defaults. A reference is measured with several settings, and its best setting counts.
 
 mod calls;
 #[path = "../../../examples/shop-service/drill/postgres.rs"]
@@ -96,7 +96,7 @@ pub(crate) fn run(scale: Scale) -> Outcome {
     outcome.and(dropped)
 }
 
-/// The setting with the highest rate in one trial each.
+/// Runs one trial of each setting, and returns the setting with the highest rate.
 fn best_setting(settings: &[usize], trial: impl Fn(usize) -> Outcome<f64>) -> Outcome<usize> {
     let mut trials = Vec::new();
     for &setting in settings {

@@ -1,8 +1,8 @@
 //! A counter behind an Actix-web handler, as an actor and behind a `Mutex`, under the load of `wrk`.
 //!
-//! On a shared machine, one second of `wrk` can differ from the next by a third. So a server and its floor each have a `wrk` of their own,
-//! and they take short turns. A paused server blocks its thread, and its `wrk` waits.
-//! The placement of a server on the cores can last for seconds, so each block of turns has new servers.
+//! On a shared machine, one second of `wrk` can differ from the next by a third. So a server and its floor each have their own `wrk`, and
+//! the two servers take short turns. A paused server blocks its thread, and its `wrk` waits.
+//! A server can keep its placement on the cores for seconds, so each block of turns starts new servers.
 
 use std::{
     net::TcpListener,
@@ -26,7 +26,7 @@ use actix_web::{
 use crate::{Outcome, Scale, PAIRS};
 
 const TURN: Duration = Duration::from_millis(60);
-/// The part of a turn that is not measured. Threads of the previous turn still run in it.
+/// The start of a turn, which is not measured because threads of the previous turn are still running.
 const WARM_UP: Duration = Duration::from_millis(15);
 
 #[remote]
@@ -105,7 +105,7 @@ async fn sent(hits: Data<actix::Addr<ActixHits>>) -> Option<Json<u64>> {
 /// Reads the counter of the handlers.
 type Count = Arc<dyn Fn() -> Result<u64, TaskError> + Send + Sync>;
 
-/// One turn of a server. The server reads the counter itself: another thread would take its core, and contend for the counter.
+/// One turn of a server. The server reads the counter itself: another thread would take the server's core, and contend for the counter.
 struct Turn {
     count: Count,
     rate: mpsc::Sender<Result<f64, TaskError>>,
@@ -123,7 +123,7 @@ impl Turn {
     }
 }
 
-/// Blocks the thread of a server between its turns. After the last one, the server runs freely.
+/// Blocks the thread of a server between its turns. After the last turn, the server runs freely.
 async fn take_turns(turns: Option<mpsc::Receiver<Turn>>) {
     let Some(turns) = turns else { return };
     for turn in turns {
@@ -135,12 +135,12 @@ async fn take_turns(turns: Option<mpsc::Receiver<Turn>>) {
 /// What a server and its floor have in common.
 #[derive(Clone, Copy)]
 struct Shape {
-    /// A parameter in it costs Actix-web a regular expression.
+    /// A parameter in the path makes Actix-web match a regular expression.
     path: &'static str,
     threads: usize,
 }
 
-/// A server and its load. Each row has its own, since a later route costs more than the first.
+/// A server and its load. Each row has its own server, since a later route costs more than the first.
 struct Loaded {
     /// One for each thread of the server.
     turns: Vec<mpsc::Sender<Turn>>,
@@ -179,7 +179,7 @@ impl Loaded {
             thread.send(Turn { count: count.clone(), rate: rate.clone() })?;
         }
         drop(rate);
-        // Each thread reads the total of all.
+        // Each thread measures the total rate of all threads, so the result is the mean of their figures.
         let sum = measured.iter().sum::<Result<f64, _>>()?;
         Ok(sum / self.turns.len() as f64)
     }

@@ -1,4 +1,4 @@
-//! Statistics of the failures. Every wait is assigned to a failure or to the rest.
+//! Statistics of the failures. Each wait counts either for an event (the start or end of a failure) or for the remaining time.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::Trouble;
 
 /// The maximum wait of a client in the paper.
 pub(super) const GOAL: Duration = Duration::from_millis(30);
-/// A wait belongs to an event if it starts or continues within this time after it. This exceeds the time of any election.
+/// A wait belongs to an event if it overlaps this period after the event. The period is longer than any election.
 const AFTERMATH: Duration = Duration::from_millis(500);
 
 /// One failure, with its start and end in seconds.
@@ -30,7 +30,7 @@ pub(super) struct Measured {
 }
 
 impl Measured {
-    /// The longest wait soon after this time.
+    /// The longest wait soon after `moment`.
     pub(super) fn after(&self, moment: f64) -> f64 {
         let soon = self.waits.iter().filter(|wait| is_soon(**wait, moment));
         soon.map(|(_, wait)| *wait).fold(0.0, f64::max)

@@ -1,8 +1,8 @@
 //! The keeper: a process that restores the state of the machine, however the measurement ends.
 //!
-//! It creates the folder of the replicas and the network namespaces, and pauses processes, all on request of the measurement. When
-//! its standard input is closed, also because the measurement was killed, it reverts everything. If the keeper itself is killed,
-//! the next one removes the remains.
+//! The keeper creates the folder of the replicas and the network namespaces, and pauses processes, all on request of the measurement.
+//! When its standard input closes, which also happens if the measurement is killed, the keeper reverts everything. If the keeper itself
+//! is killed, the next keeper removes the remains.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
@@ -21,7 +21,7 @@ const END_MAX: Duration = Duration::from_secs(10);
 /// The first output of a keeper, when everything is ready.
 const READY: &str = "ready ";
 
-/// The side of the measurement.
+/// The measurement's handle to the keeper process.
 pub(super) struct Keeper {
     child: Child,
     folder: PathBuf,
@@ -31,7 +31,7 @@ impl Keeper {
     /// Starts a keeper with a folder, and with a network if one is given.
     ///
     /// # Errors
-    /// If the keeper cannot create them.
+    /// If the keeper cannot create the folder or the network.
     pub(super) fn start(network: Option<&Network>) -> Outcome<Self> {
         let program = std::env::current_exe()?;
         let mut command = Command::new(program);
@@ -61,7 +61,7 @@ impl Keeper {
         &self.folder
     }
 
-    /// Pauses a process. It continues at the end at the latest.
+    /// Pauses a process. The process is resumed when the keeper ends, at the latest.
     pub(super) fn pause(&self, pid: u32) -> Outcome<()> {
         self.send(&format!("pause {pid}"))
     }
@@ -97,7 +97,7 @@ pub(crate) fn keep(network: Option<&str>) -> Outcome<()> {
         Ok(()) => format!("{READY}{}", folder.display()),
         Err(error) => error.to_string().replace('\n', "; "),
     };
-    // If the measurement has ended, the output fails, which must not end the keeper.
+    // This write fails if the measurement has ended. The error is ignored, since the keeper must still clean up.
     let _ = writeln!(io::stdout(), "{first_line}");
     if made.is_ok() {
         for line in io::stdin().lines().map_while(Result::ok) {
@@ -110,7 +110,7 @@ pub(crate) fn keep(network: Option<&str>) -> Outcome<()> {
     if let Some(network) = &network {
         network.remove();
     }
-    // The replicas end by themselves, and may still write.
+    // The removal is retried, since the replicas end by themselves and may still be writing.
     let since = Instant::now();
     loop {
         let is_removed = fs::remove_dir_all(&folder).is_ok() || !folder.exists();

@@ -1,4 +1,4 @@
-//! A network of network namespaces that can be cut.
+//! A network whose links can be cut, built from network namespaces.
 //!
 //! ```text
 //! 1 ── eth0 ═══ r1 ─┐
@@ -18,7 +18,7 @@ use std::process::Command;
 use super::{keeper::print_error, left_over, run_to_end, OURS};
 use crate::row::Outcome;
 
-/// The client, after the replicas 1 to 3.
+/// The place of the client. The replicas have the places 1 to 3.
 pub(super) const CLIENT: u64 = 4;
 /// The folder in which `ip` keeps named namespaces.
 const NAMESPACES: &str = "/run/netns";
@@ -55,7 +55,7 @@ impl Network {
     /// Creates the network.
     ///
     /// # Errors
-    /// If a part cannot be created. The other parts must still be removed.
+    /// If a part cannot be created. The caller must still remove the parts that were created.
     pub(super) fn make(&self) -> Outcome<()> {
         let hub = self.hub();
         ip(&["netns", "add", &hub])?;
@@ -72,7 +72,7 @@ impl Network {
             ip(&["-n", &end, "link", "set", "eth0", "up"])?;
             ip(&["-n", &end, "route", "add", "default", "via", &gate])?;
         }
-        // Otherwise the router would report to senders that a link is down.
+        // Without this route, the router would report to senders that a link is down.
         ip(&["-n", &hub, "route", "add", "blackhole", "default"])?;
         ip(&["netns", "exec", &hub, "sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward"])
     }
@@ -87,7 +87,7 @@ impl Network {
     /// Cuts or restores the link of a place.
     ///
     /// # Errors
-    /// That of `ip`.
+    /// If `ip` fails.
     pub(super) fn set_link(&self, place: u64, up: bool) -> Outcome<()> {
         let state = if up { "up" } else { "down" };
         ip(&["-n", &self.hub(), "link", "set", &format!("r{place}"), state])

@@ -14,7 +14,7 @@ const LEFT: f64 = 64.0;
 const RIGHT: f64 = 20.0;
 const TOP: f64 = 40.0;
 const BOTTOM: f64 = 230.0;
-/// The seconds at the bottom of the axis, and the number of decades above.
+/// The value at the bottom of the axis in seconds, and the number of decades that the axis spans.
 const LEAST: f64 = 1e-4;
 const DECADES: f64 = 4.0;
 

@@ -1,6 +1,6 @@
 //! The replicas of a measurement: processes of this program.
 //!
-//! A replica ends with its parent, because its standard input is closed then.
+//! A replica ends with its parent, because the parent's exit closes the replica's standard input.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};

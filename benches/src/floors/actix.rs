@@ -1,4 +1,4 @@
-//! Actix as a peer: messages to the same and to another arbiter.
+//! Actix as a peer: messages to an actor on the same arbiter, and on another arbiter.
 //!
 //! Each run has its own Actix system on a new thread, because a system belongs to the thread that started it.
 

@@ -1,4 +1,4 @@
-//! kameo as a peer: `ask` and the memory of actors, from inside of the runtime that runs them.
+//! kameo as a peer: `ask` and the memory of actors, measured from inside the tokio runtime that runs the actors.
 
 use std::convert::Infallible;
 use std::time::Instant;

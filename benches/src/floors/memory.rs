@@ -36,7 +36,7 @@ const PUT_THREADS_MAX: usize = 4;
 pub(crate) static READ_100_MB: Reference =
     Reference { name: "read of 100 MB of shared memory", unit: Unit::Seconds, measure: read };
 
-/// The size of that object.
+/// The size of the object that `READ_100_MB` reads.
 pub(crate) const READ_BYTES: usize = 100_000_000;
 
 /// The data to copy.
@@ -55,8 +55,8 @@ fn segment(bytes: usize) -> Outcome<Shmem> {
 
 /// The memory of the segment.
 fn bytes_of(segment: &mut Shmem) -> &mut [u8] {
-    // SAFETY: this process created the segment under a random name, so no other process maps it. It stays mapped as long as it is
-    // borrowed, and any byte is a valid `u8`.
+    // SAFETY: this process created the segment under a random name, so no other process maps it. The segment stays mapped as long as
+    // it is borrowed, and any byte is a valid `u8`.
     unsafe { segment.as_slice_mut() }
 }
 
@@ -93,7 +93,7 @@ fn read(ctx: &mut Ctx) -> Outcome<f64> {
         bytes_of(&mut segment).fill(7);
         Ok(Shared(segment))
     })?;
-    // SAFETY: any eight bytes are a valid `i64`, and `align_to` returns only aligned ones.
+    // SAFETY: any eight bytes are a valid `i64`, and `align_to` returns only aligned values.
     let (_, aligned, _) = unsafe { bytes_of(segment).align_to::<i64>() };
     let numbers = &aligned[..bytes / 8];
     each(1, || {
@@ -107,7 +107,7 @@ pub(crate) fn sum(numbers: &[i64]) -> i64 {
     numbers.iter().fold(0, |sum, number| sum.wrapping_add(*number))
 }
 
-/// Copies with this number of threads, including the caller's.
+/// Copies with `threads` threads, including the caller's thread.
 fn copy(source: &[u8], target: &mut [u8], threads: usize) {
     let part = source.len().div_ceil(threads);
     let mut parts = source.chunks(part).zip(target.chunks_mut(part));

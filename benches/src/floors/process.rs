@@ -6,10 +6,10 @@ use std::process::{Child, Command, Stdio};
 use super::rate;
 use crate::row::{Ctx, Outcome, Reference, Unit};
 
-/// As many as the row of actors starts.
+/// The number of processes. The row with one process per actor starts the same number.
 pub(crate) const PROCESSES: usize = 40;
 
-/// Processes of this program that are all started, and then each print a line. All are alive until the last one has done so. The
+/// Starts several processes of this program, then reads a line from each. All stay alive until the last one has printed its line. The
 /// time includes fork, exec, the loader and the pipe.
 pub(crate) static STARTED: Reference =
     Reference { name: "processes of this program, until they print a line", unit: Unit::PerSecond, measure: started };
@@ -40,7 +40,7 @@ fn started(ctx: &mut Ctx) -> Outcome<f64> {
     rate
 }
 
-/// The code of such a process: prints a line and waits until its input is closed.
+/// Runs in each started process: prints a line and waits until standard input is closed.
 pub(crate) fn alive() -> Outcome<()> {
     println!("alive");
     std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink())?;

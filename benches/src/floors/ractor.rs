@@ -1,4 +1,4 @@
-//! ractor as a peer: `call` and the memory of actors, from inside of the runtime that runs them.
+//! ractor as a peer: `call` and the memory of actors, measured from inside the tokio runtime that runs the actors.
 
 use std::time::Instant;
 
@@ -50,7 +50,7 @@ async fn spawn() -> Outcome<ActorRef<Ping>> {
     Ok(actor)
 }
 
-/// Ends the actors, which survive their references. Their end must not overlap with the next run.
+/// Stops the actors, which would outlive their references. Waits for them, since their shutdown must not overlap with the next run.
 async fn end(actors: &[ActorRef<Ping>]) -> Outcome<()> {
     for actor in actors {
         actor.stop_and_wait(None, None).await?;

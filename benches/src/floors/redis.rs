@@ -24,7 +24,7 @@ const START_MAX: Duration = Duration::from_secs(10);
 /// Writes with an fsync before each answer.
 pub(crate) static ALWAYS: Reference =
     Reference { name: "Redis, one copy, appendfsync always", unit: Unit::PerSecond, measure: always };
-/// Writes with one fsync for each second.
+/// Writes with one fsync per second.
 pub(crate) static EVERY_SECOND: Reference =
     Reference { name: "Redis, one copy, appendfsync everysec", unit: Unit::PerSecond, measure: every_second };
 /// One write at a time, with an fsync before its answer.
@@ -77,7 +77,7 @@ impl Redis {
         Ok(Self { child, stream: BufReader::new(stream), _folder: folder })
     }
 
-    /// Sends commands with a limited number of pending ones, and reads every answer.
+    /// Sends `count` commands, with at most `window` of them pending, and reads every answer.
     fn pipeline(&mut self, count: usize, window: usize, command: impl Fn(usize, &mut Vec<u8>)) -> Outcome<()> {
         let mut sent = 0;
         let mut answered = 0;

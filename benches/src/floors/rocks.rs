@@ -1,5 +1,5 @@
-//! The floor of the control store's writes: RocksDB alone with the same settings, in batches as large as the number of pending
-//! requests in the rows, with a sync after each batch.
+//! The floor of the control store's writes: RocksDB alone, with the same settings. A batch has as many writes as the control store's rows
+//! keep pending, and a sync follows each batch.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -17,7 +17,7 @@ const MESSAGE: [u8; 64] = [7; 64];
 pub(super) const STREAM_BYTES: usize = 1 << 30;
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
 const CALLS: usize = 200_000;
-/// The size of writes with many pending calls.
+/// The size of a socket write when many calls are pending.
 const BATCH_BYTES: usize = 16 << 10;
 
 /// A round trip of 64 bytes over a Unix socket.
@@ -28,16 +28,16 @@ pub(crate) static UNIX: Reference =
 pub(crate) static TCP: Reference =
     Reference { name: "TCP loopback round trip, 64 B", unit: Unit::Seconds, measure: tcp };
 
-/// Calls and answers over a Unix socket, encoded by rmp-serde, with as many pending calls as fit. This is the cost of calls to
-/// another process without any decisions about them.
+/// Calls and answers over a Unix socket, encoded by rmp-serde, with as many pending calls as fit. This is the bare cost of calling
+/// another process, without any scheduling.
 pub(crate) static UNIX_CALLS: Reference =
     Reference { name: "encoded calls over a Unix socket", unit: Unit::PerSecond, measure: unix_calls };
 
-/// The same over four Unix sockets at a time, each with two threads. The figure is the sum.
+/// Like `UNIX_CALLS`, but over four Unix sockets at a time, each with two threads. The figure is the sum.
 pub(crate) static UNIX_CALLS_FOUR: Reference =
     Reference { name: "encoded calls over four Unix sockets", unit: Unit::PerSecond, measure: four_times_unix_calls };
 
-/// The same over TCP on loopback.
+/// Like `UNIX_CALLS`, but over TCP on loopback.
 pub(crate) static TCP_CALLS: Reference =
     Reference { name: "encoded calls over TCP loopback", unit: Unit::PerSecond, measure: tcp_calls };
 
@@ -49,8 +49,8 @@ pub(crate) static TCP_STREAM: Reference =
 pub(crate) static TCP_STREAMS: Reference =
     Reference { name: "TCP loopback, four streams", unit: Unit::BytesPerSecond, measure: tcp_streams::<4> };
 
-/// Three concurrent streams. This is the limit for a machine with four nodes that sends to three of them, since all share its
-/// processors and memory.
+/// Three concurrent streams. They are the limit for a node that sends to three other nodes on the same machine, since all four
+/// nodes share the machine's processors and memory.
 pub(crate) static TCP_THREE_COPIES: Reference = Reference {
     name: "TCP loopback, three streams, beyond the caches",
     unit: Unit::BytesPerSecond,
@@ -80,7 +80,7 @@ pub(super) fn connected() -> Outcome<(TcpStream, TcpStream)> {
     Ok((here, there))
 }
 
-/// The seconds for a round trip between this thread and one that returns the message.
+/// The seconds for a round trip between this thread and a thread that echoes the message.
 pub(super) fn round_trips<S: Read + Write + Send + 'static>(count: usize, mut here: S, mut there: S) -> Outcome<f64> {
     let echo = thread::spawn(move || {
         let mut message = MESSAGE;
@@ -170,7 +170,7 @@ fn read_frame<T: serde::de::DeserializeOwned>(from: &mut impl Read, scratch: &mu
     Ok(rmp_serde::from_slice(scratch)?)
 }
 
-/// The calls for each second between a thread that calls and one that answers.
+/// The calls per second between a calling thread and an answering thread.
 fn calls<S: Read + Write + Send + 'static>(count: usize, ends: (S, S, S, S)) -> Outcome<f64> {
     let (calls, answers, called, mut answering) = ends;
     let answerer = thread::spawn(move || -> Outcome<()> {
@@ -180,7 +180,7 @@ fn calls<S: Read + Write + Send + 'static>(count: usize, ends: (S, S, S, S)) -> 
         for _ in 0..count {
             let call: Call = read_frame(&mut from, &mut scratch)?;
             write_frame(&mut to, &Answer { id: call.id, result: Ok(call.args) }, &mut scratch)?;
-            // Waiting messages are sent before the thread blocks on reading.
+            // Buffered answers are sent before the thread blocks on reading.
             if to.len() >= BATCH_BYTES || from.buffer().is_empty() {
                 answering.write_all(&to)?;
                 to.clear();
@@ -220,7 +220,7 @@ pub(super) fn write_chunks(to: &mut impl Write, chunk: &[u8], count: usize) -> i
     Ok(())
 }
 
-/// Reads each chunk over the one before.
+/// Reads `count` chunks into the same buffer.
 pub(super) fn read_chunks(from: &mut impl Read, chunk: &mut [u8], count: usize) -> io::Result<()> {
     for _ in 0..count {
         from.read_exact(chunk)?;
@@ -241,7 +241,7 @@ fn tcp_stream(ctx: &mut Ctx) -> Outcome<f64> {
     Ok(bytes)
 }
 
-/// Sends one buffer of 256 MiB into three others, which are touched before. The other streams reuse a chunk that stays in the cache.
+/// Sends one buffer of 256 MiB into three buffers that were touched in advance. The other stream floors reuse a chunk that stays cached.
 fn tcp_copies(ctx: &mut Ctx) -> Outcome<f64> {
     let source = &vec![7_u8; ctx.size(256) * CHUNK_BYTES];
     let mut copies = Vec::new();

@@ -86,7 +86,7 @@ fn stream(ctx: &mut Ctx) -> Outcome<f64> {
     let (mut here, mut there) = encrypted()?;
     let receiver = thread::spawn(move || -> std::io::Result<()> {
         let mut chunk = vec![0; CHUNK_BYTES];
-        // One chunk for the handshake, and one answer after the last chunk.
+        // The extra chunk completes the handshake before the measurement. One byte acknowledges the last chunk.
         read_chunks(&mut there, &mut chunk, 1 + chunks)?;
         there.write_all(&[1])?;
         there.flush()

@@ -27,7 +27,7 @@ use crate::row::Outcome;
 const BATCH: u64 = 500;
 /// The number of pending writes.
 const IN_FLIGHT: usize = 16;
-/// The number of tasks with lineage that is still needed. For few tasks it is a part of them.
+/// The number of tasks whose lineage is still needed. The window is at most `1 / WINDOW_PART` of all tasks of the series.
 const WINDOW: u64 = 500_000;
 const WINDOW_PART: u64 = 10;
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -87,7 +87,7 @@ impl<'a> Load<'a> {
         Self { group, series, began: now, looked: now, under_way, chain: Chain::new(), lineage, deleted: 0 }
     }
 
-    /// Records tasks until there are enough of them, or the memory limit is reached. Returns their number.
+    /// Records tasks until the series is complete or the memory limit is reached. Returns the number of recorded tasks.
     fn record(&mut self) -> Outcome<u64> {
         let window = WINDOW.min(self.series.tasks / WINDOW_PART);
         let mut recorded = 0;
@@ -151,7 +151,7 @@ impl<'a> Load<'a> {
         Ok(())
     }
 
-    /// Checks that needed lineage exists, with each task after its dependency, and that deleted lineage does not.
+    /// Checks that needed lineage exists, with each task depending on its predecessor, and that deleted lineage is gone.
     fn check_lineage(&self) -> Outcome<()> {
         let older = self.lineage.len().saturating_sub(1_000);
         let ids: Vec<TaskId> = self.lineage.range(older..).copied().collect();
@@ -174,7 +174,7 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// Waits until only the rest of the logs is on the disk.
+    /// Waits until only the remains of the logs are on the disk.
     fn wait_for_disk(&mut self) -> Outcome<()> {
         let enough = super::DISK_BYTES_LEFT_MAX_EACH * self.series.replicas as u64;
         let start = Instant::now();

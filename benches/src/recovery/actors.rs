@@ -1,6 +1,7 @@
 //! Actors that lose their nodes: Figure 11b of the paper.
 //!
-//! With `replay_calls`, a restart runs the calls since the last checkpoint again, as in Ray. Without it, they are missing from the state.
+//! With `replay_calls`, a restart runs the calls since the last checkpoint again, as in Ray. Without that option, the effects of these
+//! calls are missing from the state.
 
 use std::{path::PathBuf, time::Instant};
 
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{cluster_of, record, ExecutionLog};
 use crate::row::Outcome;
 
-/// The calls to each actor before the loss, and again after it.
+/// The number of calls to each actor before the nodes are lost. The same number follows after the loss.
 const CALLS: u64 = 25;
 const KILLED: usize = 2;
 
@@ -56,7 +57,7 @@ pub(super) fn run(quick: bool) -> Outcome<()> {
     Ok(())
 }
 
-/// Returns the restarted actors, the seconds until all have answered again, the repeated calls, and the lost ones.
+/// Returns the number of restarted actors, the seconds until all actors have answered again, and the numbers of repeated and lost calls.
 fn lose_nodes(count: u64, nodes: usize, every: u64, replays: bool) -> Outcome<(usize, f64, u64, u64)> {
     let (mut cluster, rt) = cluster_of(nodes, 1.0)?;
     let log = ExecutionLog::new()?;

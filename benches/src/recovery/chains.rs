@@ -20,7 +20,7 @@ const NODES: usize = 6;
 const CPUS: usize = 2;
 /// The tasks of a chain in Figure 11a.
 const LINKS: u64 = 10;
-/// Numbers of a result that stays on its node (1 MB), and of one that goes to its owner.
+/// The length of a result that stays on its node (1 MB), and of a result that is sent to its owner.
 const LARGE: usize = 125_000;
 const SMALL: usize = 1;
 
@@ -37,7 +37,7 @@ fn link(
     Ok(Tensor::from_vec([len], vec![before.as_slice()[0] + 1; len])?)
 }
 
-/// Runs a chain with the ids from `first` on, and checks its result.
+/// Runs a chain whose task ids start at `first`, and checks its result.
 fn chain(log: &ExecutionLog, first: u64, links: u64, duration_ms: u64, len: usize) -> Outcome<()> {
     let zeros = Tensor::from_vec([len], vec![0_u64; len])?;
     let mut last = actinic::put(zeros)?;
@@ -51,7 +51,7 @@ fn chain(log: &ExecutionLog, first: u64, links: u64, duration_ms: u64, len: usiz
     Ok(())
 }
 
-/// Figure 11a in eight phases: nodes are killed after the first, second and fourth, and added after the sixth.
+/// Figure 11a in eight phases: a node is killed after each of the phases 1, 2 and 4, and nodes are added after phase 6.
 pub(super) fn while_nodes_change(quick: bool) -> Outcome<()> {
     let phase = Duration::from_millis(if quick { 600 } else { 5_000 });
     let (mut cluster, _rt) = cluster_of(NODES, CPUS as f64)?;

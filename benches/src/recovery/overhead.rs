@@ -1,4 +1,4 @@
-//! The cost of being ready for a loss while nothing fails: throughput with and without it, measured in turns.
+//! The cost of fault tolerance while nothing fails: the throughput with and without fault tolerance, measured in turns.
 
 use std::time::Instant;
 
@@ -35,7 +35,7 @@ impl Counter {
     }
 }
 
-/// Runs a number of operations, with or without the means of recovery. For tasks, the runtimes differ: one keeps no lineage.
+/// Runs a number of operations, with or without fault tolerance. Loads of tasks ignore the flag: one of their runtimes keeps no lineage.
 type Load = fn(&Runtime, usize, bool) -> Outcome<()>;
 
 fn empty_tasks(rt: &Runtime, count: usize, _recovers: bool) -> Outcome<()> {
@@ -90,7 +90,7 @@ pub(super) fn run(quick: bool) -> Outcome<()> {
 
 /// Prints the cost of task events under full load.
 ///
-/// The default budget costs less than timings vary. So a second row has a larger one, with a cost that grows in proportion.
+/// The cost of the default budget is below the noise of the timings. So a second row uses a larger budget, whose cost grows in proportion.
 pub(crate) fn task_events(quick: bool) -> Outcome<()> {
     // With one cluster, each run would begin with the recall of the other job's leases.
     let first = Cluster::with_resources(&[&[("CPU", 2.0)]])?;
@@ -119,9 +119,9 @@ pub(crate) fn task_events(quick: bool) -> Outcome<()> {
     Ok(())
 }
 
-/// The lost throughput in percent, for each pair of runs on two new runtimes. The one at `recording` has a budget of `events`.
+/// The lost throughput in percent, for each pair of runs on two new runtimes. The runtime at index `recording` has a budget of `events`.
 ///
-/// The caller takes many runtimes and changes which one records, so that neither chance nor the order of their starts counts.
+/// The caller repeats this with many runtimes and alternates `recording`, so that neither chance nor their start order affects the result.
 fn costs_of_events(
     builders: &[RuntimeBuilder; 2],
     (recording, events): (usize, usize),
@@ -138,7 +138,7 @@ fn costs_of_events(
         empty_tasks(&runtimes[at], count, false)?;
         Ok(began.elapsed().as_secs_f64())
     };
-    // This starts the workers, and uses up the first budget of each.
+    // This warm-up starts the workers, and uses up the initial budgets of events.
     for at in 0..2 {
         seconds(at, count.max(2 * events))?;
     }
@@ -156,7 +156,7 @@ fn costs_of_events(
     Ok(costs)
 }
 
-/// Prints the rates of a load on a runtime without a feature, and on one with it.
+/// Prints the rates of a load on a runtime without fault tolerance, and on a runtime with it.
 fn compare(name: &str, load: Load, count: usize, runtimes: &[Runtime; 2], runs: usize) -> Outcome<()> {
     let rate_on = |at: usize| -> Outcome<f64> {
         let rt = &runtimes[at];

@@ -39,7 +39,7 @@ fn ask(ctx: &mut Ctx) -> Outcome<f64> {
     each(calls, || repeat(calls, || runtime.get(&actor.small_value())))
 }
 
-/// Actors that have answered, so they are known to be alive.
+/// Creates actors and waits for an answer from each, so that they are known to be alive.
 fn created(runtime: &Runtime, count: usize) -> Outcome<Vec<ActorHandle>> {
     let actors: Vec<ActorHandle> = (0..count).map(|_| Actor::remote()).collect();
     let answers: Vec<ObjectRef<Small>> = actors.iter().map(|actor| actor.small_value()).collect();
@@ -47,7 +47,8 @@ fn created(runtime: &Runtime, count: usize) -> Outcome<Vec<ActorHandle>> {
     Ok(actors)
 }
 
-/// Each actor has answered a call, and has its row in the control store. The next ones reuse the memory of these calls and writes.
+/// Each actor has answered a call, and has its row in the control store. The actors are created in batches, so each batch reuses the
+/// memory of the previous batch's calls and writes.
 fn idle_bytes(ctx: &mut Ctx) -> Outcome<f64> {
     let count = ctx.size(ACTORS_ALIVE);
     let runtime = runtime(ctx)?;

@@ -74,7 +74,7 @@ struct Kept {
     running: Option<Connected>,
 }
 
-/// For work near the driver there is only one node. Otherwise tasks would spill to a second node on the same machine, and use
+/// For work near the driver, the cluster has only one node. Otherwise tasks would spill to a second node on the same machine, and use
 /// the CPUs of the measurement.
 fn start(on: Where) -> Outcome<Connected> {
     let tls = NodeTls { always: on == Encrypted, files: None };
@@ -105,12 +105,12 @@ fn at(ctx: &mut Ctx, on: Where) -> Outcome<&Runtime> {
     Ok(&running.runtime)
 }
 
-/// A driver, the node beside it, and another node apart.
+/// The driver of a cluster with two nodes: the driver's own node, and a node that is started apart.
 pub(super) fn kept(ctx: &mut Ctx) -> Outcome<&Runtime> {
     at(ctx, Far)
 }
 
-/// The same with encrypted connections between the nodes.
+/// Like `kept`, but with encrypted connections between the nodes.
 pub(super) fn kept_encrypted(ctx: &mut Ctx) -> Outcome<&Runtime> {
     at(ctx, Encrypted)
 }
@@ -146,7 +146,7 @@ fn one_of(ctx: &mut Ctx, on: Where) -> Outcome<f64> {
     each(tasks, || repeat(tasks, || runtime.get(&task(on))))
 }
 
-/// The node of a task or an actor: that of the driver, another one, or another one with encrypted connections (TLS 1.3).
+/// Where a task or an actor runs: on the driver's node, on another node, or on another node with encrypted connections (TLS 1.3).
 #[derive(Clone, Copy, PartialEq)]
 enum Where {
     Near,
@@ -170,7 +170,7 @@ impl Idle {
 
 fn idle(runtime: &Runtime, at: Where) -> Outcome<IdleHandle> {
     let options = match at {
-        // An actor that requests a CPU is placed on the driver's node, if that has one.
+        // An actor that requests a CPU is placed on the driver's node, if that node has a CPU.
         Near => Idle::options().num_cpus(0.01),
         Far | Encrypted => Idle::options().resource(FAR, 0.01),
     };
@@ -253,7 +253,7 @@ fn four_drivers(ctx: &mut Ctx) -> Outcome<f64> {
     })
 }
 
-/// The code of such a driver: prints a line when it is ready, and another one when it is done.
+/// Runs in the process of a `Driver`: prints a line when it is ready, and another line when its tasks are done.
 pub(crate) fn drive(address: &str, tasks: usize) -> Outcome<()> {
     let runtime = Runtime::builder().address(address).init()?;
     for _ in 0..100 {

@@ -1,4 +1,4 @@
-//! Placement groups on two nodes, and actors in worker processes: many in a few processes, and each in its own.
+//! Placement groups on two nodes, and actors in worker processes: many actors in a few processes, and one process per actor.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -35,10 +35,11 @@ pub(super) fn rows() -> Vec<Row> {
     ]
 }
 
-/// The number of placement groups for each second. All are requested, awaited and removed. Then both nodes are reserved as a whole,
-/// which is possible only after the last group is removed. The floor is one call to another node. A group needs two (it is prepared
-/// on both nodes, then committed), a request and an answer of its driver, three rows in the control store, and as much again for
-/// its removal.
+/// The placement groups per second. All groups are requested, awaited and removed. Then both nodes are reserved as a whole, which is
+/// possible only after the last group is removed.
+///
+/// The floor is one call to another node. A group needs two such calls (it is prepared on both nodes, then committed), a request from its
+/// driver with the answer, and three rows in the control store. Its removal needs as much again.
 fn groups(ctx: &mut Ctx) -> Outcome<f64> {
     let groups = ctx.size(GROUPS);
     let runtime = kept(ctx)?;
@@ -77,29 +78,30 @@ impl Placed {
     }
 }
 
-/// The number of created actors for each second. Each is called once, and all are alive until the last one has answered. They share
-/// processes, so there are not more of those than CPUs. The floor is one call to another process. An actor needs
-/// several: besides the call itself, its managing node places it, records its creation, location and start, and requests its
-/// process to create it.
+/// The actors created per second. Each actor is called once, and all stay alive until the last one has answered. The actors share
+/// processes, so there are no more processes than CPUs.
+///
+/// The floor is one call to another process. An actor needs several calls: besides the method call itself, its managing node places the
+/// actor, records its creation, location and start, and asks the worker process to create it.
 fn made_together(ctx: &mut Ctx) -> Outcome<f64> {
     let actors = ctx.size(ACTORS);
     let runtime = kept(ctx)?;
     made(runtime, actors, 1..=NODES * WORKERS, || Placed::options().share_process(true).try_remote())
 }
 
-/// As above, with the default options: the first actors of each node have their own processes.
+/// Like `made_together`, but with the default options: the first actors of each node have their own processes.
 fn made_by_default(ctx: &mut Ctx) -> Outcome<f64> {
     let actors = ctx.size(ACTORS);
     let runtime = kept(ctx)?;
     made(runtime, actors, 1..=actors, || Placed::options().try_remote())
 }
 
-/// As above, but each actor requests a part of a CPU, and therefore has its own process.
+/// Like `made_together`, but each actor requests a part of a CPU, and therefore has its own process.
 fn made_apart(ctx: &mut Ctx) -> Outcome<f64> {
     let actors = ctx.size(ACTORS_APART);
     let runtime = kept(ctx)?;
     let actors_a_second = made(runtime, actors, actors..=actors, || Placed::options().num_cpus(0.01).try_remote())?;
-    // Their processes end now, and not in the next run.
+    // This loop lets the actors' processes end here, and not during the next run.
     for _ in 0..10 {
         let object = runtime.put(())?;
         get_all(runtime, &[object])?;

@@ -106,7 +106,7 @@ pub(super) fn rows() -> Vec<Row> {
     ]
 }
 
-/// The bytes for each second of an object that the driver puts into its node's memory.
+/// The bytes per second at which the driver puts an object into its node's memory.
 fn put_shared(ctx: &mut Ctx) -> Outcome<f64> {
     let numbers = ctx.size(OBJECT_BYTES / 8);
     let tensor = Tensor::<i64>::full([numbers], 7);
@@ -120,13 +120,13 @@ fn touch(numbers: &[i64]) -> i64 {
     numbers[0]
 }
 
-/// The seconds until the driver has processed a worker's object with `with`. Each time another object.
+/// The seconds that the driver needs to get a worker's object and process it with `with`. Each repetition uses a different object.
 fn get_shared(ctx: &mut Ctx, with: fn(&[i64]) -> i64) -> Outcome<f64> {
     let numbers = ctx.size(OBJECT_BYTES / 8);
     let runtime = kept(ctx)?;
     let mut made: Vec<ObjectRef<Tensor<i64>>> = Vec::new();
     for n in 0..OBJECTS {
-        // One at a time, so that each is created on this node, and none on the other one.
+        // The tasks run one at a time, so that every object is created on the driver's node.
         made.push(filled.remote(numbers));
         let (ready, _) = runtime.wait(&made[n..], 1, PATIENCE)?;
         if ready.is_empty() {
@@ -142,7 +142,7 @@ fn get_shared(ctx: &mut Ctx, with: fn(&[i64]) -> i64) -> Outcome<f64> {
     })
 }
 
-/// The bytes for each second of an object that a task on another node needs.
+/// The bytes per second at which an object reaches a task on another node.
 fn to_another(ctx: &mut Ctx, on: fn(&mut Ctx) -> Outcome<&Runtime>) -> Outcome<f64> {
     let numbers = ctx.size(MOVED_BYTES / 8);
     let runtime = on(ctx)?;
@@ -158,7 +158,8 @@ fn to_another(ctx: &mut Ctx, on: fn(&mut Ctx) -> Outcome<&Runtime>) -> Outcome<f
     })
 }
 
-/// The seconds of a task on another node of the machine with an object from its driver's node. Each time another object.
+/// The seconds of a task that runs on another node of the machine and takes an object from the driver's node. Each task takes a
+/// different object.
 fn beside(ctx: &mut Ctx, there: fn(&ObjectRef<Tensor<i64>>) -> ObjectRef<i64>) -> Outcome<f64> {
     let numbers = ctx.size(OBJECT_BYTES / 8);
     let Connected { runtime, .. } = ctx.kept(|_| {
@@ -178,7 +179,7 @@ fn beside(ctx: &mut Ctx, there: fn(&ObjectRef<Tensor<i64>>) -> ObjectRef<i64>) -
     })
 }
 
-/// The bytes for each second that arrive on three nodes which need an object at the same time, as a sum. The nodes are processes of
+/// The total bytes per second that arrive on three nodes which need an object at the same time. The nodes are processes of
 /// one machine without separate network cards. So the limit is the throughput of three concurrent streams.
 fn to_three(ctx: &mut Ctx) -> Outcome<f64> {
     let numbers = ctx.size(MOVED_BYTES / 8);

@@ -16,10 +16,10 @@ const WAITED: usize = 1_000;
 const QUEUED: usize = 5_000;
 const CREATED: usize = 20;
 
-/// The number of repetitions in one run, if a single one is too short.
+/// The number of repetitions in one run, for operations that are too short to time singly.
 const REPEATS: usize = 20;
 
-/// Rows at ten times their size. Their figures count tenths, so they equal those of the rows if the cost is linear.
+/// Rows at ten times their size. A repetition counts as ten operations, so the figures match the normal rows if the cost is linear.
 static TENFOLD: [Reference; 4] = [
     Reference { name: "tenths of a wait on 10,000", unit: Unit::PerSecond, measure: wait_thousand::<10> },
     Reference { name: "tenths of as_completed of 10,000", unit: Unit::PerSecond, measure: as_completed::<10> },
@@ -44,7 +44,7 @@ pub(super) fn rows() -> Vec<Row> {
     ]
 }
 
-/// The same work with the names of the script that measures Ray.
+/// The same work, under the row names of the script that measures Ray.
 pub(super) fn beside_ray() -> Vec<Row> {
     vec![
         row("10000 arguments to one task", arguments::<1>),
@@ -165,7 +165,7 @@ fn queued(ctx: &mut Ctx) -> Outcome<f64> {
     })
 }
 
-/// Checks the number of results, so that a row cannot be faster by losing some.
+/// Checks the number of results, so that a row cannot gain speed by losing results.
 fn same(came: usize, asked: usize) -> Outcome<()> {
     if came == asked {
         Ok(())

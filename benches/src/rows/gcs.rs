@@ -1,5 +1,5 @@
-//! The control store: writes and reads of one client, with 256 pending requests and with one, for one and three replicas and each
-//! durability.
+//! The control store: writes and reads of one client. The rows vary the number of pending requests (256 or one), the number of replicas
+//! (one or three), and the durability.
 //!
 //! The replicas are servers in this process, connected as in a cluster: each has its own threads, its RocksDB and its TCP
 //! connections over loopback. Values have 128 bytes.
@@ -109,7 +109,7 @@ fn write<const REPLICAS: usize>(ctx: &mut Ctx, durability: Durability) -> Outcom
     rate(count, || group.pipeline(count, IN_FLIGHT, |number| put(number).into(), checked))
 }
 
-/// The number of client writes or log entries for each fsync, as the leader counts them.
+/// The number of client writes or log entries per fsync, as the leader counts them.
 fn each_fsync<const REPLICAS: usize>(ctx: &mut Ctx, of: fn(&ReplicaWork) -> u64) -> Outcome<f64> {
     let count = ctx.size(WRITES);
     let group = group::<REPLICAS>(ctx, Durability::Fsync)?;

@@ -1,8 +1,8 @@
 //! Figure 8a of the paper: tasks that need an object on one of two nodes, placed by locality or blindly.
 //!
-//! There are two nodes of real processes with a link of 1 Gbit/s in each direction between them: a forwarder in this process for
+//! Two nodes run as real processes, joined by a link of 1 Gbit/s in each direction. The link is a forwarder in this process that carries
 //! all connections between the nodes (see `throttle`). The connections are encrypted, since an unencrypted handshake refuses a
-//! forwarder. Each object is on a random node with a fixed seed, and is used once, so it is never cached.
+//! forwarder. Each object is on a random node, chosen with a fixed seed. It is used once, so it is never cached.
 //!
 //! - *By locality* is the default behaviour of the scheduler.
 //! - *Blindly* binds each task to a random node, through a resource that only this node has.
@@ -10,8 +10,8 @@
 //! The floor of the blind rows is the time for sending the misplaced objects through the same link. The rows by locality are
 //! compared with the blind ones, and with the row for 1 MB, because the size should not matter if no object is sent.
 //!
-//! The smallest object is larger than the limit for inline values (100 KiB), but smaller than the size from which tasks are grouped
-//! by location (512 KiB, `HOME_BYTES_MIN`). To fetch it takes less time than separate leases, so that row has no goal.
+//! The smallest object is larger than the limit for inline values (100 KiB), but below the size at which tasks are grouped
+//! by location (512 KiB, `HOME_BYTES_MIN`). Fetching such an object takes less time than separate leases, so its row has no goal.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -30,7 +30,7 @@ const LINK_BYTES_A_SECOND: f64 = 125e6;
 /// The resources by which objects and blind tasks are bound to a node.
 const HERE: &str = "here";
 const THERE: &str = "there";
-/// The total size of objects in the short form.
+/// The maximum size of an object with `--quick`.
 const QUICK_BYTES: usize = 1_000_000;
 
 const KIB_128: usize = 128 << 10;
@@ -158,7 +158,7 @@ fn sizes(quick: bool, bytes: usize) -> (usize, usize) {
     (tasks, bytes)
 }
 
-/// For each task the node of its object, and the node for blind placement: random, but the same in each run.
+/// For each task, the node of its object and the node for blind placement. Both are random, but the same in each run.
 fn places(tasks: usize) -> Vec<(&'static str, &'static str)> {
     const SEED: u64 = 10;
     let mut random = fastrand::Rng::with_seed(SEED);
@@ -166,12 +166,12 @@ fn places(tasks: usize) -> Vec<(&'static str, &'static str)> {
     (0..tasks).map(|_| (either(), either())).collect()
 }
 
-/// The number of blindly placed tasks with their object on the other node.
+/// The number of blindly placed tasks whose object is on the other node.
 fn misplaced(tasks: usize) -> usize {
     places(tasks).into_iter().filter(|(object, bound)| object != bound).count()
 }
 
-/// The seconds for each task, one at a time.
+/// The seconds per task, with one task at a time.
 fn tasks<const BYTES: usize, const BY_LOCALITY: bool>(ctx: &mut Ctx) -> Outcome<f64> {
     let (tasks, bytes) = sizes(ctx.quick, BYTES);
     let runtime = linked(ctx)?;
@@ -192,7 +192,7 @@ fn tasks<const BYTES: usize, const BY_LOCALITY: bool>(ctx: &mut Ctx) -> Outcome<
     })
 }
 
-/// The seconds for each task that the misplaced objects need to pass through such a link in one stream.
+/// The time to send the misplaced objects through a link in one stream, in seconds per task.
 fn through_link<const BYTES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
     let (tasks, bytes) = sizes(ctx.quick, BYTES);
     let objects = misplaced(tasks);
@@ -203,7 +203,7 @@ fn through_link<const BYTES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
         let (mut stream, _) = listener.accept()?;
         let object = vec![7; bytes];
         let mut asked = [0];
-        // One message for the connection, which exists before a task, too, and one for each object.
+        // The first message sets up the connection, which a real task also finds ready. Then one message requests each object.
         stream.read_exact(&mut asked)?;
         stream.write_all(&asked)?;
         for _ in 0..objects {

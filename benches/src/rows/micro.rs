@@ -35,7 +35,7 @@ pub(super) fn rows() -> Vec<Row> {
     ]
 }
 
-/// A row of the microbenchmark in operations for each second. The script that runs both programs compares it with Ray.
+/// A row of the microbenchmark, in operations per second. The script that runs both programs compares the row with Ray.
 pub(super) fn row(name: &'static str, measure: Measure) -> Row {
     let goal = Goal { text: "100 × Ray", ..Goal::NONE };
     Row { name, unit: Unit::PerSecond, goal, measure, references: Vec::new() }

@@ -9,10 +9,10 @@ use crate::row::{Ctx, Outcome, WORKERS};
 /// The size of the store: two large objects and some reserve.
 const STORE_BYTES: usize = 4 << 30;
 
-/// The maximum wait. A longer one is a fault of the library, and fails its row.
+/// The maximum wait. A longer wait is a fault of the library, and fails its row.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The runtime of this row. The first run starts it, and it ends after the last one.
+/// The runtime of this row. It starts with the first run, and ends after the last run.
 pub(crate) fn runtime(ctx: &mut Ctx) -> Outcome<&Runtime> {
     let start = |_: &Ctx| Ok(Runtime::builder().num_cpus(WORKERS as f64).object_store_memory(STORE_BYTES).init()?);
     Ok(ctx.kept::<Runtime>(start)?)

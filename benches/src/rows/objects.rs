@@ -64,8 +64,8 @@ fn get_small(ctx: &mut Ctx) -> Outcome<f64> {
 /// The array to put. It is kept, because its creation takes longer than the put.
 struct Array(Tensor<i64>);
 
-/// The numbers are not zero, so every page has its own memory, as in the floor. An untouched array of zeros consists of one shared
-/// page of the system, which is read from the cache, and would make a put faster than the memory.
+/// The numbers are not zero, so every page has its own memory, as in the floor. All pages of an untouched array of zeros map to one
+/// shared page, which stays in the cache. A put of such an array would appear faster than the memory is.
 fn array(numbers: usize) -> Tensor<i64> {
     Tensor::full([numbers], 7)
 }

@@ -72,7 +72,7 @@ pub(crate) fn work(actor: ActorHandle, calls: usize) {
     get_all(&node(), &refs).expect("the actor lives");
 }
 
-/// The same with an `async` actor.
+/// Like `work`, but with an `async` actor.
 #[remote]
 pub(crate) fn async_actor_work(actor: AsyncActorHandle, calls: usize) {
     let refs: Vec<ObjectRef<Small>> = (0..calls).map(|_| actor.small_value()).collect();
@@ -139,7 +139,7 @@ impl AsyncActor {
     }
 }
 
-/// Calls an actor from another one.
+/// An actor that calls another actor.
 #[remote]
 pub(crate) struct Client {
     server: ActorHandle,
@@ -164,7 +164,7 @@ impl Client {
     }
 }
 
-/// Calls an `async` actor from another one.
+/// An actor that calls an `async` actor.
 #[remote]
 pub(crate) struct AsyncClient {
     server: AsyncActorHandle,

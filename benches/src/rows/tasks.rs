@@ -1,4 +1,4 @@
-//! Tasks: many at once, one at a time, and the memory of a queued one.
+//! Tasks: many at once, one at a time, and the memory of a queued task.
 
 use actinic::prelude::*;
 
@@ -38,7 +38,7 @@ pub(super) fn rows() -> Vec<Row> {
     ]
 }
 
-/// The same work as that of the floor: few tasks exist at a time, so they stay in the cache.
+/// The same work as in the floor: few tasks exist at a time, so they stay in the cache.
 fn batches(ctx: &mut Ctx) -> Outcome<f64> {
     let batches = ctx.size(TASKS).div_ceil(spawn::BATCH);
     let runtime = runtime(ctx)?;

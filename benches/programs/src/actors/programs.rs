@@ -1,4 +1,4 @@
-//! The programs. Their actors only pass notes, so the times are those of the systems.
+//! The programs. Their actors only pass notes, so the times measure the actor systems themselves.
 
 use std::collections::VecDeque;
 
@@ -39,7 +39,7 @@ fn random_below(end: u32, seed: u32) -> u32 {
     (seed.wrapping_mul(0x9e37_79b9) >> 8) % end
 }
 
-/// Reports the sum of this number of notes.
+/// Receives `left` notes, and reports the sum of their values.
 fn sink(mut left: u32) -> Behaviour {
     let mut sum = 0;
     actor(move |got, post| {
@@ -199,7 +199,7 @@ fn bounded_buffer(each: u32) -> Program {
     Program { actors, started: BUFFER, reports: PAIRS, sum: u64::from(PAIRS) * sum_below(each) }
 }
 
-/// A waiter hands out pairs of forks. It keeps requests until they can be met, so all systems pass the same number of notes.
+/// A waiter hands out pairs of forks. It holds each request until both forks are free, so all systems pass the same number of notes.
 fn philosophers(meals: u32) -> Program {
     const SEATS: u32 = 20;
     let philosopher = |me| {
@@ -239,7 +239,8 @@ fn philosophers(meals: u32) -> Program {
     }
 }
 
-/// A transfer goes from the teller to one account, on to another, and back. An account makes one at a time. An audit ends the day.
+/// A transfer goes from the teller to one account, on to another, and back. An account makes one transfer at a time. At the end, each
+/// account reports its balance.
 fn bank(transfers: u32) -> Program {
     const ACCOUNTS: u32 = 1_000;
     const OPENING: u64 = 1 << 40;

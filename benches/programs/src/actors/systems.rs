@@ -1,4 +1,4 @@
-//! Runs a program on each system, with unbounded mailboxes. A time includes the creation of the actors, but not their end.
+//! Runs a program on each system, with unbounded mailboxes. A time includes the creation of the actors, but not their shutdown.
 
 use std::{
     sync::{
@@ -55,7 +55,7 @@ impl Post for Network {
     }
 }
 
-/// The actor of all systems.
+/// The actor that all systems run.
 #[remote]
 struct Player {
     behaviour: Behaviour,

@@ -99,7 +99,7 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
         let warm_up = scale.of(1_000);
         let measured = scale.of(count);
         transactions.set(transactions.get() + warm_up + measured);
-        // This opens the connections.
+        // The warm-up opens the connections.
         handlers.rate(database, accounts, warm_up, is_one_statement)?;
         handlers.rate(database, accounts, measured, is_one_statement)
     };
@@ -119,7 +119,7 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
     let in_statements = || transact(TRANSACTIONS, update_pool, true);
     let [rate, transaction_rate, update_rate] = in_turns(scale, [&durable, &in_transactions, &in_statements])?;
 
-    // A new runtime has only what is stored.
+    // A new runtime sees only the stored state.
     drop(rt);
     let _rt = database.runtime()?;
     let balances = stream::iter(0..accounts).map(|number| Wallet::of(number).balance()).buffer_unordered(IN_FLIGHT);

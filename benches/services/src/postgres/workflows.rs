@@ -1,4 +1,4 @@
-//! Workflows of three steps that only add, each from its start to its stored result, beside DBOS.
+//! Workflows of three steps that only add numbers, compared with DBOS. Each workflow is measured from its start to its stored result.
 
 use std::{cell::Cell, convert::Infallible, io, path::Path, process::Stdio};
 
@@ -15,7 +15,7 @@ use futures::{
 use super::{best_setting, check, in_turns, Database, IN_FLIGHT, TRIAL_DIVISOR};
 use crate::{compare, record, record_rates, Outcome, Scale};
 
-/// The threads of DBOS in all its processes. Each has a connection, and PostgreSQL allows 100 by default.
+/// The total numbers of DBOS threads to try, over all processes. Each thread has a connection, and PostgreSQL allows 100 by default.
 const DBOS_THREADS: [usize; 4] = [4, 8, 24, 64];
 const DBOS_PROCESSES_MAX: usize = 8;
 const DBOS_WORKFLOWS: u64 = 1_000;
@@ -78,7 +78,7 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
         runs.set(first + count);
         database.rate(count, |number| run_one(first + number))
     };
-    // A runtime that remained would passivate its runs during the turn of DBOS.
+    // Each turn has its own runtime, since a runtime that stayed alive would passivate its runs while DBOS is measured.
     let own = || {
         let _rt = database.runtime()?;
         start(scale.of(1_000))?;
@@ -97,7 +97,7 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
         }
     };
 
-    // A new runtime has only what is stored.
+    // A new runtime sees only the stored state.
     let _rt = database.runtime()?;
     let stored = stream::iter(0..runs.get()).map(is_stored).buffer_unordered(IN_FLIGHT);
     let stored: Vec<bool> = database.tokio.block_on(stored.try_collect())?;
