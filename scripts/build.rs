@@ -1,4 +1,4 @@
-//! The build script of `actinic`. In a build for size, it lets the linker fold the identical functions of the command.
+//! The build script of `actinic`. In a build optimized for size, it lets the linker fold identical functions in the `actinic` command.
 //!
 //! Cargo has no stable way to pass a linker argument in a profile. LLD, mold and gold support the argument, and GNU ld does not.
 

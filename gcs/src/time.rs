@@ -1,7 +1,7 @@
 //! Points in time. They are always arguments: this crate reads no clock.
 //!
-//! The leader of a shard assigns a time to each request, so every replica applies it at the same time. Simulations use virtual
-//! time.
+//! The leader of a shard assigns a time to each request, so every replica applies the request with the same time. Simulations use
+//! virtual time.
 
 use std::fmt;
 

@@ -16,7 +16,7 @@ use crate::{
 struct RemoteMethod {
     name: Ident,
     docs: Vec<Attribute>,
-    /// Its `#[cfg(..)]` attributes, for everything that is generated for it.
+    /// The method's `#[cfg(..)]` attributes, which also go on every item that is generated for the method.
     conditions: Vec<Attribute>,
     params: Vec<Param>,
     returned: Returned,
@@ -26,12 +26,12 @@ struct RemoteMethod {
     group: Option<String>,
     is_inline: bool,
     is_event: bool,
-    /// Whether its last parameter is a `Reply`, which is not in `params`.
+    /// Whether the last parameter is a `Reply`. That parameter is not in `params`.
     has_reply: bool,
     max_task_retries: Option<syn::Expr>,
-    /// The calls that set its `CallPolicy`.
+    /// The setter calls that build the method's `CallPolicy`.
     policy: TokenStream,
-    /// The body of an event without white space, which differs between compilers.
+    /// The body of an event method. White space is removed, since it differs between compilers.
     event_code: String,
 }
 
@@ -72,7 +72,7 @@ struct Class {
     owner: TokenStream,
     /// The name with its type arguments.
     shown: String,
-    /// For a built-in class that is linked only on use: the name of its section.
+    /// For a built-in class that is linked only if it is used: the name of its linker section.
     section: Option<TokenStream>,
 }
 
@@ -83,7 +83,7 @@ impl Class {
         quote!(#ident #arguments)
     }
 
-    /// The type arguments as part of an identifier. The id of a method derives from it.
+    /// The type arguments in a form that is valid in an identifier. The id of a method derives from this text.
     fn instance_name(&self) -> String {
         let arguments = &self.shown[self.name.to_string().len()..];
         arguments.chars().map(|letter| if letter.is_alphanumeric() { letter } else { '_' }).collect()
@@ -245,7 +245,7 @@ fn take_attribute(function: &mut ImplItemFn, name: &str) -> Option<Attribute> {
     Some(function.attrs.remove(at))
 }
 
-/// Replaces `Self` in paths such as `Self::Output` by `owner`, which names the trait of the item.
+/// Replaces `Self` by `owner` in paths such as `Self::Output`. `owner` names the trait that the item belongs to.
 fn qualified(tokens: TokenStream, owner: &TokenStream) -> TokenStream {
     let mut tokens = tokens.into_iter().peekable();
     let mut replaced = TokenStream::new();
@@ -376,7 +376,7 @@ fn constructor_of(function: &ImplItemFn, class: &Type) -> Result<Constructor> {
     Ok(Constructor { conditions, params, fallible, is_async: sig.asyncness.is_some() })
 }
 
-/// The result of the `call` of a constructor or hook.
+/// The expression for the result of `call`, a call of a constructor or hook. An `async` call is run to its end.
 fn finished(of: &Class, call: TokenStream, is_async: bool) -> TokenStream {
     if !is_async {
         return call;
@@ -580,7 +580,7 @@ fn methods(of: &Class, block: &Block) -> TokenStream {
     }
 }
 
-/// Lets other processes of this executable find the methods, and the class if the block has its constructor.
+/// Registers the methods, so that other processes of this executable find them. A block with the constructor also registers the class.
 fn registration(of: &Class, block: &Block) -> TokenStream {
     let state = &of.of;
     let entries = block.methods.iter().map(|method| {
@@ -731,7 +731,7 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
             ::actinic::__private::Body::Now(#given)
         }
     };
-    // A stream is suspended while it has no room.
+    // A streaming method counts as `async`, since it is suspended while its stream has no room.
     let is_async = *is_async || returned.streams();
     let run = if is_async { &never } else { &now };
     let run_shared = if is_async || *exclusive { &never } else { &now };

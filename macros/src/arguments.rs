@@ -49,7 +49,7 @@ pub(crate) const OF_DURABLE_METHODS: &[&str] = &["max_attempts", "backoff", "tim
 /// Options that are allowed on `impl` blocks.
 pub(crate) const OF_BLOCKS: &[&str] = &["extends", "for_types"];
 
-/// Options of entities that their activations have as actors.
+/// Actor options that are also allowed on entities. They apply to each activation.
 pub(crate) const OF_ACTIVATIONS: &[&str] = &["max_concurrency", "concurrency_group", "max_pending_calls"];
 
 /// Options of entities only, besides `entity` and `durable`.
@@ -192,7 +192,7 @@ impl Arguments {
         Ok(instances)
     }
 
-    /// The return type as `Result<T, E>`, if the option `fallible` says that it is an alias of that.
+    /// The return type. If the option `fallible` marks it as an alias of `Result<T, E>`, it is rewritten in that form.
     pub(crate) fn resolved(&self, output: &syn::ReturnType) -> syn::ReturnType {
         let syn::ReturnType::Type(_, of) = output else { return output.clone() };
         let is_alias = self.find("fallible").is_some() && crate::signature::inside_result(of).is_none();
@@ -213,7 +213,7 @@ impl Arguments {
         setting.values.first()
     }
 
-    /// The calls that set those of the options that are in `chosen`.
+    /// The setter calls for the given options that are listed in `chosen`.
     pub(crate) fn calls_of(&self, chosen: &[&str]) -> TokenStream {
         let settings = self.settings.iter().filter(|setting| setting.is_among(chosen));
         settings.map(|Setting { name, values }| quote_spanned!(name.span()=> .#name(#values))).collect()

@@ -1,6 +1,6 @@
 //! `#[remote]` on the type of an actor's state: its handle and its options, with the visibility of the type.
 //!
-//! The `impl` needs the attribute, too: the handle also has its methods, and an attribute receives only one item.
+//! The `impl` block needs the attribute, too: the handle has the block's methods, and an attribute macro receives only one item.
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote, quote_spanned};
@@ -135,7 +135,7 @@ fn properties(is_entity: bool, skips: bool, has_arbiter: bool) -> TokenStream {
     }
 }
 
-/// `Clone`, `Debug`, `Eq` and `Hash`. A derive would require them of the type parameters.
+/// Implements `Clone`, `Debug`, `Eq` and `Hash` for the handle. A derive would require these traits of the type parameters, too.
 fn handle_traits(handle: &Ident, generics: &Generics) -> TokenStream {
     let (params, types, bounds) = generics.split_for_impl();
     let shown = handle.to_string();

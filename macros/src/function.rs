@@ -17,9 +17,10 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
     }
 }
 
-/// One remote function for each listed type, and a plain function that selects it: `name::<T>()`.
+/// One remote function for each listed type, and a plain function that selects among them: `name::<T>()`.
 ///
-/// Each has a copy of the body, in which the parameters are aliases. So it can submit generic functions, including itself.
+/// Each remote function has a copy of the body, in which the type parameters are aliases. So the body can submit generic functions,
+/// including its own function.
 fn generic(arguments: &Arguments, option: &syn::Ident, mut function: ItemFn) -> Result<TokenStream> {
     let generics = std::mem::take(&mut function.sig.generics);
     let name = std::mem::replace(&mut function.sig.ident, format_ident!("__Instance"));
@@ -186,7 +187,7 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
     })
 }
 
-/// `__REMOTE`: the only use of the function's `Function` implementation by generated code.
+/// Defines `__REMOTE`, the only place where generated code uses the function's `Function` implementation.
 fn entry(of: &syn::Ident, types: &[&Type], refs: &TokenStream) -> TokenStream {
     let checked = quote_spanned!(of.span()=> ::actinic::__private::RemoteFunction::of::<#of>());
     quote! {
@@ -332,7 +333,7 @@ fn split(
         const _: () = {
             #[allow(dead_code, unreachable_pub)]
             impl #options_name {
-                /// Splits the vector into this many objects. Its length must be equal.
+                /// Splits the vector into `count_` objects. The vector must have exactly that length.
                 pub fn num_returns(mut self, count_: usize) -> #many {
                     self.options.num_returns = ::std::option::Option::Some(count_);
                     #many { options: self.options }

@@ -1,7 +1,7 @@
 //! The attributes of Actinic: `#[remote]`, `#[remote_message]` and `#[actinic::test]`.
 //!
 //! Do not depend on this crate. Its generated code refers to `actinic`, so use the attributes through `actinic`, `actinic-service` or
-//! `actinic-core`. Their documentation has whole programs, and the options of `#[remote]`.
+//! `actinic-core`. The documentation of those crates has whole programs, and the options of `#[remote]`.
 //!
 //! - On a function, `#[remote]` generates a value with the name of the function, which has the methods `remote(..)`, `options()`
 //!   and `call(..)`.
@@ -64,7 +64,7 @@ pub fn remote_message(_attributes: TokenStream, item: TokenStream) -> TokenStrea
 /// |---|---|
 /// | `seeds = 1000` | the number of runs, 100 by default. The variable `ACTINIC_SIM_SEEDS` replaces it, and `ACTINIC_SIM_SEED` replays one run |
 /// | `replicas = 5` | the number of replicas, from 1 to 128. The default is 3 |
-/// | `strict = true` | fails a run in which code has panicked, even if a retry has succeeded, or has used what cannot be simulated |
+/// | `strict = true` | fails a run in which code panics, even if a retry succeeds, or uses something that cannot be simulated |
 /// | `ordinary_days = true` | adds further faults: clients that are away for days or repeat a request, and steps of the wall clock |
 #[proc_macro_attribute]
 pub fn simulated_test(attributes: TokenStream, item: TokenStream) -> TokenStream {

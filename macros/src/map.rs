@@ -5,7 +5,7 @@ use quote::{format_ident, quote};
 
 use crate::signature::{Kind, Param, Returned};
 
-/// The items of three `impl` blocks. They are empty for a function without parameters, or with a stream.
+/// The items of three `impl` blocks. They are empty for a function that has no parameters, or that returns a stream.
 #[derive(Default)]
 pub(crate) struct MapItems {
     pub(crate) of_trait: TokenStream,

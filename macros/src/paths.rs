@@ -3,7 +3,7 @@
 use proc_macro2::TokenStream;
 use quote::{quote, ToTokens};
 
-/// The items of `actinic-core` have the paths under which `actinic` exports them, since stored data and other builds have those.
+/// Gives an item of `actinic-core` the path under which `actinic` exports it, since stored data and other builds use that path.
 fn exported(path: TokenStream) -> TokenStream {
     if std::env::var("CARGO_CRATE_NAME").is_ok_and(|name| name == "actinic_core") {
         return quote!(::actinic::__private::exported_path!(#path));

@@ -255,8 +255,8 @@ impl Returned {
         }
     }
 
-    /// A `where` clause that arguments and results are data. It is checked where the `impl` is used, so an invalid type causes one
-    /// error there, and no others.
+    /// A `where` clause that requires arguments and results to be `Data`. The clause is checked where the `impl` is used, so an
+    /// invalid type causes only one error, at that place.
     pub(crate) fn data_clause(&self, params: &[Param]) -> TokenStream {
         let results = match &self.kind {
             Kind::Single(of) | Kind::Iter(of) | Kind::Stream(of) => std::slice::from_ref(of),
@@ -266,7 +266,7 @@ impl Returned {
         quote!(where #(for<'__any> #types: ::actinic::Data,)*)
     }
 
-    /// Registers the error type of a function, so that its values keep their type between processes.
+    /// Registers the error type of a function, so that errors keep their type when they are sent to another process.
     pub(crate) fn registered_error(&self, output: &ReturnType) -> TokenStream {
         if !self.fallible || self.streams() {
             return quote!();

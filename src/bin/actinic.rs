@@ -62,7 +62,7 @@ fn on_written(written: std::io::Result<()>) -> bool {
     }
 }
 
-/// The exit code of a command that has worked, and has found something wrong.
+/// The exit code of a command that ran without an error, but found a fault.
 const CHECK_FAILED: u8 = 3;
 
 /// Ends the command with this code and no message.

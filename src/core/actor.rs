@@ -73,19 +73,20 @@
 //! # Ok::<(), actinic::Error>(())
 //! ```
 //!
-//! A call on `&mut self` waits for such calls to end. So a method must not wait for a change that a later call on `&mut self` would make.
+//! A call on `&mut self` waits until the calls on `&self` have ended. So a method must not wait for a change that a later call on
+//! `&mut self` would make.
 //! Keep a [`Reply`](crate::Reply) and answer it later, or put the state behind a lock and change it through `&self`.
 //!
 //! A method may block without delaying other actors.
 //!
 //! # Crashes and restarts
 //!
-//! A panic goes to the caller, and crashes the actor. By default, that ends it. Each of these options preserves more:
+//! A panic goes to the caller, and crashes the actor. By default, a crash ends the actor. Each of these options preserves more:
 //!
 //! | option | after a crash |
 //! |---|---|
 //! | `max_restarts = n` | the constructor runs again; the name, the handles and the waiting calls remain |
-//! | `checkpoint_every = n` | the state is that of the last checkpoint, which is taken after every `n` calls |
+//! | `checkpoint_every = n` | the state is restored from the last checkpoint, which is taken after every `n` calls |
 //! | `replay_calls = true` | the calls since that checkpoint run again, so no answered call is lost |
 //! | `max_task_retries = n` | the interrupted calls run again, before all others |
 //!
@@ -132,7 +133,7 @@
 //! |---|---|
 //! | `started(&mut self)` | at the start of each life, so also after a restart |
 //! | `stopping(&mut self)` | before the state is dropped, unless the actor has crashed or moves to another node |
-//! | `on_child_death(&mut self, child: ActorId, exit: Exit)` | after the death of an actor that this one has created in its present process |
+//! | `on_child_death(&mut self, child: ActorId, exit: Exit)` | after the death of a child that the actor created in its current process |
 
 pub(crate) mod call;
 pub(crate) mod class;
@@ -213,32 +214,32 @@ pub trait ActorClass: Sized + Send + Sync + 'static {
     const IS_IN_PROCESS: bool;
     /// Whether each actor runs on an Actix arbiter of its own (option `arbiter`).
     const HAS_ARBITER: bool = false;
-    /// Its hooks.
+    /// The hooks of the class.
     const HOOKS: Hooks<Self>;
     /// Properties of the methods in all its `impl` blocks.
     fn methods() -> &'static remote::ClassMethods;
     /// Runs the constructor.
     ///
     /// # Errors
-    /// Those of the constructor.
+    /// The errors of the constructor.
     fn build(params: <Self::Args as ArgSet>::Params) -> Given<Self>;
     /// Functions that save and load the state, if its type can be encoded.
     fn checkpoints(every: u64) -> Option<CheckpointFns<Self>>;
 }
 
-/// What the handle of each actor class has in common: timers, and the access of an actor to itself.
+/// What the handles of all actor classes have in common: timers, and an actor's access to its own handle.
 ///
 /// `#[remote]` implements it for the handle type that it generates, such as `StockHandle` for `Stock`. The [module](crate::actor) has an
 /// example.
 ///
-/// If the class has a method with the same name as one of the handle, the method of the class is called. `handle.raw().kill()` and
-/// `Handle::after(&handle, ..)` call that of the handle.
+/// If the class and the handle have a method with the same name, the method of the class is called. `handle.raw().kill()` and
+/// `Handle::after(&handle, ..)` call the method of the handle.
 ///
-/// A timer runs in the process that has set it. One that a method has set continues through a restart in the same process.
+/// A timer runs in the process that has set it. A timer that a method has set continues through a restart in the same process.
 ///
-/// An entity's own timers last as long as its activation, also through a panic. A timer from outside, including the entity's tasks and
-/// threads, ends with the handle that has set it and its clones in that process. An actor that keeps such a handle does not move, so it
-/// delays the drain of its node.
+/// An entity's own timers last as long as its activation, also through a panic. A timer that is set from outside, which includes the
+/// entity's tasks and threads, ends when the handle that set it and all clones of that handle in the process are dropped. An actor that
+/// keeps such a handle does not move, so it delays the drain of its node.
 pub trait Handle: Clone + Send + Sync + 'static {
     /// The class.
     type Actor: ActorClass;
@@ -255,10 +256,11 @@ pub trait Handle: Clone + Send + Sync + 'static {
     /// An actor that stores a handle to itself never ends by itself; store the result of [`ActorHandle::downgrade`] instead. An
     /// actor can end itself with [`ActorHandle::stop`].
     ///
-    /// On a cluster, passing this handle to another process can take a request to the actor's creator. A handle from a method keeps
-    /// the actor alive only once it has left. So if it may be the last one, wait for the call that takes it.
+    /// On a cluster, passing this handle to another process can take a request to the actor's creator. A handle that a method has obtained
+    /// keeps the actor alive only once the handle has left this process. So if it may be the last handle, wait for the call that receives
+    /// it.
     ///
-    /// After a kill, a handle that leaves its process has no id: its calls, `watch` and `link` give errors.
+    /// After a kill, a handle that is passed to another process has no id: its calls, `watch` and `link` give errors.
     #[must_use]
     fn current() -> Option<Self> {
         let handle = AnyHandle::current(TypeId::of::<Self::Actor>())?;
@@ -269,15 +271,15 @@ pub trait Handle: Clone + Send + Sync + 'static {
     ///
     /// The callback runs on a worker thread of this process, and not within the actor: it may block, and calls the actor like any
     /// other caller. A timer continues after restarts of the actor, and its ticks stay on multiples of the period. A tick is
-    /// skipped while the callback of an earlier one runs, or a call that it made to the actor still waits. A panic of the callback
-    /// counts as a crash of the actor.
+    /// skipped while the callback of an earlier tick runs, or while a call from that callback to the actor still waits. A panic of the
+    /// callback counts as a crash of the actor.
     ///
-    /// A running callback has a handle, so two timers with callbacks that always overlap keep the actor alive.
+    /// A running callback holds a handle. So two timers keep the actor alive if their callbacks always overlap.
     ///
-    /// On a cluster, a timer ends with the process that has set it. Without a handle in that process, each tick sends a
-    /// request to the actor's owner, which a single timer repeats until it is answered. An unanswered call counts as a
-    /// handle for other processes, so busy timers of two processes keep the actor alive; cancel them. Outside of the
-    /// actor's process, each unanswered call counts as waiting, unless it is `async` on `&self`.
+    /// On a cluster, a timer ends with the process that has set it. If that process has no handle, each tick sends a request to the
+    /// actor's owner; a one-shot timer repeats the request until it is answered. An unanswered call counts as a handle for other
+    /// processes, so busy timers in two processes keep the actor alive; cancel such timers. For a timer outside of the actor's process,
+    /// each unanswered call counts as waiting, unless its method is `async` on `&self`.
     fn every(&self, period: Duration, tick: impl Fn(&Self) + Send + Sync + 'static) -> TimerHandle {
         self.raw().callback_timer(period, true, move |raw| {
             tick(&Self::from_raw(raw.clone()));
@@ -287,8 +289,8 @@ pub trait Handle: Clone + Send + Sync + 'static {
 
     /// Calls `tick` once after `delay`, if a handle exists then. The rules of [`every`](Self::every) apply.
     ///
-    /// If the constructor starts a chain in which a method sets its own next timer, each restart adds a chain. Use
-    /// `every` in the constructor instead, or in `started` if the actor has checkpoints.
+    /// A method can set its own next timer, which forms a chain. If the constructor starts such a chain, each restart adds another chain.
+    /// Use `every` in the constructor instead, or in `started` if the actor has checkpoints.
     fn after(&self, delay: Duration, tick: impl Fn(&Self) + Send + Sync + 'static) -> TimerHandle {
         self.raw().callback_timer(delay, false, move |raw| {
             tick(&Self::from_raw(raw.clone()));
@@ -296,11 +298,11 @@ pub trait Handle: Clone + Send + Sync + 'static {
         })
     }
 
-    /// Calls a method once after `delay`. A timer of the actor with the same name is cancelled, so this also sets a timer anew.
+    /// Calls a method once after `delay`. The actor's earlier timer with the same name is cancelled, so this also resets a timer.
     ///
-    /// The names belong to the process that sets the timers. A timer does not survive the loss of that process.
+    /// Timer names are local to the process that sets the timers. A timer does not survive the loss of that process.
     ///
-    /// Setting a timer again withdraws its waiting call, but not a `stop` that it has requested.
+    /// Setting a timer again withdraws the timer's call if that call still waits. A `stop` that the timer has requested is not withdrawn.
     ///
     /// ```
     /// use actinic::prelude::*;
@@ -341,8 +343,9 @@ pub trait Handle: Clone + Send + Sync + 'static {
 
     /// Calls a method of the actor every `period`, until the timer is cancelled or the actor ends.
     ///
-    /// Set it in the hook `started`: each restart or move then ends the timer and sets it again. A timer with the same name is replaced, as
-    /// by [`Handle::start_timer`]. A tick is skipped while the call of an earlier one has no answer. A timer does not keep its actor alive.
+    /// Set the timer in the hook `started`: each restart or move then ends the timer and sets it again. A timer with the same name is
+    /// replaced, as by [`Handle::start_timer`]. A tick is skipped while the call of an earlier tick has no answer. A timer does not keep
+    /// its actor alive.
     ///
     /// ```
     /// use actinic::{prelude::*, supervision::Exit};
@@ -387,7 +390,7 @@ pub trait Handle: Clone + Send + Sync + 'static {
         self.raw().named_timer(name, period, true, move |raw| call(&Self::from_raw(raw.clone())));
     }
 
-    /// Cancels the timer with this name, and its call if that still waits in this process. Returns whether there was either.
+    /// Cancels the timer with this name, and the timer's call if it still waits in this process. Returns whether either existed.
     fn cancel_timer(&self, name: &str) -> bool {
         let Ok(actor) = self.raw().id() else { return false };
         let Ok(engine) = self.raw().engine() else { return false };
@@ -439,8 +442,8 @@ pub trait Handle: Clone + Send + Sync + 'static {
 ///
 /// A *detached* actor (the option `lifetime`) outlives both its handles and its creator.
 ///
-/// On a cluster, a task keeps the handles in its arguments until it ends. So does a call with retries or a large argument. If such a task
-/// drops a handle and waits for that actor's end, a warning says so. Use `stop` or `kill` there.
+/// On a cluster, a task keeps the handles in its arguments until it ends. So does a call that has retries or a large argument. If such a
+/// task drops a handle and then waits for that actor to end, a warning is printed. Use `stop` or `kill` in such a task.
 pub struct ActorHandle<A: Send + Sync + 'static>(Referent, PhantomData<fn() -> A>);
 
 /// A handle to an actor of any class.
@@ -506,7 +509,7 @@ impl<A: Send + Sync + 'static> Clone for WeakHandle<A> {
 }
 
 impl<A: Send + Sync + 'static> WeakHandle<A> {
-    /// Converts it into a handle, if another handle exists and the actor has not ended.
+    /// Returns a handle, if another handle exists and the actor has not ended.
     ///
     /// On a cluster the other handle may be in any process. If this process has none, the call blocks for a request to the process
     /// that created the actor.
@@ -530,8 +533,8 @@ impl<A: Send + Sync + 'static> WeakHandle<A> {
 }
 
 impl<A: Send + Sync + 'static> ActorHandle<A> {
-    /// Creates another handle to an actor of this process. `None` if the actor has ended. If no handle exists at present, also
-    /// `None`, unless `revived` is set.
+    /// Creates another handle to an actor of this process. Returns `None` if the actor has ended. Unless `revived` is set, it also returns
+    /// `None` if the actor has no handle at present.
     pub(crate) fn to(cell: &Arc<ActorCell>, revived: bool) -> Option<Self> {
         let is_held = cell.hold(revived);
         if !is_held {
@@ -561,9 +564,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         if let Some(entity) = (entities().of_cell)(&*cell) {
             return Some(Self::of_entity(entity));
         }
-        // A killed actor counts no further handles, but its code that still runs expects one.
+        // A killed actor does not count new handles, but its code may still run and expects a handle.
         let Some(handle) = Self::to(&cell, true) else { return Some(Self::here(cell)) };
-        // A call of the constructor may be encoded only after its end, when nothing else keeps the actor alive.
+        // A call that the constructor makes may be encoded only after the constructor has ended, when nothing else keeps the actor alive.
+        // So the handle keeps a reference that the owner counts.
         if matches!(kind, TaskKind::Creation(_))
             && let Some(core) = CoreWorker::of(cell.engine())
             && let Some(Ok(counted)) = core.host.share_hosted(actor)
@@ -574,7 +578,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         Some(handle)
     }
 
-    /// The actor as the end of a link on a cluster.
+    /// Describes the actor as one end of a link on a cluster.
     fn linked(&self, core: &CoreWorker) -> Result<LinkedActor> {
         match self.place()? {
             Place::There(remote) => Ok(remote.linked()),
@@ -617,7 +621,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         Ok(())
     }
 
-    /// Whether the actor has ended with the call that has just failed. On a cluster, this is a request to its process.
+    /// Whether the call that has just failed has also ended the actor. On a cluster, this sends a request to the actor's process.
     pub(crate) fn has_ended_by_failure(&self) -> bool {
         let Ok(Place::There(remote)) = self.place() else { return self.is_dead() };
         remote.is_ended() || core_of(remote).is_some_and(|core| core.host.confirms_end(remote))
@@ -635,7 +639,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     /// Whether the constructor has succeeded and the actor takes calls, as far as this process knows. It is `false` during a restart or a
-    /// move. On a cluster, a process other than the creator learns of the start by its first call. An entity always counts as alive.
+    /// move. On a cluster, a process other than the creator learns of the start only when it first calls the actor. An entity always counts
+    /// as alive.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         if self.is_dead() {
@@ -704,16 +709,16 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     ///
     /// # While the actor stops
     ///
-    /// It restarts only after a failure, also that of a sibling or a linked actor, to complete the accepted calls.
-    /// The timers that it has set itself continue while one of these calls runs. Those from outside end at once.
+    /// The actor restarts only to complete the accepted calls after a failure, which may be the failure of a sibling or a linked actor.
+    /// The timers that the actor has set itself continue while one of these calls runs. Timers that were set from outside end at once.
     ///
-    /// It does not wait for a [`Reply`](crate::Reply) that the actor has kept; answer those in `stopping`.
+    /// The stop does not wait for a [`Reply`](crate::Reply) that the actor has kept; answer such replies in `stopping`.
     ///
     /// The earlier calls of this caller are accepted, and so are the messages of this process's recipients.
-    /// An entity refuses no call: it is passivated as soon as none waits or runs.
+    /// An entity refuses no call: it is passivated as soon as no call waits or runs.
     ///
-    /// A stop waits for the start of the actor, and so for its resources; use `kill` if it may never start. A failure
-    /// of the constructor or of `started` is then final. If the last accepted call panics, siblings may or may not
+    /// A stop waits until the actor has started, and therefore for the actor's resources; use `kill` if it may never start. After a stop, a
+    /// failure of the constructor or of `started` is final. If the last accepted call panics, siblings may or may not
     /// restart. On a cluster, another caller's call that still waits for an argument is refused.
     pub fn stop(&self) -> ObjectRef<Exit> {
         let exit = match self.place() {
@@ -723,7 +728,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             Ok(Place::Entity(entity)) => return entity.passivate(),
             Err(error) => return ObjectRef::failed(error),
         };
-        // The stop follows the messages that recipients have accepted. Without a recipient, it is dropped here.
+        // Dropping this value requests the stop. Recipients hold it until they have passed on their accepted messages. Without a
+        // recipient, it is dropped here.
         let stop = Arc::new(stop::StopOnDrop(self.clone().cast()));
         let engine = self.engine();
         if let Ok(engine) = &engine
@@ -736,7 +742,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         exit
     }
 
-    /// The stop in a drain. An actor without calls does not wait for its resources, since their holder may stop only after it.
+    /// Stops the actor during a drain. An actor without calls does not wait for its resources, since the actor that holds those resources
+    /// may be stopped only after this actor.
     fn stop_for_drain(&self) -> ObjectRef<Exit> {
         const REASON: &str = "the runtime was drained before its start";
         let has_calls = self.load() != Ok((0, 0));
@@ -746,7 +753,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         }
         match self.place() {
             Ok(Place::Here(cell)) if shutdown::lacks_resources(cell.clone().creation().head()) => cell.kill(REASON),
-            // If it has a host, it still ends in order.
+            // If the actor already has a host, it still ends in an orderly way.
             Ok(Place::There(remote)) if remote.is_pending() => remote.end(REASON, true),
             _ => {}
         }
@@ -767,14 +774,14 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// Ends the actor now. Waiting calls return the error `ActorDied`. If the actor has a name, this waits until the
     /// name is free in the whole cluster.
     ///
-    /// A kill ends each wait of the runtime in a running call. Other synchronous code is interrupted only if the actor has a
+    /// If a running call waits in the runtime, a kill ends that wait. Other synchronous code is interrupted only if the actor has a
     /// process of its own, which then ends (as in Ray).
     ///
-    /// Embedded, that call keeps the actor's resources until it returns, and its caller gets the result. On a cluster,
+    /// In an embedded runtime, the running call keeps the actor's resources until it returns, and its caller gets the result. On a cluster,
     /// the caller gets an error at once, so a method should end its own actor with `stop`.
     ///
-    /// Without such a process, a kill does not interrupt `stopping` or `Drop`; `watch` then gives `Normal` embedded,
-    /// and `Killed` on a cluster. During a move, it discards the saved state without `stopping`.
+    /// If the actor has no process of its own, a kill does not interrupt `stopping` or `Drop`; `watch` then gives `Normal` in an embedded
+    /// runtime, and `Killed` on a cluster. During a move, a kill discards the saved state without `stopping`.
     pub fn kill(&self) {
         self.end("it was killed");
         if let Ok(Place::There(remote)) = self.place() {
@@ -785,8 +792,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// Restarts the actor, as after a crash: it ends if `max_restarts` allows no restart, which is the default. The hook `stopping`
     /// of a class does not run. No effect while the actor is down or starting.
     ///
-    /// The start includes the constructor and `started`, so wait for the answer of a call first. On a cluster, the drop
-    /// of the last handle can overtake the restart.
+    /// An actor is starting until its constructor and `started` have returned, so wait for the answer of a call first. On a cluster, the
+    /// drop of the last handle can overtake the restart.
     pub fn restart(&self) {
         remote::wait_for_status([self]);
         match self.place() {
@@ -811,8 +818,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// A restart does not count as an end. All clones of a handle return the same object.
     /// With [`Exit::Normal`], the hook `stopping` and the drop of the state have ended.
     ///
-    /// For an entity, each watch ends with the present activation, or at once if there is none. The loss of its host gives
-    /// [`Exit::Failed`].
+    /// For an entity, each watch ends with the current activation, or at once if there is no activation. The loss of the entity's host
+    /// gives [`Exit::Failed`].
     #[must_use]
     pub fn watch(&self) -> ObjectRef<Exit> {
         if let Some(watched) = self.rare().and_then(|rare| rare.watched.get()) {
@@ -828,7 +835,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         }
     }
 
-    /// Finds or starts the watch of the actor. A callback cannot be removed, so all handles of this process share one.
+    /// Finds or starts the watch of the actor. A callback cannot be removed, so all handles of this process share one watch.
     fn shared_watch(&self) -> Result<ObjectRef<Exit>, TaskError> {
         if let Place::Entity(entity) = self.place()? {
             return entity.watch();
@@ -855,7 +862,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
 
     /// Calls `on_death` on a worker thread when the actor is dead for ever, or at once if it could not be created.
     ///
-    /// Until then, an actor that calls this outside of its hook `started` cannot move to another node.
+    /// An actor that calls this outside of its hook `started` cannot move to another node until the callback has run.
     pub fn on_death(&self, on_death: impl FnOnce(Exit) + Send + 'static) {
         let watch = OpenWatch::of_current_actor();
         self.after_death(move |exit| {
@@ -913,8 +920,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     ///
     /// On a cluster, this waits for the nodes that manage the two actors. The link does not depend on this process.
     ///
-    /// On a cluster, two actors that fail within the time of one message can each restart twice. A link between an
-    /// in-process actor and one in a worker is an error; use `watch`.
+    /// On a cluster, if two actors fail within the latency of one message, each can restart twice. A link between an
+    /// in-process actor and an actor in a worker is an error; use `watch`.
     ///
     /// # Errors
     /// If one of the two could not be created, or the cluster does not answer.
@@ -930,8 +937,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         self.set_link(other, false)
     }
 
-    /// The number of waiting and of running calls. For an actor in another process: the calls of this process that were not sent,
-    /// and those without an answer. Of a plain Actix actor, it counts the messages from an `ActorRef`, but not those from an `Addr`.
+    /// The numbers of waiting and of running calls. For an actor in another process, they are this process's unsent and unanswered calls.
+    /// For a plain Actix actor, messages from an `ActorRef` are counted, but messages from an `Addr` are not.
     ///
     /// # Errors
     /// Why the actor could not be created.
@@ -960,7 +967,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         WeakHandle(place, PhantomData)
     }
 
-    /// Calls `tick` after `period`, and repeatedly if `repeat` is set, until it returns `false`, the timer is cancelled, or the
+    /// Calls `tick` after `period`. If `repeat` is set, the calls continue until `tick` returns `false`, the timer is cancelled, or the
     /// actor ends.
     #[deprecated(note = "use `after` or `every`")]
     pub fn timer(
@@ -990,7 +997,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
                 let goes_on = tick(&handle);
                 goes_on && repeat
             }
-            // Without a handle the actor answers its remaining calls, and may get a new handle meanwhile.
+            // A repeating timer continues: an actor without handles still answers its remaining calls, and may get a new handle meanwhile.
             Ok(None) => repeat,
             Err(NoAnswer) => true,
         };
@@ -1027,7 +1034,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 }
 
-/// As [`ActorHandle::timer`], within the actor. The timer needs no handle, since an accepted call may wait for it.
+/// As [`ActorHandle::timer`], called within the actor. The timer fires even if no handle exists, since an accepted call may wait for it.
 fn start_own_timer<A: Send + Sync + 'static>(
     cell: &Arc<ActorCell>,
     period: Duration,
@@ -1068,7 +1075,7 @@ impl Drop for Watcher {
 
 type OnExit = Box<dyn FnOnce(Exit) + Send>;
 
-/// Delays the report of an end in order until the state is dropped, as the host of a remote actor does.
+/// Delays the report of a normal exit until the state is dropped, as the host of a remote actor does.
 fn after_orderly_end(engine: &Arc<Engine>, cell: Weak<dyn AnyActor>, on_death: OnExit) -> OnExit {
     let engine = Arc::downgrade(engine);
     Box::new(move |exit: Exit| {

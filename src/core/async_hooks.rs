@@ -12,7 +12,7 @@ use std::{
 
 use actinic_actors::runtime::context;
 
-/// A channel, since a blocking call within the future could take the token of `Thread::unpark`.
+/// Wakes through a channel instead of `Thread::unpark`, since a blocking call within the future could consume the unpark token.
 struct Signal(SyncSender<()>);
 
 impl Wake for Signal {
@@ -21,7 +21,8 @@ impl Wake for Signal {
     }
 }
 
-/// Unlike an executor of `futures` or Tokio, it can run within another executor, as the drop of a runtime may.
+/// Runs `hook` to its end. Unlike the executors of `futures` and Tokio, this function works within another executor, where a runtime may
+/// be dropped.
 pub fn finish_hook<F: Future>(hook: F) -> F::Output {
     let mut hook = pin!(tokio::task::unconstrained(hook));
     let mut output = None;

@@ -49,7 +49,7 @@ use crate::{
 /// # Ok::<(), actinic::Error>(())
 /// ```
 ///
-/// Each setting has a default. Settings that Ray also has keep their names.
+/// Each setting has a default. Settings that also exist in Ray have the same names as in Ray.
 #[derive(Clone, Debug)]
 #[must_use = "nothing starts before init()"]
 pub struct RuntimeBuilder {
@@ -86,7 +86,7 @@ struct Observation {
 #[derive(Clone, Default)]
 struct Provided(Dependencies);
 
-// The builder only passes them on.
+// The builder never uses the provided values; it only passes them to the runtime.
 impl std::panic::UnwindSafe for Provided {}
 impl std::panic::RefUnwindSafe for Provided {}
 
@@ -138,7 +138,7 @@ impl Default for RuntimeBuilder {
 }
 
 impl Runtime {
-    /// Starts a runtime. If the environment variable `ACTINIC_ADDRESS` names a cluster, it connects to that. Otherwise it runs
+    /// Starts a runtime. If the environment variable `ACTINIC_ADDRESS` names a cluster, the runtime connects to it. Otherwise it runs
     /// embedded in this process, with the CPUs of this machine.
     ///
     /// In a worker that a cluster has started, this function does not return.
@@ -163,34 +163,33 @@ impl Runtime {
         Self::builder().init()
     }
 
-    /// Returns a [`RuntimeBuilder`] with the default settings, to start a runtime with other ones.
+    /// Returns a [`RuntimeBuilder`] with the default settings. Use it to start a runtime with other settings.
     pub fn builder() -> RuntimeBuilder {
         RuntimeBuilder::default()
     }
 }
 
 impl RuntimeBuilder {
-    /// The number of CPUs. The default is that of the machine. CPUs are logical: a task can use more than it requests.
+    /// The number of CPUs. The default is the machine's number. CPUs are logical: a task can use more than it requests.
     pub fn num_cpus(mut self, units: impl Units) -> Self {
         self.num_cpus = Some(units.units());
         self
     }
 
-    /// The number of GPUs, which are numbered from 0. The default is that of the visible NVIDIA GPUs.
-    /// In an embedded runtime, GPUs are logical: [`gpu_ids`](crate::gpu_ids) returns
-    /// those of the current task.
+    /// The number of GPUs, which are numbered from 0. The default is the number of visible NVIDIA GPUs.
+    /// In an embedded runtime, GPUs are logical: [`gpu_ids`](crate::gpu_ids) returns the GPUs of the current task.
     pub fn num_gpus(mut self, units: impl Units) -> Self {
         self.num_gpus = Some(units.units());
         self
     }
 
-    /// The memory in bytes that tasks can request. The default is that of the machine.
+    /// The memory in bytes that tasks can request. The default is the machine's memory.
     pub fn memory(mut self, bytes: u64) -> Self {
         self.memory = Some(bytes);
         self
     }
 
-    /// Adds a custom resource. `CPU`, `GPU` and `memory` set the amounts of those.
+    /// Adds a custom resource. The names `CPU`, `GPU` and `memory` set the amounts of these built-in resources.
     pub fn resource(mut self, name: &str, units: impl Units) -> Self {
         let amount = units.units();
         match name {
@@ -211,7 +210,7 @@ impl RuntimeBuilder {
         self
     }
 
-    /// Records up to `tasks_max` tasks of the whole run for [`Runtime::graph`], which otherwise has only the living ones.
+    /// Records up to `tasks_max` tasks of the whole run for [`Runtime::graph`]. Without this setting, the graph has only the living tasks.
     pub fn record_graph(mut self, tasks_max: usize) -> Self {
         self.observation.record_graph = Some(tasks_max);
         self
@@ -219,15 +218,15 @@ impl RuntimeBuilder {
 
     /// Limits how many task events each process records. An event has the start, duration and error of a task, for [`Runtime::state`].
     ///
-    /// A process can record `events` at once, and a quarter of that number each second. Tasks beyond it are only counted.
-    /// An embedded runtime also keeps this many, with about 250 bytes each. The default is 10,000; `0` turns events off.
+    /// A process can record a burst of `events`, and a quarter of that number each second. Further tasks are only counted.
+    /// An embedded runtime also keeps up to `events` events, of about 250 bytes each. The default is 10,000; `0` turns events off.
     pub fn task_events(mut self, events: usize) -> Self {
         self.observation.task_events = Some(events);
         self
     }
 
     /// Writes the history of an embedded runtime to a new folder in `folder`, for [`State::open`](crate::state::State::open) and
-    /// `actinic list --history`. It takes at most 32 MiB. Of the histories of ended runtimes, the latest eight are kept.
+    /// `actinic list --history`. A history takes at most 32 MiB. The latest eight histories of ended runtimes are kept.
     pub fn history_folder(mut self, folder: impl Into<PathBuf>) -> Self {
         self.observation.history_folder = Some(folder.into());
         self
@@ -357,11 +356,11 @@ impl RuntimeBuilder {
     /// Connects to a cluster instead of running embedded. The address is `host:port` of any node of the cluster, or `auto` for the
     /// cluster on this machine. One node must run on this machine. The environment variable `ACTINIC_ADDRESS` has the same effect.
     ///
-    /// On a cluster, resources and the folder of the control store are settings of its nodes. With this method,
-    /// [`init`](Self::init) fails if they are set here, too. With the variable it prints a warning, so that the same program runs
+    /// On a cluster, resources and the folder of the control store are settings of the nodes. If this builder sets them, too,
+    /// [`init`](Self::init) fails. If the address comes from the variable, `init` only prints a warning, so that the same program runs
     /// embedded and on a cluster.
     ///
-    /// In `actinic-core` without the feature `cluster`, and in `actinic-service`, `init` fails with an address.
+    /// In `actinic-core` without the feature `cluster`, and in `actinic-service`, `init` fails if an address is set.
     pub fn address(mut self, address: impl Into<String>) -> Self {
         self.cluster.address = Some(address.into());
         self
@@ -380,8 +379,8 @@ impl RuntimeBuilder {
         self
     }
 
-    /// The weight of this job on a cluster; 1 by default. Jobs of one priority that wait for resources share each node in the ratio of their
-    /// weights. Zero is an invalid setting.
+    /// The weight of this job on a cluster; 1 by default. If jobs with the same priority wait for resources, they share each node in the
+    /// ratio of their weights. Zero is an invalid setting.
     pub fn weight(mut self, weight: u32) -> Self {
         self.cluster.weight = weight;
         self
@@ -393,8 +392,9 @@ impl RuntimeBuilder {
         self
     }
 
-    /// Limits what each process of this program keeps on a cluster to compute lost objects again: small arguments of the tasks, and large
-    /// ones that no task has computed. The default is 1 GiB. Above it, the oldest results cannot be computed again. `0` turns this off.
+    /// Limits the data that each process of this program keeps on a cluster to recompute lost objects: small task arguments, and large
+    /// arguments that no task has computed. The default is 1 GiB. Above the limit, the oldest results cannot be recomputed. `0` turns
+    /// this off.
     ///
     /// A long chain of tasks does not run again from its start. After half a second and at least eight tasks, the owner copies a result
     /// to its own node, as an *anchor*. Anchors take at most a sixteenth of `max_lineage_bytes`, so 64 MiB by default, and larger

@@ -45,12 +45,12 @@
 //! | a message through an [`ActorRef`](crate::ActorRef) | the type of the message: `Ping` |
 //! | a message through an `Addr` or a `Recipient` | the type of the actor: `Room` |
 //!
-//! Actinic must have started that actor, as with [`start`](crate::start) or [`supervise`](crate::supervise). While a message from an
-//! `ActorRef` waits for it, those from its `Addr` meet no fault.
+//! Actinic must have started the receiving actor, for example with [`start`](crate::start) or [`supervise`](crate::supervise). While a
+//! message from an `ActorRef` waits for that actor, messages from its `Addr` meet no fault.
 //!
 //! A name may start with modules (`shapes::square`), and may end in `*` (`Account.*`). `*` alone matches every call.
 //!
-//! Messages of the runtime itself cannot be dropped or delayed one by one: a session delivers all in order, or ends.
+//! Messages of the runtime itself cannot be dropped or delayed one by one: a session either delivers all messages in order, or ends.
 //!
 //! # Numbers
 //!
@@ -138,7 +138,7 @@ impl Rule {
     }
 }
 
-/// A plan of faults, for [`RuntimeBuilder::chaos`](crate::RuntimeBuilder::chaos). Each of its rules has a name of calls, and a fault.
+/// A plan of faults, for [`RuntimeBuilder::chaos`](crate::RuntimeBuilder::chaos). Each rule has a fault, and a name that selects calls.
 ///
 /// ```
 /// use actinic::{chaos::{Chaos, Fault}, prelude::*};
@@ -156,8 +156,8 @@ impl Rule {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// The [module](crate::chaos) describes the names and the numbers of calls. The start of the runtime fails if a rule has the number or the
-/// period 0, a probability outside of 0 to 1, or a fault that needs a cluster while there is none.
+/// The [module](crate::chaos) describes the names and the numbers of calls. The runtime fails to start if a rule has a number or period
+/// of 0, a probability outside of 0 to 1, or a fault that needs a cluster while the runtime is embedded.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[must_use = "a plan has no effect before RuntimeBuilder::chaos"]
 pub struct Chaos {
@@ -213,8 +213,8 @@ impl Chaos {
         inject::injected(self, &rt.engine)
     }
 
-    /// The names of the rules that have matched no call so far, such as misspelt ones. An embedded runtime also warns of them when it
-    /// is dropped or shut down.
+    /// The names of the rules that have matched no call so far, for example because of a typo. An embedded runtime also warns of these
+    /// rules when it is dropped or shut down.
     ///
     /// # Errors
     /// If the control store cannot be reached.

@@ -10,8 +10,8 @@
 //! | end a node without a loss of work | [`drain_node`] |
 //! | copy the state of a cluster, and prepare a new cluster with it | [`Backup`], [`restore`] |
 //!
-//! Any executable that links this crate can also run as a worker or a node. In that case the environment names the role, and on Linux the
-//! process takes it before `main`, which then never runs. For other systems, see [`play_role`].
+//! Any executable that links this crate can also run as a worker or a node. In that case the environment names the role. On Linux the
+//! process takes the role before `main`, and `main` never runs. For other systems, see [`play_role`].
 
 mod deprecated;
 mod drain;

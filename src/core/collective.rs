@@ -39,8 +39,8 @@
 //! each rank. Between hosts, each rank streams to the next one, with the cluster's encryption. A waiting rank polls for up to 2 ms, and then
 //! sleeps.
 //!
-//! Broadcasts and gathers take one step through the group's actor, with parts over 32 KiB in the object store. Reductions take that
-//! way, too, if the ranks cannot connect to each other: behind a firewall, or if one of them is a driver on another host.
+//! Broadcasts and gathers take one step through the group's actor; parts over 32 KiB go through the object store. Reductions take that
+//! route, too, if the ranks cannot connect to each other: behind a firewall, or if one rank is a driver on another host.
 //!
 //! A reduction divides the tensor into one [`segment`] for each rank; see [`Algorithm`]. The elements of segment `s` are combined in
 //! the order of the ranks `s + 1`, `s + 2`, …, `s`. So the result has the same bits on all ranks, with all algorithms, embedded and
@@ -48,9 +48,9 @@
 //!
 //! # Failures
 //!
-//! If a rank or its connection is lost, or if it drops its communicator, is late or calls another operation, the operation fails on all ranks that have not
-//! completed it. All later operations fail, too, and a tensor that was being reduced has unspecified values. To continue, create a
-//! new group. A group also ends with the process that created it.
+//! An operation fails if a rank or its connection is lost, or if a rank drops its communicator, is late or calls a different operation. It
+//! fails on all ranks that have not completed it. All later operations fail, too, and a tensor that was being reduced has unspecified
+//! values. To continue, create a new group. A group also ends with the process that created it.
 
 mod communicator;
 mod exchange;
@@ -74,7 +74,7 @@ use crate::{options::SchedulingStrategy, Runtime};
 /// How a reduction moves data. Both algorithms move `2 (n - 1) / n` of the tensor to each of `n` ranks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Algorithm {
-    /// Each rank reads its segment from all others, then their results: two steps. The default if all ranks share memory.
+    /// Two steps: each rank reads its segment from all other ranks, and then reads their results. The default if all ranks share memory.
     Direct,
     /// Each rank reads only from the rank before it: `2 (n - 1)` steps (Patarasuk and Yuan, *Bandwidth optimal all-reduce
     /// algorithms for clusters of workstations*, 2009). The default between hosts.
@@ -96,7 +96,7 @@ impl Group {
     /// Creates a group with the ranks `0..size`, on the runtime of this thread.
     #[must_use]
     pub fn new(size: usize) -> Self {
-        // The group ends with this process anyway, so the loss of no other node needs to end it.
+        // The group ends with this process anyway. Its actor runs on this node, so that the loss of another node cannot end the group.
         let strategy = match Runtime::current() {
             Ok(runtime) => SchedulingStrategy::NodeAffinity { node: runtime.node_id(), soft: true },
             Err(_) => SchedulingStrategy::default(),
@@ -106,8 +106,8 @@ impl Group {
         Self { exchange, size, timeout: Duration::from_secs(300), algorithm: None }
     }
 
-    /// How long a rank waits for the others in one step. The default is five minutes. A rank that is lost after it has joined is detected
-    /// without it.
+    /// How long a rank waits for the others in one step. The default is five minutes. The loss of a rank that has joined is detected
+    /// without this timeout.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
@@ -151,7 +151,7 @@ pub fn segment(len: usize, size: usize, rank: usize) -> Range<usize> {
     start(rank)..start(rank + 1)
 }
 
-/// The piece with this number of a segment. It is empty beyond the end.
+/// The range of piece `number` of `segment`, for pieces of `len` elements. A piece beyond the end of the segment is empty.
 fn piece_of(segment: Range<usize>, number: usize, len: usize) -> Range<usize> {
     let start = |number: usize| (segment.start + number * len).min(segment.end);
     start(number)..start(number + 1)

@@ -37,7 +37,7 @@ pub enum ObjectWrite {
 /// A read of objects.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ObjectRead {
-    /// Objects by id: [`Reply::Objects`]. A shard accepts only its own ids; the client splits a read of several shards.
+    /// Objects by id: [`Reply::Objects`]. A shard accepts only its own ids; the client splits a read that spans several shards.
     Get(Vec<ObjectId>),
     /// This shard's objects: [`Reply::ObjectPage`].
     List(PageRequest),

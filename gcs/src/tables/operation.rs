@@ -46,7 +46,7 @@ pub enum Route {
     Every,
 }
 
-/// Converts the operation of one table.
+/// Implements `From` for the operations of each table.
 macro_rules! from_operations {
     ($($sum:ident :: $variant:ident ( $operation:ty )),+ $(,)?) => {
         $(impl From<$operation> for $sum {
@@ -69,8 +69,8 @@ from_operations! {
 crate::record::records! { Write = "write", Read = "read" }
 
 impl Write {
-    /// The key hash that determines the write's shard. For a batch that may span shards ([`TaskWrite`]), it is that of the first
-    /// item: call [`Write::split`] before.
+    /// The key hash that determines the write's shard. For a batch that may span shards ([`TaskWrite`]), it is the hash of the
+    /// first item, so call [`Write::split`] first.
     #[must_use]
     pub fn key_hash(&self) -> u64 {
         match self {
@@ -100,7 +100,7 @@ impl Write {
 }
 
 impl Read {
-    /// The shards that answer the read. For several ids, it is the shard of the first one: call [`Read::split`] before.
+    /// The shards that answer the read. A read of several ids goes to the shard of the first id, so call [`Read::split`] first.
     #[must_use]
     pub fn route(&self) -> Route {
         match self {

@@ -1,7 +1,8 @@
 //! Splits a read of several ids by shard.
 //!
-//! Invariants: each id is in exactly one part; a read that exceeds a limit is not split, so that it is refused for any number of
-//! shards.
+//! Invariants:
+//! - Each id is in exactly one part.
+//! - A read that exceeds a limit is not split, so that it is refused regardless of the number of shards.
 
 use super::{keys, limits, ObjectRead, Read, TaskRead};
 use crate::{shard::shard_of, sorted::SortedMap, TaskId};

@@ -19,7 +19,7 @@ pub enum TaskWrite {
 /// A read of the lineage.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum TaskRead {
-    /// Specifications by id: [`Reply::Tasks`]. A shard accepts only its own ids; the client splits a read of several shards.
+    /// Specifications by id: [`Reply::Tasks`]. A shard accepts only its own ids; the client splits a read that spans several shards.
     Get(Vec<TaskId>),
 }
 

@@ -24,7 +24,7 @@ pub struct Txn<'a> {
     changed: Vec<(Table, Bytes)>,
     /// The old values of the pending changes that the current write replaced.
     undo: Vec<Undo>,
-    /// The number of changed watched rows before the current write.
+    /// The length of `changed` when the current write began.
     changed_before: usize,
 }
 
@@ -36,7 +36,7 @@ impl<'a> Txn<'a> {
         Self { store, pending: SortedMap::new(), changed: Vec::new(), undo: Vec::new(), changed_before: 0 }
     }
 
-    /// Starts the next write. Earlier ones remain, even if this one is refused.
+    /// Starts the next write. The changes of earlier writes remain, even if this write is refused.
     pub(crate) fn begin_write(&mut self) {
         self.undo.clear();
         self.changed_before = self.changed.len();
@@ -132,7 +132,7 @@ impl<'a> Txn<'a> {
         limit: usize,
     ) -> Result<Rows, StoreError> {
         const CHUNK_MAX: usize = 64;
-        // Few at first, since each value may fill a quarter of the page.
+        // The first chunk is short, since each value may fill a quarter of the page.
         let mut chunk_len = 4;
         let mut rows: Vec<Row> = Vec::new();
         let mut bytes = 0;
@@ -152,7 +152,7 @@ impl<'a> Txn<'a> {
             if is_last_chunk {
                 return Ok((rows, None));
             }
-            // As many rows of the average size as still fit.
+            // The next chunk has as many rows of the average size as still fit into the page.
             let bytes_left = limits::PAGE_BYTES_MAX.saturating_sub(bytes);
             let fitting = bytes_left * rows.len() / bytes.max(1);
             chunk_len = fitting.clamp(1, CHUNK_MAX);

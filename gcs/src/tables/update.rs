@@ -1,4 +1,4 @@
-//! Watched tables: those with subscriptions.
+//! Watched tables: the tables that clients can subscribe to.
 //!
 //! Lineage, call logs, checkpoints and leases are not watched, because they change too often.
 

@@ -1,7 +1,8 @@
-//! `actinic autoscale`: the shell of the [`AutoscalerCore`]. It polls the cluster, and passes the effects to it or to the provider.
+//! `actinic autoscale`: the shell of the [`AutoscalerCore`]. It polls the cluster, and passes the core's effects to the cluster or
+//! to the provider.
 //!
-//! Requests to the cluster follow each other, so a drain and its cancellation keep their order. Each start and stop is a future of its
-//! own, and delays nothing else.
+//! Requests to the cluster are sent one at a time, so a drain and its cancellation keep their order. Each start or stop of an
+//! instance runs as a separate future, and delays nothing else.
 
 use std::{
     collections::BTreeMap,
@@ -58,7 +59,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + 
     tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
 }
 
-/// Logs a fault that lasts, its changes, and its end.
+/// Logs a lasting fault, each change of the fault, and its end.
 #[derive(Default)]
 struct FaultLog {
     since: Option<Instant>,
@@ -66,7 +67,7 @@ struct FaultLog {
 }
 
 impl FaultLog {
-    /// A node that joins or leaves is silent for a shorter time.
+    /// How long a fault lasts before it is logged. A node that joins or leaves is silent for less than this time.
     const LASTING: Duration = Duration::from_secs(1);
 
     fn update(&mut self, fault: Option<String>, recovery: &str) {
@@ -100,13 +101,13 @@ struct Autoscaler {
     access: Rc<ClusterAccess>,
     provider: Rc<Provider>,
     starts: BTreeMap<String, StartInProgress>,
-    /// Requests that precede the next poll.
+    /// The requests to begin (`true`) or cancel a drain. They are sent before the next poll.
     drains: Vec<(NodeId, bool)>,
     cluster_fault: FaultLog,
     provider_fault: FaultLog,
 }
 
-/// An instance has ended, and why.
+/// Reports the end of an instance, with the reason.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct InstanceEnded(Instance, String);
@@ -151,7 +152,7 @@ impl Autoscaler {
         let provider = self.provider.clone();
         let access = self.access.clone();
         let stop = async move {
-            // Otherwise the start could create what the stop has just removed.
+            // Wait for the start to end first. Otherwise it could create what the stop has just removed.
             if let Some((abandon, start)) = start {
                 drop(abandon);
                 let _ = start.await;
@@ -262,7 +263,7 @@ pub(crate) fn run(Autoscale { config, which }: Autoscale) -> Outcome {
             _ = interrupt.recv() => {}
         }
         tracing::info!("the autoscaler ends; its nodes go on");
-        // The end of the runtime would abandon the starts, and wait for the requests under way.
+        // Exit at once: a shutdown of the runtime would abandon the running starts, and wait for the requests in progress.
         std::process::exit(0)
     })
 }

@@ -54,7 +54,7 @@ pub(crate) fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) 
     let deadline = Instant::now().checked_add(timeout);
     let drained = match &via {
         Some(via) => match drain_node(via, node, timeout, &mut show) {
-            // The node of this machine has ended first, for example by a drain of its own.
+            // The local node that relayed the drain has ended first, for example because it was drained itself.
             Err(error) if via.card.node != node.to_string() && has_ended(via) => {
                 let others = nodes.iter().filter(|spec| spec.id != node && spec.address != via.card.address);
                 let others: Vec<&str> = others.map(|spec| spec.address.as_str()).collect();
@@ -89,7 +89,7 @@ fn has_ended(node: &Found) -> bool {
     }
 }
 
-/// Follows a drain over the network. There it counts as complete if its node has left in order.
+/// Follows a drain over the network. The drain counts as complete if the node has left the cluster in an orderly way.
 fn follow(
     state: &State,
     node: NodeId,

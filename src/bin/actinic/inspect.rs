@@ -134,7 +134,7 @@ pub(crate) struct List {
     view: View,
 }
 
-/// A node keeps the events and the counts of its own tasks, so the live cluster lacks those of a lost node.
+/// Warns if a node was lost. Each node keeps the events and counts of its own tasks, so a lost node's tasks are missing.
 fn remark_on_lost_nodes(state: &State) {
     if state.mode() == "cluster" && state.lost_nodes().is_ok_and(|lost| !lost.is_empty()) {
         eprintln!("actinic: the ended tasks of lost nodes are missing; `--history` on their machines has them");
@@ -256,7 +256,7 @@ fn actors_by_class(actors: &[ActorRow]) -> Vec<Value> {
 
 const ACTOR_SUMMARY: &str = "class state actors waiting restarts";
 
-/// The objects that have each value of a column, the largest sum first.
+/// Groups the objects by the value of `column`. The group with the largest total size comes first.
 fn objects_by(column: &str, objects: &[ObjectRow]) -> Vec<Value> {
     let mut groups = BTreeMap::<String, BTreeMap<_, u64>>::new();
     for object in objects {
@@ -400,7 +400,7 @@ pub(crate) fn logs(logs: &Logs) -> Outcome {
     for warning in &page.warnings {
         eprintln!("actinic: incomplete: {}", plain(warning));
     }
-    // Lines before the tail are never printed, also those of nodes without a line in it.
+    // Lines older than the tail are never printed, even if their node has no line in the tail.
     let since = page.rows.last().map_or(0, |line| line.written_at_us);
     let query = query.filter(format!("written_at_us>={since}")).sort("written_at_us").limit(LIMIT_MAX);
     let mut known = BTreeMap::new();

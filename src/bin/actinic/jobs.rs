@@ -25,7 +25,7 @@ use crate::{
 const POLL: Duration = Duration::from_millis(100);
 /// How long a command that follows a submission waits for a cluster that does not answer.
 const OUTAGE_MAX: Duration = Duration::from_secs(300);
-/// The time for the end of a stopped submission, or for the declaration that its node is dead.
+/// How long `actinic job stop` waits until the submission has ended, or until its node is declared dead.
 const STOP_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Subcommand)]
@@ -147,7 +147,7 @@ fn submit(submit: Submit) -> Outcome {
 
 fn wait(state: &State, id: &str) -> Outcome {
     let row = match print_log(state, id, true) {
-        // The reader of the output has left, but the exit status is still that of the program.
+        // The output was closed, but the command still exits with the status of the program.
         Err(error) if is_broken_pipe(&*error) => await_end(state, id)?,
         printed => printed?,
     };
@@ -186,7 +186,7 @@ fn patiently<T>(request: impl Fn() -> Result<T, StateError>) -> Result<T, StateE
     }
 }
 
-/// Returns the last row that it has read.
+/// Prints the output of a submission, and returns the submission's row as it was last read.
 fn print_log(state: &State, id: &str, follow: bool) -> Fallible<SubmissionRow> {
     let mut offset = 0;
     let mut polls_while_queued = 0;
@@ -234,7 +234,7 @@ fn stop(state: &State, id: &str) -> Outcome {
     Err(format!("submission {id} has not ended yet; its node does not answer").into())
 }
 
-/// The selected cluster. If none runs here and none is named, the latest history, provided that it has this submission.
+/// The selected cluster. If no cluster runs here and none is named, returns the latest history if it contains submission `id`.
 fn state_with(which: &Which, id: &str) -> Fallible<State> {
     if which.address().is_some() || which.cluster.is_some() {
         return which.state();

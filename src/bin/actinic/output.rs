@@ -1,6 +1,6 @@
 //! Prints rows as a table, as JSON or as YAML.
 //!
-//! Texts of the cluster are escaped in tables, so they cannot control the terminal or add lines.
+//! In tables, texts that come from the cluster are escaped, so they cannot control the terminal or add lines.
 
 use std::io::{IsTerminal, Write as _};
 
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::status::plain;
 
-/// The length of a text in a table on a terminal.
+/// The maximum length of a table cell on a terminal.
 const CELL_CHARS_MAX: usize = 70;
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -51,10 +51,10 @@ pub(crate) fn duration(micros: f64) -> String {
     scaled(micros, &[(1.0, "µs"), (1e3, "ms"), (1e6, "s"), (6e7, "min"), (36e8, "h"), (864e8, "d")])
 }
 
-/// The length of an entity's key in a table.
+/// The maximum length of an entity's key in a table.
 const KEY_CHARS_MAX: usize = 48;
 
-/// A value for people. In a table (`is_brief`), ids and paths are shortened.
+/// Formats a value for a human reader. In a table (`is_brief`), ids and paths are shortened.
 fn cell(column: &str, value: &Value, is_brief: bool) -> String {
     match value {
         Value::Null => "-".to_owned(),
@@ -82,7 +82,7 @@ fn entry(key: &str, value: &Value, is_brief: bool) -> Option<String> {
     Some(format!("{amount} {}", plain(key)))
 }
 
-/// A number in the unit that the name of its column ends with.
+/// Formats a number. The suffix of the column's name gives the unit.
 fn quantity(column: &str, number: &serde_json::Number) -> String {
     let value = number.as_f64().unwrap_or_default();
     if column.ends_with("_at_us") {
@@ -154,7 +154,7 @@ pub(crate) fn record(kind: &RowKind, row: &Value) {
     }
 }
 
-/// Says on standard error what a page lacks.
+/// Prints to standard error what is missing from a page.
 pub(crate) fn remarks<R>(page: &RowPage<R>) {
     for warning in &page.warnings {
         eprintln!("actinic: incomplete: {}", plain(warning));

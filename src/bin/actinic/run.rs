@@ -1,4 +1,4 @@
-//! `actinic run`: a cluster that ends with its program, on this machine or on those of a Slurm step.
+//! `actinic run`: a cluster that ends with its program. It runs on this machine, or on the machines of a Slurm step.
 
 #[path = "run/allocation.rs"]
 mod allocation;

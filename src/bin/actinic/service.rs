@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 
 use crate::{output, Outcome};
 
-/// The longest wait for the moves after a selection.
+/// How long `select` waits for the entities to move.
 const MOVES_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Args)]

@@ -283,7 +283,7 @@ pub(crate) fn begin(start: Start) -> Outcome {
     }
     // If a node of the cluster runs on this machine, it provides the token.
     let here = start.join.as_deref().and_then(|head| node_of(head).ok());
-    // An empty variable counts as none.
+    // An empty `ACTINIC_TOKEN` counts as unset.
     let given_token = start.token.filter(|token| !token.is_empty());
     let token = given_token.or(here.map(|found| found.card.token));
     let files = start.tls.certificates.files()?;
@@ -346,13 +346,13 @@ pub(crate) fn begin(start: Start) -> Outcome {
     Ok(())
 }
 
-/// The node of `card` among those of this machine.
+/// Finds the node of `card` among the nodes of this machine.
 fn find_node(card: &NodeCard) -> Option<Found> {
     let nodes = find().ok()?;
     nodes.into_iter().find(|found| found.card.node == card.node)
 }
 
-/// Warns if the cluster has another number of shards than the command asks for.
+/// Warns if the cluster's number of shards differs from the number that the command asks for.
 fn check_shards(card: &NodeCard, wanted: u32) {
     let Some(own) = find_node(card) else { return };
     let Ok(status) = State::of_node(&own).status() else { return };

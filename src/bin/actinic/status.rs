@@ -107,7 +107,7 @@ pub(crate) fn is_durable(status: &ClusterStatus) -> bool {
     true
 }
 
-/// Why the next node must not be stopped on account of the answering one, which is listed first.
+/// Why the answering node, which is listed first, is not ready. Until it is ready, a rolling restart must not stop the next node.
 pub(crate) fn unreadiness(status: &ClusterStatus) -> Option<&'static str> {
     if status.gcs.shards.is_empty() || !status.gcs.has_majority() {
         return Some("the control store has no majority");

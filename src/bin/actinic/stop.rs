@@ -19,7 +19,7 @@ use actinic_gcs::NodeId;
 
 use crate::{addresses, status::is_durable, Outcome, Which};
 
-/// A cluster that does not answer is stopped without the list of its losses.
+/// How long to wait for the list of losses. A cluster that does not answer in time is stopped without that list.
 const SURVEY_MAX: Duration = Duration::from_secs(2);
 
 /// Stops one node, on any machine.
@@ -45,7 +45,7 @@ fn say_losses(state: &State, is_chosen: impl Fn(NodeId) -> bool) {
     }
 }
 
-/// What the nodes of a cluster have.
+/// The nodes of a cluster, and the jobs and actors that run on them.
 struct Holdings {
     status: ClusterStatus,
     nodes: Vec<NodeRow>,
@@ -97,7 +97,7 @@ impl Holdings {
     }
 }
 
-/// With a time for `drain`, each node is drained first.
+/// Stops the selected nodes. If `drain` gives a timeout, each node is drained first.
 pub(crate) fn stop(which: &Which, all: bool, drain: Option<Duration>) -> Outcome {
     let clusters = if all {
         let nodes = find()?;
@@ -164,7 +164,7 @@ pub(crate) fn stop(which: &Which, all: bool, drain: Option<Duration>) -> Outcome
     Err(format!("these node processes have not ended in {seconds} s: {}; `kill -9` ends them", left.join(" ")).into())
 }
 
-/// Says why there is no node to stop. That is an error if a cluster is named by its id, or a node is still starting.
+/// Prints why there is no node to stop. Returns an error if the cluster was selected by its id, or if a node is still starting.
 fn report_no_nodes(which: &Which) -> Outcome {
     if which.cluster.is_some() {
         return Err(which.none().into());
@@ -183,7 +183,7 @@ fn report_no_nodes(which: &Which) -> Outcome {
     Ok(())
 }
 
-/// The process ids of those of `nodes` that still run.
+/// The process ids of the `nodes` that still run.
 fn remaining_pids(nodes: &[Found]) -> std::io::Result<Vec<String>> {
     let mut pids = Vec::new();
     for found in find()? {
@@ -194,7 +194,7 @@ fn remaining_pids(nodes: &[Found]) -> std::io::Result<Vec<String>> {
     Ok(pids)
 }
 
-/// Stops the nodes of other machines. `here` are those of this one.
+/// Stops the nodes on other machines. `here` are the nodes of this machine.
 fn stop_elsewhere(here: &[Found]) -> Outcome {
     let state = State::of_node(&here[0]);
     let query = StateQuery::new().filter("state!=dead").sort("is_head").limit(LIMIT_MAX);

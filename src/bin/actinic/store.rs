@@ -154,7 +154,7 @@ fn erase(store: &Store, class: &str, key: &str) -> Outcome {
 
 fn print_runs(store: &Store, workflow: Option<&str>, status: Option<&str>) -> Outcome {
     let runs = store.runs().filter(|run| {
-        // An error passes, so that it is reported.
+        // An error passes the filter, so that it is reported.
         let Ok(run) = run else { return true };
         let is_of_workflow = workflow.is_none_or(|name| name == run.workflow);
         let has_status = status.is_none_or(|status| status.eq_ignore_ascii_case(run.status));

@@ -1,4 +1,4 @@
-//! Selects the cluster of a command: one with a node on this machine, or one at an address.
+//! Selects the cluster that a command acts on: a cluster with a node on this machine, or the cluster at an address.
 
 use actinic::{
     cluster::Found,
@@ -31,7 +31,7 @@ impl Which {
         self.address.as_deref().filter(|address| !address.is_empty() && !is_auto(address))
     }
 
-    /// The nodes of this machine, grouped by cluster. Only those of the selected cluster, if there is a selection.
+    /// The nodes of this machine, grouped by cluster. If a cluster is selected, only its nodes are returned.
     pub(crate) fn clusters(&self) -> std::io::Result<Vec<Vec<Found>>> {
         let mut nodes = find()?;
         if let Some(id) = &self.cluster {
@@ -62,7 +62,7 @@ impl Which {
         self.token.as_deref().filter(|token| !token.is_empty())
     }
 
-    /// The join token: that of a node of this machine, or else the given one.
+    /// The join token. It comes from a node of this machine, or else from `--token`.
     pub(crate) fn token(&self) -> Fallible<Option<String>> {
         let remote_address = self.remote_address()?;
         if remote_address.is_some() {
@@ -129,7 +129,7 @@ pub(crate) fn addresses(clusters: &[Vec<Found>]) -> String {
     addresses.join(", ")
 }
 
-/// A node of the selected cluster on this machine. If other clusters run here, this says which one is meant.
+/// A node of the selected cluster on this machine. If other clusters run here, too, this prints which cluster was selected.
 pub(crate) fn any_node(which: &Which) -> Fallible<Found> {
     let clusters = which.clusters()?;
     match clusters.as_slice() {

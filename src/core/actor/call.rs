@@ -1,10 +1,10 @@
-//! A call to an actor or an entity, from its start to its end. It has one form, and its [`Route`] says where it goes.
+//! A call to an actor or an entity, from its start to its end. All calls have the same form; the [`Route`] of a call says where it goes.
 //!
 //! | route | the actor | the call ends |
 //! |---|---|---|
 //! | `Mailbox` | is in this process | when its method returns, or by its `Reply` |
 //! | `Process` | is in another process | with the answer of that process |
-//! | `Attempt` | is an entity of this process | when its changes are stored. A stored message runs this way, too |
+//! | `Attempt` | is an entity of this process | when its changes are stored. A stored message takes this route, too |
 //! | `Host` | is an entity of any host | with the answer of that host |
 //! | `Parked` | is an entity that moves to this host | with the request that waits in its place |
 
@@ -50,7 +50,7 @@ use crate::{
     },
 };
 
-/// What a call has besides the parts of any task.
+/// The fields that a call has in addition to the fields of every task.
 pub(crate) struct Envelope {
     pub(crate) method: &'static MethodEntry,
     /// Calls of one caller keep their order.
@@ -66,7 +66,7 @@ pub(crate) enum Route {
         holds_actor: AtomicBool,
     },
     Process {
-        /// A completed call no longer needs its actor. A pending call is kept by the actor.
+        /// Weak, since a completed call does not need its actor, and the actor itself holds each pending call.
         actor: Weak<RemoteActor>,
         max_retries: u32,
     },
@@ -160,7 +160,7 @@ impl Envelope {
 
     fn on_error(&self, error: &TaskError) {
         match &self.route {
-            // A stop that was sent to a lost worker must reach the next one, whatever `max_task_retries` is.
+            // A stop that was sent to a lost worker must reach the actor's next worker, regardless of `max_task_retries`.
             Route::Process { actor, .. }
                 if self.method.is_stop && matches!(error.kind(), TaskErrorKind::ActorUnavailable { .. }) =>
             {
@@ -175,10 +175,10 @@ impl Envelope {
         }
     }
 
-    /// The call begins or ceases to wait for its reply. It may cease several times.
+    /// The call begins (`waits`) or stops waiting for its reply. This may be called several times with `false`.
     fn on_deferred(&self, waits: bool) {
         let Route::Mailbox { actor, holds_actor } = &self.route else { return };
-        // On a cluster, the owner of the actor counts an unanswered call as a handle.
+        // A waiting call holds the actor, just as the actor's owner on a cluster counts an unanswered call as a handle.
         let must_hold = waits && actor.options().lifetime == Lifetime::Job;
         let holds = if must_hold { actor.hold(true) } else { false };
         let held_before = holds_actor.swap(holds, Ordering::AcqRel);
@@ -199,7 +199,7 @@ impl dyn AnyCall {
         (self.envelope().method.signature.downcast)(this.clone())
     }
 
-    /// The parameters. After a crash, the actor may return the call to its mailbox, so the arguments are kept for that.
+    /// The parameters. The arguments are kept if the actor may return the call to its mailbox after a crash.
     #[inline(never)]
     fn params(&self, envelope: &Envelope) -> Option<Result<Params<'_>, TaskError>> {
         let may_run_again = self.head().attempts() < envelope.max_task_retries();
@@ -294,7 +294,7 @@ impl dyn AnyCall {
             let future = envelope.method.start(state, params);
             Ok(self.cell().observed_later(future))
         });
-        // The call keeps its future until it ends, so it may end only once it has one.
+        // The call keeps its future until it ends. So even a call that cannot start ends only inside the future, once the call holds it.
         Box::pin(async move {
             let saving_actor =
                 self.envelope().actor().filter(|actor| actor.has_checkpoints() && self.stream().is_none());
@@ -315,7 +315,7 @@ impl dyn AnyCall {
         })
     }
 
-    /// Only a crash or a loss makes a call run again. Its actor or its sender decides that.
+    /// Ends the call without a retry. A call runs again only after a crash or a loss, if its actor or its sender decides so.
     #[inline]
     pub(crate) fn end(&self, engine: &Engine, result: Result<(), TaskError>) {
         match result {
@@ -333,7 +333,7 @@ impl dyn AnyCall {
         self.end(engine, filled);
     }
 
-    /// The method has returned, and its reply ends the call. From now on a cancel ends it at once.
+    /// The method has returned, and the call waits for its reply. From here on, a cancel ends the call at once.
     #[cold]
     pub(crate) fn defer(self: Arc<Self>, engine: &Arc<Engine>, deferred: Deferred<AnyValue>) {
         self.envelope().on_deferred(true);
@@ -355,14 +355,14 @@ impl dyn AnyCall {
         }
     }
 
-    /// A kept `Reply` and a stream must learn that their caller has left.
+    /// A call with a `Reply` or a stream can always be interrupted, since it must learn that its caller has left.
     fn is_uninterruptible(&self, has_left: bool) -> bool {
         let envelope = self.envelope();
         let is_change = envelope.method.info.exclusive && !envelope.method.has_reply && self.stream().is_none();
         is_change && (has_left || envelope.is_durable())
     }
 
-    /// The call is marked as withdrawn. A start checks that mark, so the call cannot be ended after its start.
+    /// Runs after the call was marked as withdrawn. A start checks that mark, so this never ends a call that has started.
     fn withdraw(&self) {
         let head = self.head();
         let envelope = self.envelope();
@@ -465,7 +465,8 @@ impl dyn AnyCall {
     fn to_wire(&self, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
         let Envelope { method, caller, route, .. } = self.envelope();
         let caller = match route {
-            // The call stays in this process, but it may be logged. The effect of a stream depends on its reader, so it needs a checkpoint.
+            // The call stays in this process, but may be encoded for the call log. A streaming call is not logged: its effect depends on
+            // its reader, so it needs a checkpoint.
             Route::Mailbox { .. } if self.stream().is_none() => None,
             Route::Process { .. } if *caller == self.head().parent => None,
             Route::Process { .. } => Some(*caller),
@@ -487,7 +488,7 @@ impl dyn AnyCall {
             refusal = Some(self.head().cancelled_error());
         }
         if let Some(reason) = refusal {
-            // The host cannot tell a caller that leaves from one that shuts down.
+            // The actual reason replaces `NoRuntime`, since the host cannot distinguish a caller that leaves from a caller that shuts down.
             for outcome in &mut outcomes {
                 if let Err(error) = outcome
                     && matches!(error.kind(), TaskErrorKind::NoRuntime { .. })
@@ -516,7 +517,7 @@ struct Unanswered(Arc<dyn AnyCall>, Arc<Engine>);
 impl DeferredCall for Unanswered {
     fn answer(self: Arc<Self>, given: Option<Given<AnyValue>>) {
         let Self(call, engine) = &*self;
-        // First, so that a caller with the answer can drop the last handle and reuse the actor's name.
+        // Release the actor before answering, so that a caller with the answer can drop the last handle and reuse the actor's name.
         call.envelope().on_deferred(false);
         if call.head().state() == TaskState::Done {
             return;

@@ -19,7 +19,7 @@ use parking_lot::RwLock;
 use super::{method::empty_args, remote::ClassMethods, ActorClass};
 use crate::task::task_cell::{args::AnyArgs, typed, AnyValue, Given};
 
-/// The fields are the constants and functions of the class.
+/// The constants and functions of an actor class, as fields.
 pub(crate) struct ClassEntry {
     pub(crate) name: &'static str,
     pub(crate) state_type: fn() -> (TypeId, &'static str),
@@ -97,7 +97,7 @@ pub(super) fn erased<A: Send + Sync + 'static>(functions: Option<CheckpointFns<A
     Some(Box::new(functions))
 }
 
-/// The bounds of a state, with advice in the first error.
+/// The bounds of an actor's state. This trait adds advice to the compiler's first error.
 #[diagnostic::on_unimplemented(
     message = "the state `{Self}` of an actor must be `Send` and `Sync`",
     note = "put a field such as a connection or a `RefCell` into a `Mutex`; for an `Rc`, use `Arc`, or a plain actor with `actinic::supervise`"

@@ -200,7 +200,7 @@ fn warn_of_idle_options(class: &str, options: &ActorOptions) {
     }
 }
 
-/// Connects a new actor to the hook of its parent, and to the drain.
+/// Connects a new actor to its parent's hook `on_child_death`, and registers it to be stopped in a drain.
 fn on_created(engine: &Arc<Engine>, id: ActorId, handle: &AnyHandle, stops_in_order: bool, is_supervised: bool) {
     let kind = context::current_task().map(|task| task.head().kind());
     if let Some(TaskKind::Method(parent) | TaskKind::Creation(parent)) = kind
@@ -315,7 +315,7 @@ fn holder_of(
     Ok(None)
 }
 
-/// Checks that the options declare the concurrency group of each method. If they declare none, all methods use the default one.
+/// Checks that the options declare the concurrency group of each method. If no group is declared, all methods use the default group.
 fn check_groups(class: &'static ClassEntry, options: &ActorOptions) -> Result<()> {
     let declared: Vec<&str> = options.concurrency_groups.iter().map(|(name, _)| name.as_str()).collect();
     let used = &(class.methods)().groups;
@@ -340,13 +340,13 @@ fn demand_options(options: &ActorOptions) -> Option<Arc<actinic_actors::options:
     }))
 }
 
-/// Whether the constructor runs only once: the first crash ends the actor. In a supervision tree it may restart together with
-/// others.
+/// Whether the constructor runs only once, because the first crash ends the actor. A supervised actor never qualifies, since it may
+/// restart together with its siblings.
 pub(super) fn is_built_once(options: &ActorOptions) -> bool {
     options.restarts.max == Some(0) && options.supervisor.is_none()
 }
 
-/// Runs the constructor with its arguments. They are kept for restarts, unless it runs only `once`.
+/// A factory that runs the constructor with its arguments. The arguments are kept for restarts, unless `once` is set.
 pub(super) fn factory(class: &'static ClassEntry, args: Box<dyn AnyArgs>, once: bool) -> Factory {
     Box::new(move || {
         let Some(resolved) = args.resolve(!once) else {
@@ -360,8 +360,8 @@ pub(super) fn factory(class: &'static ClassEntry, args: Box<dyn AnyArgs>, once: 
 
 /// The longest wait for a name that another process may be about to free.
 pub(super) const NAME_PATIENCE: Duration = Duration::from_secs(1);
-/// The longest wait until the control store has the death of an actor that has ended in this process. Longer than the time after
-/// which a lost record is sent again.
+/// The longest wait for the control store to record the death of an actor that has ended in this process. This is longer than the
+/// delay before a lost record is sent again.
 const DEATH_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The specification for the control store.
@@ -390,7 +390,7 @@ pub(super) fn spec_of(
             Lifetime::Detached => spec::Lifetime::Detached,
         },
         max_restarts: match options.restarts.max {
-            // A restart with its group does not count towards the actor's own limit.
+            // A supervised actor is unlimited here, since a restart with its group does not count towards the actor's own limit.
             Some(times) if options.restarts.window.is_none() && options.supervisor.is_none() => Limit::AtMost(times),
             _ => Limit::Unlimited,
         },
@@ -442,7 +442,7 @@ fn register(
                 until = Instant::now() + DEATH_PATIENCE;
                 !has_ended
             }
-            // It has just ended, or another thread is creating it.
+            // The holder has just ended, or another thread is creating it.
             None => {
                 let _ = engine.actors.wait_until(holder, true, Duration::from_millis(1));
                 Instant::now() >= until

@@ -1,4 +1,4 @@
-//! What a method of an entity compiles in addition to that of an actor: the forms of its parameters in requests and in a storage.
+//! The code that is compiled only for methods of entities: the encodings of their parameters in requests and in a storage.
 
 use std::{any::TypeId, marker::PhantomData};
 
@@ -25,7 +25,7 @@ pub(crate) struct EntityMethod {
     /// See [`Method::SOURCE`].
     pub(crate) source: (&'static str, u64),
     pub(crate) policy: fn() -> CallPolicy,
-    /// Whether its only possible answer is `()`.
+    /// Whether the method's only possible answer is `()`.
     pub(crate) returns_nothing: fn() -> bool,
     pub(crate) encode_result: fn(&AnyValue) -> Answer,
     params: &'static dyn ParamsCodec,

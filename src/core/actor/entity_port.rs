@@ -1,4 +1,4 @@
-//! What a handle needs of the entity for which it stands. The module `entity` implements it.
+//! The interface between a handle and the entity that it refers to. The module `entity` implements this interface.
 
 use std::{
     any::{Any, TypeId},
@@ -44,11 +44,11 @@ pub(crate) trait AnyEntity: Any + fmt::Display + Send + Sync {
 
 pub(crate) type SharedEntity = Arc<dyn AnyEntity>;
 
-/// The ways to an entity that begin without a handle.
+/// The functions that find an entity without a handle.
 pub(crate) struct EntityLookup {
-    /// The entity of which an actor is an activation.
+    /// The entity that this actor is an activation of.
     pub(crate) of_cell: fn(&dyn AnyActor) -> Option<SharedEntity>,
-    /// The entity of this class for which this thread replays events without an activation.
+    /// The entity of this class, if this thread replays its events without an activation.
     pub(crate) offline: fn(TypeId) -> Option<SharedEntity>,
     /// The entity of a decoded handle, by the type and the name of its class, and by its key.
     pub(crate) decoded: fn(TypeId, &'static str, &[u8]) -> Result<SharedEntity, TaskError>,
@@ -84,7 +84,7 @@ thread_local! {
     pub(crate) static HAS_ENCODED_TIMERS: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `encode`. Also returns whether it has encoded a handle with timers, which the decoded handle lacks.
+/// Runs `encode`. Also returns whether a handle with timers was encoded; the decoded handle lacks those timers.
 pub(crate) fn noting_timers<R>(encode: impl FnOnce() -> R) -> (R, bool) {
     HAS_ENCODED_TIMERS.set(false);
     let encoded = encode();

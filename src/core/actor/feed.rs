@@ -75,7 +75,8 @@ impl<A: ActorClass> ActorHandle<A> {
         }
     }
 
-    /// Waits until the actor is killed or has failed for good. After a stop, the stream may still end without a further item.
+    /// Waits until the actor is killed or has failed for good. A stop is not a failure, since the stream may still end without another
+    /// item.
     async fn failure(&self) -> TaskError {
         if A::IS_ENTITY {
             return pending().await;

@@ -42,16 +42,16 @@ impl Runtime {
     /// `get_if_exists`, a second creation returns the first actor instead of `NameTaken`.
     ///
     /// # Errors
-    /// [`Error::NoSuchActor`] if no living actor has the name, and [`Error::WrongClass`] if it has another class. A class is known by its
-    /// crate and module, so two programs must take it from one library crate.
+    /// [`Error::NoSuchActor`] if no living actor has the name, and [`Error::WrongClass`] if the actor has another class. A class is
+    /// identified by its crate and module, so two programs must take the class from the same library crate.
     pub fn get_actor<H: Handle>(&self, name: &str) -> Result<H> {
         self.get_actor_in(&self.engine.config.namespace.clone(), name)
     }
 
-    /// Finds the actor with this name in `namespace`. Namespaces have no access rights, so it can be any of them.
+    /// Finds the actor with this name in `namespace`. Any namespace can be searched, since namespaces have no access rights.
     ///
     /// # Errors
-    /// If there is none, or it has another class.
+    /// If there is no such actor, or it has another class.
     pub fn get_actor_in<H: Handle>(&self, namespace: &str, name: &str) -> Result<H> {
         let handle = self.find_actor(ClassEntry::of::<H::Actor>(), namespace, name)?;
         Ok(H::from_raw(handle.cast()))
@@ -71,7 +71,7 @@ impl Runtime {
         found.ok_or_else(no_such_actor)
     }
 
-    /// The names of living actors in `namespace`. If the control store of a cluster cannot be reached, it has only in-process ones.
+    /// The names of living actors in `namespace`. If a cluster's control store cannot be reached, only in-process actors are listed.
     #[must_use]
     pub fn actor_names(&self, namespace: &str) -> Vec<String> {
         let Some(core) = CoreWorker::of(&self.engine) else { return self.engine.actors.names(namespace) };

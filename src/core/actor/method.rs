@@ -52,7 +52,7 @@ pub trait Method: Send + Sync + 'static {
     type Out: Output;
     /// Properties of the method for the mailbox.
     const INFO: &'static MethodInfo;
-    /// Whether its class is one of entities.
+    /// Whether the method belongs to an entity class.
     const IS_OF_ENTITY: bool = false;
     /// Whether its calls are the events of a durable entity (option `event`).
     const IS_EVENT: bool = false;
@@ -66,7 +66,7 @@ pub trait Method: Send + Sync + 'static {
     const IS_FALLIBLE: bool = false;
     /// Whether it is the request to stop an actor of another process.
     const IS_STOP: bool = false;
-    /// Its option `max_task_retries`, which replaces that of the actor.
+    /// The method's option `max_task_retries`, which overrides the actor's option.
     #[must_use]
     fn max_task_retries() -> Option<u32> {
         None
@@ -93,7 +93,7 @@ pub trait Method: Send + Sync + 'static {
     ) -> BoxFuture<'static, Given<<Self::Out as Output>::Value>>;
 }
 
-/// The only use of a [`Method`] implementation by generated code, so that an invalid type causes only one error.
+/// The only place where generated code uses a [`Method`] implementation, so that an invalid type causes only one error.
 pub struct RemoteMethod<S: Send + Sync + 'static, A, R> {
     /// Calls the method on an actor.
     pub call: fn(&ActorHandle<S>, A) -> R,
@@ -125,13 +125,13 @@ pub(crate) struct MethodEntry {
     pub(crate) is_stop: bool,
     pub(crate) has_reply: bool,
     pub(crate) max_task_retries: fn() -> Option<u32>,
-    /// `None` if its class is not one of entities.
+    /// `None` unless the method belongs to an entity class.
     pub(crate) entity: Option<EntityMethod>,
     pub(crate) signature: Signature,
     code: Code,
 }
 
-/// The functions that all methods with the same types of arguments and results share.
+/// The functions that are shared by all methods with the same argument and result types.
 pub(crate) struct Signature {
     /// Allocates a call without arguments.
     pub(crate) create: fn(TaskHead, Envelope) -> Arc<dyn AnyCall>,
@@ -208,19 +208,19 @@ impl MethodEntry {
         start(state, params).unwrap_or_else(|error| Box::pin(future::err(error.into())))
     }
 
-    /// The name without that of the class.
+    /// The name of the method without the name of its class.
     pub(crate) fn own_name(&self) -> &'static str {
         let name = self.info.name;
         name.rsplit_once('.').map_or(name, |(_, own)| own)
     }
 
-    /// Whether it changes a durable state through `&self`, so that an `async` method can run beside it. Such methods are in one group
-    /// with a limit of one, and [say what to store](crate::entity::StateWrite).
+    /// Whether the method changes a durable state through `&self`, so that an `async` method can run beside it. Such methods form one group
+    /// with a limit of one call, and [say what to store](crate::entity::StateWrite).
     pub(crate) fn is_shared_change(&self) -> bool {
         self.info.group == Some("actinic.changes")
     }
 
-    /// Whether a durable entity stores its state after it.
+    /// Whether a durable entity stores its state after a call of this method.
     pub(crate) fn is_change(&self) -> bool {
         self.info.exclusive || self.is_shared_change()
     }
@@ -236,13 +236,13 @@ fn send<M: Method>(sender: Sender, args: M::Args) -> ObjectRef<()> {
     send_call(const { MethodEntry::of::<M>() }, &ArgSlot::new(Some(args)))
 }
 
-/// The id of `M`, by which the actor's process finds it.
+/// The id by which the actor's process finds the method `M`.
 #[must_use]
 pub fn method_id<M: Method>() -> FunctionId {
     FunctionId::of(type_name::<M>(), "")
 }
 
-/// Converts a call from another process into one of this process. It is not in the mailbox yet.
+/// Converts a call from another process into a call of this process. The call is not in the mailbox yet.
 ///
 /// # Errors
 /// If the number of arguments is wrong, or the actor has another class.

@@ -1,6 +1,7 @@
 //! The content of an [`ActorHandle`]: where its actor is.
 //!
-//! Invariant: one allocation lies between a handle and the cell of a local actor, also for an entity. Each further one is a cache miss.
+//! Invariant: exactly one allocation lies between a handle and the cell of a local actor or entity. Each further allocation would cost a
+//! cache miss.
 
 use std::{
     marker::PhantomData,
@@ -54,10 +55,10 @@ impl Referent {
     }
 }
 
-/// It counts as one handle of its actor.
+/// Counts as one handle of its actor.
 pub(super) struct HeldActor {
     place: HeldPlace,
-    /// Boxed, since few handles have them.
+    /// Boxed, since few handles use these fields.
     rare: OnceBox<RareHandleFields>,
 }
 

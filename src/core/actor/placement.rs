@@ -8,7 +8,7 @@ use super::{ActorHandle, Place};
 use crate::{NodeId, ResourceSet, TaskError};
 
 impl<A: Send + Sync + 'static> ActorHandle<A> {
-    /// The engine of the actor if that runs, and otherwise that of this thread.
+    /// The actor's engine if it is running, and otherwise the engine of this thread.
     pub(crate) fn engine(&self) -> Result<Arc<Engine>, TaskError> {
         let own = match self.place() {
             Ok(Place::Here(cell)) => Some(cell.engine().clone()),
@@ -29,7 +29,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         f()
     }
 
-    /// The resources that the actor reserves for its life. On a cluster, it is empty in any process but that of the creator.
+    /// The resources that the actor reserves for its life. On a cluster, the set is empty outside of the creator's process.
     #[must_use]
     pub fn demand(&self) -> ResourceSet {
         match self.place() {
@@ -52,7 +52,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         }
     }
 
-    /// What [`gpu_ids`](crate::gpu_ids) returns in the actor. It is empty before its start, and on a cluster outside of the creator's process.
+    /// What [`gpu_ids`](crate::gpu_ids) returns in the actor. Empty before the actor starts, and on a cluster outside of the creator's
+    /// process.
     #[must_use]
     pub fn gpu_ids(&self) -> Vec<u32> {
         match self.place() {
@@ -68,7 +69,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         }
     }
 
-    /// Whether the drain of its node waits for the actor, while a new one would start elsewhere. Only the creator's process learns of it.
+    /// Whether the actor delays the drain of its node. A new actor would start on another node. Only the creator's process learns of the
+    /// drain.
     #[must_use]
     pub fn delays_drain(&self) -> bool {
         matches!(self.place(), Ok(Place::There(remote)) if remote.delays_drain())
@@ -80,7 +82,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     /// Whether the first start of the actor still waits for its [demand](ActorHandle::demand). It is `false` while the constructor runs.
-    /// On a cluster, the wait includes that for the constructor's arguments, and the start of a worker.
+    /// On a cluster, the wait also includes the wait for the constructor's arguments, and the start of a worker.
     #[must_use]
     pub fn waits_for_resources(&self) -> bool {
         if self.demand().is_empty() || self.is_dead() {

@@ -1,6 +1,6 @@
-//! The classes and methods of this executable, by which other processes of a cluster create and call its actors.
+//! The registry of this executable's classes and methods. Other processes of a cluster create and call actors through it.
 //!
-//! They are found by name. The names are the same in all processes of a job, since all run the same executable.
+//! Classes and methods are found by name. The names are the same in all processes of a job, since all run the same executable.
 
 #[cfg_attr(not(feature = "cluster"), path = "remote/no_cluster.rs")]
 mod cluster;
@@ -42,9 +42,9 @@ pub struct RegisteredMethods {
 pub struct ClassMethods {
     /// Whether there are `async` methods on `&self`. Only these can overlap by default.
     pub(crate) has_async_readers: bool,
-    /// Their concurrency groups.
+    /// The concurrency groups of all methods.
     pub(crate) groups: Vec<&'static str>,
-    /// The methods by their names, without that of the class.
+    /// The methods by name. The keys omit the name of the class.
     pub(crate) by_name: SortedMap<&'static str, &'static MethodEntry>,
 }
 
@@ -66,7 +66,7 @@ impl ClassMethods {
 pub struct RegisteredMethod {
     /// The id of the method.
     pub id: fn() -> FunctionId,
-    /// Converts a call from another process into one of this process.
+    /// Converts a call from another process into a call of this process.
     pub import: CallImporter,
     pub(crate) entry: &'static MethodEntry,
 }
@@ -74,7 +74,7 @@ pub struct RegisteredMethod {
 inventory::collect!(RegisteredClass);
 inventory::collect!(RegisteredMethods);
 
-/// A class of this crate with `#[remote(built_in = true)]`. An executable has it only if it can create or call such an actor.
+/// A class of this crate with `#[remote(built_in = true)]`. It is linked only into executables that can create or call such an actor.
 pub(crate) type BuiltIn = (RegisteredClass, RegisteredMethods);
 pub(crate) struct IfLinked(pub(crate) fn() -> Option<&'static BuiltIn>);
 
@@ -130,7 +130,7 @@ impl<A> NotSaved<A> for &Probe<A> {
     }
 }
 
-/// Waits briefly for the status of actors that are new to this process. Until then, they count as starting.
+/// Waits briefly for the status of actors that are new to this process. Until its status arrives, an actor counts as starting.
 pub(crate) fn wait_for_status<'a, A: Send + Sync + 'static>(actors: impl IntoIterator<Item = &'a ActorHandle<A>>) {
     const STATUS_WAIT_MAX: Duration = Duration::from_secs(1);
     let until = Instant::now() + STATUS_WAIT_MAX;

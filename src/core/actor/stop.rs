@@ -1,6 +1,7 @@
 //! The request to stop an actor.
 //!
-//! To another process it travels as a call, so it arrives after the earlier calls of its caller. It takes effect on arrival, and never enters the mailbox.
+//! To an actor in another process, the request travels as a call, so it arrives after the earlier calls of its caller. The request takes
+//! effect on arrival, and never enters the mailbox.
 
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ use crate::{
     task::task_cell::{Body, Given},
 };
 
-/// Its drop requests the stop.
+/// Dropping this value requests the stop.
 pub(super) struct StopOnDrop(pub(super) AnyHandle);
 
 impl Drop for StopOnDrop {
@@ -47,7 +48,7 @@ impl Drop for StopOnDrop {
                 remote.on_stop();
                 send(remote);
                 if !has_calls && remote.is_unavailable() {
-                    // The request above would wait for the end of the back-off.
+                    // End the actor directly, since the request above would wait for the end of the back-off.
                     remote.end("it was stopped", true);
                 }
             }
@@ -78,7 +79,7 @@ impl Method for Stop {
     }
 }
 
-/// Sends the request. It is essential, since the calls that wait for the start of the actor have a limit.
+/// Sends the request as an essential call, which is exempt from the limit on calls that wait for the actor's start.
 pub(crate) fn send(actor: &Arc<RemoteActor>) {
     let _ = context::with_essential_calls(|| {
         context::with_thread(|thread| {
@@ -88,7 +89,7 @@ pub(crate) fn send(actor: &Arc<RemoteActor>) {
     });
 }
 
-/// Stops the actor. The answer is that of any call to a stopped actor.
+/// Stops the actor. Returns the error that any call to a stopped actor gets.
 pub(super) fn import(
     _args: ReceivedArgs<'_>,
     cell: Arc<dyn AnyActor>,

@@ -1,4 +1,4 @@
-//! The forms in which the arguments and results of an entity's methods are sent and stored. Their names never change.
+//! The forms in which the arguments and results of an entity's methods are sent and stored. The names of these forms never change.
 
 use actinic_actors::{
     data::codec,
@@ -12,11 +12,11 @@ use crate::object_ref::opaque::Opaque;
 /// The arguments of a call.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Input {
-    /// From a caller that waits. They can contain references and handles.
+    /// From a caller that waits. These arguments can contain references and handles.
     Live(Opaque),
     /// From [`to_stored`].
     Stored(Bytes),
-    /// As `Live`, from a caller with this earlier version of a class that has `upcast_event`.
+    /// As `Live`, from a caller that runs an earlier version of a class with `upcast_event`. The number is that version.
     Earlier(u32, Opaque),
 }
 
@@ -37,7 +37,7 @@ fn not_stored<T>(error: impl std::fmt::Display) -> TaskError {
     TaskErrorKind::codec(std::any::type_name::<T>(), format!("it cannot be stored: {error}"))
 }
 
-/// Encodes a user's value for a store, or refuses one that would not load.
+/// Encodes a user's value for a store. Refuses a value that could not be loaded again.
 pub(crate) fn to_stored<T: Serialize + DeserializeOwned>(value: &T, into: &mut Vec<u8>) -> Result<(), TaskError> {
     codec::stored::write(value, into).map_err(not_stored::<T>)
 }
@@ -54,7 +54,7 @@ pub(crate) fn to_stored_key<T: Serialize>(key: &T, into: &mut Vec<u8>) -> Result
     codec::stored::write_key(key, into).map_err(not_stored::<T>)
 }
 
-/// Encodes a record of the runtime, in which the values of users are encoded already. It is not read back.
+/// Encodes a record of the runtime, in which user values are already encoded. The result is not read back.
 pub(crate) fn stored_record<T: Serialize>(record: &T) -> Result<Bytes, TaskError> {
     let bytes = rmp_serde::to_vec_named(record).map_err(not_stored::<T>)?;
     Ok(bytes.into_boxed_slice().into())

@@ -17,7 +17,7 @@ use crate::{error::Result, runtime::Runtime};
 /// Restarts a group of actors together when one of them fails, as in Erlang.
 ///
 /// Start one with [`Runtime::supervisor`], and create its actors with the option `supervisor`. An actor restarts only within its own
-/// `max_restarts`. For a `#[remote]` class that is 0 by default, so give its supervised actors `max_restarts(-1)`.
+/// `max_restarts`. For a `#[remote]` class that option is 0 by default, so give supervised actors `max_restarts(-1)`.
 ///
 /// ```
 /// use actinic::{prelude::*, supervision::Strategy};
@@ -118,7 +118,7 @@ impl Supervisor {
         self.id.0
     }
 
-    /// Returns a builder for a supervisor below this one. If that supervisor exceeds its limit, this one handles the failure.
+    /// Returns a builder for a child supervisor. If the child exceeds its limit, this supervisor handles the failure.
     pub fn child(&self) -> SupervisorBuilder {
         SupervisorBuilder {
             runtime: self.runtime.clone(),
@@ -128,7 +128,7 @@ impl Supervisor {
         }
     }
 
-    /// Ends the supervisor with all its actors. No call starts that this process makes afterwards. This does not wait for running
+    /// Ends the supervisor with all its actors. Calls that this process makes afterwards never start. This does not wait for running
     /// calls.
     pub fn stop(&self) {
         let engine = &self.runtime.engine;
@@ -148,8 +148,8 @@ impl Supervisor {
 impl SupervisorBuilder {
     /// Sets which actors restart when one fails. The default is [`Strategy::OneForOne`].
     ///
-    /// The restarts are requested in start order, but the constructors can overlap. On a cluster, two actors that fail
-    /// within the time of one message can each restart twice.
+    /// The restarts are requested in start order, but the constructors can overlap. On a cluster, if two actors fail
+    /// within the latency of one message, each can restart twice.
     pub fn strategy(mut self, strategy: Strategy) -> Self {
         self.spec.strategy = strategy;
         self
@@ -157,11 +157,11 @@ impl SupervisorBuilder {
 
     /// Sets how many restarts the supervisor allows before it fails itself. The default is five within ten seconds.
     ///
-    /// Its parent then restarts it with all its actors (escalation). That restart clears the failures that were counted within a window,
-    /// but not those of the whole life.
+    /// The parent then restarts the supervisor with all its actors (escalation). That restart clears the failures that were counted
+    /// within a window, but not the failures that count for the whole life.
     ///
     /// A supervisor directly below the root restarts at most five times within ten seconds. If its limit is for the whole life
-    /// ([`RestartLimit::in_all`]), it does not restart. Then it ends with all its actors.
+    /// ([`RestartLimit::in_all`]), it does not restart. When it has no restart left, it ends with all its actors.
     pub fn limit(mut self, limit: RestartLimit) -> Self {
         self.spec.limit = limit;
         self

@@ -14,10 +14,10 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The environment variable of workers with [`RuntimeBuilder::max_lineage_bytes`].
+/// The environment variable that passes [`RuntimeBuilder::max_lineage_bytes`] to workers.
 pub(crate) const LINEAGE_VARIABLE: &str = "ACTINIC_MAX_LINEAGE_BYTES";
 
-/// The environment variable of workers with [`RuntimeBuilder::task_events`].
+/// The environment variable that passes [`RuntimeBuilder::task_events`] to workers.
 pub(crate) const EVENTS_VARIABLE: &str = "ACTINIC_TASK_EVENTS";
 
 /// The interval of the monitor's ticks in a process of a cluster.
@@ -120,8 +120,8 @@ impl RuntimeBuilder {
         config.namespace.clone_from(namespace);
         config.kv_namespace = if is_anonymous(namespace) { DEFAULT_NAMESPACE.to_owned() } else { namespace.clone() };
         config.cluster = Some(core);
-        // Messages of other processes need no tick. On a small machine, frequent ticks of several processes would use much of the
-        // CPU.
+        // A longer interval is enough, since messages from other processes need no tick. On a small machine, frequent ticks of several
+        // processes would use much of the CPU.
         config.pool.tick_interval = CLUSTER_TICK_INTERVAL;
         let engine = RunningEngine::start_in_cluster(config, links)?;
         Ok(Runtime::own(engine))

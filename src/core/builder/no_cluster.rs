@@ -1,4 +1,4 @@
-//! Stands for `cluster.rs` without the feature `cluster`. A program that was sent to a cluster must not run embedded instead.
+//! Replaces `cluster.rs` if the feature `cluster` is off. `connect` fails, since a program meant for a cluster must not run embedded.
 
 use super::RuntimeBuilder;
 use crate::{

@@ -1,4 +1,4 @@
-//! Stands for `service.rs` without the feature `entities`.
+//! Replaces `service.rs` if the feature `entities` is off.
 
 use crate::{error::Result, runtime::Runtime};
 

@@ -37,7 +37,7 @@ fn environment_text(name: &str) -> Option<String> {
 }
 
 impl ServiceSettings {
-    /// Checks the settings. The result starts the entities of a new runtime.
+    /// Checks the settings. Returns a function that starts the entities of a new runtime.
     pub(super) fn prepare(&self, is_on_cluster: bool) -> Result<impl FnOnce(&Runtime) -> Result<()> + use<>> {
         let storage = self.storage();
         let replica = self.replica(is_on_cluster)?;
@@ -59,7 +59,7 @@ impl ServiceSettings {
         self.release.clone().or_else(release_of_environment)
     }
 
-    /// `None` if the process is no replica.
+    /// `None` if the process is not a replica.
     fn replica(&self, is_on_cluster: bool) -> Result<Option<ReplicaSettings>> {
         let (listen, secret) = self.replica.clone().unzip();
         let Some(listen) = listen.or_else(|| environment_text("ACTINIC_LISTEN")) else { return Ok(None) };
@@ -80,7 +80,7 @@ impl ServiceSettings {
 impl RuntimeBuilder {
     /// Sets the URL of the store for durable entities, their messages and their reminders.
     ///
-    /// Without this setting, the variable `ACTINIC_STORAGE` applies. Without both, an embedded runtime uses `folder:actinic-data`, and a
+    /// Without this setting, the variable `ACTINIC_STORAGE` applies. With neither, an embedded runtime uses `folder:actinic-data`, and a
     /// job of a cluster uses `control-store`. The module [`storage`](crate::storage) lists the URLs, and has an example.
     ///
     /// One embedded runtime at a time can use a namespace of a store. So give each test its own temporary folder, or
@@ -90,7 +90,7 @@ impl RuntimeBuilder {
         self
     }
 
-    /// Makes this process one replica of a service: it shares the entities with the other processes that have its storage and namespace.
+    /// Makes this process one replica of a service. All processes with the same storage and namespace share the entities.
     ///
     /// The other replicas connect to `listen`, such as `0.0.0.0:7400`. All replicas have the same `secret`, of at least 16 characters.
     /// Without this setting, the variables `ACTINIC_LISTEN` and `ACTINIC_SECRET` apply. The module [`service`](crate::service) has an
@@ -100,14 +100,14 @@ impl RuntimeBuilder {
     ///
     /// - No [`storage`](Self::storage) is set, or it is `control-store`.
     /// - The runtime also has the address of a cluster.
-    /// - The secret is too short, or a running replica has another one.
-    /// - This replica and the others cannot reach each other for 15 s. It gets no entities meanwhile.
+    /// - The secret is too short, or a running replica has a different secret.
+    /// - This replica and the others cannot reach each other for 15 s. The replica gets no entities during that time.
     pub fn replica(mut self, listen: impl Into<String>, secret: impl Into<String>) -> Self {
         self.service.replica = Some((listen.into(), secret.into()));
         self
     }
 
-    /// Sets the `HOST` or `HOST:PORT` at which the other [replicas](Self::replica) reach this one, as behind a mapped port.
+    /// Sets the `HOST` or `HOST:PORT` at which the other [replicas](Self::replica) reach this one, for example behind a mapped port.
     ///
     /// Without this setting, the variable `ACTINIC_ADVERTISE` applies. The default is the address on which the replica listens. If that is
     /// `0.0.0.0`, it is the machine's address on its default route. The address must lead to this replica alone, not to a load balancer.
@@ -127,8 +127,8 @@ impl RuntimeBuilder {
 
     /// Whether this job hosts entities and topics on a cluster. The default is `true`. An embedded runtime always hosts them.
     ///
-    /// With `false`, the job only calls those of the other jobs in its namespace, like a client in Orleans. Its start and its end
-    /// then move no entity, which suits a short tool. A call fails after two minutes without a host.
+    /// With `false`, the job only calls the entities and topics of the other jobs in its namespace, like a client in Orleans. No entity
+    /// moves when such a job starts or ends, which suits a short-lived tool. A call fails after two minutes without a host.
     pub fn host_entities(mut self, host_entities: bool) -> Self {
         self.service.is_client = !host_entities;
         self

@@ -1,6 +1,6 @@
 //! Injects the faults of a plan where user code starts.
 //!
-//! Invariant: a fault is in the control store before it takes effect, so a killed process leaves its record.
+//! Invariant: a fault is recorded in the control store before it takes effect, so the record exists even if the fault kills the process.
 
 use std::sync::{
     atomic::{AtomicBool, Ordering},
@@ -20,14 +20,14 @@ use parking_lot::RwLock;
 use super::{Chaos, Fault, Injection};
 use crate::{error::Result, runtime::services::Services};
 
-/// The environment variable of workers with the plan of their job.
+/// The environment variable that passes a job's plan to its workers.
 pub(crate) const VARIABLE: &str = "ACTINIC_CHAOS";
 /// The namespace of numbers and records in the control store.
 const NAMESPACE: &str = "_actinic_chaos";
-/// A call has no number, and meets no fault, after losing so many races for one.
+/// The maximum number of attempts to take a number. A call that loses all these races gets no number, and meets no fault.
 const RACES_MAX: usize = 10_000;
 
-/// Whether this process has had a plan. Other processes pay one load for each call.
+/// Whether this process has ever had a plan. A process without a plan pays only one atomic load for each call.
 static IS_ACTIVE: AtomicBool = AtomicBool::new(false);
 static OF_WORKER: OnceLock<(Arc<Chaos>, ParentNode)> = OnceLock::new();
 static OF_DRIVERS: RwLock<Vec<(Weak<Engine>, Arc<Chaos>)>> = RwLock::new(Vec::new());
@@ -97,7 +97,7 @@ pub(super) fn unmatched(plan: &Chaos, engine: &Arc<Engine>) -> Result<Vec<String
     })
 }
 
-/// Before the end of a runtime. On a cluster, the faults may have taken the control store, for which this would wait.
+/// Runs before a runtime ends. Skipped on a cluster, where the faults may have killed the control store, so that this would wait for it.
 fn warn_of_unmatched(engine: &Arc<Engine>) {
     if engine.config.cluster.is_some() {
         return;
@@ -140,10 +140,10 @@ pub(crate) fn is_active() -> bool {
     IS_ACTIVE.load(Ordering::Acquire)
 }
 
-/// What a call is, which decides the faults that it can meet.
+/// The kind of a call. It decides which faults the call can meet.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CallKind {
-    /// Of a function or a method.
+    /// A call of a function or a method.
     Task,
     /// From an `ActorRef`.
     Message,

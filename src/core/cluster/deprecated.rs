@@ -1,4 +1,4 @@
-//! Functions of earlier releases that [`State`](crate::state::State) and [`NodeBuilder`](super::NodeBuilder) have replaced.
+//! Deprecated functions. Use [`State`](crate::state::State) and [`NodeBuilder`](super::NodeBuilder) instead.
 
 use actinic_actors::{core_worker::connect, node::settings, protocol::run_dir};
 

@@ -1,4 +1,4 @@
-//! The description of a node that a new process receives in its environment.
+//! The description of a node. A new node process receives it in its environment.
 
 use std::{io, os::unix::process::CommandExt, path::PathBuf, process::Command};
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{local::NodeDashboard, role::NodeRole, NodeCard, NodeError, NodeSettings};
 
-/// The fields of `Role::Node`, and further ones.
+/// The fields of `Role::Node`, and additional fields.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct NodeLaunch {
     pub(super) settings: NodeSettings,
@@ -16,7 +16,7 @@ pub(super) struct NodeLaunch {
     pub(super) log: Option<PathBuf>,
     #[serde(default)]
     pub(super) options: NodeOptions,
-    /// Whether the process has been a node before. No parent waits for the result of its start then.
+    /// Whether the process replaces a node that was declared dead. In that case, no parent waits for the result of the start.
     #[serde(default)]
     pub(super) is_successor: bool,
 }
@@ -38,7 +38,7 @@ impl NodeLaunch {
         };
         let role = serde_json::to_string(&ProcessRole::Node(Box::new(self.clone())))?;
         let mut exe = std::env::current_exe()?;
-        // An upgrade may have replaced the file.
+        // An upgrade may have replaced the executable file; `/proc/self/exe` still works then.
         if !exe.exists() {
             exe = "/proc/self/exe".into();
         }
@@ -47,7 +47,7 @@ impl NodeLaunch {
         Ok(command)
     }
 
-    /// Runs the node in this process. A successor replaces the program, so that no thread or memory of the dead node remains.
+    /// Runs the node in this process. A successor is started with `exec`, so that no thread or memory of the dead node remains.
     pub(super) fn run(self, ready: impl FnOnce(&NodeCard) -> io::Result<()>) -> Result<(), NodeError> {
         if self.is_successor {
             // Reaps the workers of the predecessor.

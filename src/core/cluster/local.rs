@@ -1,7 +1,7 @@
 //! Clusters of node processes on this machine, for tests and programs.
 //!
-//! The nodes are started from the current executable. A node ends with the process that started it, however that ends, because its
-//! standard input is closed then. Errors of the start contain the message of the node.
+//! The nodes are started from the current executable. A node ends with the process that started it, even after a crash, because the
+//! node's standard input is closed then. If a start fails, the error contains the node's message.
 
 use std::{
     io::{self, BufRead, BufReader},
@@ -27,7 +27,7 @@ pub use crate::error::families::ClusterError;
 /// After this time, a new cluster is returned although it lacks nodes or replicas. Its nodes log the reason.
 const COMPLETE_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The part of a machine's memory above which a node ends a worker, by default. Ray uses the same value.
+/// The default fraction of a machine's memory above which a node ends a worker. Ray uses the same value.
 pub const MEMORY_THRESHOLD: f64 = 0.95;
 
 /// A node process that this program has started, and can kill, stop or drain.
@@ -51,13 +51,13 @@ impl LocalNode {
         self.child.wait().map(drop)
     }
 
-    /// Ends the node normally, and waits for that. A node without a folder first hands its replica of the control store to another
-    /// node, which can take two minutes. After that it is killed.
+    /// Ends the node normally, and waits until it has ended. A node without a folder first hands its replica of the control store to
+    /// another node, which can take two minutes. A node that still runs after that time is killed.
     pub fn stop(&mut self) {
         if self.is_running() {
             let pid = Pid::from_child(&self.child);
             let _ = kill_process(pid, Signal::TERM);
-            // It may be paused.
+            // A paused process handles SIGTERM only after it continues.
             let _ = kill_process(pid, Signal::CONT);
         }
         let began = Instant::now();
@@ -79,7 +79,7 @@ impl LocalNode {
     /// # Errors
     /// [`DrainError`].
     pub fn drain(&mut self, timeout: Duration) -> Result<(), DrainError> {
-        // An earlier drain may have ended it.
+        // An earlier drain may have ended the node.
         if let Ok(Some(status)) = self.child.try_wait()
             && status.success()
         {
@@ -108,7 +108,7 @@ impl Drop for LocalNode {
     }
 }
 
-/// Starts a cluster of node processes on this machine, as for a test. The nodes end when it is dropped.
+/// Starts a cluster of node processes on this machine, for example for a test. The nodes end when this value is dropped.
 ///
 /// Connect a runtime to its [`address`](Self::address). To test a fault, [kill](LocalNode::kill) one of its [`nodes`](Self::nodes).
 ///
@@ -175,16 +175,16 @@ impl ClusterBuilder {
 
     /// Keeps the control store in this folder, with a subfolder for each node. This needs the feature `rocksdb`.
     ///
-    /// If a cluster has run with the folder, [`start`](Self::start) continues it, with its key-values, jobs and detached actors.
-    /// Give it as many nodes as that cluster has had.
+    /// If a cluster has run with the folder, [`start`](Self::start) continues that cluster, with its key-values, jobs and detached actors.
+    /// Pass `start` as many nodes as that cluster had.
     #[must_use]
     pub fn gcs_folder(mut self, folder: impl Into<PathBuf>) -> Self {
         self.gcs_folder = Some(folder.into());
         self
     }
 
-    /// Writes the history of the cluster to a new folder in `folder`, for [`State::open`](crate::state::State::open). By default it
-    /// ends with the nodes.
+    /// Writes the history of the cluster to a new folder in `folder`, for [`State::open`](crate::state::State::open). By default the
+    /// history ends with the nodes.
     #[must_use]
     pub fn history_folder(mut self, folder: impl Into<PathBuf>) -> Self {
         self.history_folder = Some(folder.into());
@@ -212,7 +212,7 @@ impl ClusterBuilder {
         self
     }
 
-    /// How many actors without a resource demand get a process of their own on a node. Further ones share processes. The default is
+    /// How many actors without a resource demand get a process of their own on a node. Further actors share processes. The default is
     /// 4 for each CPU, and at least 16.
     #[must_use]
     pub fn actor_processes(mut self, processes: usize) -> Self {
@@ -232,7 +232,7 @@ impl ClusterBuilder {
     }
 
     /// Starts the head and further nodes, each with the given resources. Resources that are not given are detected. There is always
-    /// a head. With three replicas or more, this waits until they vote, so that the loss of a node is survived.
+    /// a head. With three replicas or more, this waits until the replicas vote, so that the cluster survives the loss of a node.
     ///
     /// # Errors
     /// [`ClusterError`].
@@ -243,7 +243,7 @@ impl ClusterBuilder {
         let nodes = if nodes.is_empty() { only_head } else { nodes };
         let settings = nodes.iter().enumerate().map(|(at, resources)| cluster.settings_of(at, resources));
         let saved = settings.take_while(|settings| settings.gcs_folder.as_deref().is_some_and(has_saved_node));
-        // All at once, since each waits for a majority.
+        // The saved nodes start at the same time, since each of them waits for a majority.
         let restarted: Vec<_> = std::thread::scope(|scope| {
             let mut starts = Vec::new();
             for settings in saved {
@@ -359,7 +359,7 @@ impl Cluster {
         }
     }
 
-    /// Whether the head lists all nodes, and so many voters for each shard.
+    /// Whether the head lists all nodes, and at least `voters` voters for each shard.
     fn is_complete(&self, voters: usize) -> bool {
         let Ok(head) = node_of(self.address()) else { return false };
         let Ok(status) = ask(&head, Caller::Status) else { return false };
@@ -453,7 +453,7 @@ impl NodeDashboard {
         }
     }
 
-    /// After an error the node ends, and [`NodeDashboard::end`] has the reason.
+    /// Starts the dashboard. After an error the node ends, and [`NodeDashboard::end`] returns the reason.
     pub(super) fn start(&mut self, card: &NodeCard) -> io::Result<()> {
         let Some(address) = self.address else { return Ok(()) };
         let served = self.serve(card, address);
@@ -485,7 +485,7 @@ impl NodeDashboard {
     }
 }
 
-/// Starts a node from this executable and waits until it can be used. An attached node ends with this process, any other has a
+/// Starts a node from this executable and waits until it can be used. An attached node ends with this process; any other node has a
 /// session of its own. The log is a file in the folder `log`, or standard error.
 ///
 /// # Errors
@@ -529,7 +529,7 @@ pub(super) fn spawn_launch(launch: NodeLaunch) -> Result<LocalNode, ClusterError
     }
 }
 
-/// A process that takes its role within `main` may have printed other lines before.
+/// Skips other lines, which a process that takes its role within `main` may have printed first.
 fn first_json_line(output: ChildStdout) -> Option<String> {
     let mut lines = BufReader::new(output).lines().map_while(Result::ok);
     lines.find(|line| line.starts_with("{\""))

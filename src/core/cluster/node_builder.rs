@@ -16,7 +16,7 @@ use super::{
 /// Starts one node of a cluster, as `actinic start` does.
 ///
 /// Begin with [`head`](Self::head) or [`join`](Self::join). Then [`spawn`](Self::spawn) the node as a new process, or [`run`](Self::run) it
-/// in this one. Unlike a literal of [`NodeSettings`], this builder also covers the settings of later releases.
+/// in this process. Unlike a literal of [`NodeSettings`], this builder also covers the settings of later releases.
 ///
 /// ```no_run
 /// use actinic::cluster::NodeBuilder;
@@ -40,7 +40,7 @@ impl From<NodeSettings> for NodeBuilder {
 }
 
 impl NodeBuilder {
-    /// The first node of a new cluster, or one that returns from its [folder](Self::gcs_folder).
+    /// The first node of a new cluster, or a node that restarts from its [folder](Self::gcs_folder).
     pub fn head() -> Self {
         let settings = NodeSettings {
             join: None,
@@ -80,7 +80,7 @@ impl NodeBuilder {
     /// The addresses of the first nodes, separated by commas. All nodes can have the same list, and start in any order. The node
     /// at the first address founds the cluster once all the others [wait](Self::join_wait). Any other node joins.
     ///
-    /// A node recognises its own entry by name or address, and listens there. All need the same [`new_token`](super::new_token).
+    /// A node recognises its own entry by name or address, and listens there. All nodes need the same [`new_token`](super::new_token).
     pub fn heads(mut self, heads: impl Into<String>) -> Self {
         self.assembly.heads = Some(heads.into());
         self
@@ -130,13 +130,13 @@ impl NodeBuilder {
         self.with(|launch| launch.settings.listen = address)
     }
 
-    /// Undoes [`listen`](Self::listen), or the address of the [`NodeSettings`].
+    /// Listens on the default address again, instead of the address from [`listen`](Self::listen) or from the [`NodeSettings`].
     pub fn listen_by_default(mut self) -> Self {
         self.assembly.has_listen = false;
         self
     }
 
-    /// The `HOST:PORT` at which other nodes reach this one, if it is not the address to listen on.
+    /// The `HOST:PORT` at which other nodes reach this one, if it differs from the address that the node listens on.
     pub fn advertise(self, address: impl Into<String>) -> Self {
         self.with(|launch| launch.settings.advertise = Some(address.into()))
     }
@@ -168,7 +168,7 @@ impl NodeBuilder {
         self.with(|launch| launch.options.gcs_shards = shards)
     }
 
-    /// Up to this number, all nodes of a new cluster stay connected to each other; 64 by default.
+    /// Up to this number of nodes, all nodes of a new cluster stay connected to each other; 64 by default.
     pub fn mesh_nodes_max(self, nodes: u32) -> Self {
         self.with(|launch| launch.settings.cluster.mesh_nodes_max = nodes)
     }
@@ -219,7 +219,7 @@ impl NodeBuilder {
         self.with(|launch| launch.options.gcs_wait = Some(wait))
     }
 
-    /// How many actors without a resource demand get a process of their own on a node. Further ones share processes. The default is
+    /// How many actors without a resource demand get a process of their own on a node. Further actors share processes. The default is
     /// 4 for each CPU, and at least 16.
     pub fn actor_processes(self, processes: usize) -> Self {
         self.with(|launch| launch.options.actor_processes = Some(processes))
@@ -251,7 +251,7 @@ impl NodeBuilder {
         spawn_launch(launch)
     }
 
-    /// Runs the node in this process until `actinic stop`, SIGTERM or SIGINT. Calls `ready` once it can be used.
+    /// Runs the node in this process until `actinic stop`, SIGTERM or SIGINT. Calls `ready` once the node can be used.
     ///
     /// # Errors
     /// [`NodeError`].

@@ -1,7 +1,8 @@
 //! The role of a process that a cluster has started: worker or node.
 //!
 //! On Linux the process takes the role before `main`, so a worker runs no code of the program other than the remote functions that
-//! it receives. On other systems it does so when it first starts a runtime, a node or a cluster. A process with a role never continues as the program.
+//! it receives. On other systems the process takes the role when it first starts a runtime, a node or a cluster. A process with a role
+//! never continues as the program.
 
 #[cfg(feature = "node-log")]
 use std::sync::Mutex;
@@ -65,7 +66,7 @@ fn parsed_variable<T: FromStr>(name: &str) -> Option<T> {
 
 /// Runs a worker until its node ends it.
 fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
-    // For tasks the standard input is empty. Whatever they do to it does not affect the detection of the node's end.
+    // Tasks get an empty standard input. So nothing that they do with it can affect the detection of the node's end.
     let input = match own_input().and_then(|input| InputMonitor::start(input, end_own_group)) {
         Ok(input) => input,
         Err(error) => {
@@ -102,7 +103,7 @@ fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
     #[cfg(feature = "opentelemetry")]
     let export =
         crate::telemetry::export_from_env().inspect_err(|error| eprintln!("actinic: cannot export spans: {error}"));
-    // One lease at a time. A task that waits lends its CPU to the next one.
+    // A worker has one CPU, since it serves one lease at a time. A task that waits lends the CPU to the next task.
     let runtime = match builder.num_cpus(1).join(core.clone()) {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -118,7 +119,7 @@ fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
         let _ = runtime.engine.observer.on_job_end.set(Box::new(export.flusher()));
     }
     core.peers.ready();
-    // The node has the other end of this pipe.
+    // Waits until the node closes the other end of this pipe.
     input.wait();
     #[cfg(feature = "opentelemetry")]
     drop(export);
@@ -145,7 +146,7 @@ fn run_node(launch: NodeLaunch) -> i32 {
         Some(Ok(file)) => tracing_subscriber::fmt().with_writer(Mutex::new(file)).with_ansi(false).init(),
         #[cfg(feature = "node-log")]
         None => {
-            // The lines appear between those of the program that has started the node.
+            // The log lines are mixed with the output of the program that has started the node.
             let level = parsed_variable(LOG_VARIABLE);
             let usual = if launch.is_successor { tracing::Level::INFO } else { tracing::Level::WARN };
             let log = tracing_subscriber::fmt().with_max_level(level.unwrap_or(usual));

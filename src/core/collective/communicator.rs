@@ -15,7 +15,7 @@ use crate::data::{Element, Tensor};
 
 pub(super) type Outcome<T> = Result<T, CollectiveError>;
 
-/// Lets one rank exchange tensors with the others of its [`Group`]. Dropping it ends the group.
+/// Lets one rank exchange tensors with the other ranks of its [`Group`]. Dropping the communicator ends the group.
 ///
 /// Operations block, and release the CPU of the calling task while they wait.
 pub struct Communicator {
@@ -49,7 +49,7 @@ impl Communicator {
         self.member.group.size
     }
 
-    /// Waits until all ranks have called it.
+    /// Waits until all ranks have called `barrier`.
     ///
     /// # Errors
     /// [`CollectiveError`].
@@ -57,7 +57,7 @@ impl Communicator {
         self.run(|this| this.reduce_in_one_step::<u8>(&Operation::new("barrier".to_owned()), &mut [], ReduceOp::Max))
     }
 
-    /// Replaces `tensor` by that of the rank `root`, which may have another shape. A large result is a view of the object store.
+    /// Replaces `tensor` by the tensor of the rank `root`, which may have another shape. A large result is a view of the object store.
     ///
     /// # Errors
     /// [`CollectiveError`].
@@ -73,7 +73,7 @@ impl Communicator {
                 Vec::new()
             };
             let received = this.member.relay(&format!("broadcast of {} from rank {root}", T::DTYPE), parts)?;
-            // The root receives no tensor, and each other rank one.
+            // The root receives no tensor; every other rank receives one.
             for of_root in received {
                 *tensor = of_root;
             }
@@ -81,7 +81,7 @@ impl Communicator {
         })
     }
 
-    /// Returns the tensors of all ranks, in their order. The shapes may differ. Large results are views of the object store.
+    /// Returns the tensors of all ranks, in rank order. The shapes may differ. Large results are views of the object store.
     ///
     /// # Errors
     /// [`CollectiveError`].
@@ -89,7 +89,7 @@ impl Communicator {
         self.run(|this| this.member.gather(&format!("all_gather of {}", T::DTYPE), tensor))
     }
 
-    /// Combines the tensors of all ranks element by element, and replaces `tensor` by the result. All have the same shape.
+    /// Combines the tensors of all ranks element by element, and replaces `tensor` by the result. All tensors must have the same shape.
     ///
     /// # Errors
     /// [`CollectiveError`].

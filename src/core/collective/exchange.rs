@@ -26,7 +26,7 @@ pub(super) enum Elements {
     Stored(ObjectRef<Bytes>),
 }
 
-/// The answer to a step. It is a value, so that a failure of the group is not wrapped as one of this actor.
+/// The answer to a step. The result is wrapped in a plain value, so that a failure of the group is not reported as an error of this actor.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Answer(pub(super) Received<Part>);
 

@@ -1,7 +1,7 @@
 //! `Member`: the calls of one rank to the group's actor.
 //!
-//! A rank that polls for the others in vain sleeps in such a call. So the actor alone finds losses, timeouts and different operations,
-//! however the data moves.
+//! A rank that polls for the other ranks without success then sleeps in a call to the actor. So only the actor has to detect losses,
+//! timeouts and mismatched operations, regardless of how the data moves.
 
 use std::{
     cell::Cell,
@@ -19,17 +19,18 @@ use super::{
 };
 use crate::{object_ref::ObjectRef, util::presence::Presence};
 
-/// A rank polls for `POLL_WITH_CPU` while it holds its CPU, then without it up to `POLL_MAX`. Sleeping and waking take a tenth of that.
+/// A rank polls for `POLL_WITH_CPU` while it holds its CPU, then releases the CPU and polls up to `POLL_MAX`. Sleeping and waking take a
+/// tenth of `POLL_MAX`.
 const POLL_WITH_CPU: Duration = Duration::from_micros(50);
 const POLL_MAX: Duration = Duration::from_millis(2);
-/// A longer yield has given a whole time slice to a thread that computes. On such a busy machine a sleep ends sooner, so the next waits
-/// do not yield.
+/// A yield that takes longer than this has given a whole time slice to a computing thread. On such a busy machine a sleep ends sooner
+/// than a yield, so the next `BUSY_WAITS` waits do not yield.
 const YIELD_MAX: Duration = Duration::from_micros(1_500);
 const BUSY_WAITS: u32 = 32;
-/// The least wait for the actor's answer to a timeout.
+/// The minimum wait for the actor's answer to a timeout.
 const VERDICT_WAIT_MIN: Duration = Duration::from_secs(10);
 
-/// What a rank calls, with all arguments that must be equal.
+/// The operation that a rank calls, with all arguments that must be equal on all ranks.
 pub(super) struct Operation {
     pub(super) text: String,
     pub(super) hash: u64,
@@ -45,7 +46,7 @@ thread_local! {
     static WAITS_WITHOUT_YIELD: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Polls for a short time, and returns whether it has succeeded. It yields, since the awaited rank may need this processor.
+/// Polls for a short time, and returns whether a poll has succeeded. The thread yields, since the awaited rank may need this processor.
 pub(super) fn spin(poll: &mut dyn FnMut() -> Outcome<bool>) -> Outcome<bool> {
     let waits_without_yield = WAITS_WITHOUT_YIELD.get();
     WAITS_WITHOUT_YIELD.set(waits_without_yield.saturating_sub(1));
@@ -85,7 +86,7 @@ pub(super) struct Member {
     step: u64,
     /// The call in which this rank has slept during this step.
     sleeping: Option<ObjectRef<Answer>>,
-    /// Ends with the last step that this rank has completed.
+    /// Resolves when this member is dropped, with the last step that the rank has completed.
     presence: Presence<u64>,
 }
 
@@ -108,7 +109,7 @@ impl Member {
         Ok(self.step)
     }
 
-    /// An operation has ended, so the others can complete it without this rank.
+    /// Records that this rank has completed an operation, so the other ranks can complete it without this rank.
     pub(super) fn on_completed(&mut self) {
         self.presence.last_words = self.step;
     }
@@ -145,7 +146,7 @@ impl Member {
         Ok(())
     }
 
-    /// Waits for the answer, since the actor may need this rank's CPU.
+    /// Wakes the sleeping ranks. This waits for the actor's answer, since the actor may need this rank's CPU to run.
     pub(super) fn wake_others(&self) -> Outcome<()> {
         let answer = self.group.exchange.wake(self.step);
         Ok(answer.get_timeout(self.group.timeout.max(VERDICT_WAIT_MIN))?)
@@ -157,7 +158,7 @@ impl Member {
         received
     }
 
-    /// Data of another rank cannot be read or written. Returns the group's first failure, which is mostly the cause.
+    /// Reports that the data of `rank` cannot be read or written. Returns the group's first failure, which is usually the cause.
     pub(super) fn on_broken(&self, rank: usize, reason: impl fmt::Display) -> CollectiveError {
         let failure = CollectiveError::RankLost { rank, reason: reason.to_string() };
         self.group.exchange.fail(failure.clone()).get_timeout(self.group.timeout).unwrap_or(failure)

@@ -21,7 +21,7 @@ pub enum ReduceOp {
 }
 
 impl ReduceOp {
-    /// Combines the values of all ranks into `result`, in the order of each segment.
+    /// Combines the values of all ranks into `result`. Each segment is combined in its own order of ranks.
     pub(super) fn fold_segments<T: Element>(self, all: Vec<&[T]>, result: &mut [T]) {
         let size = all.len();
         for owner in 0..size.min(result.len()) {

@@ -16,7 +16,7 @@ use crate::{
 
 /// Parts up to this size travel within the messages of a step.
 pub(super) const INLINE_BYTES_MAX: usize = 32 << 10;
-/// A reduction handles this much of each segment at a time. So its use of the object store has a bound.
+/// A reduction handles this many bytes of each segment at a time, which bounds its use of the object store.
 pub(super) const STORED_PIECE_BYTES: usize = 16 << 20;
 
 impl Member {
@@ -49,12 +49,12 @@ impl Member {
         Ok(Part { shape, elements })
     }
 
-    /// Copies elements. The result keeps no reference to the tensor, since the next write would then copy all of it.
+    /// Copies elements. The result keeps no reference to the tensor, since the next write would otherwise copy the whole tensor.
     fn copy(&self, bytes: bytes::Bytes) -> Outcome<Elements> {
         if bytes.len() <= INLINE_BYTES_MAX {
             return Ok(Elements::Inline(Bytes::copy_from_slice(&bytes)));
         }
-        // A value below the limit of the object store is kept as it is.
+        // `put` keeps a value that is too small for the object store as it is, so such a value is copied here.
         let is_kept = bytes.len() <= actinic_actors::runtime::engine::INLINE_BYTES_MAX;
         let bytes = if is_kept { Bytes::copy_from_slice(&bytes) } else { bytes.into() };
         let object = crate::put(bytes).map_err(|error| self.lost(error))?;

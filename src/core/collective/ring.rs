@@ -1,4 +1,4 @@
-//! Operations over the streams between neighbours. Each counts as one step, and begins with a check that all ranks call the same.
+//! Operations over the streams between neighbours. Each counts as one step, and first checks that all ranks call the same operation.
 
 use std::ops::Range;
 
@@ -12,12 +12,12 @@ use super::{
 };
 use crate::{data::Element, util::presence::Presence};
 
-/// A piece stays in the processor's cache between its arrival and its departure.
+/// Small enough that a piece stays in the processor's cache between its arrival and its departure.
 const PIECE_BYTES: usize = 256 << 10;
-/// The pieces of a segment that go around the ring together, so that one is added while the others travel.
+/// The number of pieces of a segment that go around the ring together, so that one piece is added while the others travel.
 const LANES: usize = 2;
 
-/// The most bytes that a rank can have sent beyond those that the next one has received: each rank is less than a hop ahead.
+/// The most bytes that a rank can have sent and that the next rank has not received yet. Each rank is less than one hop ahead.
 pub(super) fn ahead_bytes_max(size: usize) -> usize {
     (size + 1) * (LANES + 1) * PIECE_BYTES
 }
@@ -29,14 +29,14 @@ pub(super) struct Ring<'a> {
 }
 
 impl Ring<'_> {
-    /// The rank this number of places before this one.
+    /// The rank that is `places` places before this rank in the ring.
     fn behind(&self, places: usize) -> usize {
         let size = self.member.group.size;
         (self.member.rank + size - places % size) % size
     }
 
-    /// Waits until something is sent to the next rank or received from the previous one, and returns both counts. Without any bytes,
-    /// it waits until those that were sent have left this process.
+    /// Waits until something is sent to the next rank or received from the previous rank, and returns both byte counts. If both buffers are
+    /// empty, this waits until the bytes that were sent earlier have left this process.
     fn transfer(&mut self, outgoing: &[u8], incoming: &mut [u8]) -> Outcome<(usize, usize)> {
         let previous = self.behind(1);
         let Self { neighbours, member, operation } = self;
@@ -76,7 +76,7 @@ impl Ring<'_> {
         }
     }
 
-    /// Begins an operation. Returns the values of all ranks in their order, which have the same length.
+    /// Begins an operation. Returns the values of all ranks, in rank order. All ranks pass the same number of values.
     pub(super) fn share<T: Element>(&mut self, own: &[T]) -> Outcome<Vec<Vec<T>>> {
         self.member.next_step()?;
         let hash = self.operation.hash.to_le_bytes();
@@ -85,7 +85,7 @@ impl Ring<'_> {
         let mut incoming = outgoing.clone();
         for places in 1..all.len() {
             self.shift(&outgoing, &mut incoming)?;
-            // The other ranks fall asleep, too, and the group's actor reports the difference.
+            // The previous rank calls a different operation. The other ranks fall asleep, too, and the group's actor reports the mismatch.
             while !incoming.starts_with(&hash) {
                 self.member.sleep(self.operation, None)?;
             }

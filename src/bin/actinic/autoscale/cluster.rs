@@ -14,7 +14,7 @@ use crate::{Fallible, Which};
 /// What a new node needs to join.
 #[derive(Default)]
 pub(super) struct ClusterAccess {
-    /// The live nodes with a replica.
+    /// The addresses of the live nodes with a replica of the control store, separated by commas.
     pub(super) join: String,
     /// Empty if the nodes have certificates instead.
     pub(super) token: String,
@@ -25,7 +25,7 @@ pub(super) struct PollAnswer {
     /// A live node that has not answered.
     pub(super) silent: Option<NodeId>,
     pub(super) access: ClusterAccess,
-    /// In the first answer: the instances of lost nodes. No autoscaler may have run at their end.
+    /// In the first answer: the instances of lost nodes. They may have ended while no autoscaler was running.
     pub(super) lost: Vec<Instance>,
 }
 
@@ -43,7 +43,8 @@ impl ClusterLink {
         Self { which, state: None, token: String::new(), has_failed: false, members: BTreeSet::new() }
     }
 
-    /// Looks for the cluster anew, since the last node of this machine may have ended. Only an address can lead to another cluster.
+    /// Searches for the cluster again, since the node of this machine that was used last may have ended. A different cluster is
+    /// accepted only if the user has given an address.
     fn connect(&mut self) -> Fallible<State> {
         let state = self.which.state()?;
         if let Some(former) = &self.state
@@ -93,8 +94,8 @@ impl ClusterLink {
         Ok(PollAnswer { demand, silent, access, lost })
     }
 
-    /// A node without a connection is missing from an answer without any warning. Only the control store says whether it is dead.
-    /// That request costs more, so it is made at first, and when a node is missing.
+    /// Returns a live node that has not answered. A disconnected node is missing from an answer without any warning, and only the
+    /// control store shows whether it is dead. That query costs more, so it is made only in the first poll and when a node is missing.
     fn silent_node(
         &mut self,
         state: &State,
@@ -111,7 +112,7 @@ impl ClusterLink {
         Ok(self.members.difference(answered).next().copied())
     }
 
-    /// The core repeats a request that has failed.
+    /// A failed request is only logged, since the core repeats it.
     pub(super) fn request_drains(&self, drains: &[(NodeId, bool)]) {
         let Some(state) = &self.state else { return };
         for (node, is_on) in drains {

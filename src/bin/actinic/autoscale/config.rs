@@ -149,7 +149,7 @@ impl KindConfig {
         self.check_args()
     }
 
-    /// Not for pods, since Kubernetes replaces variables in their arguments.
+    /// Checks that `actinic start` accepts `args`. Not used for pods, since Kubernetes replaces variables in their arguments.
     fn check_args(&self) -> Result<(), String> {
         let start = ["actinic", "start", "--block", "--join", "HOST:PORT"];
         let command_line = start.into_iter().chain(self.args.iter().map(String::as_str));

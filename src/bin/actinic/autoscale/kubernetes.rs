@@ -1,4 +1,4 @@
-//! Instances as pods: four requests to the API server of Kubernetes. All of them block.
+//! Runs instances as pods, with four kinds of requests to the API server of Kubernetes. All requests block.
 //!
 //! A pod is owned by its `PodTemplate`. So Kubernetes removes it with the template, and the autoscalers of two clusters can share a
 //! namespace and the names of their kinds.
@@ -28,7 +28,7 @@ const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const TIMEOUT: Duration = Duration::from_secs(30);
 const ANSWER_BYTES_MAX: u64 = 64 << 20;
 
-/// A pod of the autoscaler, and why it has ended, if it has.
+/// A pod of the autoscaler. If the pod has ended, the text gives the reason.
 pub(super) type ListedPod = (Instance, Option<String>);
 
 pub(super) struct Kubernetes {
@@ -47,7 +47,7 @@ fn read(path: &Path, key: &str) -> Result<String, String> {
     Ok(text.trim().to_owned())
 }
 
-/// The API server as a pod reaches it.
+/// The URL of the API server as seen from this pod.
 fn server_of_this_pod() -> Option<String> {
     let host = std::env::var("KUBERNETES_SERVICE_HOST").ok()?;
     let port = std::env::var("KUBERNETES_SERVICE_PORT").ok()?;
@@ -116,7 +116,7 @@ impl Kubernetes {
     fn request(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<Value, String> {
         let url = format!("{}/{path}", self.base);
         let failed = |why: &dyn std::fmt::Display| format!("{method} {url}: {why}");
-        // The kubelet replaces the token before it expires.
+        // The file is read for each request, since the kubelet replaces the token before it expires.
         let token = read(&self.token_file, "token_file")?;
         let request = Request::builder().method(method).uri(&url).header("Authorization", format!("Bearer {token}"));
         let sent = match body {
@@ -150,7 +150,7 @@ impl Kubernetes {
         }
     }
 
-    /// Creates the pod. `args` follow those of the template's first container.
+    /// Creates the pod. `args` are appended to the arguments of the template's first container.
     pub(super) fn create(&self, instance: &Instance, args: &[String]) -> Result<(), String> {
         let name = &self.templates[&instance.kind];
         let template = self.request(&Method::GET, &format!("podtemplates/{name}"), None)?;

@@ -1,6 +1,6 @@
 //! Starts and stops instances: as processes of this machine, by commands of the user, or as pods.
 //!
-//! Each command runs in a process group of its own. So Ctrl-C ends the autoscaler and none of its nodes.
+//! Each command runs in a process group of its own. So Ctrl-C ends only the autoscaler, and its nodes keep running.
 
 use std::{
     future::Future,
@@ -24,7 +24,7 @@ use super::{
     ClusterAccess,
 };
 
-/// The time that a process has to end, before SIGKILL.
+/// How long a process may take to end before it gets SIGKILL.
 const END_GRACE: Duration = Duration::from_secs(30);
 
 pub(super) struct Provider {
@@ -60,7 +60,7 @@ impl Provider {
         blocking(move || api.list()).await
     }
 
-    /// A command may return at once, or run as long as its node. It is ended when `abandoned` completes.
+    /// A start command may return at once, or run as long as its node. The command is ended when `abandoned` completes.
     pub(super) async fn start(
         &self,
         instance: &Instance,
@@ -71,11 +71,11 @@ impl Provider {
         let options = kind.options(instance);
         let mut command = match &self.backend {
             ProviderBackend::Local => {
-                // An upgrade may have replaced the file.
+                // An upgrade may have replaced the executable file; `/proc/self/exe` still works then.
                 let exe = std::env::current_exe().ok().filter(|exe| exe.exists());
                 let mut command = Command::new(exe.unwrap_or_else(|| "/proc/self/exe".into()));
                 command.arg("start");
-                // Each node would detect all GPUs of the machine.
+                // Without this option, each node would detect all GPUs of the machine.
                 if !kind.resources.contains_key(GPU) {
                     command.arg("--resource=GPU=0");
                 }
@@ -88,7 +88,7 @@ impl Provider {
                 command
             }
             ProviderBackend::Kubernetes(api) => {
-                // Kubernetes replaces `$(NAME)` in arguments, and `$$` by `$`.
+                // Escape `$`, since Kubernetes expands `$(NAME)` in arguments and turns `$$` into `$`.
                 let literal = options.iter().map(|option| option.replace('$', "$$"));
                 let args: Vec<String> = literal.chain(kind.args.iter().cloned()).collect();
                 let api = api.clone();
@@ -101,7 +101,7 @@ impl Provider {
         run(command, instance, access, abandoned).await.map_err(|why| format!("its start command {why}"))
     }
 
-    /// `node` is the last node of the instance, which is no member of the cluster any more.
+    /// `node` is the last node that the instance ran. That node is not a member of the cluster any more.
     pub(super) async fn stop(
         &self,
         instance: &Instance,
@@ -150,7 +150,7 @@ async fn run(
         },
         () = limit => {}
     }
-    // The id is not reused before the child is reaped.
+    // The signals cannot hit another group, since the child's id is not reused before the child is reaped.
     for signal in [Signal::TERM, Signal::KILL] {
         let Some(group) = child.id().and_then(pid) else { break };
         let _ = kill_process_group(group, signal);
@@ -164,7 +164,7 @@ fn pid(number: u32) -> Option<Pid> {
     Pid::from_raw(raw)
 }
 
-/// Waits for the end of a node of this machine, and kills one that hangs.
+/// Waits for a node of this machine to end, and kills it if it hangs.
 async fn end_local(node: NodeId) -> Result<(), String> {
     let began = Instant::now();
     loop {

@@ -3,9 +3,9 @@
 use std::{process::Command, str::FromStr};
 
 const MIB: u64 = 1 << 20;
-/// Slurm's own steps, such as a batch script or the shell of `salloc`, have numbers from here on.
+/// Step ids at or above this value belong to Slurm's own steps, such as a batch script or the shell of `salloc`.
 const SPECIAL_STEPS: u32 = 0xffff_fff0;
-/// The memory for each machine, GPU and CPU: its variable, and its field in the description of a job.
+/// For the memory per machine, per GPU and per CPU: the environment variable, and the field in the description of a job.
 const MEMORY: [(&str, &str); 3] = [
     ("SLURM_MEM_PER_NODE", "MinMemoryNode="),
     ("SLURM_MEM_PER_GPU", "MemPerTres="),
@@ -14,13 +14,13 @@ const MEMORY: [(&str, &str); 3] = [
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Allocation {
-    /// Differs between all steps, also those of a job that is queued again.
+    /// A unique id of the step. It also changes when a job is queued again.
     pub(super) step: String,
     pub(super) task: usize,
     pub(super) tasks: usize,
     /// The tasks on this machine, including this one.
     pub(super) local_tasks: usize,
-    /// Names or addresses that lead to the network between the machines, the best first.
+    /// Host names or addresses that are reached over the network between the machines, the best first.
     pub(super) hosts: Vec<String>,
     pub(super) cpus: u64,
     /// `None` if Slurm does not allocate memory.
@@ -46,7 +46,7 @@ impl<F: Fn(&str) -> Option<String>> Environment<F> {
         text.split(',').filter(|one| !one.is_empty()).map(str::to_owned).collect()
     }
 
-    /// Divides the GPUs among the tasks that see them. Unless Slurm binds GPUs to tasks, those are all tasks of the machine.
+    /// Divides the GPUs among the tasks that see them. Unless Slurm binds GPUs to tasks, all tasks of the machine see them.
     fn gpus(&self, local_task: usize, local_tasks: usize) -> Vec<String> {
         let mut visible = self.list("CUDA_VISIBLE_DEVICES");
         visible.retain(|name| name != "NoDevFiles");
@@ -57,8 +57,8 @@ impl<F: Fn(&str) -> Option<String>> Environment<F> {
 }
 
 impl Allocation {
-    /// `None` in a process that `srun` has not started. `describe` is needed if `srun` has created the job itself,
-    /// since it then sets no variable for memory.
+    /// `None` in a process that `srun` has not started. `describe` supplies the memory if `srun` has created the job itself,
+    /// since `srun` then sets no variable for memory.
     pub(super) fn of(variable: impl Fn(&str) -> Option<String>, describe: impl FnOnce(u64) -> String) -> Option<Self> {
         let env = Environment(variable);
         let step: u32 = env.get("SLURM_STEP_ID")?;

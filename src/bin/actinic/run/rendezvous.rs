@@ -1,8 +1,8 @@
 //! The file in a shared folder from which the tasks of a Slurm step learn the address and the token of their cluster.
 //!
 //! Invariants:
-//! - Only its owner can read the file, and it appears with all its contents.
-//! - A file that another user may have written is refused. It could lead a node to a cluster that runs that user's code.
+//! - Only the file's owner can read it, and it appears with all its contents at once.
+//! - A file that another user may have written is refused. Such a file could make a node join a cluster that runs that user's code.
 
 use std::{
     fs::{self, File},
@@ -36,7 +36,7 @@ impl Invitation {
         let draft = Published(draft);
         let contents = serde_json::to_vec(self)?;
         file.write_all(&contents)?;
-        // NFS sends the contents at the close.
+        // Close the file before the rename, since NFS sends the contents when a file is closed.
         drop(file);
         fs::rename(&draft.0, path)?;
         Ok(Published(path.to_owned()))

@@ -8,7 +8,7 @@ use tokio::{
     signal::unix::{self, signal, SignalKind},
 };
 
-/// From its creation on, the two signals no longer end this process.
+/// Catches SIGTERM and SIGINT. Once this value is created, these signals do not end the process.
 pub(super) struct Signals {
     streams: [unix::Signal; 2],
     runtime: Runtime,

@@ -1,7 +1,7 @@
 //! One cluster from the tasks of a Slurm step. Each task runs a node, and the first also runs the program.
 //!
-//! The cluster ends with the first task, so only that one has a replica of the control store. After it has joined, any other task
-//! exits with 0, since `srun` exits with the highest code of its tasks.
+//! The cluster ends with the first task, so only the first task has a replica of the control store. If the node of another task
+//! fails after it has joined, that task still exits with 0, since `srun` exits with the highest code of its tasks.
 
 use std::{
     collections::BTreeSet,
@@ -71,7 +71,7 @@ fn address_to_listen(allocation: &Allocation) -> SocketAddr {
     SocketAddr::new(ip.unwrap_or(Ipv4Addr::LOCALHOST.into()), 0)
 }
 
-/// This machine's address on the route to the first of `hosts` beyond loopback, or else on the default route.
+/// This machine's address on the route to the first of `hosts` that is not on loopback, or else its address on the default route.
 fn ip_towards(hosts: &[String]) -> Option<IpAddr> {
     for host in hosts {
         if let Ok(address) = NodeSettings::listen_by_default(Some(&format!("{host}:0")))
@@ -133,13 +133,13 @@ fn gather(run: &Run, allocation: &Allocation, first: &Found, file: &Path, signal
     .into())
 }
 
-/// The ids of all nodes except the first. Empty if that does not answer.
+/// The ids of all nodes except `first`. Empty if `first` does not answer.
 fn other_nodes(first: &Found) -> Vec<String> {
     let Ok(status) = ask(first, Caller::Status) else { return Vec::new() };
     status.nodes.iter().map(|node| node.spec.id.to_string()).filter(|node| *node != first.card.node).collect()
 }
 
-/// A node that misses this request ends when it has not reached the control store for a minute.
+/// Stops the other nodes. A node that misses the request ends anyway, after a minute without contact to the control store.
 fn stop_others(first: &Found) {
     let state = &State::of_node(first);
     for nodes in other_nodes(first).chunks(STOPS_AT_ONCE) {

@@ -52,7 +52,7 @@ fn head_of(method: &'static MethodEntry, ids: &NewCall, actor: ActorId) -> TaskH
     TaskHead::new(ids.id, ids.parent, &method.info.name, TaskKind::Method(actor), None, None)
 }
 
-/// The call of a message, which has its arguments in its route.
+/// The draft of a call for a message. Its arguments are in its route.
 impl Draft for &'static MethodEntry {
     fn method(&self) -> &'static MethodEntry {
         self

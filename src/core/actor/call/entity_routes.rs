@@ -1,4 +1,4 @@
-//! The routes of a call to an entity, as the call uses them. The module `entity` implements them.
+//! The traits through which a call uses its route to an entity. The module `entity` implements them.
 
 use std::{any::Any, sync::Arc};
 
@@ -22,7 +22,7 @@ use crate::task::task_cell::{AnyValue, Given};
 pub(crate) trait AttemptRoute: Any + Send + Sync {
     fn actor(&self) -> &Arc<ActorCell>;
     fn is_durable(&self) -> bool;
-    /// Whether it comes from a stored message or from a client's request, and not directly from a handle.
+    /// Whether the call comes from a stored message or from a client's request, and not directly from a handle.
     fn is_received(&self) -> bool;
     fn on_error(&self, error: &TaskError);
     /// Runs a synchronous method.
@@ -35,16 +35,16 @@ pub(crate) trait AttemptRoute: Any + Send + Sync {
 /// The call goes to the host of the entity.
 pub(crate) trait HostRoute: Any + Send + Sync {
     fn is_durable(&self) -> bool;
-    /// The host of the direct call, while that has no outcome.
+    /// The host that the direct call was sent to, while the call has no outcome.
     fn direct_host(&self) -> Option<ActorId>;
-    /// Sends the calls at the front of the queue of `caller` that are ready, on a worker thread.
+    /// Sends the ready calls at the front of `caller`'s queue, on a worker thread.
     fn send_ready(&self, caller: TaskId);
     /// Encodes a direct call.
     fn export(&self, call: &dyn AnyCall, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>>;
     fn on_answer(&self, call: &Arc<dyn AnyCall>, engine: &Engine, outcomes: Vec<Result<WireForm, TaskError>>);
     fn on_unanswered(&self, call: &Arc<dyn AnyCall>, error: TaskError);
     fn on_withdrawn(&self);
-    /// Returns whether this has dealt with the cancel.
+    /// Returns whether the route has handled the cancel.
     fn on_cancel(&self, call: &dyn AnyCall) -> bool;
 }
 

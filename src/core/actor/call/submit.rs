@@ -43,7 +43,7 @@ pub(super) fn submit(to: &Referent, draft: &mut dyn Draft) -> Result<(), TaskErr
     Ok(())
 }
 
-/// Creates a call of the current task. Also returns whether a mailbox may keep it unlisted.
+/// Creates a call from the current task. Also returns whether a mailbox may accept the call without registering it with the engine.
 #[inline(always)]
 pub(crate) fn create(
     thread: &ThreadState,
@@ -125,7 +125,7 @@ pub(crate) fn offer(thread: &ThreadState, actor: &Arc<ActorCell>, call: Arc<dyn 
     enqueue(call, |call, is_ready| actor.offer(call, is_ready, Some(thread)));
 }
 
-/// Queues the call by `add`, and only then watches its arguments. So the call is already queued when an argument becomes ready.
+/// Queues the call with `add` before it watches the call's arguments. So the call is already queued when an argument becomes ready.
 fn enqueue(call: Arc<dyn AnyCall>, add: impl FnOnce(Arc<dyn AnyCall>, bool)) {
     let is_ready = call.head().dependencies().is_none();
     let waiting = if is_ready { None } else { Some(call.clone()) };
@@ -149,7 +149,7 @@ impl Dependent for Edge {
     }
 }
 
-/// Registers a call with each missing argument.
+/// Registers the call as a waiter on each of its missing arguments.
 pub(crate) fn arm(call: &Arc<dyn AnyCall>) {
     let edge = Arc::new(Edge { call: call.clone(), missing: MissingArgs::default() });
     call.each_dependency(&mut |object| {
@@ -168,7 +168,7 @@ pub(crate) fn to_process(thread: &ThreadState, actor: &Arc<RemoteActor>, draft: 
     let max_retries = (method.max_task_retries)().unwrap_or(actor.wire().max_task_retries);
     let (call, _) = create(thread, actor.id(), Route::Process { actor: Arc::downgrade(actor), max_retries }, draft);
     if method.is_stop {
-        // Its answer is always an error. An embedded runtime has no such call, so the state API omits it.
+        // The state API omits a stop request: its answer is always an error, and an embedded runtime has no such call.
         let _ = call.head().mark_counted();
     }
     let is_accepted = match actor.engine_other_than(thread.engine()) {
@@ -181,7 +181,7 @@ pub(crate) fn to_process(thread: &ThreadState, actor: &Arc<RemoteActor>, draft: 
     }
 }
 
-/// Converts a call from another process into one of this process. [`pass_to_actor`] follows.
+/// Converts a call from another process into a call of this process. [`pass_to_actor`] is called next.
 pub(crate) fn import(
     method: &'static MethodEntry,
     args: ReceivedArgs<'_>,

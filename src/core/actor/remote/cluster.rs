@@ -88,7 +88,7 @@ pub(in crate::actor) fn create(
     options.namespace.get_or_insert_with(|| engine.config.namespace.clone());
     let every = creation.checkpoints.as_ref().map(|fns| fns.every());
     let id = ActorId::of_creation(task);
-    // A child ends with the process of its supervisor.
+    // A supervised actor is never detached, since it ends with the process of its supervisor.
     let is_detached = options.lifetime == Lifetime::Detached && options.supervisor.is_none();
     let owner = core.link.owner_of_new(is_detached);
     let mut spec = spec_of(class, engine, id, task, &options, every);
@@ -98,7 +98,8 @@ pub(in crate::actor) fn create(
     spec.owner = Some(ActorLocation { node: owner.node, worker: owner.worker });
     if options.name.is_some() {
         let register = |patience| register(class, core, &engine.gcs, &spec, options.get_if_exists, patience);
-        // A task that waits briefly keeps its CPU. Otherwise many tasks that share a name would all start, and only one can go on.
+        // The task keeps its CPU during a first, brief wait. Otherwise many tasks that want the same name would all start, although only
+        // one of them can continue.
         let registered = match register(BRIEF) {
             Err(Error::NameTaken { .. }) => {
                 let patience = if options.get_if_exists { ENDING_PATIENCE } else { NAME_PATIENCE };
@@ -157,19 +158,19 @@ fn register(
             Err(GcsError::Refused(TableError::NameTaken { holder, .. })) => holder,
             Err(error) => return Err(Error::Gcs(error)),
         };
-        // The limit applies to each holder, because a new one shows that the name was free in between.
+        // The wait starts again for each new holder, because a new holder shows that the name was free in between.
         if share && last_holder != Some(holder) {
             last_holder = Some(holder);
             began = Instant::now();
             until = began + patience;
         }
-        // The start of a worker can take longer than a call.
+        // Extend the wait while the holder is starting, since the start of a worker can take longer than a call.
         if patience > BRIEF && began.elapsed() < ENDING_PATIENCE && core.actors.is_starting_unheld(holder) {
             until = Instant::now() + patience;
         }
         if !core.actors.has_ended(holder) {
             let is_over = Instant::now() >= until;
-            // A `Drop` may save what the next actor loads. As in an embedded runtime, the wait for it is limited.
+            // Wait for the holder's `Drop`, which may save what the next actor loads. As in an embedded runtime, this wait is limited.
             let waits_for_drop = began.elapsed() < ENDING_PATIENCE && !is_dropping_here(holder);
             let may_wait_longer = is_over && waits_for_drop && patience > BRIEF;
             let must_wait_longer = if may_wait_longer { is_dropping(core, gcs, holder)? } else { false };
@@ -379,13 +380,13 @@ fn save_for_move(class: &'static ClassEntry, actor: Arc<dyn AnyActor>) -> Result
         return Err("it has set timers for an entity, which end with its handle".to_owned());
     }
     let state = saved?;
-    // The next host has no other copy of the state.
+    // Check that the state can be decoded, since the next host has no other copy of it.
     let loaded = panics::catch(|| fns.load(&state).map(drop)).unwrap_or_else(|panic| Err(panic.message));
     loaded.map_err(|error| format!("its encoded state cannot be decoded: {error}"))?;
     Ok(state)
 }
 
-/// The first life of an actor without checkpoints continues with the state that it had before a move.
+/// A factory for a moved actor without checkpoints: the first life loads the `moved` state, and restarts use `later`.
 fn continuing(class: &'static ClassEntry, moved: Parts, later: Factory) -> Factory {
     let moved = Mutex::new(Some(moved));
     Box::new(move || {
@@ -401,7 +402,7 @@ fn continuing(class: &'static ClassEntry, moved: Parts, later: Factory) -> Facto
 
 /// The options for a hosted actor: its resources belong to its lease, and its managing node counts the handles.
 fn hosted(spec: &spec::ActorSpec, options: ActorOptions, restarts_left: Option<u32>) -> ActorOptions {
-    // The caller's process limits its calls, since this one cannot make a caller of another process wait.
+    // With `Block`, the caller's process limits the calls, since the hosting process cannot make a remote caller wait.
     let (max_pending_calls, overflow) = match options.overflow {
         OverflowPolicy::Block(_) => (usize::MAX, OverflowPolicy::Fail),
         other => (options.max_pending_calls, other),

@@ -1,4 +1,4 @@
-//! Stands for `cluster.rs` without the feature `cluster`. No core worker exists then, so these functions are never called.
+//! Replaces `cluster.rs` if the feature `cluster` is off. No core worker exists then, so these functions are never called.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ pub(crate) fn found(_: &ClassEntry, core: &Arc<CoreWorker>, _: ActorInfo) -> Res
     match core.link {}
 }
 
-/// Generated code names it for each class.
+/// Exists because generated code refers to this function for each class.
 pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, _: HostActor) -> Result<(), TaskError> {
     match core.link {}
 }
