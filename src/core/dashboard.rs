@@ -56,7 +56,7 @@ pub struct DashboardAccess {
 }
 
 impl DashboardAccess {
-    /// The dashboard that a node of this machine serves, if it does.
+    /// The dashboard that a node of this machine serves, if any.
     #[must_use]
     pub fn of_node(node: &Found) -> Option<Self> {
         let json = std::fs::read(node.path.join("dashboard.json")).ok()?;
@@ -86,7 +86,7 @@ impl DashboardAccess {
         token_of(&self.secret, permission)
     }
 
-    /// The token that has [`Permission::Full`], and also submits programs. It gives the right to run code on every node.
+    /// The token that has [`Permission::Full`] and can also submit programs. It gives the right to run code on every node.
     #[must_use]
     pub fn submit_token(&self) -> String {
         submit_token_of(&self.secret)
@@ -99,7 +99,7 @@ impl std::fmt::Debug for DashboardAccess {
     }
 }
 
-/// The HTTP token that belongs to the token of a cluster. It does not reveal that token, so it cannot add a node.
+/// The HTTP token derived from the token of a cluster. It does not reveal the cluster's token, so it cannot be used to add a node.
 #[must_use]
 pub fn token_of(cluster_token: &str, permission: Permission) -> String {
     Keys::new(cluster_token).token(permission)
@@ -122,7 +122,7 @@ pub struct Dashboard {
 impl Dashboard {
     /// Serves `state` at `address`; port 0 picks a free one.
     ///
-    /// Tokens derive from the token of the cluster. Without one they derive from `ACTINIC_TOKEN`, or else are new for each start.
+    /// Tokens derive from the token of the cluster. If the cluster has none, they derive from `ACTINIC_TOKEN`, or are new for each start.
     /// Requests may name the server by an IP address, as `localhost`, or by a name in `ACTINIC_DASHBOARD_HOSTS` (separated by commas).
     ///
     /// # Errors
@@ -142,7 +142,7 @@ impl Dashboard {
         let hosts = text("ACTINIC_DASHBOARD_HOSTS").unwrap_or_default();
         let site = Site::new(state, &access, &hosts)?;
         let site = Arc::new(site);
-        // A connection takes two descriptors. Most are left to the program.
+        // A connection takes two descriptors. Most descriptors are left to the rest of the program.
         let connections = match getrlimit(Resource::Nofile).current {
             Some(descriptors_max) => (descriptors_max / 8).min(CONNECTIONS_MAX),
             None => CONNECTIONS_MAX,
@@ -176,7 +176,7 @@ impl Dashboard {
         Ok(Self { access, server, thread: Some(thread) })
     }
 
-    /// Serves the cluster of a node, and tells other processes of this user where.
+    /// Serves the cluster of a node, and writes the address and secrets to a file for other processes of this user.
     pub(crate) fn start_in_node(node: &Found, address: SocketAddr) -> io::Result<Self> {
         let dashboard = Self::start(State::of_node(node), address)?;
         let json = serde_json::to_vec(&dashboard.access)?;
@@ -196,7 +196,7 @@ impl std::ops::Deref for Dashboard {
 
 impl Drop for Dashboard {
     fn drop(&mut self) {
-        // The call sends the command. Its future only waits for the end.
+        // `stop` sends the command at once. Its future only waits until the server has stopped.
         drop(self.server.stop(false));
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -217,7 +217,8 @@ impl Runtime {
         Ok(())
     }
 
-    /// The server that [`RuntimeBuilder::dashboard`](crate::RuntimeBuilder::dashboard) has started. `None` also for a value from [`Runtime::current`].
+    /// The server that [`RuntimeBuilder::dashboard`](crate::RuntimeBuilder::dashboard) has started, if any.
+    /// Always `None` on a runtime from [`Runtime::current`].
     #[must_use]
     pub fn dashboard(&self) -> Option<&Dashboard> {
         let server = self.server()?;

@@ -25,9 +25,9 @@
 //! # Ok::<(), actinic::Error>(())
 //! ```
 //!
-//! A value of up to 100 KiB is cloned for each reader. A larger one is written once to the *object store*, which is shared memory.
-//! A `Tensor` or `Bytes` in it is then read in place, aligned to 64 bytes. It stays valid while you hold it, even after the end of the
-//! runtime. Other types, such as `Vec<f32>`, are decoded for each reader.
+//! A value of up to 100 KiB is cloned for each reader. A larger value is written once to the *object store*, which is shared memory.
+//! A `Tensor` or `Bytes` in such a value is read in place, aligned to 64 bytes, and stays valid while you hold it, even after the runtime
+//! has ended. Other types, such as `Vec<f32>`, are decoded for each reader.
 //!
 //! A value that cannot be encoded, such as a connection, can be passed within one process as a [`Local`](crate::Local).
 

@@ -10,7 +10,7 @@ use crate::{runtime::services::Services, Error, Result, Runtime};
 /// Returns a shared value that the program has given to its runtime, such as a pool of connections or a mock.
 ///
 /// The constructor of an entity takes only its key, so this is how an entity reaches the rest of the program. It works in tasks and
-/// other actors, too. [`RuntimeBuilder::provide`](crate::RuntimeBuilder::provide) sets the value, and its type selects it. That type
+/// other actors, too. [`RuntimeBuilder::provide`](crate::RuntimeBuilder::provide) sets the value, and the type `T` selects it. `T`
 /// can be a trait object. Each runtime has its own values, so each test can have its own mock.
 ///
 /// # Examples
@@ -77,7 +77,7 @@ pub fn dependency<T: ?Sized + Send + Sync + 'static>() -> Result<Arc<T>> {
 /// # Ok::<(), actinic::Error>(())
 /// ```
 ///
-/// Concurrent callers can each run `create`. The runtime keeps one result, and all of them get that one.
+/// Concurrent callers can each run `create`. The runtime keeps one of the results, and all callers get that result.
 ///
 /// # Errors
 /// If no runtime is running.

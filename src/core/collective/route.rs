@@ -1,4 +1,4 @@
-//! How the data of barriers and reductions moves. The ranks agree on that in the first of them.
+//! How the data of barriers and reductions moves. The ranks agree on a route in their first barrier or reduction.
 
 use std::sync::Arc;
 

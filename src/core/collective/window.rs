@@ -1,13 +1,14 @@
-//! The window: memory that all ranks of one host map. Each writes its own part, and reads those of the others in place.
+//! The window: memory that all ranks of one host map. Each rank writes its own part, and reads the parts of the others in place.
 //!
-//! It is an anonymous file of rank 0. Others open it through `/proc`, which only processes of the same user may do. It has no name in
-//! any file system, so nothing is left after a crash.
+//! The window is an anonymous file of rank 0. The other ranks open it through `/proc`, which only processes of the same user may do.
+//! The file has no name in any file system, so nothing is left after a crash.
 //!
 //! # Safety
 //!
-//! A rank has two slots. Before its `k`-th step in the window, it writes slot `k % 2`, and then raises its counter. The others read that
-//! slot after they have seen all counters, and until they raise their own again. The writer uses the slot again only after it has seen
-//! that. After a failed step, its communicator takes no further one. So no slot is written while it is read.
+//! A rank has two slots. Before its `k`-th step in the window, it writes slot `k % 2`, and then raises its counter. The other ranks read
+//! that slot after they have seen all counters raised, and until they raise their own counters again. The writer reuses the slot only
+//! after it has seen those counters raised again. After a failed step, the rank's communicator takes no further step. So no slot is
+//! written while it is read.
 #![allow(unsafe_code)]
 
 use std::{
@@ -28,7 +29,7 @@ use super::{
 };
 use crate::data::Element;
 
-/// The slots of a few ranks stay in the processor's cache.
+/// Small enough that the slots of a few ranks stay in the processor's cache.
 const SLOT_BYTES: usize = 256 << 10;
 const PIECE_BYTES_MIN: usize = 16 << 10;
 
@@ -63,7 +64,7 @@ pub(super) fn piece_bytes(size: usize) -> usize {
     SLOT_BYTES.div_ceil(size).next_multiple_of(PIECE_BYTES_MIN)
 }
 
-/// The file has the counters of each rank, those of the group, and then the slots.
+/// The file holds the counters of each rank, the counters of the group, and then the slots.
 fn slot_offset(size: usize, slot: usize) -> usize {
     let counters_bytes = (size + 1) * size_of::<Counters>();
     counters_bytes + slot * size * piece_bytes(size)
@@ -90,7 +91,7 @@ impl Window {
     pub(super) fn open([process, descriptor, token]: WindowAddress, rank: usize, size: usize) -> io::Result<Self> {
         let path = format!("/proc/{process}/fd/{descriptor}");
         let target = fs::read_link(&path)?;
-        // On another host or in another namespace, the numbers mean another file.
+        // On another host or in another namespace, the same process id and descriptor refer to another file.
         if !target.to_string_lossy().starts_with(&format!("/memfd:{}", name(token))) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -103,11 +104,11 @@ impl Window {
     }
 
     fn counters(&self) -> &[Counters] {
-        // SAFETY: the mapping begins with them at a page, any bits are valid, and all accesses are atomic.
+        // SAFETY: the mapping is page-aligned and begins with the counters, any bits are valid, and all accesses are atomic.
         unsafe { std::slice::from_raw_parts(self.memory.as_ptr().cast(), self.size + 1) }
     }
 
-    /// The start of `bytes` from the given piece of a slot on.
+    /// A pointer to a range of `bytes` bytes that starts at the given piece of a slot.
     fn place(&self, rank: usize, parity: usize, piece: usize, bytes: usize) -> *mut u8 {
         let slot = 2 * rank + parity;
         let start = slot_offset(self.size, slot) + piece * piece_bytes(self.size);
@@ -118,7 +119,7 @@ impl Window {
         self.memory.as_mut_ptr().wrapping_add(start)
     }
 
-    /// Writes for the next step.
+    /// Writes `values` into this rank's slot for the next step.
     pub(super) fn write<T: Element>(&mut self, piece: usize, values: &[T]) {
         let place = self.place(self.rank, self.parity, piece, size_of_val(values));
         // SAFETY: the place is within the mapping and aligned, and no rank reads it now; see the module.
@@ -154,7 +155,7 @@ impl Window {
                 if let Err(failure) = slept
                     && !have_all_arrived
                 {
-                    // A late rank must fail, too.
+                    // Withdraw the arrival, so that a late rank fails, too.
                     ranks[self.rank].step.store(step - 1, SeqCst);
                     return Err(failure);
                 }
@@ -169,7 +170,7 @@ impl Window {
         Ok(())
     }
 
-    /// Reduces one piece of each segment, as [`Algorithm::Direct`](super::Algorithm::Direct).
+    /// Reduces one piece of each segment, in the same way as [`Algorithm::Direct`](super::Algorithm::Direct).
     pub(super) fn reduce<T: Element>(
         &mut self,
         (member, operation): (&mut Member, &Operation),

@@ -1,7 +1,7 @@
-//! Gives each connection an end, whatever its peer does.
+//! Closes each connection at a deadline, whatever its peer does.
 //!
-//! Actix-web limits only the time for the head of the first request. A peer could keep a connection with an unfinished body, or by
-//! not reading.
+//! Actix-web limits only the time for the head of the first request. A peer could keep a connection open by not finishing a body, or by
+//! not reading the response.
 
 use std::{
     any::Any,
@@ -14,7 +14,7 @@ use std::{
 
 use actix_web::{dev::Extensions, HttpRequest};
 
-/// The life of a connection without a credential, and the interval of the checks.
+/// The lifetime of a connection without a credential. Also the interval at which a deadline is checked.
 const FIRST: Duration = Duration::from_secs(5);
 
 struct ConnectionDeadline {
@@ -22,7 +22,7 @@ struct ConnectionDeadline {
     until: Cell<Instant>,
 }
 
-/// A connection was accepted.
+/// Starts to check the deadline of a connection that was just accepted.
 pub(super) fn watch(connection: &dyn Any, data: &mut Extensions) {
     let Some(stream) = connection.downcast_ref::<actix_rt::net::TcpStream>() else { return };
     let Ok(socket) = stream.as_fd().try_clone_to_owned() else { return };
@@ -41,7 +41,7 @@ pub(super) fn watch(connection: &dyn Any, data: &mut Extensions) {
     });
 }
 
-/// The connection of this request may stay for `time` from now.
+/// Lets the connection of this request stay open for `time` from now.
 pub(super) fn extend(request: &HttpRequest, time: Duration) {
     if let Some(deadline) = request.conn_data::<Rc<ConnectionDeadline>>() {
         deadline.until.set(Instant::now() + time);

@@ -2,8 +2,9 @@
 //!
 //! A stream begins with one event `series`, which has the samples of the last day. Each further event has the overview and one sample.
 //!
-//! The thread samples each second while a browser is connected, and for ten minutes after that and after the start. Otherwise it
-//! samples twice a minute, without the actors. It pauses in proportion to the time of a sample, so a large cluster is asked less often.
+//! The thread samples each second while a browser is connected, and for ten minutes after the start or after the last browser has left.
+//! Otherwise it samples twice a minute. Without a browser, samples leave out the actors. The pause grows with the time that a sample
+//! takes, so a large cluster is queried less often.
 
 use std::{
     cmp::Reverse,
@@ -32,13 +33,13 @@ use crate::state::{JobRow, MachineRow, NodeRow, Row, State, StateSnapshot};
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 const IDLE_AFTER: Duration = Duration::from_secs(600);
 const IDLE_SAMPLE_EVERY: Duration = Duration::from_secs(30);
-/// Up to each age, the time that one sample stands for. Both are in seconds.
+/// Pairs of an age limit and the time that one sample below this age stands for. Both are in seconds.
 const STEPS: [(u64, u64); 3] = [(300, 1), (3_600, 15), (86_400, 300)];
-/// The overview shows the failures of this time.
+/// The overview shows failures up to this age.
 const FAILURES_FOR_US: u64 = 86_400_000_000;
 const ROWS_SHOWN: usize = 5;
 const STREAMS_MAX: usize = 64;
-/// Readers leave some streams to operators.
+/// Lower than `STREAMS_MAX`, so that read-only users leave some streams to operators.
 const READ_STREAMS_MAX: usize = 48;
 
 /// The figures of a sample: the time, two counters, and then the levels.
@@ -83,7 +84,7 @@ impl TimeSeries {
     }
 }
 
-/// The length in seconds and the number of the step that a sample is in. `None` if the sample is a day old.
+/// The step that a sample is in, as its length in seconds and its number. `None` if the sample is at least a day old.
 fn step_of([at_us, ..]: &Figures, now_us: u64) -> Option<(u64, u64)> {
     let age = now_us.saturating_sub(*at_us) / 1_000_000;
     let (_, length) = STEPS.iter().find(|(age_limit, _)| age < *age_limit)?;
@@ -238,7 +239,7 @@ fn failures(all: &StateSnapshot, submissions: &[Value]) -> Vec<Value> {
     rows
 }
 
-/// What is no fault of the cluster, but explains why work waits or figures are too low.
+/// Conditions that are not faults of the cluster, but explain why work waits or why figures are too low.
 fn notices(all: &StateSnapshot) -> Vec<String> {
     let waits = living_nodes(all).filter_map(|node| node.detail.as_deref()).flat_map(|detail| detail.split("; "));
     let impossible = waits.filter(|wait| KnownCause::FitsNowhere.is_in(wait)).take(2);

@@ -3,7 +3,7 @@
 //! Invariants:
 //! - Without a credential, a request gets only the files of the page and `/healthz`.
 //! - No request names a file, and only a submission has a body.
-//! - Requests without a credential have a rate limit of their own, so they cannot use up that of users.
+//! - Requests without a credential have a rate limit of their own, so they cannot use up the limit of authenticated users.
 
 use std::{
     io,
@@ -37,11 +37,11 @@ use crate::state::{Row, RowKind, State, StateError, StateQuery, KINDS};
 const HEAD_BYTES_MAX: usize = 32 << 10;
 const FILTERS_MAX: usize = 32;
 const REQUESTS_PER_SECOND: f64 = 100.0;
-/// Requests that are being answered, or wait for a thread.
+/// The limit on requests that are being answered or wait for a thread.
 const OPEN_MAX: usize = 64;
-/// Each upload takes one of the eight threads.
+/// Each upload takes one of the server's eight blocking threads.
 const UPLOADS_MAX: usize = 4;
-/// The time for an answer, and for a live stream. A browser then connects again.
+/// The time limit for an answer. A live stream ends within it, and the browser then connects again.
 const ANSWER_MAX: Duration = Duration::from_secs(120);
 const SUBMISSIONS: &str = "/api/v1/submissions";
 const JSON: &str = "application/json";
@@ -71,7 +71,7 @@ const HEADERS: [(HeaderName, &str); 5] = [
     (header::CROSS_ORIGIN_RESOURCE_POLICY, "same-origin"),
 ];
 
-/// The status and the sentence of an error.
+/// The HTTP status and the message of an error.
 pub(super) struct Rejection(StatusCode, String);
 
 impl From<StateError> for Rejection {
@@ -247,7 +247,7 @@ impl Site {
         }
     }
 
-    /// All requests of a second share one question to the node, so this needs neither a credential nor a rate limit.
+    /// All requests within a second share one query to the node, so the check needs neither a credential nor a rate limit.
     async fn check_health(&self) -> Result<(), Rejection> {
         if !self.state.is_running() {
             return reject(StatusCode::SERVICE_UNAVAILABLE, "no node runs");

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::state::{NewSubmission, Row, State};
 
-/// The time for each part of an upload, and then for the answer.
+/// The time limit for each part of an upload, and then for the answer.
 const PART_MAX: Duration = Duration::from_secs(120);
 
 fn pairs_of(query: &str) -> Result<Vec<(String, String)>, Rejection> {
@@ -58,7 +58,7 @@ pub(super) async fn submit(state: State, request: &HttpRequest, mut body: web::P
     {
         return reject(StatusCode::PAYLOAD_TOO_LARGE, &format!("an upload has at most {} GiB", UPLOAD_BYTES_MAX >> 30));
     }
-    // `None` marks the end, so that a body that was cut starts nothing.
+    // `None` marks the end of the body, so that a truncated body starts no submission.
     let (parts, mut received) = mpsc::channel::<Option<Bytes>>(4);
     let submitted = web::block(move || {
         state.submit_archive(new, &mut |to| {
@@ -96,7 +96,7 @@ pub(super) fn log(state: &State, id: &str, query: &str) -> Result<Value, Rejecti
     };
     state.submission(id)?;
     let log = state.log_part(id, from)?;
-    // The rest of a character that is cut comes with the next part.
+    // A character that is cut off at the end is held back for the next part.
     let invalid_end = match log.bytes.utf8_chunks().last() {
         Some(chunk) => chunk.invalid(),
         None => &[],

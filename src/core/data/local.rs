@@ -105,7 +105,7 @@ impl<'de, T: ?Sized + Send + Sync + 'static> Deserialize<'de> for Local<T> {
     }
 }
 
-/// As [`Local`], for a value that one receiver takes, such as the receiving end of a channel. The value needs only `Send`.
+/// Like [`Local`], but for a value that only one receiver takes, such as the receiving end of a channel. The value needs only `Send`.
 ///
 /// ```
 /// use actinic::prelude::*;

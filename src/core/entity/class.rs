@@ -99,13 +99,14 @@ pub struct RegisteredEntity(pub fn() -> &'static EntityType);
 
 inventory::collect!(RegisteredEntity);
 
-/// A built-in class that the program uses. It is treated like the program's own classes, so its stored messages are sent from the start.
+/// A built-in class that the program uses. It is treated like the program's own classes, so its stored messages are sent as soon as the
+/// runtime starts.
 pub struct UsedClass(pub fn() -> &'static EntityType);
 
 inventory::collect!(UsedClass);
 
 type AnyState = Box<dyn Any>;
-/// The stored fields of a state that this build does not have.
+/// The stored fields of a state that are unknown to this build.
 pub(super) type Unknown = Option<Box<UnknownFields>>;
 type AddUnknown = fn(&UnknownFields, &dyn Any, &[u8], bool) -> Option<(Vec<u8>, Unknown)>;
 type LoadState = fn(&[u8]) -> Result<(AnyState, Unknown), TaskError>;
@@ -134,7 +135,7 @@ pub struct EntitySettings {
     pub(super) has_skipped_fields: bool,
     /// Set if the class is not durable, and its states can be encoded.
     pub(super) carried: Option<CarriedCodec>,
-    /// What keeps a move from carrying the state unless the class is `movable`: a `Drop`, or fields that serde skips.
+    /// The reason why a move does not carry the state: a `Drop`, or fields that serde skips. Ignored if the class is `movable`.
     pub(super) obstacle: Option<&'static str>,
     pub(super) is_movable: bool,
     pub(super) is_atomic: bool,
@@ -144,9 +145,9 @@ pub struct EntitySettings {
 }
 
 impl EntitySettings {
-    /// The settings of a class that is not durable. `options` are those of its activations.
+    /// The settings of a class that is not durable. `options` apply to its activations.
     pub fn new(options: ActorOptions) -> Self {
-        // A caller that sends bad input must not delay the calls of others.
+        // Restarts have no limit and no backoff, so that a caller that sends bad input cannot delay the calls of other callers.
         let restarts = RestartOptions { max: None, backoff: Backoff::NONE, ..RestartOptions::default() };
         Self {
             options: ActorOptions { restarts, ..options },
@@ -184,7 +185,8 @@ impl EntitySettings {
         Self { carried: Some(CarriedCodec::of::<A>()), is_movable: true, ..self }
     }
 
-    /// Lets a move carry the state if it has a codec, no `Drop` and no skipped fields. Those two may rely on a newly constructed state.
+    /// Lets a move carry the state if it has a codec, no `Drop` and no skipped fields. A `Drop` or a skipped field may rely on a newly
+    /// constructed state.
     pub fn carried_if_safe(self, (carried, has_drop, has_skipped_fields): (Option<CarriedCodec>, bool, bool)) -> Self {
         let obstacle = if has_drop {
             Some("a `Drop`")
@@ -211,7 +213,7 @@ impl EntitySettings {
         Self { keeps_events: true, ..self }
     }
 
-    /// The time after which a message to the class is deleted once it is set aside.
+    /// How long a message to the class is kept after it was set aside.
     pub fn set_aside_retention(self, retention: Duration) -> Self {
         Self { set_aside_retention: Some(retention), ..self }
     }
@@ -306,12 +308,12 @@ impl EntityType {
         self.settings().durability.is_some()
     }
 
-    /// Whether it is a class of this crate, such as that of a topic or a workflow.
+    /// Whether the class belongs to this crate, such as the class of a topic or a workflow.
     pub(super) fn is_built_in(&self) -> bool {
         self.module.starts_with("actinic::")
     }
 
-    /// Whether its methods decide when a snapshot is stored.
+    /// Whether this is a built-in class with methods that change the state through `&self`. Such methods decide when a snapshot is stored.
     pub(super) fn has_shared_changes(&self) -> bool {
         self.is_built_in() && (self.actor.methods)().by_name.values().any(|method| method.is_shared_change())
     }
@@ -337,7 +339,7 @@ impl EntityType {
         self.settings().durability.as_ref().map_or(0, |durability| durability.version)
     }
 
-    /// `None` if it is not durable. Runs user code.
+    /// `None` if the class is not durable. Runs user code.
     pub(super) fn schema(&self) -> Option<ClassSchema> {
         let durability = self.settings().durability.as_ref()?;
         let fields = (durability.fields)().iter().copied().map(str::to_owned).collect();
@@ -351,14 +353,14 @@ impl EntityType {
         Some(ClassSchema { version: self.version(), fields, methods: methods.collect() })
     }
 
-    /// A hash of its name, its version and the names of its methods.
+    /// A hash of the class's name, its version and the names of its methods.
     pub(super) fn interface_hash(&self) -> u64 {
         let seed = xxh3_64_with_seed(self.name.as_bytes(), self.version().into());
         let methods = (self.actor.methods)().by_name.keys().map(|name| xxh3_64_with_seed(name.as_bytes(), seed));
         methods.fold(seed, u64::wrapping_add)
     }
 
-    /// How a call from a program with this version of the class reaches an activation.
+    /// The method and the input with which a call reaches an activation. `version` is the version of the class in the caller's program.
     pub(super) fn delivery_of(
         &self,
         to: &Address,
@@ -372,7 +374,7 @@ impl EntityType {
         if version > self.version() {
             let reason = format!("its sender has the later version {version} of the class; run the newer program");
             return Err(match input {
-                // The entity is available, so the message must not delay later ones for ever.
+                // The entity is available, so the message fails as a codec error. Otherwise it would delay later messages for ever.
                 Input::Stored(_) => TaskErrorKind::codec(&format!("{to}.{method}"), reason),
                 _ => to.not_run(method, reason),
             });
@@ -463,7 +465,7 @@ impl EntityType {
         Ok((stored, rest))
     }
 
-    /// Decodes a snapshot. Also returns whether it has the current version. Only then does it keep its unknown fields.
+    /// Decodes a snapshot. Also returns whether the snapshot has the current version, and if so, its unknown fields.
     pub(super) fn load_snapshot(
         &self,
         durability: &Durability,
@@ -497,7 +499,7 @@ impl EntityType {
         replaying(task, || self.apply(state, Stored { version, method, bytes }))
     }
 
-    /// Offers an event, a message or a call to `upcast_event`, if it has an earlier version. Returns whether that has applied it.
+    /// Offers an event, a message or a call of an earlier version to `upcast_event`. Returns whether `upcast_event` has applied it.
     pub(super) fn upcast_event(&self, state: &mut dyn Any, event: Stored<'_>) -> Result<bool, String> {
         let upcast = self.settings().durability.as_ref().and_then(|durability| durability.upcast_event.as_ref());
         let Some(upcast) = upcast else { return Ok(false) };
@@ -571,7 +573,7 @@ pub(super) fn of_type(id: TypeId) -> Option<&'static EntityType> {
     BY_TYPE.get(&id).copied()
 }
 
-/// Refuses classes with invalid options, and two with the same name.
+/// Refuses a class that has invalid options, or the same name as another class.
 pub(crate) fn check() -> Result<(), Error> {
     for class in of_program() {
         let invalid = |name, hint: &str| {

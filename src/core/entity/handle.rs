@@ -2,18 +2,18 @@
 //!
 //! # The design of entities
 //!
-//! Take the call `Cart::of("ada").add("tea")`. The hash of class and key selects one of 128 partitions. Embedded, the caller finds or
-//! creates the activation, which is an ordinary actor. On a cluster or a replica, it sends the call to the host that a directory names.
-//! A durable call queues its new state, its messages and its receipt as one change. One writer commits the changes of all partitions
-//! together, and then releases answers and messages. A lease keeps a lost host from running entities, and an epoch in the storage keeps
-//! it from writing.
+//! Take the call `Cart::of("ada").add("tea")`. The hash of class and key selects one of 128 partitions. In an embedded runtime, the caller
+//! finds or creates the activation, which is an ordinary actor. On a cluster or a replica, the caller sends the call to the host that a
+//! directory names. A durable call queues its new state, its messages and its receipt as one change. One writer commits the changes of
+//! all partitions together, and then releases answers and messages. A lease keeps a lost host from running entities, and an epoch in the
+//! storage keeps that host from writing.
 //!
 //! The call descends through the first three layers of this table. A layer imports only from the layers below it.
 //!
-//! | layer | its job | the way of a durable call |
+//! | layer | its job | the modules that a durable call passes |
 //! |---|---|---|
 //! | `handle` | gives a call its key | [`call`] |
-//! | [`route`](super::route) | finds the host, and moves partitions between hosts | `remote_call`, `client`, `member`; embedded, none |
+//! | [`route`](super::route) | finds the host, and moves partitions between hosts | `remote_call`, `client`, `member`; none if embedded |
 //! | [`host`](super::host) | runs the call, and writes its effects to the storage | `hosted_call`, `activation`, `tenure`, `journal` |
 //! | [`store`](super::store) | reads and repairs the stored rows without a host | |
 //! | [`class`](super::class) | describes a class, and builds a state from its rows | |
@@ -24,10 +24,10 @@
 //!
 //! # Calls
 //!
-//! - An activation is an ordinary actor, so mailbox, supervision and cancellation exist once. It has no row in the control store, which
-//!   100,000 rows for each node would load.
-//! - A remote call names the key. An address of the activation would break the order of calls during a move.
-//! - Calls to entities that are not durable bypass the mailbox of their host. That saves a second call and encoding.
+//! - An activation is an ordinary actor, so mailbox, supervision and cancellation are implemented only once. An activation has no row in
+//!   the control store, since 100,000 rows for each node would be a heavy load there.
+//! - A remote call names the entity's key. Addressing the activation instead would break the order of calls during a move.
+//! - Calls to entities that are not durable bypass the mailbox of their host. That saves a second call and a second encoding.
 //! - A call that `upcast_event` applies is committed, since a rollback cannot undo the calls and timers of user code.
 
 mod call;

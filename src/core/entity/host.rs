@@ -1,16 +1,17 @@
-//! `Host`: the activations and the partitions of one process. An embedded runtime has one that owns all partitions. Each replica
-//! has one, and each node of a cluster has one in a worker. There, its [member](super::route::member) decides which partitions it owns.
+//! `Host`: the activations and the partitions of one process. An embedded runtime has one host, which owns all partitions. Each replica
+//! has a host, and each node of a cluster has a host in a worker. In both cases, the host's [member](super::route::member) decides which
+//! partitions the host owns.
 //!
 //! # Storage and messages
 //!
-//! - A folder uses SQLite, not RocksDB: the processes of a machine can share it, and it compiles sooner.
-//! - Each message names the earlier ones that it must follow. A shutdown or a failed activation can drop one while later ones are under
-//!   way.
-//! - Constructor, hooks and methods send through one outbox, since two paths have no common order. So does a topic's `ack`: a call
-//!   would survive the rollback of its method.
-//! - Only the reminders of the next hour are in memory. A sweep over all rows finds the next ones, since an index by due time would be
-//!   stale after a rollback. `remind_if_absent` and a repeating reminder in `started` read one row, before they lock the ledger.
-//! - Storing the receipt of a due tick withdraws it within the same write.
+//! - A folder uses SQLite, not RocksDB: the processes of a machine can share an SQLite database, and SQLite compiles faster.
+//! - Each message names the earlier messages that it must follow, since a shutdown or a failed activation can drop a message while later
+//!   ones are under way.
+//! - Constructor, hooks and methods send through one outbox, since two paths would have no common order. A topic's `ack` uses the outbox,
+//!   too: as a call, it would survive the rollback of the method that made it.
+//! - Only the reminders of the next hour are in memory. A sweep over all rows finds the next reminders, since an index by due time would
+//!   be stale after a rollback. `remind_if_absent` and a repeating reminder in `started` read one row, before they lock the ledger.
+//! - The write that stores the receipt of a due tick also withdraws the tick.
 
 pub(crate) mod activation;
 mod carried;
@@ -95,13 +96,13 @@ use crate::{
     storage::{Role, Scan, Storage, StorageError, StorageUrl},
 };
 
-/// The time for which a failure to open the storage is returned without a new attempt.
+/// For this long after a failure to open the storage, the same error is returned without a new attempt.
 const REOPEN_AFTER: Duration = Duration::from_millis(500);
 
 /// An activation in the table of its partition.
 struct Listed {
     activation: Arc<Activation>,
-    /// Its actor. A lookup through the activation would cost two more cache misses.
+    /// The activation's actor. A lookup through the activation would cost two more cache misses.
     actor: Arc<ActorCell>,
 }
 
@@ -115,7 +116,7 @@ impl Listed {
 pub(super) struct Partition {
     /// The latest activation of each entity.
     activations: RwLock<HashMap<Address, Listed>>,
-    /// The end of the latest [erasure] of each entity that is being erased. It is locked after `activations`.
+    /// The end of the latest [erasure] of each entity that is being erased. Lock this after `activations`.
     erasures: Mutex<HashMap<Address, Arc<ObjectCell<()>>>>,
     tenure: RwLock<Option<Arc<Tenure>>>,
     pub(super) is_owned: AtomicBool,
@@ -137,7 +138,7 @@ impl Partition {
         self.activations.read().get(address).map(|listed| listed.activation.clone())
     }
 
-    /// While the result exists, no activation is created or closed.
+    /// While the returned guard exists, no activation is created or closed.
     pub(super) fn lock(&self) -> impl Sized + '_ {
         self.activations.write()
     }
@@ -203,7 +204,7 @@ impl Lease {
         self.until_ms.fetch_min(until.as_millis() as u64, Ordering::AcqRel);
     }
 
-    /// Whether it is valid, or has been within `grace`.
+    /// Whether the lease is valid, or has expired less than `grace` ago.
     #[inline]
     pub(super) fn is_valid(&self, grace: Duration) -> bool {
         let now = pace::lease_time();
@@ -229,7 +230,7 @@ pub(crate) struct Host {
     /// The route to the other hosts, and the lease of this host. `None` in an embedded runtime.
     pub(super) routed: Option<(Arc<dyn Peers>, Lease)>,
     pub(super) passivations: Mutex<PassivationCore<Address, Watched>>,
-    /// Whether an older build still owns partitions, so a message that does not fit its receiver may soon do so.
+    /// Whether an older build still owns partitions. If so, a message that does not fit its receiver may fit soon.
     pub(super) is_upgrading: AtomicBool,
     /// The directory as this host has last read it. Unused in an embedded runtime.
     pub(super) directory: Mutex<Arc<Directory>>,
@@ -265,7 +266,7 @@ impl Dependent for Passivation {
 }
 
 impl Host {
-    /// Starts a host. With `peers`, it owns no partition and has no lease.
+    /// Starts a host. With `peers`, the host begins without partitions and without a lease.
     pub(super) fn start(
         engine: &Arc<Engine>,
         url: StorageUrl,
@@ -326,10 +327,10 @@ impl Host {
         self.routed.as_ref().is_none_or(|(_, lease)| lease.is_valid(Duration::ZERO))
     }
 
-    /// Blocks while another host may be about to take the partitions. Returns `false` if this one has ended.
+    /// Blocks while another host may be about to take the partitions. Returns `false` if this host has ended.
     ///
-    /// A replica renews its lease through the storage, so it gives up `PATIENCE` after the lease has expired, like a request to the
-    /// storage.
+    /// A replica renews its lease through the storage. So, like a request to the storage, it gives up once the lease has been expired for
+    /// `PATIENCE`.
     #[inline]
     pub(super) fn wait_for_lease(&self) -> bool {
         if self.has_lease() {
@@ -339,7 +340,7 @@ impl Host {
         has_lease && !self.is_closed()
     }
 
-    /// Whether it is a replica of which the lease has been expired for `PATIENCE`.
+    /// Whether this host is a replica, and its lease has been expired for `PATIENCE`.
     fn is_replica_out_of_patience(&self) -> bool {
         let Some((peers, lease)) = &self.routed else { return false };
         !peers.is_cluster() && !lease.is_valid(PATIENCE)
@@ -357,7 +358,8 @@ impl Host {
         has_lease
     }
 
-    /// As [`Host::wait_for_lease`], for the hook `stopping`. That also runs while the host ends, unless its entities may have successors.
+    /// Like [`Host::wait_for_lease`], but for the hook `stopping`. The hook also runs while the host ends, unless the lease has expired and
+    /// the entities may already run elsewhere.
     pub(super) fn has_lease_for_hook(&self) -> bool {
         let is_ending = || {
             if self.is_closed() {
@@ -382,7 +384,7 @@ impl Host {
         }
     }
 
-    /// Starts the calls that this thread has made. For threads that run no turns themselves.
+    /// Starts the calls that this thread has made. Needed by threads that run no turns themselves.
     pub(super) fn flush(&self, engine: &Engine) {
         engine.rouse();
         if let Some(cluster) = &engine.config.cluster {
@@ -407,10 +409,10 @@ impl Host {
         self.find(address).is_some_and(|latest| latest.is_or_follows(actor))
     }
 
-    /// Calls `add_call` with an activation that accepts calls. `receipt` is that of a stored message.
+    /// Calls `add_call` with an activation that accepts calls. `receipt` is set if the call delivers a stored message.
     ///
     /// # Errors
-    /// If the host has ended, or such a message would undo an erasure.
+    /// If the host has ended, or the stored message would undo an erasure.
     pub(super) fn with_activation<R>(
         self: &Arc<Self>,
         thread: &ThreadState,
@@ -460,7 +462,7 @@ impl Host {
         }
     }
 
-    /// An activation is gone.
+    /// Removes an activation that is gone from the table of its partition.
     pub(super) fn remove(&self, activation: &Arc<Activation>) {
         let mut all = self.partitions[usize::from(activation.address.partition())].activations.write();
         let is_latest = all.get(&activation.address).is_some_and(|latest| Arc::ptr_eq(&latest.activation, activation));
@@ -561,11 +563,11 @@ impl Host {
         }
     }
 
-    /// Stops the activation of an entity, and ends `delivery` when it is gone.
+    /// Stops the activation of an entity, and ends `delivery` when the activation is gone.
     fn passivate(self: &Arc<Self>, entity: &Address, delivery: &Arc<Delivery>) {
         let activation = self.find(entity);
         let waiter = Arc::new(Passivation(delivery.clone()));
-        // A new activation still needs the state for the calls before this stop.
+        // Drop the carried state, unless a new activation may still need it for the calls that precede this stop.
         if activation.as_ref().is_none_or(|activation| activation.is_closed() && activation.is_idle()) {
             if let Some(closed) = &activation {
                 closed.must_stop.store(true, Ordering::Release);
@@ -643,7 +645,7 @@ impl Host {
         self.store.lock().storage.clone()
     }
 
-    /// One attempt of a request to the storage. The error is the pause before the next one.
+    /// One attempt of a request to the storage. The outer `Err` is the pause before the next attempt.
     pub(super) fn attempt<T>(
         &self,
         patience: &mut Patience,
@@ -681,7 +683,7 @@ impl Host {
         }
     }
 
-    /// The tenure of an owned partition. Blocks to open it, if there is none.
+    /// The tenure of an owned partition. If the partition has none, this blocks to open one.
     pub(super) fn tenure(self: &Arc<Self>, partition: u16) -> Result<Arc<Tenure>, StorageError> {
         let partition = &self.partitions[usize::from(partition)];
         if let Some(tenure) = partition.tenure() {
@@ -693,7 +695,7 @@ impl Host {
             .ok_or_else(|| StorageError::new(&self.store.lock().url, "this process does not own the partition"))
     }
 
-    /// Opens the storage, and claims and loads the owned partitions without a tenure.
+    /// Opens the storage, then claims and loads the owned partitions that have no tenure.
     pub(super) fn open(self: &Arc<Self>) -> Result<(), StorageError> {
         let mut store = self.store.lock();
         if let Some((failed_at, error)) = &store.failure
@@ -735,7 +737,7 @@ impl Host {
         };
         let missing = self.without_tenure();
         if missing.is_empty() {
-            // Before the first move, so that no call waits for it.
+            // Prepare the tables before the first partition moves here, so that no call has to wait for that work.
             if !self.tables.are_prepared.load(Ordering::Acquire) {
                 self.prepare(&*storage, &store.url)?;
             }
@@ -776,7 +778,7 @@ impl Host {
         Ok(())
     }
 
-    /// Claims and loads partitions. They share each request, so a slow storage delays all of them once.
+    /// Claims and loads partitions. The partitions share each request to the storage, so the delay of a slow storage is paid only once.
     fn load(&self, storage: &Arc<dyn Storage>, url: &StorageUrl, missing: &[u16]) -> Result<(), StorageError> {
         const LEDGER_PAGE_LEN: usize = 512;
         let epochs = storage.claim(missing)?;
@@ -834,7 +836,7 @@ impl Host {
         self.is_stored.load(Ordering::Acquire) && !self.without_tenure().is_empty()
     }
 
-    /// The changes of a tenure could not be written. Its entities load their rows again, in a new one.
+    /// Ends a tenure after its changes could not be written. Its entities load their rows again, in a new tenure.
     pub(super) fn lose(&self, tenure: &Arc<Tenure>, reason: &str) {
         let has_ended_now = tenure.end(reason);
         if !has_ended_now {
@@ -846,7 +848,7 @@ impl Host {
             });
         }
         let partition = &self.partitions[usize::from(tenure.partition)];
-        // The cause may be a dropped table, or an older copy of the database.
+        // The tables are prepared again, since the loss may be due to a dropped table or an older copy of the database.
         self.tables.are_prepared.store(false, Ordering::Release);
         partition.tenure.write().take_if(|current| Arc::ptr_eq(current, tenure));
         for activation in &partition.activations() {
@@ -863,7 +865,7 @@ impl Host {
         }
     }
 
-    /// Gives up a partition without activations. Only changes of its ledger may still be unwritten.
+    /// Gives up a partition that has no activations. Only changes of its ledger may still be unwritten.
     pub(super) fn disown(&self, partition: u16) {
         let _no_open = self.store.lock();
         let partition = &self.partitions[usize::from(partition)];

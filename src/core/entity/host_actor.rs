@@ -1,6 +1,8 @@
-//! `EntityHost`: the actor through which a [member](super::route::member) takes part in a cluster, and the component that renews its lease.
+//! `EntityHost`: the actor through which a [member](super::route::member) takes part in a cluster, and the component that renews the
+//! member's lease.
 //!
-//! It belongs to the layer [`route`](super::route). But other builds find the actor by the path of this module, so that must not change.
+//! The actor belongs to the layer [`route`](super::route). But other builds find it by the path of this module, so the path must not
+//! change.
 
 use std::{
     sync::{atomic::Ordering, Arc},
@@ -62,7 +64,7 @@ impl EntityHost {
             ..directory::entry(actor, engine.config.job, &url, release)
         };
         let member = Member::start(&engine, client, url, (&entry, Roster::ControlStore), peers)?;
-        // Its drop closes the host if the start fails.
+        // The state is built early, so that its drop closes the host if the start fails.
         let state = Self { member };
         let member = state.member.clone();
         member.host.open()?;
@@ -79,10 +81,10 @@ impl EntityHost {
         self.member.receive(request, waiter, |outcome| reply.send(outcome));
     }
 
-    /// Makes this process known to its caller.
+    /// Does nothing. The call makes this process known to the caller.
     fn ping(&mut self) {}
 
-    /// One of the hosts that were started with this one has ended, or its node leaves.
+    /// Stops waiting for peers, since a host that was started together with this host has ended, or its node is leaving.
     fn expect_no_peers(&mut self) {
         self.member.peers.store(0, Ordering::Relaxed);
     }
@@ -105,7 +107,7 @@ impl EntityHost {
 impl Drop for EntityHost {
     fn drop(&mut self) {
         const REASON: &str = "its host has ended";
-        // The calls have not failed: their job ends, or their senders repeat them.
+        // The calls are reported as abandoned, not as failed: either their job is ending, or their senders will repeat them.
         if let Some(engine) = self.member.host.engine() {
             for call in &task_registry::snapshot(engine.tag) {
                 let TaskKind::Method(actor) = call.head().kind() else { continue };

@@ -1,4 +1,4 @@
-//! The time, the waits and the components of entities: those of the machine, or those of the simulation that runs on this thread.
+//! Time, waits and components for entities. They come from the machine, or from the simulation if one runs on this thread.
 
 use std::{
     sync::Arc,
@@ -44,7 +44,8 @@ pub(crate) fn instant() -> Instant {
     }
 }
 
-/// The monotonic time of leases and moves. Each call of an entity reads it, so on Linux it is the coarse clock, which lags by up to 10 ms.
+/// The monotonic time of leases and moves. On Linux this is the coarse clock, since each call of an entity reads the time.
+/// The coarse clock lags by up to 10 ms.
 #[inline]
 pub(crate) fn lease_time() -> Duration {
     if let Some(simulator) = simulator() {
@@ -74,7 +75,7 @@ pub(super) fn random_bits() -> u128 {
     high << 64 | low
 }
 
-/// Blocks until `holds`. Outside of a simulation, `wait` does that.
+/// Blocks until `holds` returns true. Outside of a simulation, `wait` does the blocking.
 pub(super) fn block(mut holds: impl FnMut() -> bool, wait: impl FnOnce()) {
     match simulator() {
         Some(simulator) => {
@@ -84,7 +85,7 @@ pub(super) fn block(mut holds: impl FnMut() -> bool, wait: impl FnOnce()) {
     }
 }
 
-/// Blocks until `holds`, and lends the CPU meanwhile.
+/// Blocks until `holds` returns true, and lends the CPU meanwhile.
 pub(super) fn poll_until(engine: &Arc<Engine>, mut holds: impl FnMut() -> bool) {
     if let Some(simulator) = simulator() {
         simulator.block(Some(Duration::from_millis(100)), &mut holds);

@@ -1,4 +1,4 @@
-//! Addresses, requests, ids and rows, in the form in which they are sent and stored. They need no type of the program.
+//! Addresses, requests, ids and rows, in the form in which they are sent and stored. They do not depend on the types of the program.
 
 pub(crate) mod address;
 #[cfg(feature = "simulation")]

@@ -2,17 +2,17 @@
 //!
 //! # Moves and drains
 //!
-//! - A move parks new calls, except those from moving entities, since a running call or hook may wait for them. It gives up if running
-//!   calls do not end, since force would fail them.
-//! - A state that is not durable moves through the storage. Its epochs keep an old state from returning, on a cluster and among
-//!   replicas.
-//! - An entity stays open until there is room for its hook `stopping`. Waiting hooks would take all threads, and closed entities would
-//!   block their calls.
-//! - A drain passivates entities before and after it stops actors: a call activates an entity again, but a stopped actor refuses it.
-//! - Only partitions with a kept `Reply` fire reminders during a drain. A reply may need one, but all reminders would keep the drain
-//!   from ending.
-//! - Of jobs that drain together, the last keeps its hosts for the hooks. It closes them to clients, which would activate entities
-//!   without end.
+//! - A move parks new calls, except calls from moving entities, since a running call or hook may wait for such calls. The move gives up
+//!   if running calls do not end, since forcing it would make them fail.
+//! - A state that is not durable moves through the storage. The epochs of the storage keep an old state from returning, on a cluster and
+//!   among replicas.
+//! - An entity stays open until there is room for its hook `stopping`. Otherwise waiting hooks would take all threads, and closed
+//!   entities would block their calls.
+//! - A drain passivates entities before and after it stops actors: a call activates an entity again, but a stopped actor refuses calls.
+//! - Only partitions with a kept `Reply` fire reminders during a drain. A reply may need a reminder, but firing all reminders would keep
+//!   the drain from ending.
+//! - If several jobs drain together, the last job keeps its hosts for the hooks. It closes these hosts to clients, since clients would
+//!   activate entities without end.
 //!
 //! # Replicas
 //!
@@ -24,10 +24,11 @@
 //!
 //! Directory, lease, moves, routes and ledger are the same cores in all three (`actors/entities/src/entities/core.rs`).
 //!
-//! - The directory changes by claim, read and commit, so each `Storage` serves replicas without a further method.
-//! - A replica renews its lease through a connection of its own. Behind the commits of a busy host, it would look dead.
-//! - A replica announces the length of its lease, which follows the latency of the storage. A fixed one would end before a slow
-//!   renewal.
+//! - The directory is changed with a claim, a read and a commit, so any `Storage` supports replicas without a further method.
+//! - A replica renews its lease through a connection of its own. If renewals waited behind the commits of a busy host, the replica would
+//!   look dead.
+//! - A replica announces the length of its lease, which follows the latency of the storage. A lease of fixed length would expire before
+//!   a slow renewal.
 //! - A transaction in PostgreSQL is sent whole, so a frozen replica holds no lock.
 //! - A link has the handshake and the encryption of a cluster, but does not resume like a session. Receipts already cover a lost
 //!   connection.

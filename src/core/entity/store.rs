@@ -1,6 +1,6 @@
 //! `Store`: shows and changes the stored states, messages and reminders of a namespace.
 //!
-//! Invariant: it writes only while it holds the namespace as an embedded runtime does, and with epochs of its own.
+//! Invariant: a `Store` writes only while it holds the namespace in the same way as an embedded runtime, and with epochs of its own.
 
 mod copy;
 mod export;
@@ -47,12 +47,12 @@ use crate::{
 
 const PAGE_LEN: usize = 256;
 const FIRST_PAGE_LEN: usize = 4;
-/// The tables with keys that continue with the address of an entity.
+/// The tables in which a key has the address of an entity right after the table's prefix.
 const TABLES_OF_ENTITIES: [&[u8]; 3] = [STATE, REMINDER, LOG];
 
 /// Reads, repairs and copies the stored states, messages and reminders of a service, as the command `actinic store` does.
 ///
-/// It reads the storage directly, and activates no entity. Its methods block.
+/// A `Store` reads the storage directly, and activates no entity. Its methods block.
 ///
 /// # Examples
 ///
@@ -116,7 +116,7 @@ const TABLES_OF_ENTITIES: [&[u8]; 3] = [STATE, REMINDER, LOG];
 /// A list has no order, and is read page by page. So it can miss what changes meanwhile. It ends after an error of the storage.
 pub struct Store {
     storage: Arc<dyn Storage>,
-    /// The URL of the storage, if it was opened for a stopped service and so keeps runtimes out of the namespace.
+    /// The URL of the storage, if the store was opened for a stopped service. Such a store keeps runtimes out of the namespace.
     stopped: Option<StorageUrl>,
 }
 
@@ -148,9 +148,9 @@ impl StoredAddress {
         Ok(Self(address))
     }
 
-    /// The addresses that a key from a command line can mean: as a text, JSON, a UUID, a large number or an IP address.
+    /// The addresses that a key from a command line can mean. The key can be text, JSON, a UUID, a large number or an IP address.
     ///
-    /// [`Store::find`] returns the one that is stored.
+    /// [`Store::find`] returns the address that is stored.
     #[must_use]
     pub fn readings(class: &str, key: &str) -> Vec<Self> {
         let mut readings = Vec::new();
@@ -191,7 +191,7 @@ impl std::fmt::Debug for StoredAddress {
     }
 }
 
-/// Encodes a key that is given as in an export. `None` if it is no such JSON.
+/// Encodes a key that is given as JSON in the form of an export. `None` if the key is not in that form.
 fn stored_form_of_json(key: &str) -> Option<Vec<u8>> {
     if serde_json::from_str::<Value>(key).is_err() {
         return None;
@@ -232,12 +232,12 @@ impl Store {
 
     /// Opens the storage of a stopped service for changes. No runtime can use the namespace until the result is dropped.
     ///
-    /// For that, your own [`Storage`] must refuse [`Role::Embedded`] while a runtime has it open.
+    /// To guarantee this, your own [`Storage`] must refuse [`Role::Embedded`] while a runtime has the storage open.
     ///
     /// # Errors
     /// As [`Store::open`], and if a runtime or a host of a cluster uses the namespace.
     pub fn open_stopped(url: &str, namespace: &str) -> Result<Self> {
-        // Only a reader does not create a missing storage.
+        // Open as a reader first, since any other role would create a missing storage.
         Self::open(url, namespace)?;
         Self::open_as(url, namespace, Role::Embedded)
     }
@@ -327,7 +327,7 @@ impl Store {
 
     /// Lists the stored entities as JSON: those of the class with this name, or those of all classes.
     ///
-    /// Each has its last snapshot, and the events since. [`Store::states`] applies those events.
+    /// Each entity has its last snapshot, and the events since that snapshot. [`Store::states`] applies those events.
     pub fn entities(&self, class: Option<&str>) -> impl Iterator<Item = Result<StoredEntity>> + '_ + use<'_> {
         let prefix = match class {
             Some(class) => of_class(STATE, class),
@@ -345,7 +345,7 @@ impl Store {
         self.entity_at(&entity)
     }
 
-    /// As [`Store::entity`], for the entity with this address.
+    /// Like [`Store::entity`], but for the entity with this address.
     ///
     /// # Errors
     /// If the storage cannot be read.
@@ -367,7 +367,7 @@ impl Store {
                 return Ok(Some(entity));
             }
         }
-        // The stored bytes of such a key depend on its Rust type.
+        // An array or an object is searched among all stored keys, since its stored bytes depend on its Rust type.
         let Some(listed) = listed.filter(|key| key.is_array() || key.is_object()) else { return Ok(None) };
         let is_meant = |address: &Address| {
             json(address.key()).as_ref() == Some(&listed) || readable_json(address.key()).as_ref() == Some(&listed)
@@ -422,7 +422,7 @@ impl Store {
         self.messages_if(|_| true)
     }
 
-    /// As [`Store::messages`], for a reader that stops early.
+    /// Like [`Store::messages`], but with the failed messages first, for a reader that stops early.
     pub(crate) fn messages_failed_first(&self) -> impl Iterator<Item = Result<StoredMessage>> + '_ {
         self.messages_if(|has_failed| has_failed).chain(self.messages_if(|has_failed| !has_failed))
     }
@@ -473,7 +473,7 @@ fn is_event(row: &Result<(u16, Row)>) -> bool {
     row.as_ref().is_ok_and(|(_, (key, _))| rows::number_of(key) != Some(0))
 }
 
-/// `key` is encoded.
+/// `key` is already encoded.
 fn address_of(class: &str, key: &[u8]) -> Result<Address, TaskError> {
     Address::new(class, |bytes| {
         bytes.extend(key);

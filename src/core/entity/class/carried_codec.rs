@@ -36,7 +36,7 @@ impl CarriedCodec {
     }
 }
 
-/// Detects the traits of a state at compile time: an inherent constant hides that of [`LacksTrait`].
+/// Detects the traits of a state at compile time: an inherent constant hides the constant of the same name in [`LacksTrait`].
 pub struct StateProbe<A>(PhantomData<A>);
 
 impl<A: Serialize + DeserializeOwned + 'static> StateProbe<A> {

@@ -6,7 +6,7 @@ use serde::{
     forward_to_deserialize_any,
 };
 
-/// The names that a struct reads, with their aliases. Empty for other types.
+/// The field names that a struct's `Deserialize` accepts, including aliases. Empty for other types.
 pub(super) fn fields_of<A: DeserializeOwned>() -> &'static [&'static str] {
     let mut probe = FieldProbe(&[]);
     let _ = panics::catch(|| A::deserialize(&mut probe).is_ok());

@@ -1,6 +1,6 @@
 //! Builds the state of an entity from its rows without an activation: for a scan, a table, or the check of a build.
 //!
-//! Invariant: its code sends no call and no message to an entity meanwhile.
+//! Invariant: while a state is built this way, user code sends no call and no message to any entity.
 
 use std::{any::Any, cell::RefCell};
 
@@ -30,7 +30,7 @@ pub(crate) fn refusal() -> TaskError {
     TaskErrorKind::NoRuntime { hint: "a scan of stored states makes no calls".to_owned() }.into()
 }
 
-/// The entity of which the state is being built on this thread.
+/// The entity for which this thread is building a state.
 pub(crate) fn entity() -> Option<Address> {
     ENTITY.try_with(|entity| entity.borrow().clone()).unwrap_or(None)
 }

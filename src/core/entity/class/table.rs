@@ -1,6 +1,7 @@
 //! `Table`: a row in SQL for each entity of a durable class.
 //!
-//! A call writes its row together with its state. A host [fills](crate::entity::store::fill) the tables anew if something else has written the states.
+//! A call writes its row together with its state. A host [fills](crate::entity::store::fill) the tables again if the states were written
+//! without their rows.
 
 use std::{any::Any, marker::PhantomData, time::SystemTime};
 
@@ -34,7 +35,7 @@ const COLUMNS_MAX: usize = 256;
 pub trait SqlValue {
     #[doc(hidden)]
     const TYPE: SqlType;
-    /// `None` if it is out of range.
+    /// `None` if the value is out of range.
     #[doc(hidden)]
     fn cell(self) -> Option<Value>;
 }
@@ -104,8 +105,8 @@ pub(crate) struct ClassTable {
 
 /// An SQL table with one row for each stored entity of the class `A`, for queries across entities.
 ///
-/// Give it to the option `table` of a durable class. Each write of a state changes its row in the same transaction. Any SQL client
-/// can read, join and index the table. It is in the PostgreSQL database of the service, or in the file `FOLDER/NAMESPACE.sqlite`.
+/// Give the table to the option `table` of a durable class. Each write of a state changes its row in the same transaction. Any SQL client
+/// can read, join and index the table, which is in the PostgreSQL database of the service, or in the file `FOLDER/NAMESPACE.sqlite`.
 /// Other storages keep no table; [`Store::states`](crate::entity::Store::states) reads all states on any storage.
 ///
 /// # Examples
@@ -154,7 +155,7 @@ pub(crate) struct ClassTable {
 ///
 /// # Columns
 ///
-/// [`SqlValue`] lists the types of columns. Each table also has these:
+/// [`SqlValue`] lists the types of columns. Each table also has these columns:
 ///
 /// | column | content |
 /// |---|---|
@@ -162,8 +163,8 @@ pub(crate) struct ClassTable {
 /// | `namespace` | the namespace of the runtime |
 /// | `actinic_claim` | a number that the runtime uses |
 ///
-/// Do not write to the table, and do not drop it while the service runs. If the database refuses a row, as for a constraint that you
-/// have added, that call fails and is undone.
+/// Do not write to the table, and do not drop it while the service runs. If the database refuses a row, for example because of a
+/// constraint that you have added, the call that wrote the row fails and is undone.
 ///
 /// # Changes
 ///
@@ -260,7 +261,7 @@ pub(super) fn fault_of(class: &EntityType) -> Option<String> {
     None
 }
 
-/// Creates the tables and their new columns. Returns whether the storage has any.
+/// Creates the tables and their new columns. Returns whether the storage has any tables.
 pub(crate) fn prepare(storage: &dyn Storage, url: &StorageUrl) -> Result<bool, StorageError> {
     let mut has_tables = false;
     for (_, ClassTable { shape, .. }) in all() {

@@ -1,4 +1,6 @@
-//! `Stored`: a value of an earlier version of a class. This module also runs a stored message of an earlier version through `upcast_event`, like an event of that version.
+//! `Stored`: a value of an earlier version of a class.
+//!
+//! This module also runs a stored message of an earlier version through `upcast_event`, like an event of that version.
 
 use std::marker::PhantomData;
 
@@ -21,7 +23,7 @@ use crate::{
     },
 };
 
-/// A state, an event or a message that an earlier version of a durable class has stored, for the functions that convert it.
+/// A state, an event or a message that an earlier version of a durable class has stored. The functions that convert it receive this type.
 ///
 /// Values are stored with the names of their fields, so many changes need no conversion:
 ///
@@ -29,7 +31,7 @@ use crate::{
 /// |---|---|
 /// | a new field | add `#[serde(default)]` |
 /// | a removed field | nothing. It stays in the storage until you raise `version` |
-/// | a new name of the type | keep the stored one with `entity_name = "Old"` |
+/// | a new name of the type | keep the stored name with `entity_name = "Old"` |
 /// | any other | raise `version`, which is 1 by default. Give `upcast` for states, and `upcast_event` for events, messages and reminders |
 ///
 /// # Examples
@@ -96,8 +98,8 @@ use crate::{
 /// - An entity is converted when it is next loaded. `upcast` runs at each load until the state is stored again, so it must have no effects.
 /// - Stored messages and reminders of an earlier version pass through `upcast_event`, unless their method is `async`.
 /// - A program refuses to load an entity that a later version has stored.
-/// - A runtime compares its classes with those of the last build when it starts, and reads the stored states for up to 20 s
-///   (`ACTINIC_CHECK_SECONDS`). Without a new `version`, it refuses a change that affects stored rows, and names it.
+/// - When a runtime starts, it compares its classes with the classes of the last build, and reads the stored states for up to 20 s
+///   (`ACTINIC_CHECK_SECONDS`). If a change affects stored rows and `version` is not raised, the runtime refuses and names the change.
 ///
 /// # While two builds run
 ///
@@ -110,7 +112,7 @@ use crate::{
 /// | `upcast_event` returns `Err` for a call | The call panics. So return `Ok(false)` for each unchanged method |
 /// | The result type has changed | The call takes effect, and the caller gets `Codec` |
 ///
-/// - `upcast_event` sees no call or message to an `async` method. It also sees no call on `&self`, and none with references inside its
+/// - `upcast_event` sees no call or message to an `async` method. It also sees no call on `&self`, and no call with references inside its
 ///   arguments. Rename such a method if its meaning changes.
 /// - Partitions move separately, so for a moment entities call each other across builds. In an upgrade, such a call waits up to five
 ///   seconds for the move. In a rollback, it does not wait. Use `tell` where an error would lose work.
@@ -171,7 +173,7 @@ impl<A: EntityClass> Method for Upcast<A> {
     const IS_OF_ENTITY: bool = true;
 
     fn run(state: &mut A, ((version, method, bytes),): (OldMessage,)) -> Body<()> {
-        // An `Err` would count as the effect of the message. A panic rolls the state back, and keeps the message.
+        // Panic on an error: an `Err` would count as the effect of the message, while a panic rolls the state back and keeps the message.
         if let Err(why) = A::entity_type().apply(state, Stored { version, method: &method, bytes: &bytes }) {
             panic!("{why}");
         }

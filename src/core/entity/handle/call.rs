@@ -76,7 +76,7 @@ impl EntityRef {
             && let Some(host) = system::local_host(thread.engine())
             && host.has_activation(&self.address, dropping)
         {
-            // The next activation starts only after the hook.
+            // The call is refused, since it would go to the next activation, which starts only after this hook or `Drop` has returned.
             return Err(self.address.not_run(name, "its own hook `stopping` or its `Drop` cannot call it; use `tell`"));
         }
         if let Some(own) = own_timer::activation_of_caller(thread, &self.address) {
@@ -130,7 +130,7 @@ impl EntityRef {
     }
 
     fn call_activation(&self, thread: &ThreadState, activation: &Arc<Activation>, draft: &mut dyn Draft) {
-        // Among several hosts, an attempt checks the lease of the host.
+        // A call goes straight to the mailbox only if there are no other hosts. Otherwise an attempt must check the lease of the host.
         if !self.class.is_durable() && !activation.host.is_routed() {
             submit::to_mailbox(thread, &activation.cell, draft);
             return;
@@ -140,9 +140,10 @@ impl EntityRef {
     }
 }
 
-/// Calls the actor of an activation that is not durable. Returns `false` if it is closed, restarts, or belongs to another runtime.
+/// Calls the actor of an activation that is not durable. Returns `false` if the actor is closed, restarts, or belongs to another runtime.
 ///
-/// The usual call does not enter the activation, so it costs as much as one to any actor. A mailbox that closes meanwhile returns it.
+/// The usual call does not enter the activation, so it costs no more than a call to any other actor. If the mailbox closes meanwhile, it
+/// hands the call back.
 fn call_if_open(thread: &ThreadState, actor: &Arc<ActorCell>, draft: &mut dyn Draft) -> bool {
     if !Arc::ptr_eq(actor.engine(), thread.engine()) || !actor.is_in_service() {
         return false;
@@ -156,7 +157,7 @@ fn call_if_open(thread: &ThreadState, actor: &Arc<ActorCell>, draft: &mut dyn Dr
     }
     actor.leave_service();
     draft.take_back(call.args());
-    // A call with several results is referenced by them until they are filled, so fill them to free the call.
+    // The results of a call with several results refer to the call until they are filled, so fill them to free the call.
     call.output().store_error(call.head().cancelled_error());
     false
 }

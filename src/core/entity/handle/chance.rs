@@ -18,21 +18,21 @@ use crate::entity::{
     record::identity::hash,
 };
 
-/// The source of random values that repeat.
+/// A source of random values that are the same in each repetition.
 #[derive(Clone, Copy)]
 #[cfg_attr(not(all(feature = "web", feature = "workflows")), allow(dead_code))]
 pub(crate) enum Chance {
     /// Each value is the hash of the one before it.
     Chain(u128),
-    /// No value tells anything about another one.
+    /// No value reveals anything about another value.
     Secret(u128),
 }
 
-/// Time and chance for code that must repeat exactly: the function of a workflow outside of its steps, or the handler of a request.
+/// The time and random values for code that must repeat exactly: a workflow's function outside of its steps, or the handler of a request.
 #[derive(Clone, Copy)]
 pub(crate) struct Script {
     task: Option<TaskId>,
-    /// Zero if it was not stored.
+    /// Zero if no time was stored.
     pub(crate) time_ms: u64,
     chance: Chance,
     /// The number of random values so far.
@@ -40,7 +40,7 @@ pub(crate) struct Script {
 }
 
 impl Script {
-    /// It applies to the task that runs now, or to no task.
+    /// The script applies to the task that runs now. If no task runs, it applies to code outside of tasks.
     #[cfg(any(feature = "web", feature = "workflows"))]
     pub(crate) fn new(time_ms: u64, chance: Chance) -> Self {
         Self { task: context::current_task().map(|task| task.head().id), time_ms, chance, draws: 0 }
@@ -67,7 +67,8 @@ thread_local! {
     pub(crate) static SCRIPT: Cell<Option<Script>> = const { Cell::new(None) };
 }
 
-/// The script of the running code. Without one, a replay would get other values, so an `event` method stores its whole state.
+/// The script of the running code. Without a script, a replay would get other values, so this makes the running call store a snapshot
+/// instead of an event.
 fn script() -> Option<Script> {
     let running_task = || context::current_task().map(|task| task.head().id);
     let script = SCRIPT.get().filter(|script| script.task == running_task());
@@ -88,7 +89,7 @@ pub(crate) fn bits() -> u128 {
     pace::random_bits()
 }
 
-/// The current time: that of the system, or the virtual one of a simulation.
+/// The current time: the system's time, or the virtual time of a simulation.
 ///
 /// Use it in place of `SystemTime::now`, so that a simulated test can advance the time. Reminders follow this clock.
 ///
@@ -102,9 +103,9 @@ pub(crate) fn bits() -> u128 {
 ///
 /// # In code that runs again
 ///
-/// - An `event` method that uses it stores its whole state, since a replay would get another time.
-/// - In a workflow, outside of steps, it is the end of the latest step.
-/// - With `Requests::first_responses`, a handler gets the time at which its request first came.
+/// - An `event` method that calls `now` stores its whole state, since a replay would get another time.
+/// - In a workflow, outside of steps, `now` returns the time at which the latest step ended.
+/// - With `Requests::first_responses`, a handler gets the time at which its request first arrived.
 #[must_use]
 pub fn now() -> SystemTime {
     match script() {
@@ -128,8 +129,8 @@ pub fn now() -> SystemTime {
 ///
 /// # In code that runs again
 ///
-/// - An `event` method that uses it stores its whole state, since a replay would get another number.
-/// - In a workflow, outside of steps, each replay gets the same numbers. Do not use those as secrets.
+/// - An `event` method that calls `random` stores its whole state, since a replay would get another number.
+/// - In a workflow, outside of steps, each replay gets the same numbers. Do not use these numbers as secrets.
 #[must_use]
 pub fn random(range: Range<u64>) -> u64 {
     assert!(!range.is_empty(), "the range {range:?} has no number");
@@ -158,7 +159,7 @@ pub fn new_id() -> String {
 
 /// The id of the running call of a durable entity, as 32 hexadecimal digits. Give it to an outside service as the idempotency key.
 ///
-/// Each attempt of a message has the same id, also after a crash. So has each call with one [key](crate::Entity::idempotent). The
+/// All attempts of a message have the same id, also after a crash. So do all calls with the same [key](crate::Entity::idempotent). The
 /// outside service can therefore recognise a repetition.
 ///
 /// Returns `None` outside of the methods of a durable entity, and in the replay of an event.

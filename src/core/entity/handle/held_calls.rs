@@ -1,9 +1,10 @@
-//! `HeldCalls`: stores the failures on which a repeatable request has acted, and holds its later calls back until then.
+//! `HeldCalls`: stores the failures on which a repeatable request has acted, and holds back the request's later calls until those
+//! failures are stored.
 //!
 //! A failed call usually runs again in a repetition of its request. But if the request has gone on with another change, such as a refund,
-//! the repetition must take the same way. So that failure becomes the stored answer of the call.
+//! the repetition must take the same path. So the failure becomes the stored answer of the call.
 //!
-//! Invariant: no later call or message of the request is sent before the failure is stored. If it cannot be stored, none is sent.
+//! Invariant: no later call or message of the request is sent before the failure is stored. If the failure cannot be stored, none is sent.
 
 use std::{
     any::Any,
@@ -112,7 +113,7 @@ impl HeldCalls {
         }
     }
 
-    /// The object is ready when the message is stored.
+    /// The returned object is ready when the message is stored.
     pub(crate) fn add_message(self: &Arc<Self>, message: Message) -> ObjectRef<()> {
         let added = context::with_thread(|thread| {
             let (_, id) = context::next_put(thread.engine());
@@ -180,7 +181,7 @@ impl HeldCalls {
         }
     }
 
-    /// The queue stays busy until the entity has answered.
+    /// Asks the entity to store the failure. The queue stays busy until the entity has answered.
     fn store(self: &Arc<Self>, engine: &Arc<Engine>, failed: FailedCall) {
         let this = self.clone();
         let message = failed.message();
@@ -210,7 +211,7 @@ impl HeldCalls {
     }
 }
 
-/// The content of [`Route::Host`] for a held call. It becomes a request to the host of its entity, also within one process.
+/// The content of [`Route::Host`] for a held call. The call becomes a request to the host of its entity, even within one process.
 struct HeldRoute {
     held: Arc<HeldCalls>,
     to: Address,

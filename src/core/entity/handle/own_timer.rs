@@ -1,6 +1,6 @@
-//! Binds the timers of an activation to it.
+//! Binds timers to the activation that has set them.
 //!
-//! Invariant: the calls that such a timer makes to its entity reach this activation or fail. They never start another one.
+//! Invariant: the calls that a bound timer makes to its entity reach that activation or fail. They never start another activation.
 
 use std::{
     cell::RefCell,
@@ -15,7 +15,7 @@ use actinic_gcs::TaskId;
 
 use crate::entity::{host::activation::Activation, record::address::Address};
 
-/// The id under which the callback runs, its activation and its entity.
+/// The id under which a timer's callback runs, the timer's activation, and its entity.
 type BoundTimer = (TaskId, Weak<Activation>, Address);
 
 thread_local! {

@@ -49,7 +49,7 @@ pub(crate) struct EntityRef {
     pub(crate) actor: ActorCache,
     pub(crate) class: &'static EntityType,
     pub(crate) address: Address,
-    /// It is boxed, since few handles have one.
+    /// Boxed, since few handles have a key.
     pub(crate) idempotency_key: Option<Box<HandleKey>>,
     /// On a cluster: the client, id and partition that the first call has found.
     pub(crate) target: OnceLock<Arc<Target>>,
@@ -175,7 +175,8 @@ impl EntityRef {
         Some(Arc::downgrade(&own))
     }
 
-    /// The tick of a repeating timer. One from outside is skipped while the entity must stop, which needs an empty mailbox.
+    /// Wraps the tick of a repeating timer. While the entity must stop, the ticks of timers that were set from outside are skipped,
+    /// since the stop needs an empty mailbox.
     fn repeating(&self, tick: Tick) -> Tick {
         let entity = self.address.clone();
         let is_own = self.own_activation().is_some();

@@ -2,7 +2,7 @@
 //! step is such a request, too.
 //!
 //! The calls to one method of one entity are numbered in their order. If a change has failed, or the handler has stopped awaiting
-//! it, the next call counts as its repetition and gets its number. So a handler can retry a call, too.
+//! it, the next call counts as a repetition of that change and gets the same number. So a handler can retry a call, too.
 //!
 //! A repeated handler must decide as it did the first time. So the answers of reads are stored as well, and so is
 //! [a failure that another change follows](super::held_calls).
@@ -61,7 +61,7 @@ type Target = (Address, &'static str);
 /// Makes a call with this key, and returns its result. The call must join the held calls, if there are any.
 type Submit<'a> = &'a mut dyn FnMut(CallKey, Option<Arc<HeldCalls>>) -> Option<Arc<dyn Object>>;
 
-/// The latest call with one number.
+/// The latest call that was given a particular number.
 struct Numbered {
     key: CallKey,
     /// `None` until the call is made.
@@ -76,7 +76,7 @@ struct Calls {
     open: Vec<(Target, usize)>,
     /// False if only an extractor gives the keys. A repetition then runs each failed call again.
     stores_failures: bool,
-    /// Set from the first stored failure on.
+    /// `None` until the first failure must be stored.
     held: Option<Arc<HeldCalls>>,
 }
 
@@ -96,7 +96,7 @@ pub(crate) struct RequestKey {
 }
 
 thread_local! {
-    /// The request of which all calls are idempotent, while its code runs on this thread. A step runs within a task.
+/// The request that makes all its calls idempotent, while its code runs on this thread. For a step, also the task in which it runs.
     static CURRENT: RefCell<Option<(Arc<RequestKey>, Option<TaskId>)>> = const { RefCell::new(None) };
     /// Set while the handler of a request with an idempotency key runs, if no middleware applies that key.
     pub(crate) static IS_KEY_IGNORED: Cell<bool> = const { Cell::new(false) };
@@ -106,7 +106,7 @@ fn current_task() -> Option<TaskId> {
     context::current_task().map(|task| task.head().id)
 }
 
-/// Keeps the first result of the call that it creates.
+/// Wraps a draft, and keeps the first result of the call that the draft creates.
 struct Observed<'a>(&'a mut dyn Draft, Option<Arc<dyn Object>>);
 
 impl Draft for Observed<'_> {
@@ -127,7 +127,7 @@ impl Draft for Observed<'_> {
 }
 
 impl Calls {
-    /// The request makes a new change by the method `next`. Returns the failures that must be stored before it.
+    /// Notes that the request makes a new change with the method `next`. Returns the failures that must be stored before that change.
     fn go_on(&mut self, next: &str) -> Vec<FailedCall> {
         let mut failed = Vec::new();
         self.open.retain(|(target, number)| {
@@ -166,13 +166,13 @@ impl Request {
 }
 
 impl RequestKey {
-    /// The key for all calls of a request.
+    /// Marks this key as the key of all calls of its request, so that failures are stored.
     pub(crate) fn for_all_calls(self: Arc<Self>) -> Arc<Self> {
         self.request.calls.lock().stores_failures = true;
         self
     }
 
-    /// For one attempt of the step with this key.
+    /// The request key for one attempt of the step with this key.
     #[cfg(feature = "workflows")]
     pub(crate) fn of_step(key: u128, rules: KeyRules) -> Arc<Self> {
         Request::new(Arc::new(OnceLock::from(0)), true, rules).key(key).for_all_calls()
@@ -213,7 +213,7 @@ impl RequestKey {
         let key = self.key.to_be_bytes();
         let ordinal = (number as u64).to_be_bytes();
         let hash = if !is_change && let Some(request) = request {
-            // Another request with this key reads afresh.
+            // The key of a read includes the request's hash, so that a different request with the same idempotency key reads afresh.
             hash(&[&key, &ordinal, &request.to_be_bytes()])
         } else if number == 0 {
             self.key
@@ -316,8 +316,8 @@ impl EntityRef {
         }
     }
 
-    /// A workflow repeats the calls of a failed attempt. They get no key by default, since a step may poll by them.
-    /// A client repeats its requests.
+    /// Warns of a change without a key in code that can be repeated: a client repeats its requests, and a workflow repeats the calls of a
+    /// failed attempt. The calls of a step get no key by default, since the step may use them to poll.
     pub(super) fn warn_if_repeated(&self, method: &MethodEntry) {
         if !method.info.exclusive || self.idempotency_key.is_some() {
             return;
@@ -349,7 +349,7 @@ impl EntityRef {
             None if self.class.is_durable() => {
                 let current = CURRENT.try_with(|current| current.borrow().clone()).ok()?;
                 let (request, task) = current?;
-                // A method can run on the thread of its caller.
+                // The task must match, since a called method can run on the thread of its caller.
                 if task == current_task() {
                     Some(request)
                 } else {
@@ -360,7 +360,7 @@ impl EntityRef {
         }
     }
 
-    /// As [`EntityRef::request`], for messages. Those of a step are stored with its result, and need no key.
+    /// Like [`EntityRef::request`], but for messages. The messages of a step are stored with the step's result, and need no key.
     pub(crate) fn request_of_messages(&self) -> Option<Arc<RequestKey>> {
         let request = self.request()?;
         if Activation::current().is_some() {

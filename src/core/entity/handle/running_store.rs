@@ -20,7 +20,7 @@ use crate::{
 };
 
 impl Store {
-    /// Opens the storage and the namespace of a runtime. Unlike [`Store::open`], it can read the control store.
+    /// Opens the storage and the namespace of a runtime. Unlike with [`Store::open`], the storage may be the control store.
     ///
     /// # Errors
     /// If the storage cannot be opened.
@@ -34,7 +34,7 @@ impl Store {
         Ok(Self::reading(storage.into()))
     }
 
-    /// As [`Store::of`]. `None` if a program without durable classes has not created a storage.
+    /// Like [`Store::of`], but `None` if a program without durable classes has not created a storage.
     pub(crate) fn if_used(engine: &Arc<Engine>) -> Result<Option<Self>> {
         let is_needed = class::of_program().any(|class| class.is_durable());
         match Self::of_engine(engine) {
@@ -45,7 +45,7 @@ impl Store {
     }
 }
 
-/// Sends a message again that was set aside, with all its attempts.
+/// Resends a message that was set aside. The message gets its full number of attempts again.
 ///
 /// A message is *set aside* when it has used up the `max_attempts` of its method, or has returned an `Err` in an `atomic` class. It
 /// then stays in the storage until you retry or [drop](drop_message) it. [`Store::messages`] lists it with its
@@ -97,7 +97,7 @@ impl Store {
 /// # Ok::<(), actinic::Error>(())
 /// ```
 ///
-/// The reference fails if `id` does not have the form of an id. A tool without a runtime uses [`Store::retry_message`].
+/// The returned reference fails if `id` does not have the form of an id. A tool without a runtime uses [`Store::retry_message`].
 pub fn retry_message(id: &str) -> ObjectRef<bool> {
     resolve(id, true).unwrap_or_else(ObjectRef::failed)
 }

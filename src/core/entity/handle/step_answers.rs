@@ -1,6 +1,7 @@
 //! The answers to the idempotent calls of a workflow's step. They *last* as long as that step can run again.
 //!
-//! The entity stores such an answer twice: under its day, and in a lasting row. The run lists its lasting rows, and has them deleted.
+//! The entity stores such an answer twice: in the usual row, which is filed by day, and in a lasting row. The workflow's run keeps a list
+//! of its lasting rows, and sends messages that delete them.
 
 use std::collections::BTreeMap;
 
@@ -24,9 +25,9 @@ use crate::{
 /// No reminder has this name.
 const NO_REMINDER: &str = "\0";
 
-/// Within the attempt of a step: lists the answer of this call, and returns its lasting key. `None` anywhere else.
+/// Within the attempt of a step, adds this call's answer to the lasting answers, and returns the lasting key. `None` anywhere else.
 ///
-/// `is_chosen`: the program has given the key, and may have given it before by mistake.
+/// `is_chosen` means that the program has chosen the key, and so may have used it twice by mistake.
 pub(super) fn lasting_key(to: &Address, method: &MethodEntry, key: CallKey, is_chosen: bool) -> Option<CallKey> {
     let (activation, call) = Activation::current()?;
     let id = CallId::of_key(to, method.own_name(), key);

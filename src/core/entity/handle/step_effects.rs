@@ -1,4 +1,4 @@
-//! The effects of the steps of a workflow. The steps of a run share one call, and each has effects of its own.
+//! The effects of the steps of a workflow. The steps of a run share one call, but each step has effects of its own.
 
 use actinic_actors::{entities::core::run, error::TaskError};
 
@@ -14,7 +14,7 @@ impl Effects {
         activation.with_effects(call, change)
     }
 
-    /// Collects the effects of `code` here, apart from those of its call. `code` must not panic.
+    /// Collects the effects of `code` in `self`, separately from the effects of the running call. `code` must not panic.
     pub(crate) fn collect<R>(&mut self, code: impl FnOnce() -> R) -> R {
         Self::of_call(|own| std::mem::swap(own, self));
         let result = code();
@@ -26,13 +26,13 @@ impl Effects {
         self.messages.is_empty() && self.failure.is_none()
     }
 
-    /// Whether it has a message to the entity of a handle.
+    /// Whether the effects include a message to the entity of a handle.
     pub(crate) fn reach(&self, entity: &impl crate::Handle) -> bool {
         let Ok(to) = crate::entity::address_of(entity) else { return false };
         self.messages.iter().any(|message| message.to == to)
     }
 
-    /// A repeated start or cancel of a run does no harm, unlike other messages.
+    /// Whether a message goes to an entity that is not a run. Repeating such a message can do harm, unlike the start or cancel of a run.
     pub(crate) fn reach_other_than_runs(&self) -> bool {
         self.messages.iter().any(|message| message.to.class_name() != run::CLASS)
     }
@@ -44,7 +44,7 @@ impl Effects {
         Self { messages, ..Self::default() }
     }
 
-    /// The size of its messages, or why one cannot be stored.
+    /// The total size of the messages, or the reason why one of them cannot be stored.
     pub(crate) fn size_bytes(&self) -> Result<usize, TaskError> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
@@ -57,7 +57,7 @@ impl Effects {
         Ok(bytes)
     }
 
-    /// Adds its messages to the call that runs on this thread.
+    /// Adds the messages to the call that runs on this thread.
     pub(crate) fn send(self) {
         Self::of_call(|own| {
             own.messages.extend(self.messages);

@@ -1,8 +1,8 @@
 //! `Activation`: one stay of an entity in memory, as an actor of its class.
 //!
 //! Invariants:
-//! - An activation starts only when the earlier ones of its entity are gone, and their changes are decided.
-//! - The state of a durable entity is that of its rows after its queued changes. A call that cannot be stored restarts the actor,
+//! - An activation starts only when the earlier activations of its entity are gone, and their changes are decided.
+//! - The state of a durable entity equals its rows with its queued changes applied. A call that cannot be stored restarts the actor,
 //!   which loads the rows again.
 //! - An answer leaves only when the changes that it may reveal are written.
 
@@ -63,22 +63,22 @@ use crate::{
 
 /// Set in `Activation::callers` once no further call is accepted.
 const CLOSED: usize = 1 << (usize::BITS - 1);
-/// No call has this number, so the next check for idleness finds a use.
+/// No call has this number, so the next check for idleness treats the activation as used.
 const IN_USE: u64 = u64::MAX;
 /// Events are replaced by a snapshot when their total size exceeds both the last snapshot and this size.
 const EVENT_BYTES_MIN: usize = 4 << 10;
 /// A passivation warns if it rewrites a snapshot of at least this size for events smaller than a sixteenth of it.
 const LARGE_SNAPSHOT_BYTES: usize = 256 << 10;
-/// The number of subscribers of which an activation remembers the position.
+/// An activation remembers the positions of at most this many subscribers.
 const ACKS_MAX: usize = 1_024;
 
-/// For the names of a durable topic and of a subscriber: the offset after the acknowledged messages.
+/// Maps the names of a durable topic and a subscriber to the offset after the acknowledged messages.
 type Acks = SortedMap<(String, String), u64>;
 
-/// Runs when the changes before an answer are decided. The error tells why they may not be written.
+/// Runs when the changes before an answer are decided. The error tells why these changes were not written, or might not have been.
 type OnStored = Box<dyn FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send>;
 
-/// How a call stores its state, if not as its method declares.
+/// How a call stores its state, if that differs from what its method declares.
 #[cfg_attr(not(feature = "workflows"), allow(dead_code))]
 pub(crate) enum StateWrite {
     Snapshot,
@@ -101,7 +101,7 @@ pub(crate) struct Effects {
     pub(crate) lasting_answers: Option<std::collections::BTreeSet<actinic_actors::entities::core::run::LastingAnswer>>,
     /// Why a message of the call cannot be stored.
     pub(crate) failure: Option<TaskError>,
-    /// The [owners](actinic_actors::entities::core::answers) of further entities that its stored answer concerns.
+    /// The [owners](actinic_actors::entities::core::answers) of further entities that the call's stored answer concerns.
     pub(crate) concerns: Vec<u64>,
     pub(crate) timers: CallTimers,
 }
@@ -121,11 +121,11 @@ struct Saved {
     events: u64,
     event_bytes: usize,
     effects: Vec<(TaskId, Effects)>,
-    /// The acknowledgements of committed calls. Their topics may not have them yet.
+    /// The acknowledgements of committed calls. The topics may not have received them yet.
     acks: Acks,
-    /// While a call changes the state: the deferred answers that were sent meanwhile.
+    /// `Some` while a call changes the state. Holds the deferred answers that were sent during that call.
     held: Option<Vec<OnStored>>,
-    /// Whether a call may have changed the state, and was not stored.
+    /// Whether the state may contain changes of a call that was not stored.
     is_spoiled: bool,
     /// Whether the constructor or the hook `started` has set a reminder.
     has_reminded: bool,
@@ -157,7 +157,7 @@ pub(crate) struct Activation {
     checked_call: AtomicU64,
     /// Whether a stop was requested.
     pub(crate) must_stop: AtomicBool,
-    /// Whether the next activation continues with its state.
+    /// Whether the next activation continues with the state of this activation.
     is_carried: AtomicBool,
     /// Ready when the actor is gone and its changes are decided.
     pub(crate) gone: Arc<ObjectCell<()>>,
@@ -180,7 +180,7 @@ actinic_actors::thread_safe!(Activation {
     saved
 });
 
-/// While it exists, the activation accepts calls.
+/// While this guard exists, the activation accepts calls.
 pub(crate) struct Entered<'a>(&'a Activation);
 
 impl Drop for Entered<'_> {
@@ -196,7 +196,7 @@ impl Drop for Entered<'_> {
 }
 
 impl Activation {
-    /// Creates an activation after `former` and after the end of an erasure. Its actor is not started.
+    /// Creates an activation that waits until `former` is gone and `erasure` has ended. Its actor is not started.
     pub(crate) fn new(
         thread: &ThreadState,
         host: &Arc<Host>,
@@ -236,7 +236,7 @@ impl Activation {
         })
     }
 
-    /// Creates the actor of an activation. It starts when the objects are ready.
+    /// Creates the actor of an activation. The actor starts when all `dependencies` are ready.
     fn create_cell(
         entity: &EntityType,
         thread: &ThreadState,
@@ -265,7 +265,7 @@ impl Activation {
         ActorCell::new(thread.engine(), parts)
     }
 
-    /// The activation of which a method runs on this thread, with the id of the call.
+    /// The activation that is running a method on this thread, with the id of the call.
     pub(crate) fn current() -> Option<(Arc<Self>, TaskId)> {
         let task = context::current_task()?;
         if !matches!(task.head().kind(), TaskKind::Method(_)) {
@@ -275,7 +275,7 @@ impl Activation {
         Some((activation, task.head().id))
     }
 
-    /// The activation of a method, a constructor or a hook `started`. These can outlast the entry of their actor in the directory.
+    /// The activation that runs a method, a constructor or a hook `started`. Such a task can outlast its actor's entry in the directory.
     pub(crate) fn of_task(task: &dyn Task) -> Option<Arc<Self>> {
         let actor = task.local_actor()?;
         Self::of_cell(&*actor)
@@ -298,7 +298,7 @@ impl Activation {
         }
     }
 
-    /// As [`Activation::enter`], but it waits for a check for idleness.
+    /// Like [`Activation::enter`], but first waits until a concurrent check for idleness has ended.
     pub(crate) fn enter_unless_closed(&self) -> Option<Entered<'_>> {
         let _no_check = self.host.partitions[usize::from(self.address.partition())].lock();
         self.enter()
@@ -349,14 +349,14 @@ impl Activation {
         !self.class.has_stopping_hook || self.host.passivations.lock().has_room(cause)
     }
 
-    /// As [`Activation::close`], unless a call waits or runs. Returns whether the activation is closed.
+    /// Like [`Activation::close`], but does nothing if a call waits or runs. Returns whether the activation is closed.
     pub(crate) fn close_if_idle(&self, cause: Cause) -> bool {
         // A caller that cannot enter checks again under this lock, so it never acts on a `CLOSED` that is taken back below.
         let no_successor = self.host.partitions[usize::from(self.address.partition())].lock();
         if let Err(callers) = self.callers.compare_exchange(0, CLOSED, Ordering::AcqRel, Ordering::Acquire) {
             return callers & CLOSED != 0;
         }
-        // The mailbox decides, since a handle that has kept the actor does not enter.
+        // The mailbox decides whether the actor is idle, since a handle that has cached the actor calls it without entering.
         let is_mailbox_closed = self.cell.close_if_idle();
         if !is_mailbox_closed {
             self.callers.store(0, Ordering::Release);
@@ -404,7 +404,7 @@ impl Activation {
 
     /// Builds the state for a new life of the actor. Runs user code.
     pub(crate) fn build(self: &Arc<Self>) -> Result<Box<dyn Any>, TaskError> {
-        /// A failure ends the actor, so later calls must not enter.
+        /// Closes the activation if the build fails. The failure ends the actor, so later calls must not enter.
         struct CloseUnlessBuilt<'a>(Option<&'a Activation>);
         impl Drop for CloseUnlessBuilt<'_> {
             fn drop(&mut self) {
@@ -447,7 +447,7 @@ impl Activation {
         error
     }
 
-    /// Reads the snapshot and the events, after the queued changes.
+    /// Reads the snapshot and the events, once the queued changes are decided.
     fn read_rows(&self) -> Result<(Arc<Tenure>, Vec<Row>), StorageError> {
         let ticket = self.saved.lock().ticket;
         self.host.journal.wait_for(ticket);
@@ -475,7 +475,7 @@ impl Activation {
         let Some(((_, snapshot), events)) = rows.split_first() else {
             *self.saved.lock() = saved;
             let state = self.new_state()?;
-            // Otherwise the constructor would postpone its reminder at each activation.
+            // Store the new state at once. Otherwise the constructor would run at each activation, and postpone its reminder each time.
             if self.saved.lock().has_reminded {
                 self.store_snapshot(&*state)?;
                 if self.class.has_started_hook {
@@ -487,7 +487,8 @@ impl Activation {
         let (mut state, is_current, unknown) =
             self.class.load_snapshot(durability, snapshot).map_err(|why| self.unloadable(&why))?;
         saved.unknown = unknown;
-        // A replay would lack the changes of the hook, so the first write is a snapshot.
+        // With a hook `started`, `saved.snapshot` stays unset, so that the first write is a snapshot.
+        // A replay would lack the hook's changes.
         if is_current && !self.class.has_started_hook {
             // In a simulation, the order of a `HashMap` must not decide whether the next call writes.
             let hash = if crate::entity::pace::simulator().is_some() { 0 } else { xxh3_128(snapshot) };
@@ -596,7 +597,7 @@ impl Activation {
         header
     }
 
-    /// The offset up to which `call` or an earlier one has acknowledged for a subscriber.
+    /// The offset up to which `call` or an earlier call has acknowledged the messages of a subscriber.
     #[cfg(feature = "topics")]
     pub(crate) fn acked(&self, call: TaskId, subscriber: &(String, String)) -> Option<u64> {
         let saved = self.saved.lock();
@@ -614,13 +615,13 @@ impl Activation {
         rows::numbered(rows::LOG, self.address.as_bytes(), offset)
     }
 
-    /// The limit of the storage for the changes of one call.
+    /// The storage's limit on the total size of the changes of one call.
     #[cfg(any(feature = "topics", feature = "workflows"))]
     pub(crate) fn write_bytes_max(&self) -> usize {
         self.saved.lock().tenure.as_ref().map_or(usize::MAX, |tenure| tenure.write_bytes_max)
     }
 
-    /// The first rows of the entity's log from `offset` on, after its queued changes.
+    /// The first rows of the entity's log from `offset` on. Waits until the entity's queued changes are decided.
     #[cfg(feature = "topics")]
     pub(crate) fn read_log(&self, offset: u64, limit: usize) -> Result<Vec<Row>, StorageError> {
         let ticket = self.saved.lock().ticket;
@@ -648,7 +649,7 @@ impl Activation {
         self.host.when_stored(engine, written, then);
     }
 
-    /// The actor must load its rows again.
+    /// Restarts the actor of a durable entity, so that it loads its rows again.
     pub(crate) fn reload(&self, reason: &str) {
         if self.class.is_durable() {
             self.cell.crash(reason.to_owned());

@@ -1,10 +1,11 @@
 //! Carries the states of entities that are not durable through the orderly move of their partition.
 //!
-//! 1. A move or a drain passivates an entity. Its encoded state stays in the memory of the partition, so a move that is given up loses nothing.
+//! 1. A move or a drain passivates an entity. The encoded state stays in the partition's memory, so an abandoned move loses nothing.
 //! 2. The host writes all these states to the storage, under its epoch, and then releases the partition.
 //! 3. The next host reads the rows, and deletes them. The next activation of each entity takes its state.
 //!
-//! Invariant: a state continues once at most. Only the next epoch reads the rows, and a host that uses a written state deletes them.
+//! Invariant: a state is resumed at most once. Only the next epoch reads the rows, and a host that uses a state that it has already
+//! written deletes the rows.
 
 use std::{sync::Arc, time::Duration};
 
@@ -40,14 +41,14 @@ const ROW_BYTES_MAX: usize = 256 << 10;
 #[derive(Clone, Serialize, Deserialize)]
 struct CarriedState {
     bytes: Bytes,
-    /// The end of its `idle_timeout`, in Unix time.
+    /// The end of the entity's `idle_timeout`, in Unix time.
     expires_ms: u64,
 }
 
 /// The content of the rows.
 #[derive(Serialize, Deserialize)]
 struct Shipment {
-    /// The hosts at that time. If none is left, the service has stopped, and all other states have ended with it.
+    /// The hosts at the time of the write. If none of them is left, the service has stopped since, and all other states have ended with it.
     hosts: Vec<ActorId>,
     states: Vec<(Bytes, CarriedState)>,
 }
@@ -55,12 +56,12 @@ struct Shipment {
 #[derive(Default)]
 struct States {
     by_address: SortedMap<Bytes, CarriedState>,
-    /// The warnings about states that stay behind. They are due only if the partition moves.
+    /// The warnings about states that are not carried. They are reported only if the partition really moves.
     losses: SortedSet<String>,
-    /// The first claim of this host. A failed load claims again.
+    /// The epoch of this host's first claim. After a failed load, the host claims the partition again, with a later epoch.
     first_epoch: Option<u64>,
     is_loaded: bool,
-    /// The epoch of the rows that equal `by_address`.
+    /// The epoch in which `by_address` was written to the rows. `None` if it was not written, or has changed since.
     written: Option<u64>,
 }
 
@@ -73,7 +74,7 @@ fn queue(host: &Host, tenure: &Arc<Tenure>, change: Change) -> Result<u64, TaskE
 }
 
 fn delete_rows(host: &Host, tenure: &Arc<Tenure>) {
-    // Only a large change is refused.
+    // The error is ignored, since only a large change is refused.
     let _ = queue(host, tenure, Change::Delete(rows::starting_with(CARRIED)));
 }
 
@@ -130,7 +131,7 @@ impl Carried {
         Ok(())
     }
 
-    /// An entity starts without the rows, so they must not replace its state later.
+    /// Gives up the load. An entity is starting without the rows, so they must not replace its state later.
     pub(super) fn skip_load(&self) {
         self.0.lock().is_loaded = true;
     }
@@ -166,7 +167,7 @@ impl Carried {
         }
     }
 
-    /// Queues the write of the states for the next host, unless the tenure has it.
+    /// Queues the write of the states for the next host, unless this tenure has already queued the same states.
     pub(crate) fn hand_over(&self, host: &Host, tenure: Option<&Arc<Tenure>>, successor: ActorId) {
         let losses = std::mem::take(&mut self.0.lock().losses);
         for text in &losses {

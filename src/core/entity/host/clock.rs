@@ -24,9 +24,9 @@ use crate::entity::{
     warning::warn,
 };
 
-/// The longest sleep. It bounds the effect of a step of the system's clock.
+/// The longest sleep. It bounds the effect of a jump of the system's clock.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
-/// The time until reminders are checked again while the host has no lease or no room.
+/// The time until reminders are checked again while the host has no lease or its journal is full.
 const PAUSE_MS: u64 = 20;
 /// An entity is passivated after this many idle checks in a row, so at most a quarter later than its `idle_timeout`.
 const IDLE_CHECKS: u32 = 4;
@@ -58,7 +58,7 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// The clock wakes at this time, or earlier.
+    /// Makes the clock wake at `time` or earlier.
     pub(super) fn wake_at(&self, time: UnixMs) {
         let planned = self.next.fetch_min(time, Ordering::SeqCst);
         if time < planned {
@@ -71,7 +71,8 @@ impl Clock {
         self.check_later(activation, Check::Idle(0));
     }
 
-    /// Passivates the activation as soon as no call waits or runs. An accepted call may wait for a later one, so none is held back.
+    /// Passivates the activation as soon as no call waits or runs. New calls are not held back meanwhile, since an accepted call may wait
+    /// for a later call.
     pub(crate) fn stop_when_idle(&self, activation: &Arc<Activation>, cause: Cause) {
         if activation.has_room(cause) {
             let is_closed = activation.close_if_idle(cause);
@@ -80,7 +81,7 @@ impl Clock {
             }
         }
         let was_requested = activation.must_stop.swap(true, Ordering::Relaxed);
-        // An earlier stop may wait for room.
+        // A forced stop gets a check of its own, since an earlier stop may still wait for room to run its hook.
         if !was_requested || cause == Cause::Forced {
             self.check_later(activation, Check::Stop(Duration::ZERO, cause));
         }
@@ -102,7 +103,7 @@ impl Clock {
         self.wake_at(now_ms().saturating_add(period.as_millis() as u64));
     }
 
-    /// Makes the due checks. Returns the time until the next one.
+    /// Runs the checks that are due. Returns the time until the next check.
     fn check_idle(&self, host: &Host) -> Option<Duration> {
         let now = pace::instant();
         let due = {
@@ -112,7 +113,7 @@ impl Clock {
         };
         let waiting = std::iter::from_fn(|| host.passivations.lock().next_with_room());
         for (activation, check) in waiting.chain(due.into_values()) {
-            // Only `close_if_idle` can tell whether it is closed: a concurrent attempt sets that mark for a moment.
+            // Closed activations are not skipped here: a concurrent `close_if_idle` marks an activation as closed for a moment.
             let Some(activation) = activation.upgrade() else { continue };
             let next = match check {
                 Check::Stop(period, cause) => {
@@ -163,7 +164,8 @@ impl Clock {
             Some(wait) => now.saturating_add(wait.as_millis() as u64).saturating_add(1),
             None => u64::MAX,
         };
-        // Reminders would keep a drain from ending, but a reply may need one.
+        // A drain pauses reminders, which would keep it from ending.
+        // Partitions with a pending reply are exempt, since the reply may need a reminder.
         let exempt = if engine.actors.port.is_draining() { Some(partitions_with_replies(engine)) } else { None };
         for tenure in host.partitions.iter().filter_map(Partition::tenure) {
             tenure.resume();
@@ -225,7 +227,7 @@ fn partitions_with_replies(engine: &Arc<Engine>) -> SortedSet<u16> {
     let waiting = calls.iter().filter(|call| call.head().state() != TaskState::Done);
     let activations = waiting.filter_map(|call| Activation::of_task(&**call));
     let partitions = activations.map(|activation| activation.address.partition()).collect();
-    // The drop of a call can run user code.
+    // Drop the calls on a worker thread, since the drop of a call can run user code.
     if !calls.is_empty() {
         engine.call_back("the drop of a call", move |_| drop(calls));
     }

@@ -1,10 +1,10 @@
 //! Erases an entity of a running service.
 //!
-//! 1. Each partition *purges*: it drops its messages to the entity, and empties the answers that concern it.
+//! 1. Each partition *purges*: it drops its messages to the entity, and empties the answers that concern the entity.
 //! 2. The host of the entity closes its activation. Later calls wait for the end of the erasure, and stored messages are refused.
-//! 3. When the activation is gone, the host deletes the row of its table, which the database can refuse.
-//! 4. One write deletes the state, the reminders and the remaining answers. It has a receipt for each dropped message, since that may
-//!    still be under way.
+//! 3. When the activation is gone, the host deletes the entity's row in the table of its class. The database can refuse this.
+//! 4. One write deletes the state, the reminders and the remaining answers. This write includes a receipt for each dropped message, since
+//!    the message may still be under way.
 //!
 //! Invariant: each step can be repeated.
 
@@ -46,7 +46,7 @@ use crate::{
     TaskError,
 };
 
-// They travel as the methods of an `Action::Call`, so that a host of an older build answers with an error.
+// These requests travel as method names of an `Action::Call`, so that a host of an older build answers with an error.
 const PURGE: &str = "(purge)";
 const ERASE: &str = "(erase)";
 /// The name of `PURGE` and `ERASE` in errors.
@@ -54,7 +54,7 @@ pub(crate) const NAME: &str = "erase";
 
 /// The partition and the number of each dropped message.
 type Dropped = Vec<(u16, u64)>;
-/// It must not block, and must not run user code.
+/// Called when an erasure ends. It must not block, and must not run user code.
 type OnEnd = Box<dyn FnOnce(Result<(), TaskError>) + Send>;
 /// Passes a message to the host of its entity.
 pub(crate) type SendRequest = Arc<dyn Fn(Message, Arc<Delivery>) + Send + Sync>;
@@ -79,7 +79,7 @@ struct Purges {
 }
 
 impl Purges {
-    /// After the last answer, it returns what the next step needs.
+    /// Records the answer of a partition. After the last answer, returns what the next step needs.
     fn on_answer(&mut self, partition: u16, answer: Answer) -> Option<(Result<Dropped, TaskError>, OnEnd)> {
         let numbers = answer.and_then(|results| match results.first() {
             Some(numbers) => numbers.decode::<Vec<u64>>(),
@@ -192,7 +192,7 @@ impl Target {
         self.delivery.end(Outcome::Failed(error));
     }
 
-    /// The rows in these ranges, after the queued changes. It blocks.
+    /// The rows in these ranges. Blocks until the queued changes are decided and the rows are read.
     fn read(&self, ranges: Vec<Range<Vec<u8>>>) -> Result<Vec<Row>, TaskError> {
         let partition = self.tenure.partition;
         let scans: Vec<_> = ranges.into_iter().map(|keys| Scan { partition, keys, limit: 256 }).collect();
@@ -215,7 +215,7 @@ impl Target {
         self.host.patiently(read).map_err(|error| self.entity.unavailable(NAME, error))
     }
 
-    /// The changes that empty the answers of these days which concern the entity. It blocks.
+    /// The changes that empty the entity's answers from these days, including other entities' answers that concern it. Blocks.
     fn erased_answers(&self, days: Vec<u64>) -> Result<Vec<Change>, TaskError> {
         let ranges = days.into_iter().map(|day| answers::marks(day, self.entity.owner())).collect();
         let marks = self.read(ranges)?;
@@ -244,7 +244,7 @@ impl Target {
         }
     }
 
-    /// It blocks. Runs user code.
+    /// Blocks, and runs user code.
     fn delete_row(&self) -> Result<(), TaskError> {
         let Self { host, tenure, entity, .. } = self;
         let Some(class) = class::named(entity.class_name()) else { return Ok(()) };
@@ -258,7 +258,7 @@ impl Target {
         written.check().map_err(|why| why.into_error(entity, NAME))
     }
 
-    /// The entity must have no activation. Returns the ticket of the last write. It blocks. Runs user code.
+    /// The entity must have no activation. Returns the ticket of the last write. Blocks, and runs user code.
     fn erase(&self, dropped: &Dropped) -> Result<u64, TaskError> {
         let Self { host, tenure, entity, .. } = self;
         let keys_in = |table: &[u8]| rows::starting_with(&[table, entity.as_bytes()].concat());
@@ -272,7 +272,7 @@ impl Target {
     }
 }
 
-/// The steps at the host of the entity. Its drop lets the next activation start.
+/// The steps that run at the host of the entity. Dropping this value lets the next activation start.
 struct Erasure {
     target: Target,
     dropped: Dropped,
@@ -294,7 +294,7 @@ impl Dependent for Erasure {
         engine.call_back("an erasure", move |engine| match self.target.erase(&self.dropped) {
             Ok(ticket) => {
                 self.target.answer_after(engine, ticket, Ok(Vec::new()));
-                // The next activation reads the storage.
+                // The erasure ends only after the write, since the next activation reads the storage.
                 self.target.host.clone().journal.after(engine, ticket, move |_| drop(self));
             }
             Err(error) => self.target.fail(error),

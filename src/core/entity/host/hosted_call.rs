@@ -49,7 +49,7 @@ use crate::{
 };
 use futures::future::BoxFuture;
 
-/// Larger answers are not stored in receipts, which stay in memory.
+/// Larger answers are not stored in receipts, since receipts stay in memory.
 pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// The content of [`Route::Attempt`].
@@ -59,7 +59,7 @@ pub(crate) struct Hosted {
     source: Source,
 }
 
-/// Where a call comes from. Encoded arguments are taken when it starts.
+/// Where a call comes from. The encoded arguments are taken out when the call starts.
 enum Source {
     /// A caller in this process.
     Handle,
@@ -93,10 +93,10 @@ pub(crate) fn deliver(
     let is_of_outbox = Run::of(&call).hosted.is_of_outbox();
     let has_sender_call = activation.host.is_routed() || delivery.has_waiter();
     if has_sender_call && !is_of_outbox {
-        // The call of its sender is counted, and owns the error.
+        // The sender's own call is the one that is counted, and that reports the error.
         call.head().keep_here();
     }
-    // An outbox bounds its messages, and a refusal would only bring them back later.
+    // The messages of an outbox are never refused: the outbox bounds their number, and would only send them again later.
     if delivery.urgency.is_essential || is_of_outbox {
         call.head().mark_essential();
     }
@@ -128,7 +128,7 @@ impl Hosted {
         Some(delivery)
     }
 
-    /// Whether it is a stored message, for which no caller waits.
+    /// Whether the call delivers a stored message, for which no caller waits.
     fn is_of_outbox(&self) -> bool {
         let receipt = self.delivery().and_then(|delivery| delivery.receipt.as_ref());
         receipt.is_some_and(|receipt| receipt.is_of_outbox())
@@ -165,7 +165,7 @@ impl Hosted {
                 return;
             }
         };
-        // The call still counts as running, so no other one has the lock.
+        // The call still counts as running, so no other call holds the lock.
         let slot = if run.method.info.exclusive { Some(state.slot().write()) } else { None };
         let changed_state = slot.as_ref().and_then(|slot| slot.state());
         run.commit(attempt, None, changed_state, Body::Now(given));
@@ -246,7 +246,7 @@ enum Ended {
     Encoded(Answer),
 }
 
-/// An attempt that has begun, with the parameters and the row of its event.
+/// An attempt that has begun, with its parameters and, for an `event` method, the row of the event.
 type Begun = (Attempt, AnyValue, Option<Vec<u8>>);
 
 /// The parts of a call with [`Route::Attempt`].
@@ -275,7 +275,7 @@ impl<'a> Run<'a> {
         self.hosted.activation.address.unavailable(self.method.info.name, reason)
     }
 
-    /// Runs user code that does not touch the state, so its panic is no crash.
+    /// Runs user code that does not touch the state, so a panic in it fails only the call and does not crash the actor.
     fn guarded<T>(&self, code: impl FnOnce() -> Result<T, TaskError>) -> Result<T, TaskError> {
         panics::catch(code).unwrap_or_else(|panic| Err(self.call.cell().panicked(panic)))
     }
@@ -398,7 +398,7 @@ impl<'a> Run<'a> {
 
     /// See [`EntityType::upcast_event`](crate::entity::class::EntityType::upcast_event). Runs user code.
     fn upcast(&self, state: &mut dyn Any, version: u32, params: &AnyValue) -> Result<bool, String> {
-        // No event or message can have such arguments.
+        // Arguments that cannot be stored cannot occur in an event or a message, so `upcast_event` is skipped.
         let Ok(bytes) = self.method.codec().store(params, Vec::new()) else { return Ok(false) };
         let event = Stored { version, method: self.method.own_name(), bytes: &bytes };
         self.hosted.activation.class.upcast_event(state, event)
@@ -456,11 +456,12 @@ impl<'a> Run<'a> {
         self.call.end(engine, stored);
     }
 
-    /// As [`Run::commit`], for a call that `upcast_event` has applied. That gives no result, so only `()` can be answered.
+    /// Like [`Run::commit`], but for a call that `upcast_event` has applied. `upcast_event` gives no result, so the caller gets an error
+    /// unless the method returns `()`.
     fn commit_upcast(&self, attempt: Attempt, state: &mut dyn Any) {
         const NO_RESULT: &str =
             "the call of an earlier version has taken effect by `upcast_event`, which gives no result";
-        // An interrupted call does not use its result.
+        // `commit` ignores the result of an interrupted call, so `()` serves there, too.
         if (self.method.of_entity().returns_nothing)() || attempt.is_interrupted(self.engine) {
             self.commit(attempt, None, Some(state), Body::Now(Ok(Box::new(()))));
             return;
@@ -472,7 +473,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The method has returned. Queues its effects, and plans its answer. Runs user code.
+    /// Queues the effects of a method that has returned, and schedules its answer. Runs user code.
     fn commit(&self, attempt: Attempt, event: Option<Vec<u8>>, state: Option<&dyn Any>, body: Body<AnyValue>) {
         if attempt.is_interrupted(self.engine) {
             drop(attempt);
@@ -494,7 +495,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Whether it is a stored message that an `Err` undoes, so that its outbox decides on a further attempt.
+    /// Whether the call delivers a stored message that is undone by an `Err`. The outbox then decides on a further attempt.
     fn is_message_undone_by_err(&self) -> bool {
         if !self.hosted.is_of_outbox() {
             return false;

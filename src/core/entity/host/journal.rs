@@ -2,9 +2,9 @@
 //!
 //! Invariants:
 //! - Entries are written in the order of their tickets.
-//! - After an entry of a tenure has failed, no later one of that tenure is written.
+//! - After an entry of a tenure has failed, no later entry of that tenure is written.
 //! - A commit that a table refuses is divided, until the [refusal](super::refusal) concerns one entity.
-//! - No user code runs in that component, except that of a [`Storage`].
+//! - The writing component runs no user code, except for the code of a [`Storage`].
 
 use std::{
     collections::VecDeque,
@@ -61,7 +61,7 @@ struct Entry {
     link: Option<Link>,
 }
 
-/// An entry with the row of a table.
+/// An entry that changes a row of a table, and so may have caused a refusal.
 struct Suspect {
     ticket: u64,
     tenure: Arc<Tenure>,
@@ -156,7 +156,7 @@ impl Writer {
             }
             let written = self.storage.commit_with_tables(&commit.batches)?;
             match written {
-                // The earlier attempt may have taken effect, so nothing can be undone.
+                // A refusal of a repeated commit is an error: the earlier attempt may have taken effect, so nothing can be undone.
                 Err(refusal) if is_repeated => Err(StorageError::new("of this runtime", refusal.message)),
                 written => Ok(written),
             }
@@ -180,7 +180,7 @@ impl Writer {
         next
     }
 
-    /// Queues the entries again: without the refused ones if these are known, and otherwise as two parts.
+    /// Queues the entries of a refused commit again. If the refused entries are known, they are left out. Otherwise the commit is halved.
     fn on_refused(&mut self, commit: Commit, refusal: &Refusal) {
         let host = &self.host;
         let suspects: Vec<Suspect> = commit.entries.iter().filter_map(Entry::as_suspect).collect();
@@ -220,7 +220,7 @@ impl Writer {
             match written {
                 Ok(written) if written.get(at) == Some(&true) => part.tenure.on_stored(part.ticket),
                 Ok(_) => {
-                    // No message may leave the other partitions of a store that has lost writes.
+                    // End all revoked tenures, since no message may leave any partition of a store that has lost writes.
                     host.lose_revoked();
                     host.lose(&part.tenure, "another process has claimed its partition in the storage");
                 }
@@ -228,7 +228,7 @@ impl Writer {
             }
         }
         host.journal.backlog_bytes.fetch_sub(commit.bytes, Ordering::Relaxed);
-        // The messages leave first, so that they precede the next call of a sender that has awaited them.
+        // The messages leave before the answers, so that they precede the next call of a sender that has awaited them.
         for part in &commit.parts {
             part.tenure.send_stored(host, part.outbox_end);
         }
@@ -239,7 +239,7 @@ impl Writer {
 
 impl Component for Writer {
     fn step(&mut self, engine: &Arc<Engine>) -> Next {
-        // Read first, since no entry follows the close.
+        // Read this before taking a commit. No entry is added after the close, so an empty queue then means the end.
         let is_closed = self.host.journal.queue.lock().is_closed;
         let commit = self.commit.take().or_else(|| self.next_commit());
         let Some(mut commit) = commit else {
@@ -286,7 +286,7 @@ impl Journal {
         ticket <= self.decided.load(Ordering::Acquire)
     }
 
-    /// Calls `then` once the ticket is decided: on this thread if it is already.
+    /// Calls `then` once the ticket is decided. If the ticket is already decided, `then` runs at once on this thread.
     pub(crate) fn after(&self, engine: &Arc<Engine>, ticket: u64, then: impl FnOnce(&Arc<Engine>) + Send + 'static) {
         if !self.is_decided(ticket) {
             let mut queue = self.queue.lock();
@@ -328,7 +328,7 @@ impl Journal {
         self.is_decided(last_ticket)
     }
 
-    /// The writer writes the queued entries, and then ends.
+    /// Tells the writer to write the queued entries, and then to end.
     pub(crate) fn close(&self) {
         self.queue.lock().is_closed = true;
         self.bell.ring();
@@ -358,7 +358,7 @@ impl Journal {
         changes
     }
 
-    /// The value that a stored row will have after the queued changes. For the writer, between two commits.
+    /// The value that a stored row will have after the queued changes. Only the writer calls this, between two commits.
     pub(super) fn after_queue(&self, tenure: &Arc<Tenure>, key: &Vec<u8>, stored: Option<Vec<u8>>) -> Option<Vec<u8>> {
         let queue = self.queue.lock();
         let own = queue.entries.iter().filter(|entry| Arc::ptr_eq(&entry.tenure, tenure));

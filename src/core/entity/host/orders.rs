@@ -19,12 +19,12 @@ use crate::{
     storage::{each_row, inbox::INBOX, Storage, StorageError},
 };
 
-/// The time between two reads of a host.
+/// The time between two reads of the inbox by a host.
 const HOST_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct Orders {
     host: Arc<Host>,
-    /// The orders that have begun, by the key of their row, each with its outcome once it has one. It stays until the row is deleted.
+    /// The orders that have begun, by the key of their row, each with its outcome once known. An entry stays until its row is deleted.
     begun: SortedMap<Vec<u8>, Arc<Mutex<Option<Found>>>>,
 }
 
@@ -71,7 +71,7 @@ impl Orders {
         })?;
         self.begun.retain(|key, _| rows.iter().any(|(other, _)| other == key));
         for (key, row) in rows {
-            // A later build may know further orders.
+            // Skip what cannot be decoded, since a later build may have further kinds of orders.
             let Ok(InboxRow::Open(order)) = from_stored(&row) else { continue };
             let Some(outcome) = self.begun.get(&key) else {
                 self.begin(engine, key, order);

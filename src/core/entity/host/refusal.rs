@@ -1,8 +1,8 @@
-//! What follows when the database refuses the row of an entity. Other entities notice nothing, although they share its commit.
+//! What happens when the database refuses the row of an entity. Other entities are not affected, although they share the commit.
 //!
 //! 1. The [journal](super::journal) divides the refused commit until one write remains.
-//! 2. That write is taken out of the queue, and so are the later ones of its entity, which build on it.
-//! 3. The ledger takes their effects back, and the entity loads its stored state.
+//! 2. That write is taken out of the queue, and so are the entity's later writes, which build on it.
+//! 3. The ledger takes back the effects of these writes, and the entity loads its stored state.
 //! 4. The call of the first write fails, and the later calls can be repeated.
 
 use std::sync::{Arc, OnceLock, Weak};
@@ -16,7 +16,7 @@ use crate::{
     TaskError,
 };
 
-/// The writes of an entity with a table, from one load of its state to the next.
+/// The writes of an entity that has a table, from one load of the entity's state to the next load.
 #[derive(Default)]
 pub(super) struct WriteChain {
     activation: Weak<Activation>,
@@ -32,7 +32,7 @@ pub(super) struct Link {
     pub(super) needs_row: bool,
 }
 
-/// Why the changes before an answer may not be written.
+/// Why the changes before an answer were not written, or might not have been.
 #[derive(Clone)]
 pub(super) enum NotStored {
     Uncertain(String),
@@ -48,7 +48,7 @@ pub(super) struct Written {
     pub(crate) tenure: Arc<Tenure>,
     pub(super) ticket: u64,
     pub(crate) chain: Option<Arc<WriteChain>>,
-    /// Whether the last of them is that of the answered call.
+    /// Whether the last of these writes belongs to the call that is being answered.
     pub(crate) is_own: bool,
 }
 

@@ -1,7 +1,7 @@
 //! `Sweeper`: the component of a host that finds the runs which have outlasted the retention of their workflow.
 //!
-//! It reads the stored runs of a partition when the host gets that, and then at intervals. So a retention also applies to the runs that
-//! have ended before it was set. The run itself decides again, and deletes its rows.
+//! The sweeper reads the stored runs of a partition when the host acquires the partition, and then at intervals. So a retention also
+//! applies to runs that have ended before the retention was set. The run itself checks its expiry again, and deletes its rows.
 
 use std::{
     sync::{
@@ -34,7 +34,7 @@ use crate::{
     object_ref::opaque::Opaque,
 };
 
-/// A run is deleted at most this part of the shortest retention late.
+/// The number of sweeps within the shortest retention. A run is deleted at most one sweep interval late.
 const SWEEPS_PER_RETENTION: u32 = 8;
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(86_400);
@@ -57,7 +57,7 @@ pub(super) struct Sweeper {
     host: Arc<Host>,
     interval: Duration,
     began: Instant,
-    /// The epochs of the partitions that it has read since `began`.
+    /// The epochs of the partitions that the sweeper has read since `began`.
     swept: SortedMap<u16, u64>,
     /// The runs that are due for an `expire` call, each with its retention in milliseconds.
     due: Vec<(Address, u64)>,
@@ -95,7 +95,7 @@ impl Sweeper {
         Ok(())
     }
 
-    /// After a failure, the next sweep finds the run again.
+    /// Calls `expire` on a run. If the call fails, the next sweep finds the run again.
     fn expire(&self, to: Address, retention_ms: u64) {
         let input = Opaque::of(&(retention_ms,)).expect("invariant: a number is plain data");
         let open = self.open.clone();
@@ -144,7 +144,7 @@ impl Component for Sweeper {
         if let Err(error) = self.read(&tenures) {
             warn(self.host.is_on_cluster(), || format!("expired runs stay until the next search for them: {error}"));
         }
-        // A search can take longer than the interval.
+        // A search can take longer than the interval, so leave at least half an interval until the next search.
         if let Some(half_interval_ago) = pace::instant().checked_sub(self.interval / 2) {
             self.began = self.began.max(half_interval_ago);
         }

@@ -1,4 +1,4 @@
-//! `Slowness`: keeps a slow storage from occupying the CPUs of a host, and notices one that makes no progress.
+//! `Slowness`: keeps a slow storage from occupying the CPUs of a host, and detects a storage that makes no progress.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::Host;
 use crate::entity::pace;
 
-/// After a longer read, the next ones lend their CPUs. For shorter ones, another thread would cost more than it saves.
+/// After a read that takes longer, the next reads lend their CPUs. For shorter reads, another thread would cost more than it saves.
 const READ_MAX: Duration = Duration::from_millis(20);
 /// The maximum number of reads that lend their CPU at once. Each of them occupies a thread.
 const LENDERS_MAX: usize = 256;
@@ -20,12 +20,12 @@ const LENDERS_MAX: usize = 256;
 pub(super) struct Slowness {
     is_slow: AtomicBool,
     lenders: AtomicUsize,
-    /// The start of the first commit since the last one that has succeeded.
+    /// When the first commit after the last successful commit has started.
     pub(super) writes_since: Mutex<Option<Instant>>,
 }
 
 impl Host {
-    /// Runs a read of a call. It must not panic.
+    /// Runs a storage read on behalf of a call. `read` must not panic.
     pub(crate) fn read<T>(&self, read: impl FnOnce() -> T) -> T {
         let Slowness { is_slow, lenders, .. } = &self.slowness;
         let timed = || {

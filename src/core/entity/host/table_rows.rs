@@ -23,7 +23,7 @@ pub(super) struct TableStatus {
     pub(super) exist: AtomicBool,
 }
 
-/// The change of an entity's row, if it has one. Runs user code.
+/// The change of an entity's row, if its class and the storage have a table. Runs user code.
 pub(super) fn row_change(
     host: &Host,
     tenure: &Tenure,
@@ -32,7 +32,7 @@ pub(super) fn row_change(
     state: Option<&dyn Any>,
 ) -> Result<Option<Change>, TaskError> {
     let Some(table) = &class.settings().table else { return Ok(None) };
-    // Also without tables, so that a call fails on each storage alike.
+    // The row is computed even if the storage has no tables, so that a call fails in the same way on every storage.
     let change = table.change(RowAction::Put, claim(tenure.partition, tenure.epoch), entity, state);
     let change = change.map_err(|why| TaskErrorKind::codec(&entity.to_string(), why))?;
     let has_tables = host.tables.exist.load(Ordering::Acquire);

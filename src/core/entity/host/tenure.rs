@@ -1,4 +1,5 @@
-//! `Tenure`: the use of one partition's rows by one host, from its claim until its release or loss. The shell of the [ledger](actinic_actors::entities::core::ledger).
+//! `Tenure`: the use of one partition's rows by one host, from the claim of the partition until its release or loss.
+//! A tenure is the shell around the [ledger](actinic_actors::entities::core::ledger).
 
 mod removals;
 
@@ -47,7 +48,7 @@ pub(super) const EARLY: &str = KnownCause::EarlyMessage.mark();
 
 /// The maximum number of undelivered messages of a partition.
 const OUTBOX_LEN_MAX: usize = 1_000_000;
-/// The rows that a sweep reads between two checks of the due reminders.
+/// The number of rows that a sweep reads between two checks of the due reminders.
 const SWEEP_PAGE_LEN: usize = 256;
 
 fn warn_of_missed_ticks(message: &[u8]) {
@@ -61,7 +62,7 @@ fn warn_of_missed_ticks(message: &[u8]) {
 fn addressee(message: &[u8]) -> Addressee {
     let Ok(Message { to, action }) = from_stored(message) else { return Addressee::default() };
     let lane = match action {
-        // A method of another version of the program gets the strictest order.
+        // A method that this build lacks belongs to another version of the program, and gets the strictest order.
         Action::Call { method, .. } => {
             class::named(to.class_name()).and_then(|class| class.lane(&method)).unwrap_or(Lane::Exclusive)
         }
@@ -124,7 +125,7 @@ pub(super) struct Transaction {
 pub(crate) struct Tenure {
     pub(crate) partition: u16,
     pub(crate) epoch: u64,
-    /// Results of calls can keep a tenure, and must not keep the storage open.
+    /// Weak, since the results of calls can keep a tenure alive, and must not keep the storage open.
     storage: Weak<dyn Storage>,
     pub(crate) write_bytes_max: usize,
     ledger: Mutex<LedgerCore>,
@@ -132,7 +133,7 @@ pub(crate) struct Tenure {
     metrics: Mutex<Option<Share>>,
     /// Messages that the ledger has released.
     unsent: Mutex<Vec<Outgoing>>,
-    /// Held while they are sent, so that they keep their order.
+    /// Held while the released messages are sent, so that they keep their order.
     sending: Mutex<()>,
     /// The end of the outbox after the load.
     loaded_end: u64,
@@ -146,7 +147,8 @@ pub(crate) struct Tenure {
 }
 
 impl Tenure {
-    /// Loads the ledger of a partition that was just claimed. `first` is the first page of its rows, and `answers` that of its answers.
+    /// Loads the ledger of a partition that was just claimed. `first` is the first page of the ledger's rows, and `answers` is the first
+    /// page of the stored answers.
     pub(crate) fn load(
         storage: &Arc<dyn Storage>,
         partition: u16,
@@ -199,7 +201,7 @@ impl Tenure {
         self.lost.get().is_some()
     }
 
-    /// Ends the tenure. Returns `false` if it had ended.
+    /// Ends the tenure. Returns `false` if it had already ended.
     pub(crate) fn end(&self, reason: &str) -> bool {
         *self.metrics.lock() = None;
         self.lost.set(reason.to_owned()).is_ok()
@@ -276,8 +278,8 @@ impl Tenure {
         page
     }
 
-    /// The schedules of the reminders on which steps depend, with the read that keeps them valid. A failure ends the tenure, as
-    /// that of a write does.
+    /// The schedules of the reminders on which `steps` depend, with the `Read` that keeps these schedules valid. A failed read ends the
+    /// tenure, as a failed write does.
     fn look_up(self: &Arc<Self>, host: &Host, steps: &[Step]) -> (Option<Read>, SortedMap<Bytes, Schedule>) {
         let names: Vec<_> = steps.iter().filter_map(Step::depends_on).collect();
         let mut schedules = SortedMap::new();
@@ -316,7 +318,7 @@ impl Tenure {
         Ok(())
     }
 
-    /// Loads a page of the reminders that have come near, if a sweep is due.
+    /// If a sweep is due, loads a page of the reminders that will fire soon.
     fn sweep(&self, host: &Host, now: UnixMs) {
         let Some((read, keys)) = self.ledger.lock().reminders.begin_page(now) else { return };
         let page = self.scan(keys, SWEEP_PAGE_LEN);
@@ -336,10 +338,10 @@ impl Tenure {
         }
     }
 
-    /// Queues the effects of a call. Returns their ticket. It may block to read a far reminder.
+    /// Queues the effects of a call. Returns their ticket. May block to read a reminder that is too far off to be in memory.
     ///
     /// # Errors
-    /// If they exceed a limit, or follow a refused write. Nothing is queued then.
+    /// If the effects exceed a limit, or follow a refused write. Nothing is queued then.
     pub(super) fn commit(self: &Arc<Self>, host: &Host, transaction: Transaction) -> Result<u64, TaskError> {
         let Transaction { mut changes, messages, receipt, entity, link } = transaction;
         let exceeds = |what: String, limit| {
@@ -360,7 +362,7 @@ impl Tenure {
             return exceeds("too many messages wait for their delivery".to_owned(), OUTBOX_LEN_MAX);
         }
         let (read, schedules) = self.look_up(host, &steps);
-        // Under this lock, so that no write joins a chain after its refusal.
+        // The chain is checked under the ledger's lock, so that no write joins a chain after its refusal.
         let mut ledger = self.ledger.lock();
         let first_due = ledger.reminders.first_due();
         let admitted = match &link {
@@ -406,7 +408,7 @@ impl Tenure {
         (is_found, ticket)
     }
 
-    /// Sends the messages before `outbox_end` that were not sent.
+    /// Sends the messages before `outbox_end` that were not sent yet.
     pub(super) fn send_stored(self: &Arc<Self>, host: &Arc<Host>, outbox_end: u64) {
         if !self.is_lost() {
             let mut ledger = self.ledger.lock();
@@ -422,7 +424,7 @@ impl Tenure {
         }
     }
 
-    /// Queues the messages that were loaded, unless they were sent.
+    /// Queues the messages that were loaded with the ledger, unless they were already sent.
     pub(super) fn resume(&self) {
         let was_resumed = self.is_resumed.swap(true, Ordering::Relaxed);
         if !was_resumed {
@@ -430,7 +432,8 @@ impl Tenure {
         }
     }
 
-    /// Fires due reminders, and repeats failed messages. Returns the time of the next call. It may block to read far reminders.
+    /// Fires due reminders, and repeats failed messages. Returns when to call this again.
+    /// May block to read reminders that are not in memory.
     pub(super) fn on_time(self: &Arc<Self>, host: &Arc<Host>, now: UnixMs) -> UnixMs {
         if !host.is_closed() {
             self.sweep(host, now);
@@ -457,7 +460,7 @@ impl Tenure {
         self.ledger.lock().on_clock_back(step_ms, now);
     }
 
-    /// The days on which a stored answer can be.
+    /// The days under which a stored answer can be filed.
     pub(super) fn answer_days(&self) -> Vec<u64> {
         self.ledger.lock().answers.to_read(now_ms())
     }
@@ -479,14 +482,14 @@ impl Tenure {
         self.queue(self.ledger.lock(), |ledger| ledger.retry_for_drain(now));
     }
 
-    /// Queues the messages that the ledger releases, under its lock, so that they keep their order.
+    /// Queues the messages that the ledger releases. The ledger stays locked meanwhile, so that the messages keep their order.
     fn queue(&self, mut ledger: MutexGuard<'_, LedgerCore>, release: impl FnOnce(&mut LedgerCore) -> Vec<Outgoing>) {
         let mut unsent = self.unsent.lock();
         let released = release(&mut ledger);
         unsent.extend(released);
     }
 
-    /// For the threads of the journal and of the clock.
+    /// Sends the queued messages. Called on the threads of the journal and of the clock.
     pub(super) fn send_queued(self: &Arc<Self>, host: &Arc<Host>) {
         let _in_order = self.sending.lock();
         let messages = std::mem::take(&mut *self.unsent.lock());
@@ -560,7 +563,7 @@ impl Tenure {
         }
         let then = if is_repeated { "it is sent again" } else { "it is set aside, see `actinic store messages`" };
         match outcome {
-            // The failure of the earlier message is reported.
+            // No warning here, since the failure of the earlier message is reported instead.
             Outcome::Failed(error) if KnownCause::EarlyMessage.explains(error.kind()) => {}
             Outcome::Failed(error) => {
                 warn(host.is_on_cluster(), || format!("a message to {} has failed; {then}: {error}", to()))
@@ -613,7 +616,7 @@ impl Step {
         })
     }
 
-    /// `schedules` are from [`Tenure::look_up`]. `may_be_refused`: the write of the call can still be undone.
+    /// `schedules` come from [`Tenure::look_up`]. `may_be_refused` means that the write of the call can still be undone.
     fn apply(
         self,
         ledger: &mut LedgerCore,
@@ -663,7 +666,7 @@ impl Step {
     }
 
     fn size_bytes(&self) -> usize {
-        /// The key and the numbers of a row.
+        /// The size of a row's key and numeric fields.
         const ROW_BYTES: usize = 24;
         let content_bytes = match self {
             Self::Post(_, message) => message.len(),

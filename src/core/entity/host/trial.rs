@@ -1,7 +1,8 @@
-//! Finds a message that ends its process, as by an abort or a stack overflow.
+//! Finds a message that ends the process that runs it, for example by an abort or a stack overflow.
 //!
-//! A message that has outlived two epochs of its outbox is a *suspect*. Its attempt is a *trial*: a row counts it before it starts,
-//! and is deleted at its end. So other messages cost no write. Messages that have crashed in a trial are retried one at a time.
+//! A message that has outlived two epochs of its outbox is a *suspect*. An attempt of a suspect is a *trial*. A row counts the trial
+//! before it starts, and is deleted when the trial ends. Other messages therefore cost no write. Messages that have crashed in a trial
+//! are retried one at a time.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,10 +25,11 @@ use crate::{
     storage::successor,
 };
 
-/// The number of trials that a message may leave unfinished. A kill from outside looks like a crash that the message has caused, as by
-/// its use of memory. So each further trial costs one crash for a bad message, and makes the verdict on a good one much rarer.
+/// The number of trials that a message may leave unfinished. A kill from outside looks like a crash that the message has caused, for
+/// example by its use of memory. Each further trial costs one more crash for a bad message, but makes it much rarer that a good message
+/// is blamed.
 const CRASHES_MAX: u8 = 3;
-/// The longest wait for the trial of another message, which may wait for this entity.
+/// The longest wait for the trial of another message. The wait is limited, since that message may in turn wait for this entity.
 const TURN_MAX: Duration = Duration::from_secs(1);
 
 pub(super) fn is_verdict(error: &TaskError) -> bool {
@@ -37,7 +39,7 @@ pub(super) fn is_verdict(error: &TaskError) -> bool {
 /// The trials of one host.
 #[derive(Default)]
 pub(super) struct Trials {
-    /// By the keys of their rows.
+    /// The running trials, by the keys of their rows.
     open: Mutex<SortedMap<Vec<u8>, Arc<Tenure>>>,
     turn: Arc<Mutex<()>>,
 }
@@ -47,7 +49,7 @@ fn write(host: &Host, tenure: &Arc<Tenure>, change: Change) -> Result<u64, TaskE
 }
 
 impl Trials {
-    /// The host ends in order, which counts against no message.
+    /// Deletes the rows of the running trials, since an orderly end of the host must not count as a crash of any message.
     pub(crate) fn close(&self, host: &Host) {
         let open = std::mem::take(&mut *self.open.lock());
         for (key, tenure) in open {
@@ -112,7 +114,7 @@ impl Trial {
 
 impl Drop for Trial {
     fn drop(&mut self) {
-        // Under the lock, so that the journal is not closed before the change.
+        // The write is queued under the lock, so that the journal cannot be closed before it.
         let mut open = self.host.trials.open.lock();
         if let Some((key, tenure)) = open.remove_entry(&self.key) {
             let _ = write(&self.host, &tenure, Change::delete(key));

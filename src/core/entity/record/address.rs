@@ -29,7 +29,7 @@ impl Address {
         class: &str,
         append_key: impl FnOnce(&mut Vec<u8>) -> Result<(), TaskError>,
     ) -> Result<Self, TaskError> {
-        // Taken, since the encoding of a key can create another address.
+        // The buffer is taken instead of borrowed, since the encoding of a key can create another address.
         let mut bytes = BUFFER.try_with(Cell::take).unwrap_or_default();
         bytes.clear();
         bytes.push(class.len() as u8);
@@ -65,7 +65,7 @@ impl Address {
         Some((Self::from_bytes(own), rest))
     }
 
-    /// An address that leads a request to the ledger of a partition.
+    /// An address that routes a request to the ledger of a partition.
     pub(crate) fn within(partition: u16) -> Option<Self> {
         static OF_PARTITIONS: std::sync::LazyLock<Vec<Option<Address>>> =
             std::sync::LazyLock::new(|| (0..PARTITIONS).map(Address::search_within).collect());

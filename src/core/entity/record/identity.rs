@@ -1,4 +1,4 @@
-//! The identity of a durable call, and the stored answers of idempotent ones.
+//! The identity of a durable call, and the stored answers of idempotent calls.
 //!
 //! The answers to the calls of a step also have a [lasting](crate::entity::handle::step_answers) row.
 
@@ -21,15 +21,16 @@ use crate::{actor::method::MethodEntry, storage::Row, task::task_cell::AnyValue}
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Stands for the hash of the arguments before a [stored failure](crate::entity::handle::held_calls), which answers any arguments.
+/// Precedes a [stored failure](crate::entity::handle::held_calls) in place of the hash of the arguments. Such a failure answers a call
+/// with any arguments.
 const FAILURE: [u8; 8] = [0xff; 8];
 
 /// The idempotency key of one call.
 #[derive(Clone, Copy)]
 pub(crate) struct CallKey {
     pub(crate) hash: u128,
-    /// A hash of the request that makes the call. If that repeats, the arguments of the call may differ.
-    /// With it, the answer of a read is stored, too.
+    /// A hash of the request that makes the call. When the same request is repeated, the arguments of the call may differ.
+    /// If this is set, the answer of a read is stored, too.
     pub(crate) request: Option<u64>,
     /// For the retry of a call with a stored failure: the key of the first try. The retry keeps its `call_id`.
     pub(crate) first: Option<u128>,
@@ -42,7 +43,7 @@ pub(crate) struct CallKey {
 pub(crate) struct KeyRules {
     /// See [`step_answers`](crate::entity::handle::step_answers).
     pub(crate) is_lasting: bool,
-    /// Whether the `call_id` depends on the arguments, so that a retry with others has its own.
+    /// Whether the `call_id` depends on the arguments, so that a retry with other arguments has its own id.
     pub(crate) names_arguments: bool,
 }
 
@@ -64,13 +65,13 @@ pub(crate) struct CallId {
     pub(crate) hash: u128,
     /// What [`call_id`](crate::entity::call_id) is derived from.
     pub(crate) shown: u128,
-    /// Whether its caller has given a key, so that its answer is stored.
+    /// Whether the caller has given a key, so that the call's answer is stored.
     pub(crate) is_idempotent: bool,
     /// A hash of the arguments of an idempotent call. It precedes the stored answer.
     arguments: [u8; 8],
     /// See [`CallKey::request`].
     request: Option<u64>,
-    /// If the arguments contain a list: their hash without the order of lists.
+    /// If the arguments contain a list, a hash of the arguments that ignores the order within lists.
     unordered: Option<u64>,
     rules: KeyRules,
 }
@@ -84,7 +85,7 @@ pub(crate) fn hash(parts: &[&[u8]]) -> u128 {
     hasher.digest128()
 }
 
-/// As JSON, the order within a map does not count.
+/// Converts a record to JSON with sorted objects, so that the order within a map does not count.
 fn json_of(record: Option<Bytes>) -> Option<Value> {
     let record = record?;
     let mut json = json(&record)?;
@@ -115,7 +116,8 @@ pub(crate) fn hash_without_order(value: &[u8]) -> u64 {
     unordered_hash(0, &json)
 }
 
-/// Whether parameters contain a `HashSet`. Serde shows it as a list, but each copy has an order of its own. Runs user code.
+/// Whether the parameters contain a `HashSet`. Serde shows a set as a list, but each decoded copy of a set has a different order.
+/// Runs user code.
 pub(crate) fn has_set(method: &MethodEntry, params: &AnyValue) -> bool {
     const COPIES: usize = 32;
     let codec = method.codec();
@@ -167,7 +169,8 @@ impl CallId {
         rows.first().is_some_and(|(_, value)| value.starts_with(&FAILURE))
     }
 
-    /// The id of a message, from its receipt and its content. The numbers of messages alone repeat after a restore of the storage.
+    /// The id of a message, from its receipt and its content. The content is included, since the numbers of messages repeat after a restore
+    /// of the storage.
     pub(crate) fn of_receipt(to: &Address, method: &str, input: &Input, receipt: &Receipt) -> Self {
         let args: &[u8] = if let Input::Stored(args) = input { args } else { &[] };
         let sender = receipt.sender.to_be_bytes();
@@ -185,7 +188,7 @@ impl CallId {
         let Some(json) = json_of(record()) else { return self };
         let text = json.to_string();
         let unordered = match json.as_array() {
-            // The first bracket is that of the list of all arguments.
+            // Skip the first bracket, which opens the list of all arguments.
             Some(all) if text[1..].contains('[') => Some(all.iter().fold(0, unordered_hash)),
             _ => None,
         };
@@ -238,7 +241,7 @@ impl CallId {
         Change::Delete(rows::starting_with(&answers::key(LAST_DAY, hash)))
     }
 
-    /// Empties the answer that has this mark, and deletes the mark. A repetition of its call still has no effect.
+    /// Empties the answer that has this mark, and deletes the mark. A repetition of the answered call still has no effect.
     pub(crate) fn erase_answer((mark, id): Row) -> Option<[Change; 2]> {
         let (day, _) = answers::split_key(&mark)?;
         let id = id.try_into().ok()?;
@@ -246,13 +249,13 @@ impl CallId {
         Some([Change::Put(answer, FAILURE.to_vec()), Change::delete(mark)])
     }
 
-    /// The keys under which its answer can be: those of these days, and the lasting ones.
+    /// The keys under which the call's answer can be stored: the keys of these days, and the lasting keys.
     pub(crate) fn answer_keys(self, days: Vec<u64>) -> impl Iterator<Item = Range<Vec<u8>>> {
         let days = days.into_iter().chain(self.lasting_day());
         days.map(move |day| rows::starting_with(&answers::key(day, self.hash)))
     }
 
-    /// Stores an answer. It is erased with each of its `owners`.
+    /// Stores an answer. The erasure of any of its `owners` erases the answer, too.
     pub(crate) fn write_answer(self, answer: &[u8], owners: &[u64], now: UnixMs) -> Vec<Change> {
         let mut changes = Vec::new();
         let today = now / DAY_MS;

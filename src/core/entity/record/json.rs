@@ -13,7 +13,8 @@ pub(crate) fn json(stored: &[u8]) -> Option<Value> {
     Some(value)
 }
 
-/// Whether all bytes within the values of this entity are stored values themselves. A run of a workflow keeps its input and results so.
+/// Whether all byte strings within the values of this entity are themselves stored values. A run of a workflow keeps its input and its
+/// results that way.
 pub(crate) fn nests_values(entity: &Address) -> bool {
     entity.class_name() == "actinic.Run"
 }
@@ -26,7 +27,7 @@ pub(crate) fn json_of(entity: &Address, stored: &[u8]) -> Option<Value> {
     Some(value)
 }
 
-/// As [`json`], for a key.
+/// Like [`json`], but for a key: 16 bytes are shown as a UUID.
 pub(crate) fn readable_json(stored: &[u8]) -> Option<Value> {
     let Json::<AS_UUIDS>(value) = from_stored(stored).ok()?;
     Some(value)
@@ -37,7 +38,7 @@ const AS_NUMBERS: u8 = 0;
 const AS_VALUES: u8 = 1;
 const AS_UUIDS: u8 = 2;
 
-/// Unlike `Value`, it reads bytes, and maps with other keys than texts.
+/// Unlike `Value`, this type also reads byte strings, and maps with keys that are not strings.
 struct Json<const BYTES: u8>(Value);
 
 impl<'de, const BYTES: u8> Deserialize<'de> for Json<BYTES> {

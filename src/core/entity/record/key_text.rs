@@ -1,7 +1,7 @@
-//! The readable form of an entity's key: its JSON, and a text without its quotes.
+//! The readable form of an entity's key. This is the key's JSON, except that a string has no quotes.
 //!
-//! A key is stored in serde's compact form, in which a type such as `Uuid` is no text. Only its type can tell the readable form, so a
-//! program without that type takes 16 bytes for a UUID.
+//! A key is stored in serde's compact form, in which a type such as `Uuid` is not a string. Only the key's type can tell the readable
+//! form, so a program without that type assumes that any 16 bytes are a UUID.
 
 use std::fmt::Write as _;
 
@@ -64,7 +64,7 @@ pub(super) fn uuid(bytes: &[u8; 16]) -> String {
     text
 }
 
-/// The number in the text of a UUID, in small or capital letters.
+/// Parses the usual text of a UUID, in lower or upper case, as a number.
 pub(crate) fn parse_uuid(text: &str) -> Option<u128> {
     let number = u128::from_str_radix(&text.replace('-', ""), 16).ok()?;
     let has_usual_form = uuid(&number.to_be_bytes()).eq_ignore_ascii_case(text);

@@ -1,4 +1,4 @@
-//! The rows of entities in a [`Storage`]: their version, and their batches. The crate `actinic-actors` has their keys.
+//! The rows of entities in a [`Storage`]: their format version, and their batches. The crate `actinic-actors` defines their keys.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ const FORMAT: FormatVersion = FormatVersion(1);
 /// The value of [`FORMAT_MARK`] while the store is the target of a copy or an import.
 pub(crate) const INCOMPLETE: &[u8] = b"incomplete";
 
-/// Refuses a store with rows of a newer format. It only reads.
+/// Refuses a store with rows of a newer format. The check writes nothing.
 pub(crate) fn check_format(storage: &dyn Storage, url: &StorageUrl) -> Result<(), StorageError> {
     each_row(storage, 0, FORMAT_MARK.to_vec()..successor(FORMAT_MARK), |(_, mark)| {
         if mark == INCOMPLETE {

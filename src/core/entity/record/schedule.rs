@@ -38,7 +38,7 @@ const PATTERN_BYTES_MAX: usize = 1_024;
 ///
 /// # Patterns
 ///
-/// A pattern has minute, hour, day, month and weekday. A sixth field at the front has the second.
+/// A pattern has the fields minute, hour, day, month and weekday. An optional sixth field at the front gives the second.
 ///
 /// | pattern | dates |
 /// |---|---|
@@ -46,8 +46,8 @@ const PATTERN_BYTES_MAX: usize = 1_024;
 /// | `0 0 L * *` | the start of the last day of each month |
 /// | `30 8 * * 1-5` | 8:30 from Monday to Friday |
 ///
-/// A time that daylight saving repeats counts once. A time that it skips follows at the end of the gap. The zones are those of the
-/// system, or else a copy in the executable.
+/// A time that occurs twice because of daylight saving counts once. A time that daylight saving skips is moved to the end of the gap.
+/// The time zones come from the system, or else from a copy in the executable.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     cron: Cron,

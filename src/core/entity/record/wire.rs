@@ -1,4 +1,4 @@
-//! Requests to entities and their outcomes. Stored messages use the same types, so their names never change.
+//! Requests to entities and their outcomes. Stored messages use the same types, so the names of variants and fields must never change.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -23,8 +23,9 @@ use crate::object_ref::opaque::Opaque;
 /// The method of an [`Action::Call`] that watches an activation. A host of an older build answers that it has no such method.
 pub(crate) const WATCH: &str = "(watch)";
 
-/// The method of an [`Action::Call`] that [stores a failure](crate::entity::handle::held_calls) under its key, unless that key has an answer. Its arguments are
-/// the name of the failed method and the stored form of the failure. It answers whether the stored answer is a failure.
+/// The method of an [`Action::Call`] that [stores a failure](crate::entity::handle::held_calls) under the call's key, unless that key
+/// already has an answer. The arguments are the name of the failed method and the stored form of the failure. The result tells whether
+/// the stored answer is a failure.
 pub(crate) const STORE_FAILURE: &str = "(store failure)";
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -59,7 +60,7 @@ pub(crate) enum Action {
         due: UnixMs,
         period_ms: u64,
         message: Bytes,
-        /// Whether the ticks of the replaced reminder still run, if they are due. With the same period, its due time stays, too.
+        /// Whether the due ticks of the replaced reminder still run. If the period is unchanged, the due time is kept, too.
         #[serde(default)]
         keeps_ticks: bool,
         /// Whether an existing reminder with this name stays as it is.
@@ -68,7 +69,8 @@ pub(crate) enum Action {
     },
     CancelReminder {
         name: String,
-        /// Instead, delete these [lasting answers](crate::entity::handle::step_answers). A host of release 44262130 could not read another action.
+        /// If not empty, the action deletes these [lasting answers](crate::entity::handle::step_answers) instead of a reminder. This has
+        /// no action of its own, since a host of release 44262130 could not read a new action.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         answers: Vec<u128>,
     },
@@ -90,7 +92,7 @@ pub(crate) struct Message {
 pub(crate) enum Outcome {
     /// The message has taken effect.
     Done(Answer),
-    /// It may have had no effect.
+    /// The message has failed, and may have had no effect.
     Failed(TaskError),
     /// The host does not own the partition. The message has not run.
     Rejected,
@@ -99,7 +101,7 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    /// The answer for a caller, which gets no further attempt.
+    /// The final answer for a caller, when no further attempt follows.
     pub(crate) fn into_answer(self, to: &Address, method: &str) -> Answer {
         match self {
             Self::Done(answer) => answer,
@@ -112,7 +114,7 @@ impl Outcome {
         }
     }
 
-    /// As [`Outcome::into_answer`], for [`Task::settle`].
+    /// Like [`Outcome::into_answer`], but in the form that [`Task::settle`] takes.
     pub(crate) fn into_results(self, to: &Address, method: &str) -> Vec<Result<WireForm, TaskError>> {
         match self.into_answer(to, method) {
             Ok(results) => results.into_iter().map(|Opaque(parts)| Ok(WireForm::Inline(parts))).collect(),
@@ -127,16 +129,16 @@ pub(crate) type OnOutcome = Box<dyn FnOnce(Outcome) + Send>;
 /// The properties of a call that decide how its host admits it.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Urgency {
-    /// Whether a full mailbox accepts the call. For a stop: whether it passes the limit of hooks.
+    /// Whether a full mailbox still accepts the call. For a stop, whether it may exceed the limit of running hooks.
     pub(crate) is_essential: bool,
-    /// The partition of the entity that has made the call, in a method or a hook. A move may wait for that code.
+    /// The partition of the calling entity, if a method or a hook has made the call. A move may be waiting for that method or hook.
     pub(crate) origin: Option<u16>,
-    /// Whether it is a message that needs a [trial](crate::entity::host::trial).
+    /// Whether the call is a message that needs a [trial](crate::entity::host::trial).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_suspect: bool,
 }
 
-/// The way back to the sender of a message. If it is dropped, the outcome is [`Outcome::Lost`].
+/// The way back to the sender of a message. If the delivery is dropped without an outcome, the outcome is [`Outcome::Lost`].
 pub(crate) struct Delivery {
     pub(crate) receipt: Option<Receipt>,
     pub(crate) urgency: Urgency,
@@ -178,7 +180,7 @@ impl Delivery {
         delivery.task.get().and_then(Weak::upgrade)
     }
 
-    /// Records that `call` forwards or runs the message, so that the search for deadlocks can follow the waiter to it.
+    /// Records that `call` forwards or runs the message, so that the search for deadlocks can go from the waiter to `call`.
     pub(crate) fn continue_in(&self, call: Weak<dyn Task>) {
         if let Some(waiter) = self.waiter.get().and_then(Weak::upgrade) {
             waiter.head().set_stand_in(call);
@@ -200,7 +202,7 @@ impl Drop for Delivery {
     }
 }
 
-/// The arguments for a request. That needs an encoded value, also if there are no parameters.
+/// The arguments for a request. A request needs an encoded value even if the method has no parameters.
 pub(crate) fn opaque_args(mut args: Parts) -> Opaque {
     /// `()` in MessagePack.
     const NIL: &[u8] = &[0xc0];

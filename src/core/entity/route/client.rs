@@ -1,4 +1,5 @@
-//! `Client`: sends the requests of one process of a cluster, or of one replica, to the hosts. The shell of one [`RouteCore`] for each partition.
+//! `Client`: sends the requests of one process of a cluster, or of one replica, to the hosts. A client is the shell around one
+//! [`RouteCore`] for each partition.
 
 use std::{
     collections::{hash_map::Entry, HashMap, VecDeque},
@@ -55,7 +56,7 @@ use crate::{
     object_ref::ObjectRef,
 };
 
-/// A request without an outcome. The receipt of its delivery is that of an outbox, if it comes from one.
+/// A request without an outcome. Its delivery has a receipt only if the request comes from an outbox.
 type Outbound = Arc<(Message, Arc<Delivery>)>;
 /// A caller and an entity.
 pub(super) type QueueKey = (TaskId, ActorId);
@@ -79,7 +80,8 @@ impl Peer {
 /// The requests to one partition.
 #[derive(Default)]
 struct Lane {
-    /// The context in which requests are sent, so that they have one caller. It is locked while they are, so that they keep their order.
+    /// The context in which requests are sent, so that they all have the same caller.
+    /// Locked during a send, so that requests keep their order.
     sending: Mutex<Option<Frame>>,
     core: Mutex<RouteCore<Outbound, Route>>,
 }
@@ -89,11 +91,11 @@ pub(crate) struct Client {
     /// The id of this process in receipts.
     session: u128,
     lanes: Box<[Lane]>,
-    /// The calls that wait for their arguments or behind such calls.
+    /// The calls that wait for their arguments, and the calls that are queued behind them.
     pub(super) stalled: Mutex<HashMap<QueueKey, StalledCalls>>,
-    /// Whether `stalled` may have a call. Written under its lock.
+    /// Whether `stalled` may have a call. Written while `stalled` is locked.
     any_is_stalled: AtomicBool,
-    /// The partitions of which a request may wait for a route.
+    /// The partitions that may have a request waiting for a route.
     waiting: Mutex<SortedSet<u16>>,
     /// Wakes the `Router`.
     bell: Arc<Bell>,
@@ -174,7 +176,7 @@ impl Client {
         self.any_is_stalled.load(Ordering::Acquire) && self.stalled.lock().contains_key(key)
     }
 
-    /// Queues a call behind the earlier ones. Returns whether there are none.
+    /// Queues a call behind the earlier calls with this key. Returns whether it is the first in the queue.
     pub(super) fn stall(&self, key: QueueKey, call: Arc<dyn StalledCall>) -> bool {
         let mut stalled = self.stalled.lock();
         self.any_is_stalled.store(true, Ordering::Release);
@@ -183,9 +185,9 @@ impl Client {
         queue.len() == 1
     }
 
-    /// Sends the calls at the front of a queue that are ready. Runs user code.
+    /// Sends calls from the front of a queue as long as they are ready. Runs user code.
     pub(super) fn send_stalled(&self, key: QueueKey, engine: &Arc<Engine>) {
-        // A call stays in the queue while it is sent, so that no later one overtakes it.
+        // A call stays in the queue while it is sent, so that no later call overtakes it.
         while let Some(call) = self.claim_first_stalled(key) {
             call.clone().send(engine);
             let mut stalled = self.stalled.lock();
@@ -212,7 +214,7 @@ impl Client {
         }
     }
 
-    /// Sends a message to the owner of its partition, as soon as there is one. Returns its number for [`Client::cancel`].
+    /// Sends a message to the owner of its partition, as soon as there is an owner. Returns the request's number for [`Client::cancel`].
     ///
     /// `may_repeat` tells whether the message is sent again after the loss of its host.
     pub(crate) fn submit(self: &Arc<Self>, message: Message, delivery: Arc<Delivery>, may_repeat: bool) -> u64 {
@@ -252,7 +254,8 @@ impl Client {
         number
     }
 
-    /// Counts a [direct call](super::direct), and returns its number, its host and the generation. `None` if it must be a request.
+    /// Counts a [direct call](super::direct), and returns its number, its host and the generation. `None` if the call must be sent as a
+    /// request instead.
     #[inline]
     pub(super) fn route_direct(&self, partition: u16) -> Option<(u64, Arc<RemoteActor>, u64)> {
         let mut core = self.lanes[usize::from(partition)].core.lock();
@@ -282,14 +285,14 @@ impl Client {
         self.lanes[usize::from(partition)].core.lock().on_direct_answer();
     }
 
-    /// Continues a direct call as a request, the first attempt of which has ended with `error`.
+    /// Continues a direct call as a request. The direct call counts as the first attempt, which has ended with `error`.
     pub(super) fn on_direct_failure(&self, number: u64, call: EncodedCall, error: TaskError) {
         let Some(engine) = self.engine.upgrade() else { return };
         let partition = call.to.partition;
         let task = call.task.clone();
         let request = Arc::new(call.into_request(engine));
         let mut core = self.lanes[usize::from(partition)].core.lock();
-        // Read under the lock: a later cancel or close finds the request.
+        // The flags are read under the lock, so that a later cancel or close finds the request.
         let is_over = task.head().is_cancelled() || self.is_closed.load(Ordering::Acquire);
         core.on_direct_failure(number, request, is_over);
         drop(core);
@@ -333,7 +336,7 @@ impl Client {
         let urgency = delivery.urgency;
         let request = Request { generation: *generation, id, receipt, urgency, message: message.clone() };
         let outcome = match peer {
-            // The message has its own trace. This thread may be in another one.
+            // The message carries its own trace, so the trace in which this thread may be running is left out.
             Peer::Actor(host) => crate::task::trace::within(None, || host.call(request)),
             Peer::Replica(link) => {
                 self.with_exchange(|replica| replica.exchange.call(*link, request));
@@ -398,7 +401,7 @@ impl Client {
         self.recall(partition, number, |host| host.cancel(partition, id), &Packet::Cancel(partition, id));
     }
 
-    /// As [`Client::cancel`], unless the call has started.
+    /// Like [`Client::cancel`], but has no effect if the call has started.
     pub(crate) fn withdraw(&self, partition: u16, number: u64) {
         let id = (self.session, number);
         self.recall(partition, number, |host| host.withdraw(partition, id), &Packet::Withdraw(partition, id));
@@ -497,7 +500,7 @@ impl Client {
         None
     }
 
-    /// Whether a request has no outcome.
+    /// Whether any request still waits for its outcome.
     pub(super) fn has_requests(&self) -> bool {
         self.lanes.iter().any(|lane| !lane.core.lock().is_empty())
     }
@@ -516,7 +519,7 @@ impl Client {
     }
 }
 
-/// Whether a host can give this error without a look at its receipts. `Codec` comes from a build that does not fit the call.
+/// Whether a host can return this error without checking its receipts. `Codec` comes from a build that does not fit the call.
 fn is_refusal(error: &TaskError) -> bool {
     error.is_safe_to_retry() || matches!(error.kind(), TaskErrorKind::Codec { .. })
 }

@@ -1,11 +1,11 @@
 //! *Direct calls*: calls to entities on a cluster that bypass the mailbox of the [host's actor](super::member).
 //!
-//! A request is a call of that actor, which then calls the entity. A direct call uses the same connection, but the thread that receives it
-//! adds it to the entity's mailbox. Its results return like those of any actor.
+//! A request is a call to the host's actor, which then calls the entity. A direct call uses the same connection, but the receiving thread
+//! adds the call straight to the entity's mailbox. The results return like the results of any actor call.
 //!
 //! Invariants:
 //! - A direct call needs no receipt and no object: its class is not durable, and its arguments are small.
-//! - Its method has no `Reply`, so it has ended when its activation is gone.
+//! - Its method has no `Reply`, so the call has certainly ended when its activation is gone.
 //! - It is sent once. If the host rejects it, the [client](super::client) continues it as a request.
 
 use std::sync::Arc;
@@ -57,8 +57,8 @@ pub(super) fn is_rejection(error: &TaskError) -> bool {
     matches!(error.kind(), TaskErrorKind::ActorDied { actor, .. } if actor.is_empty())
 }
 
-/// The start of the payload of a direct call: the generation, the origin, two lengths, the method's name, and the address. The encoded parameters
-/// follow. If they have buffers or references, they are the only argument instead.
+/// The start of the payload of a direct call: the generation, the origin, two lengths, the method's name, and the address. The encoded
+/// parameters follow the header. Parameters with buffers or references travel as the task's only argument instead.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DirectHeader<'a> {
     pub(super) generation: u64,
@@ -72,7 +72,7 @@ pub(super) struct DirectHeader<'a> {
 const FIXED_BYTES: usize = 14;
 
 impl<'a> DirectHeader<'a> {
-    /// The bytes are written in place. `SmallVec::extend_from_slice` for each part takes three times as long.
+    /// The bytes are written in place, since a `SmallVec::extend_from_slice` for each part takes three times as long.
     fn encode(&self, params: &[u8], bytes: &mut Payload) {
         let len = FIXED_BYTES + self.method.len() + self.to.len() + params.len();
         *bytes = if len <= PAYLOAD_INLINE_BYTES {
@@ -228,7 +228,7 @@ impl ReceivedCall<'_> {
     }
 }
 
-/// The activation and the method of the latest direct call to a partition. Calls often come in bursts, which then need no lookup.
+/// The activation and the method of the latest direct call to a partition. Calls often come in bursts, and this cache saves their lookups.
 #[derive(Default)]
 pub(super) struct LatestTarget(Option<(Arc<Activation>, &'static MethodEntry)>);
 
@@ -240,7 +240,7 @@ impl LatestTarget {
         partition: &Partition,
         header: &DirectHeader<'_>,
     ) -> Option<&(Arc<Activation>, &'static MethodEntry)> {
-        // An entity has at most one activation that is not closed.
+        // A cached activation that is open is still the latest, since an entity has at most one activation that is not closed.
         let is_target = |(activation, method): &(Arc<Activation>, &'static MethodEntry)| {
             method.own_name().as_bytes() == header.method
                 && activation.address.as_bytes() == header.to

@@ -29,7 +29,7 @@ use crate::{
 /// The variable with the name of the build.
 pub(crate) const RELEASE_VARIABLE: &str = "ACTINIC_RELEASE";
 pub(super) const NAMESPACE: &str = actinic_actors::protocol::ENTITY_NAMESPACE;
-/// How often a change is repeated if others change the row at the same time.
+/// The maximum number of attempts of a change while other processes change the row at the same time.
 const UPDATES_MAX: usize = 64;
 
 /// Where the directory is.
@@ -40,7 +40,7 @@ pub(crate) enum Roster {
 }
 
 impl Roster {
-    /// Applies `change` to the current directory. Returns the new one. After an error, the change may have taken effect.
+    /// Applies `change` to the current directory. Returns the new directory. After an error, the change may still have taken effect.
     pub(crate) fn update(&self, engine: &Engine, change: impl FnMut(&mut Directory)) -> Result<Arc<Directory>> {
         match self {
             Self::ControlStore => update(engine, change).map(Arc::new),
@@ -91,7 +91,7 @@ pub(crate) fn read(engine: &Engine) -> Result<Directory> {
     Ok(directory)
 }
 
-/// Applies `change` to the current directory. Returns the new one.
+/// Applies `change` to the current directory. Returns the new directory.
 pub(crate) fn update(engine: &Engine, mut change: impl FnMut(&mut Directory)) -> Result<Directory> {
     for _ in 0..UPDATES_MAX {
         let (before, expected) = row(engine)?;
@@ -110,7 +110,7 @@ pub(crate) fn update(engine: &Engine, mut change: impl FnMut(&mut Directory)) ->
     Err(Error::Unsupported("the directory of entities changes too often; try again".to_owned()))
 }
 
-/// Whether the control store has the end of a member's actor, node or job.
+/// Whether the control store has recorded the end of a member's actor, node or job.
 pub(crate) fn is_dead(engine: &Engine, member: &Member) -> Result<bool, GcsError> {
     let actor = engine.gcs.actor(member.actor)?;
     if actor.is_none_or(|actor| actor.state == ActorState::Dead) {
@@ -130,12 +130,12 @@ pub(crate) fn has_ended(engine: &Engine, job: JobId) -> Result<bool, GcsError> {
     let Reply::Job(row) = reply else { return Ok(false) };
     match row {
         Some(row) => Ok(row.state != JobState::Running),
-        // The row of an ended job expires, and the job of detached actors never has one.
+        // A missing row usually means an ended job, since such rows expire. The exception is the job of detached actors, which has no row.
         None => Ok(job == job.origin()),
     }
 }
 
-/// A handle to a host. `None` if it has ended or cannot be reached.
+/// A handle to a host. `None` if the host has ended or cannot be reached.
 pub(super) fn handle_of(engine: &Arc<Engine>, actor: ActorId) -> Option<EntityHostHandle> {
     let core = CoreWorker::of(engine)?;
     let Ok(Some(row)) = engine.gcs.actor(actor) else { return None };

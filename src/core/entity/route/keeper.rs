@@ -1,6 +1,7 @@
 //! `Keeper`: keeps one host of its job on each node of a cluster. It runs in the driver, which owns the hosts.
 //!
-//! An autoscaled node gets a host only if there is no other node. It would never be idle, and each scaling would move partitions.
+//! An autoscaled node gets a host only if there is no other node. With a host, the node would never be idle, and each scaling would move
+//! partitions.
 
 use std::{
     sync::{
@@ -47,7 +48,7 @@ use crate::{
 const TICK: Duration = Duration::from_millis(250);
 /// The longest wait before a host is started again on a node where it keeps failing.
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
-/// The longest wait of a new job for the partitions of an older build.
+/// The longest time that a new job waits to take over the partitions of an older build.
 const TAKEOVER_WAIT: Duration = Duration::from_secs(10);
 
 struct Started {
@@ -55,7 +56,7 @@ struct Started {
     at: Instant,
     /// The minimum time until the next start on this node.
     backoff: Duration,
-    /// Whether it may wait for other hosts before it takes partitions.
+    /// Whether the host may wait for other hosts before it takes partitions.
     has_peers: bool,
 }
 
@@ -63,7 +64,7 @@ pub(super) struct Keeper {
     /// `None` if the job hosts no entities.
     url: Option<StorageUrl>,
     hosts: Mutex<SortedMap<NodeId, Started>>,
-    /// In a drain: the time until which the requests of this process delay a move to another job. `None` has no limit.
+    /// Set in a drain. The requests of this process may delay a move to another job until this time. `None` means no limit.
     requests_until: OnceLock<Option<Instant>>,
     is_closed: AtomicBool,
 }
@@ -115,7 +116,7 @@ pub(crate) fn own_build(engine: &Arc<Engine>) -> Build {
 }
 
 impl Keeper {
-    /// Waits while an older build hosts entities, since that may lack methods of this one.
+    /// Waits while an older build hosts entities, since the older build may lack methods of this build.
     pub(super) fn wait_for_takeover(engine: &Arc<Engine>) {
         let build = own_build(engine);
         let is_done = || {
@@ -245,8 +246,8 @@ impl Keeper {
         host
     }
 
-    /// If another job stays, the partitions move to its hosts: its calls would keep the hosts of this job busy. A move drops
-    /// kept replies, so the requests of this process get half of the time first.
+    /// If another job stays, the partitions move to that job's hosts, since its calls would keep the hosts of this job busy. A move drops
+    /// kept replies, so the requests of this process first get half of the drain's time to finish.
     pub(crate) fn begin_drain(&self, engine: &Arc<Engine>, until: Option<Instant>) {
         let now = Instant::now();
         let halfway = until.map(|until| now + until.saturating_duration_since(now) / 2);
@@ -255,7 +256,7 @@ impl Keeper {
             wait_until(None, || self.may_hand_over(engine));
         }
         self.hand_over(engine);
-        // A drain reaches only the processes that have got a call, and a host may have had nothing but reminders.
+        // Ping the hosts: a drain reaches only processes that have received a call, and a host may have run nothing but reminders.
         Self::call_hosts(engine, self.hosts(), EntityHostHandle::ping);
     }
 
@@ -276,7 +277,7 @@ impl Keeper {
         is_late || self.url.is_none() || !EntitySystem::of(engine).has_requests()
     }
 
-    /// Passes the partitions to a successor. Without one, it closes the hosts to clients.
+    /// Passes the partitions to a successor. If there is no successor, closes the hosts to clients.
     fn hand_over(&self, engine: &Arc<Engine>) {
         let job = engine.config.job;
         let successor = Self::successor(engine);
@@ -320,7 +321,7 @@ impl Keeper {
         self.hand_over(engine);
         let updated = directory::update(engine, |directory| directory.dependents.retain(runs));
         let is_free = updated.is_ok_and(|directory| !directory.is_needed(job));
-        // The passivation follows that check, since the last calls of a dependent can activate entities.
+        // Passivate only after the check of `is_free`, since the last calls of a dependent job can activate entities.
         let have_all_ended = let_all_end(engine, until);
         if !have_all_ended || !is_free {
             return false;
@@ -329,7 +330,7 @@ impl Keeper {
         updated.is_ok_and(|directory| !directory.is_needed(job))
     }
 
-    /// The hosts of this job passivate their entities, release their partitions and end. Returns whether they have by `until`.
+    /// Makes the hosts of this job passivate their entities, release their partitions and end. Returns whether they have ended by `until`.
     pub(crate) fn drain(&self, engine: &Arc<Engine>, until: Option<Instant>) -> bool {
         let is_leaving = wait_until(until, || self.try_leave(engine, until));
         if !is_leaving {
@@ -338,7 +339,7 @@ impl Keeper {
         self.is_closed.store(true, Ordering::Release);
         let hosts = self.hosts();
         wait_until(until, || {
-            // A host can join late.
+            // The update is repeated, since a host can join late.
             let _ = directory::update(engine, |directory| directory.leave(engine.config.job));
             hosts.iter().all(|host| host.is_dead())
         })

@@ -1,4 +1,4 @@
-//! `Member`: a [host](crate::entity::host) among others. Its gates admit, park or reject the requests for each partition.
+//! `Member`: a [host](crate::entity::host) among other hosts. Its gates admit, park or reject the requests for each partition.
 
 use std::{
     collections::HashMap,
@@ -57,9 +57,9 @@ use crate::{
 /// A message for the owner of a partition.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Request {
-    /// The generation of the owner that the sender has found.
+    /// The generation of the partition's owner, as the sender has found it.
     pub(super) generation: u64,
-    /// The sending process, and its number for the request within the partition.
+    /// The sending process, and the number that this process has given the request within the partition.
     pub(crate) id: (u128, u64),
     pub(crate) receipt: Receipt,
     pub(crate) urgency: Urgency,
@@ -79,7 +79,7 @@ struct Gate {
     latest: LatestTarget,
     /// `None` if the host does not own the partition.
     generation: Option<u64>,
-    /// Whether it admits only [`PRIVILEGED`] requests.
+    /// Whether the gate admits only [`PRIVILEGED`] requests.
     is_closed: bool,
     parked: Option<Vec<Arrival>>,
     /// If set, only the requests for these entities stay parked.
@@ -107,7 +107,7 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// Starts the host of `entry`. It takes partitions once a [view](Member::on_view) shows that entry.
+    /// Starts the host of `entry`. The host takes partitions once a [view](Member::on_view) shows that entry.
     pub(crate) fn start(
         engine: &Arc<Engine>,
         client: &Arc<Client>,
@@ -135,7 +135,7 @@ impl Member {
         Ok(member)
     }
 
-    /// Makes it the host of this process.
+    /// Makes this member the host of this process.
     pub(crate) fn serve(self: &Arc<Self>, engine: &Arc<Engine>) {
         *EntitySystem::of(engine).hosted.lock() = Some(self.host.clone());
         *EntitySystem::of(engine).member.lock() = Arc::downgrade(self);
@@ -193,10 +193,11 @@ impl Member {
     ) -> Weak<Delivery> {
         let Request { generation, id, receipt, urgency, message } = request;
         let partition = message.to.partition();
-        // If the class is not durable in the caller's build, its floors omit this call. A receipt would then mark it as a duplicate.
+        // A call that is not durable in the caller's build gets no receipt. The caller's floors omit such a call, so a receipt would mark
+        // it as a duplicate.
         let is_sent_once = matches!(message.action, Action::Call { input: Input::Live(_), version: 0, .. });
         let receipt = if is_sent_once { None } else { Some(receipt) };
-        // Locked first: the release of the partition reports each open request as lost.
+        // The gate is locked before the request is opened, since the release of the partition reports each open request as lost.
         let mut gate = self.gate(partition);
         let delivery = self.open_request((partition, id), receipt, urgency, reply);
         if let Some(waiter) = waiter {
@@ -207,7 +208,7 @@ impl Member {
         received
     }
 
-    /// Rejects further calls of clients. It also passivates the topics, which ends the requests of their subscribers.
+    /// Rejects further calls of clients. Also passivates the topics, which ends the requests of their subscribers.
     pub(crate) fn close_to_clients(&self) {
         let Self { gates, host, .. } = self;
         for gate in gates {
@@ -219,7 +220,8 @@ impl Member {
         }
     }
 
-    /// A drain has timed out, since calls keep some partitions from moving. Writes the states of their idle entities for the next host.
+    /// Writes the states of idle entities for the next host.
+    /// Called when a drain has timed out because calls keep some partitions from moving.
     pub(super) fn carry_idle_states(&self) {
         const WAIT_MAX: Duration = Duration::from_secs(1);
         let Self { gates, host, .. } = self;
@@ -257,12 +259,12 @@ impl Member {
         }
     }
 
-    /// The id of the request that a parked direct call becomes. No sender reaches its number.
+    /// The id of the request that a parked direct call becomes. Its number is `u64::MAX`, which no sender reaches.
     pub(super) fn id_of_direct(call: TaskId) -> RequestId {
         (call.0, u64::MAX)
     }
 
-    /// Registers a request until its outcome.
+    /// Registers a request as open until it has an outcome.
     pub(super) fn open_request(
         self: &Arc<Self>,
         (partition, id): (u16, RequestId),
@@ -283,7 +285,7 @@ impl Member {
                 let children = children.take();
                 ended.insert((partition, id), (call.head().id, children));
             }
-            // The calls that the end of the host fails go to the next owner.
+            // A call that fails because the host has ended is reported as lost, so that it goes to the next owner.
             let is_lost = member.host.is_closed() && matches!(outcome, Outcome::Failed(_));
             reply(if is_lost { Outcome::Lost } else { outcome });
         });
@@ -313,7 +315,7 @@ impl Member {
         is_of_owner && may_pass && !self.host.is_closed()
     }
 
-    /// As [`Member::admit`], for a direct call.
+    /// Like [`Member::admit`], but for a direct call.
     #[inline]
     pub(super) fn admit_direct(
         self: &Arc<Self>,
@@ -345,7 +347,7 @@ impl Member {
         let to = Address::from_bytes(to);
         let class = class::named(to.class_name()).ok_or_else(rejection)?;
         let method = class.direct_method(method).ok_or_else(rejection)?;
-        // The class may be durable in this build only.
+        // A call to a durable class becomes a request, too. The class can be durable in this build, although it is not in the caller's.
         if gate.parked.is_some() || class.is_durable() {
             let (received, delivery) = super::direct::park(method, thread.engine(), self, to.clone(), origin, call.run);
             let args = opaque_args(call.args().into());
@@ -370,13 +372,13 @@ impl Member {
         }
     }
 
-    /// Rejects a request if it is parked. Otherwise it returns its call.
+    /// Rejects a request if it is parked. Otherwise returns the call that runs the request.
     pub(crate) fn recall(&self, partition: u16, id: RequestId) -> Option<Arc<dyn Task>> {
         let open = self.open.get(usize::from(partition))?;
         let delivery = open.lock().get(&id).cloned()?;
         let delivery = delivery.upgrade()?;
         if let Some(parked) = &mut self.gate(partition).parked {
-            // The sender ends a cancelled call that has no outcome.
+            // A rejection is enough, since the sender itself ends a cancelled call that has not run.
             for arrival in parked.extract_if(.., |arrival| Arc::ptr_eq(&arrival.delivery, &delivery)) {
                 arrival.delivery.end(Outcome::Rejected);
             }
@@ -396,7 +398,7 @@ impl Member {
 
 impl Gates<Address> for Member {
     fn is_busy(&self, entity: &Address) -> bool {
-        // The hook of a closed activation may not have started yet.
+        // A closed activation counts as busy, since its hook may not have started yet.
         self.host.find(entity).is_some_and(|found| found.is_closed() || !found.is_idle())
     }
 
@@ -449,7 +451,7 @@ impl Gates<Address> for Member {
         is_done
     }
 
-    /// Also runs the earlier parked requests for the same entities first, so that each caller keeps its order.
+    /// Earlier parked requests for the same entities run too, and run first, so that the calls of each caller keep their order.
     fn run_parked(&self, partition: u16, is_origin: &dyn Fn(u16) -> bool) {
         let mut gate = self.gate(partition);
         let Some(mut parked) = gate.parked.take() else { return };

@@ -1,4 +1,4 @@
-//! `Mover`: the component that takes and releases the partitions of a [member](super::member). The shell of [`MoveCore`].
+//! `Mover`: the component that takes and releases the partitions of a [member](super::member). It is the shell around [`MoveCore`].
 
 use std::{
     sync::{atomic::Ordering, Arc},
@@ -25,7 +25,7 @@ const RETRY_MAX: Duration = Duration::from_millis(50);
 
 enum Phase {
     Plan,
-    /// After a failure the outcome is unknown, so the gates cannot open before a success.
+    /// The outcome of a failed publication is unknown, so the gates stay closed until a publication succeeds.
     Publish(Handover),
     /// The partitions with their new generations.
     Open(Vec<(u16, Option<u64>)>),
@@ -66,7 +66,8 @@ impl Mover {
             self.phase = Phase::Publish(handover);
             let is_repeated = self.has_failed;
             self.has_failed = true;
-            // Changing the directory fails the concurrent changes of other hosts. A slow storage lengthens those, as it does the lease.
+            // A change of the directory makes the concurrent changes of other hosts fail. A slow storage lengthens both those changes and
+            // the lease, so the pause grows with the lease.
             let slowness = self.member.view().lease.saturating_sub(LEASE / 2);
             let most = if is_repeated || slowness > LEASE / 2 { slowness } else { RETRY_MAX };
             return Next::Sleep(pace::jitter(self.member.actor.0, most.max(RETRY_MAX)));

@@ -1,6 +1,6 @@
 //! `StorageProbe`: tests whether the storage of a runtime answers, for readiness probes.
 //!
-//! Invariant: one request is under way at a time, so a stalled storage blocks one thread.
+//! Invariant: at most one request is under way at a time, so a stalled storage blocks only one thread.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,7 +17,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct StorageProbe {
     url: StorageUrl,
-    /// A driver of a cluster has no host, so its first test opens the storage.
+    /// The storage that the probe has opened itself. A driver of a cluster has no host, so its first test opens the storage.
     opened: Arc<tokio::sync::Mutex<Option<Arc<dyn Storage>>>>,
 }
 
@@ -26,7 +26,7 @@ impl StorageProbe {
         Self { url, opened: Arc::default() }
     }
 
-    /// Reads a range without rows.
+    /// Tests the storage by reading an empty range of keys.
     pub(crate) async fn test(&self, engine: Arc<Engine>) -> Result<(), StorageError> {
         if let Some(reason) = local_host(&engine).and_then(|host| host.standstill(ANSWER_MAX)) {
             return Err(StorageError::new(&self.url, reason));
@@ -55,7 +55,7 @@ impl StorageProbe {
         tokio::time::timeout(ANSWER_MAX, read).await.map_err(|_| StorageError::new(&self.url, "it does not answer"))?
     }
 
-    /// The runtime is down. A request under way closes the storage itself.
+    /// Closes the storage once the runtime is down. If a request is under way, that request closes the storage instead.
     pub(crate) fn close(&self) {
         if let Ok(mut opened) = self.opened.try_lock() {
             *opened = None;

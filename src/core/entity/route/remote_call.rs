@@ -50,7 +50,7 @@ use crate::{
 
 /// A call in the queue of its caller.
 pub(super) trait StalledCall: Send + Sync {
-    /// Whether its arguments are ready, or it has ended. Returns `true` to one thread, which sends the call.
+    /// Claims the call if its arguments are ready, or if it has ended. Returns `true` to only one thread, which must send the call.
     fn claim_if_ready(&self) -> bool;
     /// Encodes the arguments, which runs user code, and sends the call.
     fn send(self: Arc<Self>, engine: &Arc<Engine>);
@@ -86,7 +86,7 @@ pub(super) fn submit_in_order(client: &Arc<Client>, caller: TaskId, message: Mes
     client.submit(message, delivery, true);
 }
 
-/// An entity, as the calls of one client need it. A handle keeps it, so that a call computes no hash.
+/// An entity, with the data that the calls of one client need. A handle caches its target, so that a call computes no hash.
 pub(crate) struct Target {
     pub(crate) client: Arc<Client>,
     pub(crate) address: Address,
@@ -104,7 +104,7 @@ impl Target {
 
 /// A call with encoded arguments.
 pub(super) struct EncodedCall {
-    /// Gets the results.
+    /// The task that gets the results.
     pub(crate) task: Arc<dyn Task>,
     pub(crate) to: Arc<Target>,
     pub(crate) method: &'static str,
@@ -148,7 +148,7 @@ struct Sent {
     number: AtomicU64,
     /// Whether a cancel must be passed to the client.
     takes_cancel: AtomicBool,
-    /// Whether it is a direct call without an outcome. The route of its partition does not change meanwhile.
+    /// Whether the call is a direct call that has no outcome yet. The route of its partition does not change meanwhile.
     is_direct: AtomicBool,
     /// The generation and the arguments of that direct call.
     generation: AtomicU64,
@@ -156,7 +156,7 @@ struct Sent {
 }
 
 impl Sent {
-    /// Either the sender then sees an earlier cancel, or the cancelling thread sees the number.
+    /// After this, either the sending thread sees an earlier cancel, or the cancelling thread sees the number.
     #[inline]
     fn set_number(&self, number: u64) {
         self.number.store(number, Ordering::Relaxed);
@@ -164,12 +164,12 @@ impl Sent {
     }
 }
 
-/// The entity that makes a call, if any does.
+/// The entity that makes a call, if the caller is an entity.
 #[derive(Default)]
 pub(crate) struct Origin {
     /// See [`Urgency::origin`].
     pub(crate) partition: Option<u16>,
-    /// Its actor, if it calls itself. With this id, a method that waits for the call gets the error `Deadlock`.
+    /// The entity's actor, if the entity calls itself. This id lets a method that waits for the call get the error `Deadlock`.
     own_actor: Option<ActorId>,
 }
 
@@ -210,7 +210,7 @@ pub(crate) fn submit(thread: &ThreadState, to: Arc<Target>, origin: Origin, draf
     if !is_ready {
         submit::arm(&call);
     } else if is_first {
-        // The earlier calls have left since the check.
+        // The earlier calls have left the queue since the check of `has_stalled`.
         route.send_ready(call.caller());
     }
 }
@@ -252,7 +252,7 @@ impl ToHost {
         (&**route as &dyn Any).downcast_ref().expect("invariant: this route has no other type")
     }
 
-    /// The direct call has an outcome. Returns its arguments, once.
+    /// Ends the direct call when it has an outcome. Returns its arguments, but only the first time.
     fn take_direct(&self) -> Option<DirectArgs> {
         let was_direct = self.sent.is_direct.swap(false, Ordering::AcqRel);
         if !was_direct {
@@ -302,7 +302,7 @@ impl ToHost {
             sent.generation.store(generation, Ordering::Relaxed);
             sent.is_direct.store(true, Ordering::Release);
             sent.set_number(number);
-            // After an earlier cancel, the call is not sent.
+            // If the call was cancelled earlier, `forward` does not send it.
             host.forward(call.clone(), head.parent);
             return;
         }
@@ -316,7 +316,7 @@ impl ToHost {
         }
     }
 
-    /// Continues a direct call as a request, the first attempt of which has ended with `error`.
+    /// Continues a direct call as a request. The direct call counts as the first attempt, which has ended with `error`.
     #[cold]
     fn on_direct_failure(&self, call: &Arc<dyn AnyCall>, args: DirectArgs, error: TaskError) {
         self.to.client.on_direct_failure(self.sent.number.load(Ordering::Relaxed), self.encoded(call, args), error);
@@ -357,7 +357,7 @@ impl HostRoute for ToHost {
         let header = DirectHeader { generation, origin: *origin, method, to: to.address.as_bytes() };
         let export = |params: &[u8], args| header.export(call.head(), params, args);
         let kept = sent.args.lock();
-        // The loss of the host has taken the arguments.
+        // Check again under the lock, since the loss of the host may have taken the arguments meanwhile.
         if !sent.is_direct.load(Ordering::Acquire) {
             return None;
         }
@@ -366,7 +366,7 @@ impl HostRoute for ToHost {
             DirectArgs::Full(args) => Encoded::clone(args),
         };
         drop(kept);
-        // Without the lock, since the export of references can wait.
+        // The lock is released first, since the export of references can wait.
         let value = exporter.value(WireForm::Inline(args.into()));
         Some(value.map(|value| export(&[], vec![WireArg::Value(value)])))
     }
@@ -399,18 +399,20 @@ impl HostRoute for ToHost {
 
     fn on_cancel(&self, call: &dyn AnyCall) -> bool {
         let head = call.head();
-        // Each cancel is a call of the host. A drain repeats its cancels until no call is left, so an ended call sends only one.
+        // A call that has ended sends only one cancel: each cancel is a call to the host, and a drain repeats its cancels until no call
+        // is left.
         let is_open = head.state() != TaskState::Done;
         let takes_cancel = self.sent.takes_cancel.fetch_and(is_open, Ordering::SeqCst);
         if takes_cancel {
             if let Ok(Some(core)) = context::with_thread(|thread| CoreWorker::of(thread.engine())) {
                 match self.direct_host() {
                     Some(host) => core.cancel_forwarded(head, host),
-                    // The results of a direct call are visible before its state is `Done`.
+                    // Cancel the children here, since the results of a direct call are visible before its state is `Done`.
                     None => core.children.cancel_children_of(head.id),
                 }
             }
-            // The host cancels a withdrawn call unless it is a change. A change gets here only by the program's own cancel.
+            // On a withdrawal, the host cancels any call except a change. A change gets here only if the program itself has cancelled it,
+            // so it needs a real cancel.
             let is_withdrawal = head.is_withdrawn() && !call.outlasts_caller(true);
             let number = self.sent.number.load(Ordering::Relaxed);
             if is_withdrawal {

@@ -1,7 +1,7 @@
-//! `Replica`: one process of a service without a cluster. It has one host, and finds the others through the storage.
+//! `Replica`: one process of a service without a cluster. A replica has one host, and finds the other replicas through the storage.
 //!
-//! It uses the directory, the lease, the moves and the routes of a cluster. Two parts replace those of the nodes: [`presence`] keeps the
-//! host in the directory, and [`exchange`] carries the requests. In the directory, each replica counts as a job.
+//! Replicas use the same directory, lease, moves and routes as a cluster. Two parts replace what the nodes of a cluster do: [`presence`]
+//! keeps the host in the directory, and [`exchange`] carries the requests. In the directory, each replica counts as a job.
 
 pub(super) mod exchange;
 #[cfg_attr(not(feature = "tls"), path = "replica/no_network.rs")]
@@ -108,13 +108,13 @@ fn with_port(given: &str, default_port: u16) -> Option<String> {
     }
 }
 
-/// How far a replica has come with its end.
+/// How far a replica has come in its shutdown.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
     Serves,
-    /// It hands its partitions over, unless it is the last one.
+    /// The replica hands its partitions over, unless it is the last replica.
     Drains,
-    /// It leaves once no other draining replica needs it.
+    /// The replica leaves once no other draining replica needs it.
     Leaves,
     HasLeft,
     Closed,
@@ -129,7 +129,7 @@ pub(crate) struct Replica {
     release: String,
     member: Mutex<Option<Arc<Member>>>,
     stage: Mutex<Stage>,
-    /// The current length of its lease.
+    /// The current length of the replica's lease.
     lease: Mutex<Duration>,
     /// Wakes the `Presence`.
     bell: Arc<Bell>,
@@ -143,7 +143,7 @@ fn resign(directory: &mut Directory, replica: JobId) {
 }
 
 fn executable_hash() -> std::io::Result<u64> {
-    // The path may name a newer file by now.
+    // Prefer `/proc/self/exe`, since the path of the executable may name a newer file by now.
     let file = match std::fs::File::open("/proc/self/exe") {
         Ok(file) => file,
         Err(_) => {
@@ -278,7 +278,7 @@ impl Replica {
         self.member().is_none_or(|member| member.host.passivate_idle())
     }
 
-    /// The last step of a drain. Returns whether the other replicas have noticed the leave, and have all answers.
+    /// The last step of a drain. Returns whether the other replicas have noticed that this replica has left, and have all their answers.
     pub(crate) fn try_leave(&self) -> bool {
         if self.stage() < Stage::Leaves && self.passivate_idle() {
             self.advance(Stage::Leaves);
@@ -287,7 +287,7 @@ impl Replica {
     }
 
     pub(crate) fn close(&self, reason: &str, until: Instant) {
-        // Taken first, since the end of the presence gives a host no time for its writes.
+        // The member is taken first. Otherwise the drop of `Presence` would end the host without giving it time for its writes.
         let member = self.member.lock().take();
         self.advance(Stage::Closed);
         if let Some(member) = &member {
@@ -296,7 +296,8 @@ impl Replica {
         self.exchange.close();
         let has_mover = || member.as_ref().is_some_and(|member| member.has_mover());
         wait_until(Some(until), || !self.bell.is_served() && !has_mover());
-        // Otherwise each failed start, as of a build in a crash loop, would stall calls until the others notice its silence.
+        // Resign from the directory. Otherwise each failed start, such as in a crash loop, would stall calls until the other replicas
+        // notice that this replica is silent.
         if member.is_some_and(|member| member.host.has_lease()) {
             let try_resign = || self.roster.update(|directory| resign(directory, self.job)).is_ok();
             wait_until(Some(until), try_resign);

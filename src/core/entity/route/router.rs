@@ -21,7 +21,7 @@ use crate::entity::{host_actor::EntityHostHandle, pace};
 
 /// The time between two looks at the directory while requests wait.
 const TICK: Duration = Duration::from_millis(10);
-/// How long a process avoids the hosts of an older build. Their moves may wait for its calls.
+/// How long a process avoids the hosts of an older build. The time is limited, since their moves may wait for the calls of this process.
 const UPGRADE_WAIT: Duration = Duration::from_secs(5);
 /// How long a worker waits for the driver to start hosts.
 const KEEPER_WAIT: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ const EXPIRE_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct Router {
     client: Arc<Client>,
-    /// On a cluster. `None` if a host cannot be reached.
+    /// The handles of the hosts, used only on a cluster. `None` if a host cannot be reached.
     hosts: SortedMap<ActorId, Option<EntityHostHandle>>,
     waits_since: Option<Duration>,
     avoids_since: Option<Duration>,

@@ -1,4 +1,4 @@
-//! `EntitySystem`: the parts for entities that one process has, each started when it is first needed.
+//! `EntitySystem`: the parts that one process needs for entities. Each part is started when it is first needed.
 
 use std::{
     any::Any,
@@ -69,7 +69,7 @@ pub(crate) struct EntitySystem {
     pub(crate) hosted: Mutex<Option<Arc<Host>>>,
     /// Admits the direct calls for that host.
     pub(crate) member: Mutex<Weak<Member>>,
-    /// The first member of this worker, which is found without a lock. Few workers ever have a second one.
+    /// The first member of this worker, which can be found without a lock. Few workers ever have a second member.
     pub(crate) first_member: OnceLock<Arc<Member>>,
 }
 
@@ -112,14 +112,14 @@ pub(crate) fn local_host(engine: &Arc<Engine>) -> Option<Arc<Host>> {
     }
 }
 
-/// The entity of which the hook `stopping` runs on this thread.
+/// The entity that is running its hook `stopping` on this thread.
 pub(super) fn stopping_entity(engine: &Arc<Engine>) -> Option<Address> {
     let actor = dropping_here()?;
     let host = local_host(engine)?;
     host.passivations.lock().entity_of(actor).cloned()
 }
 
-/// The entity of the innermost code on this thread, if that is a method, a constructor or a hook.
+/// The entity to which the innermost code on this thread belongs, if that code is a method, a constructor or a hook.
 pub(crate) fn running_entity(engine: &Arc<Engine>) -> Option<Address> {
     match context::current_task() {
         Some(task) => Activation::of_task(&*task).map(|activation| activation.address.clone()),
@@ -129,8 +129,8 @@ pub(crate) fn running_entity(engine: &Arc<Engine>) -> Option<Address> {
 
 /// The tenure of the running entity, if `message` must be stored there to keep its order.
 ///
-/// The methods of a durable entity store their messages in its own ledger, so its constructor and hooks must do so, too.
-/// Any entity changes its own reminders there, before the answer of its call can cause a later change.
+/// The methods of a durable entity store their messages in the entity's own ledger, so its constructor and hooks must do so, too.
+/// Every entity also changes its own reminders in that ledger, so that the change precedes any change that the call's answer causes.
 fn sender_tenure(engine: &Arc<Engine>, message: &Message) -> Option<(Arc<Host>, Arc<Tenure>)> {
     let sender = running_entity(engine)?;
     let needs_own_ledger = match message.action {
@@ -169,12 +169,12 @@ pub(crate) fn each_entity(engine: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow)
     }
 }
 
-/// Sends a message without results. The object gets `value` when the message has taken effect.
+/// Sends a message without results. The returned object gets `value` when the message has taken effect.
 pub(crate) fn request<T: Data>(message: Message, name: &'static str, value: T) -> ObjectRef<T> {
     request_with(message, name, |_| value)
 }
 
-/// As [`request`]. `value` gets the results, and must not run user code.
+/// Like [`request`], but `value` computes the object's value from the results. `value` must not run user code.
 pub(crate) fn request_with<T: Data>(
     message: Message,
     name: &'static str,
@@ -258,7 +258,7 @@ pub(crate) fn erase(entity: &Address) -> Result<ObjectRef<()>, TaskError> {
     })?
 }
 
-/// Passes a message to the host of its entity, without regard to the calls of this thread.
+/// Passes a message to the host of its entity. The message is not ordered after the earlier calls of this thread.
 pub(crate) fn send(engine: &Arc<Engine>, message: Message, delivery: Arc<Delivery>) {
     match access(engine) {
         Ok(Access::Embedded(host)) => host.accept(message, delivery),
@@ -397,7 +397,7 @@ impl Entities for EntitySystem {
 
     fn has_calls(&self) -> bool {
         let Some(Ok(Access::Routed(client))) = self.access.get() else { return false };
-        // In this order, since a call leaves its queue after it has become a request.
+        // The queues are checked before the requests, since a call leaves its queue only after it has become a request.
         let has_stalled = !client.stalled.lock().is_empty();
         has_stalled || client.has_requests()
     }

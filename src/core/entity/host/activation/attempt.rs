@@ -35,7 +35,7 @@ use crate::{
     storage::Row,
 };
 
-/// What becomes of a call that has not failed before its method runs.
+/// How a call continues once it has passed the checks that precede its method.
 pub(in crate::entity::host) enum Start<T> {
     Runs(T),
     Repeats(Repetition),
@@ -54,14 +54,14 @@ pub(in crate::entity::host) struct Attempt {
     activation: Arc<Activation>,
     call: TaskId,
     method: &'static MethodEntry,
-    /// A hash of the state before a call that an `Err` undoes.
+    /// A hash of the state before the call, if an `Err` would undo the call.
     before: Option<u128>,
     /// Whether the method is a change, and the entity is durable.
     changes_state: bool,
     /// `None` if the call writes nothing.
     tenure: Option<Arc<Tenure>>,
     receipt: Option<Receipt>,
-    /// Whether it is a call that has begun after the grace period of a shutdown, such as one from a hook `stopping`.
+    /// Whether the call has begun after the grace period of a shutdown, such as a call from a hook `stopping`.
     is_late_call: bool,
     has_returned: bool,
     is_committed: bool,
@@ -85,7 +85,7 @@ impl Attempt {
             return Err(failed(&"its host has no lease"));
         }
         host.wait_for_room();
-        // The state of other entities is lost with their host, so a receipt of a caller would protect nothing.
+        // The state of an entity that is not durable is lost with its host, so a caller's receipt would protect nothing there.
         let receipt = receipt.filter(|receipt| is_durable || receipt.is_of_outbox());
         let tenure = if is_durable {
             activation.saved.lock().tenure.clone()
@@ -140,7 +140,7 @@ impl Attempt {
         self.tenure.is_some() && !self.is_late_call && engine.actors.port.is_grace_over()
     }
 
-    /// Begins the trial of a suspect. May block.
+    /// Begins the trial of a suspect message. May block.
     pub(in crate::entity::host) fn examine(&mut self, method: &str) -> Result<(), TaskError> {
         let Some(tenure) = &self.tenure else { return Ok(()) };
         let Some(receipt) = &self.receipt else { return Ok(()) };
@@ -150,7 +150,7 @@ impl Attempt {
                 Ok(())
             }
             Err(error) => {
-                // The state is untouched, so it needs no load.
+                // The state is untouched, so it need not be loaded again.
                 self.is_committed = true;
                 self.has_returned = is_verdict(&error);
                 Err(error)
@@ -186,7 +186,7 @@ impl Attempt {
     fn repeat(self, answer: Option<Bytes>, method: &str) -> Result<Repetition, TaskError> {
         const REUSED: &str = "this idempotency key was used with other arguments";
         let answer = answer.ok_or_else(|| TaskError::failed(method, &self.activation.host.name(), REUSED.into()));
-        // Later messages wait for the receipt of this one, so it is stored after an error, too.
+        // The receipt is stored even if the answer is an error, since later messages wait for this receipt.
         let written = self.commit(None, None, || answer.clone().unwrap_or_default())?;
         let answer = answer?;
         Ok(Repetition { answer, written })
@@ -229,9 +229,9 @@ impl Attempt {
         Some(xxhash_rust::xxh3::xxh3_128(&bytes))
     }
 
-    /// Hashes the state before the call, so that an `Err` that has changed nothing needs no restart. Runs user code.
+    /// Hashes the state before the call, so that a call that returns `Err` without a change needs no restart. Runs user code.
     pub(in crate::entity::host) fn remember(&mut self, state: &dyn Any) {
-        /// The cost of an event must not grow with its state.
+        /// A larger state is not hashed for an event, since the cost of an event must not grow with the state.
         const BYTES_MAX: usize = 64 << 10;
         let is_large = self.activation.saved.lock().snapshot.is_some_and(|(bytes, _)| bytes > BYTES_MAX);
         let is_event_on_large_state = is_large && self.method.of_entity().is_event;
@@ -240,7 +240,8 @@ impl Attempt {
         }
     }
 
-    /// As [`Attempt::commit`], for a call that its `Err` undoes. Only its receipt is stored, so a repetition with its key runs again.
+    /// Like [`Attempt::commit`], but for a call that is undone because it has returned `Err`. Only the receipt is stored, so a repetition
+    /// with the same key runs again.
     pub(in crate::entity::host) fn refuse(
         mut self,
         state: Option<&dyn Any>,
@@ -302,7 +303,7 @@ impl Attempt {
         }
         let answer = LazyCell::new(answer);
         if let Some(id) = id {
-            // The answers of built-in classes have no values of their own.
+            // A built-in entity is not listed as an owner, since its answers hold no values of its own.
             if !self.activation.class.is_built_in() {
                 concerns.push(self.activation.address.owner());
             }
@@ -325,7 +326,7 @@ impl Attempt {
         }
         let is_exclusive_change = self.changes_state && self.method.info.exclusive;
         let is_read = !is_exclusive_change && changes.is_empty() && messages.is_empty();
-        // A repeated read does no harm.
+        // A caller's read needs no receipt, since a repeated read does no harm.
         let receipt = self.receipt.clone().filter(|receipt| !is_read || receipt.is_of_outbox());
         let receipt = receipt.map(|receipt| {
             let is_kept = !receipt.is_of_outbox() && answer.len() <= ANSWER_BYTES_MAX;
@@ -340,7 +341,7 @@ impl Attempt {
             let has_receipt = receipt.is_some();
             let entity = Some(self.activation.address.clone());
             let queued = tenure.commit(&self.activation.host, Transaction { changes, messages, receipt, entity, link });
-            // After a refusal, the call is no cause of its own failure.
+            // If the chain was already refused, a failure here is not the fault of this call.
             let is_refused = chain.as_ref().is_some_and(|chain| chain.is_refused());
             self.has_returned = !is_refused;
             ticket = queued?;
@@ -389,7 +390,8 @@ impl Attempt {
         }
     }
 
-    /// The answer of an idempotent call, or nothing if it is too large. A read can run again, so it keeps less than a change.
+    /// The part of an idempotent call's answer that is stored: all of it, or nothing if it is too large. The limit is lower for a read than
+    /// for a change, since a read can run again.
     fn kept_of<'a>(&self, answer: &'a [u8], tenure: &Tenure) -> &'a [u8] {
         let share = if self.changes_state { tenure.write_bytes_max / 16 } else { 0 };
         let limit = share.clamp(ANSWER_BYTES_MAX, 4 << 20);
@@ -409,10 +411,10 @@ impl Attempt {
 
     fn declared_write(&self, event: Option<Vec<u8>>) -> StateWrite {
         let Activation { class, saved, .. } = &*self.activation;
-        // The hook may set a skipped field that the event reads, and a replay comes before the hook.
+        // The hook `started` may set a skipped field that the event reads, but a replay runs before the hook.
         let needs_snapshot = class.has_started_hook && class.settings().has_skipped_fields;
         let saved = saved.lock();
-        // So the cost of snapshots stays proportional to that of the events.
+        // Events may grow to the size of the snapshot, so that the cost of snapshots stays proportional to the cost of the events.
         let has_room = saved.snapshot.is_some_and(|(bytes, _)| saved.event_bytes < bytes.max(EVENT_BYTES_MIN));
         match event {
             Some(event) if has_room && !needs_snapshot => StateWrite::Event(event),

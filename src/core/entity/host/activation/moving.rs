@@ -10,13 +10,13 @@ impl Activation {
         &self.host.partitions[usize::from(self.address.partition())].carried
     }
 
-    /// A move or a drain passivates the entity.
+    /// Decides whether the state is carried, when a move or a drain passivates the entity.
     pub(super) fn on_release(&self) {
         let settings = self.class.settings();
         if !self.host.is_routed() || settings.carried.is_none() {
             return;
         }
-        // Each of these may rely on a new state from the constructor, such as a hook that adds a count to a database.
+        // Each of these obstacles may rely on a new state from the constructor. An example is a hook that adds a count to a database.
         let obstacle = if settings.is_movable {
             None
         } else if self.class.has_stopping_hook {
@@ -64,7 +64,7 @@ impl Activation {
             self.carried().skip_load();
             lost(&error);
         }
-        // Also a build that cannot use the state takes it, since it is out of date from now on.
+        // Take the state even if this build cannot use it, since the state is out of date from now on.
         let bytes = self.carried().take(host, address)?;
         let codec = codec?;
         match (codec.load)(&bytes) {

@@ -3,12 +3,12 @@
 use super::Activation;
 
 impl Activation {
-    /// Whether a move waits for its calls.
+    /// Whether a move waits for the calls of this entity.
     pub(crate) fn is_moving(&self) -> bool {
         self.host.is_parking(&self.address)
     }
 
-    /// False if another host may have continued the run, as after a pause of this one.
+    /// False if another host may have continued the run, for example after this host was paused.
     pub(crate) fn is_current(&self) -> bool {
         self.host.has_lease() && self.saved.lock().tenure.as_ref().is_none_or(|tenure| !tenure.is_lost())
     }

@@ -1,4 +1,5 @@
-//! Takes things out of a tenure again: the writes after a [refusal](crate::entity::host::refusal), and an [erased](crate::entity::host::erasure) entity.
+//! Removes data from a tenure: the writes after a [refusal](crate::entity::host::refusal), and an
+//! [erased](crate::entity::host::erasure) entity.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::{
 };
 
 impl Tenure {
-    /// Takes back the writes of a chain from `ticket` on. For the writer of the journal, between two commits.
+    /// Takes back the writes of a chain from `ticket` on. Only the writer of the journal calls this, between two commits.
     pub(in crate::entity::host) fn undo(
         self: &Arc<Self>,
         host: &Host,
@@ -45,7 +46,7 @@ impl Tenure {
         chain.reload_entity();
     }
 
-    /// Drops the messages to an entity, and queues further changes. Returns the numbers of the messages, and the ticket.
+    /// Drops the messages to an entity, and queues the changes in `own`. Returns the numbers of the dropped messages, and the ticket.
     pub(in crate::entity::host) fn purge(
         self: &Arc<Self>,
         host: &Host,
@@ -60,7 +61,7 @@ impl Tenure {
         (numbers, ticket)
     }
 
-    /// Queues the changes that erase an entity of this partition, together with those of the ledger. Returns their ticket.
+    /// Queues the changes that erase an entity of this partition, together with the ledger's changes. Returns their ticket.
     ///
     /// `dropped` has the partitions and the numbers from [`Tenure::purge`].
     pub(in crate::entity::host) fn erase(

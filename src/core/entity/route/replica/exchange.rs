@@ -1,7 +1,8 @@
-//! `Exchange`: carries requests and outcomes between the replicas of a service. Those for the own host take the same way, without a socket.
+//! `Exchange`: carries requests and outcomes between the replicas of a service. Requests for the replica's own host take the same path,
+//! but without a socket.
 //!
 //! Invariants:
-//! - Each request gets one outcome, on the thread of the exchange. It is `Lost` if its link closes first.
+//! - Each request gets one outcome, on the thread of the exchange. The outcome is `Lost` if the request's link closes first.
 //! - The requests of one link reach the host in their order.
 
 use std::{
@@ -53,7 +54,7 @@ pub(crate) enum Packet {
     Call(Box<Request>),
     Cancel(u16, RequestId),
     Withdraw(u16, RequestId),
-    /// With the partition and the number of its request.
+    /// An outcome, with the partition and the number of its request.
     Outcome((u16, u64), Outcome),
     /// A new replica asks for a link to this address.
     CallBack(ActorId, Endpoint),
@@ -87,7 +88,7 @@ struct Dialed {
     address: String,
     /// The earliest time for another link, once this one has closed.
     redial_at: Option<Duration>,
-    /// When the directory has last had the host, or the link was last asked for.
+    /// The last time that the directory has listed the host, or that the link was requested.
     needed_at: Duration,
 }
 
@@ -138,7 +139,7 @@ impl Exchange {
         self.network.endpoint()
     }
 
-    /// The link from the replica `own` to a host. `None` until it is open.
+    /// The link from the replica `own` to a host. `None` until the link is open.
     pub(crate) fn link_to(&self, own: JobId, host: &Member) -> Option<LinkId> {
         if host.job == own {
             return Some(LOOPBACK);
@@ -162,7 +163,7 @@ impl Exchange {
         None
     }
 
-    /// Asks the members to call the new host `own`.
+    /// Asks the members to open a link to the new host `own`.
     pub(super) fn ask_for_calls(&self, own: &Member, directory: &Directory) {
         for member in &directory.members {
             if member.job != own.job
@@ -235,7 +236,7 @@ impl Exchange {
         }
     }
 
-    /// Lists a request among those of its link. Returns `false` if the link is not open.
+    /// Adds a request to the unanswered requests of its link. Returns `false` if the link is not open.
     fn await_outcome(&self, link: LinkId, key: (u16, u64)) -> bool {
         let mut links = self.links.lock();
         let Some(sent) = links.sent.get_mut(&link) else { return false };
@@ -264,7 +265,7 @@ pub(super) fn start(engine: &Arc<Engine>, replica: &Arc<Replica>, client: &Arc<C
 struct Dispatch {
     replica: Arc<Replica>,
     client: Arc<Client>,
-    /// For each link from another replica: its requests, with some that have ended.
+    /// The requests of each link from another replica. The lists may still include requests that have ended.
     received: SortedMap<LinkId, Vec<Weak<Delivery>>>,
 }
 
@@ -306,7 +307,7 @@ impl Dispatch {
             }
             Packet::AskWaits(number, start) => {
                 let replica = self.replica.clone();
-                // The walk can drop the last reference to a call, which runs user code.
+                // Run this on a worker thread, since the search can drop the last reference to a call, and that drop runs user code.
                 engine.call_back("the search for deadlocks", move |engine| {
                     let waits = local_chains(engine, start, None).into_iter().collect();
                     replica.exchange.send(link, &Packet::Waits(number, waits));
@@ -353,7 +354,7 @@ impl Dispatch {
             self.client.on_outcome(partition, number, Ok(Outcome::Lost));
         }
         let left = self.received.remove(&link).unwrap_or_default();
-        // The latest first, so that none starts without the earlier ones.
+        // Cancel the latest call first, so that no call starts after the calls before it were cancelled.
         for call in left.iter().rev().filter_map(Delivery::call_of) {
             cancel::on_caller_left(&call);
         }

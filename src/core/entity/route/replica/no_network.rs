@@ -1,4 +1,4 @@
-//! Stands for `network.rs` without the feature `tls`. The links between replicas are always encrypted.
+//! Replaces `network.rs` when the feature `tls` is off. Replicas then cannot start, since their links are always encrypted.
 
 use std::{net::TcpListener, sync::Arc};
 

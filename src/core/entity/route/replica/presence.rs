@@ -1,5 +1,5 @@
-//! `Presence`: the component that keeps a host of its replica in the directory, renews its lease, and removes silent replicas. The
-//! shell of [`BeatCore`] and [`LeaseCore`].
+//! `Presence`: the component that keeps a host of its replica in the directory, renews the host's lease, and removes silent replicas.
+//! It is the shell around [`BeatCore`] and [`LeaseCore`].
 
 use std::{
     sync::Arc,
@@ -53,7 +53,7 @@ pub(super) struct Presence {
     replica: Arc<Replica>,
     client: Arc<Client>,
     beats: BeatCore,
-    /// The number of rounds so far. It also numbers the hosts.
+    /// The number of rounds so far. The id of a new host is derived from it.
     count: u64,
     epoch: u64,
     forgotten: Vec<JobId>,
@@ -162,7 +162,7 @@ impl Presence {
             self.hosted = Some(hosted);
         }
         let mut joins_as = self.hosted.as_ref().and_then(|hosted| hosted.joins_as.clone());
-        // A host that the others cannot reach must get no partition.
+        // Join only after another replica has called, since a host that the other replicas cannot reach must get no partition.
         let was_called = self.replica.exchange.was_called();
         let may_join = |directory: &Directory| was_called || directory.successor_of(job).is_none();
         if let Some(entry) = &joins_as

@@ -1,7 +1,8 @@
 //! `StoredRoster`: the directory of a service and the counts of its replicas, in two further partitions of any [`Storage`].
 //!
-//! A storage has no compare-and-swap, but it has epochs. A change of the directory claims its partition, reads, and commits. The commit
-//! fails if another replica has claimed meanwhile. All replicas write their counts with one epoch, which a row of that partition names.
+//! A storage has no compare-and-swap, but it has epochs. A change of the directory claims the directory's partition, reads, and commits.
+//! The commit fails if another replica has claimed that partition meanwhile. All replicas write their counts with the same epoch, which is
+//! stored in a row of the counts' partition.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::{
 
 pub(crate) const DIRECTORY: u16 = PARTITIONS;
 pub(crate) const COUNTS: u16 = PARTITIONS + 1;
-/// The key of the directory, and that of the epoch of the counts. The key of a count is the id of its replica.
+/// The key of the directory in `DIRECTORY`, and of the epoch in `COUNTS`. The key of a count is the id of its replica.
 const KEY: &[u8] = &[0];
 
 pub(crate) struct Counts {
@@ -28,10 +29,10 @@ pub(crate) struct Counts {
 }
 
 pub(crate) struct StoredRoster {
-    /// `None` after its close.
+    /// `None` after the roster is closed.
     storage: Mutex<Option<Arc<dyn Storage>>>,
     url: StorageUrl,
-    /// The latest read, with its bytes.
+    /// The directory that was last read or written, with its bytes.
     latest: Mutex<(Vec<u8>, Arc<Directory>)>,
     /// Held during a change of the directory, since two concurrent changes by one process would make each other fail.
     changing: Mutex<()>,
@@ -52,7 +53,7 @@ impl StoredRoster {
         self.storage.lock().clone().ok_or_else(|| self.error("the runtime was shut down"))
     }
 
-    /// Handles to entities can keep the roster, and must not keep the storage open.
+    /// Releases the storage. Handles to entities can keep the roster alive, and must not keep the storage open.
     pub(super) fn close(&self) {
         let storage = self.storage.lock().take();
         panics::contain_drop(storage);
@@ -113,7 +114,7 @@ impl StoredRoster {
         Ok(latest.clone())
     }
 
-    /// One attempt to apply `change` to the current directory. Returns the new one. After an error, the change may have taken effect.
+    /// One attempt to apply `change` to the current directory. Returns the new directory. After an error, the change may have taken effect.
     pub(crate) fn update(&self, change: impl FnOnce(&mut Directory)) -> Result<Arc<Directory>, StorageError> {
         let _alone = self.changing.lock();
         // The claim also keeps an earlier attempt from taking effect later.
@@ -153,7 +154,7 @@ impl StoredRoster {
         Ok(counts)
     }
 
-    /// Writes the count of a replica with the epoch of its last read, and deletes those of `forgotten`.
+    /// Writes the count of a replica with the epoch of its last read, and deletes the counts of the replicas in `forgotten`.
     pub(super) fn beat(&self, epoch: u64, own: (JobId, u64), forgotten: &[JobId]) -> Result<(), StorageError> {
         let (own_job, own_count) = own;
         let key = |replica: JobId| replica.0.to_be_bytes().to_vec();

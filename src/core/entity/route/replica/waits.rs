@@ -31,7 +31,7 @@ use crate::entity::{
 
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
-/// The questions of this replica that a search waits for.
+/// The questions that this replica has sent, while a search for deadlocks waits for their answers.
 #[derive(Default)]
 pub(super) struct Questions {
     latest: AtomicU64,
