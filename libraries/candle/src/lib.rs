@@ -78,7 +78,7 @@ pub enum Error {
     Weights(#[from] WeightsError),
 }
 
-/// Prints the sentence, since `main` prints a returned error with `Debug`.
+/// Prints the same text as `Display`, since `main` prints a returned error with `Debug`.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -88,7 +88,7 @@ impl fmt::Debug for Error {
 /// The result type of this crate's functions.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Copies a tensor of Actinic into one of candle, on a device.
+/// Copies an Actinic tensor into a candle tensor on `device`.
 ///
 /// ```
 /// use actinic::Tensor;
@@ -110,7 +110,7 @@ pub fn to_candle<T: Element + WithDType>(tensor: &Tensor<T>, device: &Device) ->
     Ok(candle_core::Tensor::from_slice(tensor.as_slice(), tensor.shape(), device)?)
 }
 
-/// Copies a tensor of candle from its device into one of Actinic, in row-major order.
+/// Copies a candle tensor from its device into an Actinic tensor, in row-major order.
 ///
 /// ```
 /// use actinic_candle::from_candle;
@@ -157,7 +157,7 @@ fn mismatch(name: &str, reason: String) -> Error {
 /// ```
 ///
 /// # Errors
-/// If a variable has an element type that [`from_candle`] lacks.
+/// If a variable has an element type that [`from_candle`] does not support.
 pub fn to_weights(vars: &VarMap) -> Result<Weights> {
     let mut weights = Weights::new();
     for (name, var) in sorted(vars) {
@@ -177,7 +177,7 @@ pub fn to_weights(vars: &VarMap) -> Result<Weights> {
     Ok(weights)
 }
 
-/// Sets each variable to the tensor of its name, converted to its element type. Further tensors are ignored.
+/// Sets each variable to the tensor with the same name, converted to the variable's element type. Other tensors are ignored.
 ///
 /// ```
 /// use actinic::Tensor;
@@ -224,7 +224,7 @@ fn load_safetensors(vars: &VarMap, bytes: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// Gives all ranks the variables of rank 0. candle initialises them at random, and has no seed on the CPU.
+/// Gives all ranks the variables of rank 0. This is needed since candle initialises variables at random, and has no seed on the CPU.
 ///
 /// Each rank calls it once after it has built its model, as on the [crate's page](crate).
 ///
@@ -244,8 +244,8 @@ pub fn broadcast_weights(worker: &mut Worker, vars: &VarMap) -> Result<()> {
 ///
 /// Each rank calls it between `backward` and the step of its optimiser, as on the [crate's page](crate).
 ///
-/// A missing gradient counts as zero. If no rank has one for a variable, it stays missing, so an optimiser skips that variable. The sum
-/// is in `f32`, or in `f64` if a variable has that type.
+/// A missing gradient counts as zero. If no rank has a gradient for a variable, the gradient stays missing, so an optimiser skips that
+/// variable. The sum is computed in `f32`, or in `f64` if a variable has that type.
 ///
 /// # Errors
 /// If the group is broken, or the ranks have models of different sizes.

@@ -1,6 +1,6 @@
 //! Line plots as SVG, with labelled axes and a legend.
 //!
-//! Actinic draws its learning curves and the figures of its benchmarks with it. Fill in a [`Plot`], and call [`Plot::svg`]:
+//! Actinic uses this crate for its learning curves and the figures of its benchmarks. Fill in a [`Plot`], and call [`Plot::svg`]:
 //!
 //! ```
 //! use actinic_plot::{Line, Plot};
@@ -78,7 +78,7 @@ fn from_zero(least: f64, most: f64) -> Range<f64> {
     start..end
 }
 
-/// Longer lines have no marks at their points.
+/// A line with more points than this has no marks at its points.
 const MARKED_POINTS_MAX: usize = 30;
 
 const COLOURS: [RGBColor; 7] = [

@@ -36,8 +36,8 @@ use crate::{Error, Python, PythonProcess, Value};
 ///
 /// It has the options of every actor; the default of `max_restarts` is 3.
 ///
-/// An exception is the error of its call. If the process ends, the actor crashes, and a restart creates the object again. The process
-/// ends with each life of the actor. [`PythonProcess::call`] describes the interruption of a call.
+/// An exception becomes the error of the call that raised it. If the process ends, the actor crashes, and a restart creates the object
+/// again. The process ends whenever the actor ends or restarts. [`PythonProcess::call`] describes the interruption of a call.
 ///
 /// The object has no checkpoints, and does not move when its node is drained.
 #[remote(max_restarts = 3)]
@@ -50,7 +50,7 @@ impl PythonActor {
     /// Starts the process, and creates the object.
     ///
     /// # Errors
-    /// As [`PythonProcess::start`]. Calls get only the first KiB of its text, so a traceback also goes to the error output.
+    /// As [`PythonProcess::start`]. Calls get only the first KiB of the error's text, so a traceback also goes to the error output.
     pub fn new(python: Python) -> Result<Self, Error> {
         let started = PythonProcess::start(&python);
         if let Err(Error::Exception { traceback, .. }) = &started {
@@ -68,7 +68,8 @@ impl PythonActor {
         self.process.call(&method, args)
     }
 
-    /// The items of a generator: see [`PythonProcess::stream`]. [`Value::of`] makes the arguments. Other calls wait for its end.
+    /// Streams the items of a generator: see [`PythonProcess::stream`]. [`Value::of`] makes the arguments. Other calls wait until the
+    /// stream ends.
     pub fn stream(&mut self, method: String, args: Value) -> impl Iterator<Item = Result<Value, Error>> + '_ {
         self.process.stream(&method, args)
     }

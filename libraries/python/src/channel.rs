@@ -1,7 +1,8 @@
 //! The messages between Rust and Python. `actinic_runner.py` has the other end.
 //!
-//! A message is a value of the engine's codec, in a file in memory that both processes have open. The file has no name, so nothing
-//! is left after a kill. Its sender then writes the size of the head to a socket. All numbers have 64 bits, in the machine's order.
+//! A message is a value of the engine's codec, stored in an in-memory file that both processes have open. The file has no name, so nothing
+//! is left after a kill. After writing a message, the sender writes the size of the message's head to a socket. All numbers have 64 bits,
+//! in the machine's byte order.
 //!
 //! ```text
 //! head: number of buffers, size of each buffer, MessagePack | buffer 0 | buffer 1 | ..
@@ -9,7 +10,7 @@
 //!
 //! Invariants:
 //! - Requests and answers alternate, so only one process uses the file at a time, and a write to the socket never blocks.
-//! - Neither process maps the file. So no array refers to it, and the next message can overwrite it.
+//! - Neither process maps the file. So no array refers to the file's memory, and the next message can overwrite that memory.
 
 use std::{
     fs::File,
@@ -26,10 +27,11 @@ use std::{
 use actinic::library::codec::{Encoded, Parts};
 use rustix::net::{sendmsg, SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 
-/// After a larger message, the file returns its memory.
+/// After a message larger than this, the file is truncated to free its memory.
 const KEPT_BYTES_MAX: u64 = 64 << 20;
 
-/// The longest wait for an answer. The runtime has no event for the interruption of a task, so the caller checks between waits.
+/// The longest single wait for an answer. The runtime has no event for the interruption of a task, so the caller checks for an
+/// interruption between waits.
 const WAIT_MAX: Duration = Duration::from_millis(50);
 
 #[cfg(target_os = "linux")]
@@ -60,7 +62,7 @@ pub(crate) struct Channel {
 }
 
 impl Channel {
-    /// Also returns the socket of the child. Its first message has the file and `lifeline`.
+    /// Also returns the child's end of the socket. The first message on the socket carries the descriptors of the file and of `lifeline`.
     pub(crate) fn open(lifeline: BorrowedFd<'_>) -> io::Result<(Self, UnixStream)> {
         let (socket, of_child) = UnixStream::pair()?;
         socket.set_read_timeout(Some(WAIT_MAX))?;
@@ -73,7 +75,8 @@ impl Channel {
         Ok((Self { socket, memory }, of_child))
     }
 
-    /// Returns a function that ends each wait for an answer. A process that Python has started may keep the other socket open.
+    /// Returns a function that ends each wait for an answer. The exit of Python is not enough for that, since a process that Python has
+    /// started may keep the other end of the socket open.
     pub(crate) fn closer(&self) -> io::Result<impl FnOnce() + Send + 'static + use<>> {
         let socket = self.socket.try_clone()?;
         Ok(move || {
@@ -81,7 +84,7 @@ impl Channel {
         })
     }
 
-    /// Python exits when it reads the end of its socket.
+    /// Shuts down the socket for writing. Python exits when it reads the end of the stream.
     pub(crate) fn close(&self) {
         let _ = self.socket.shutdown(Shutdown::Write);
     }

@@ -1,8 +1,8 @@
 //! The life of a Python process.
 //!
-//! The process leads a process group. It has the reading end of a pipe, the *lifeline*, and lets the kernel kill the group when the
-//! other end is closed. That needs no thread in Python, which stuck code could block. Unlike `PR_SET_PDEATHSIG`, it does not depend on
-//! the thread that has started the process.
+//! The process leads a process group. It holds the reading end of a pipe, the *lifeline*, and lets the kernel kill the group when the
+//! other end is closed. The lifeline needs no thread in Python, which stuck code could block. Unlike `PR_SET_PDEATHSIG`, the lifeline does
+//! not depend on the thread that has started the process.
 //!
 //! Invariant: the group ends with the process, with its [`Child`], and with this program, however they end.
 
@@ -23,7 +23,7 @@ use rustix::process::{kill_process, kill_process_group, Pid, Signal};
 
 use crate::{channel::Channel, Error, Python};
 
-/// The sources are in environment variables, so they need no file and do not appear in `ps`.
+/// The modules of the runner. Their sources are passed in environment variables, so they need no file and do not appear in `ps`.
 const MODULES: [(&str, &str); 2] =
     [("actinic_codec", include_str!("actinic_codec.py")), ("actinic_runner", include_str!("actinic_runner.py"))];
 
@@ -34,7 +34,7 @@ for name in 'actinic_codec', 'actinic_runner':
     exec(compile(os.environ.pop(name), name, 'exec'), vars(module))
 module.main()";
 
-/// The variables that limit the threads of numerical libraries. Each would otherwise use all cores of the machine.
+/// The variables that limit the threads of numerical libraries. Each library would otherwise use all cores of the machine.
 const THREAD_COUNTS: [&str; 6] = [
     "OMP_NUM_THREADS",
     "OPENBLAS_NUM_THREADS",
@@ -44,8 +44,8 @@ const THREAD_COUNTS: [&str; 6] = [
     "RAYON_NUM_THREADS",
 ];
 
-/// The thread limits to set in the child's environment. It sets none if the user has set `OMP_NUM_THREADS`, since a library reads that
-/// variable only while its own is unset.
+/// The thread limits to set in the child's environment. There are none if the user has set `OMP_NUM_THREADS`, since a library reads
+/// `OMP_NUM_THREADS` only while the library's own variable is unset.
 fn thread_counts(python: &Python) -> Vec<(&'static str, String)> {
     let is_set = |name: &str| python.variables.contains_key(name) || std::env::var_os(name).is_some();
     let Some(threads) = python.threads.or_else(num_cpus).or(python.default_threads) else {
@@ -59,7 +59,7 @@ fn thread_counts(python: &Python) -> Vec<(&'static str, String)> {
 
 #[derive(Default)]
 struct Life {
-    /// Set at the end.
+    /// How the process has ended. `None` while it runs.
     status: Option<String>,
     /// The actor that crashes when the process ends, with the name of the Python object.
     owner: Option<(ActorLife, String)>,
@@ -93,7 +93,7 @@ impl Child {
                 Ok(status) => status.to_string(),
                 Err(error) => error.to_string(),
             };
-            // The id of a group with members is not reused.
+            // This cannot hit another group, since the id of a group is not reused while the group has members.
             let _ = kill_process_group(pid, Signal::KILL);
             let (life, end_signal) = &*life;
             let ended = Life { status: Some(status.clone()), owner: None };
@@ -137,7 +137,7 @@ impl Child {
         life.owner = None;
         end_signal.wait_while_for(&mut life, |life| life.status.is_none(), grace);
         if life.status.is_none() {
-            // The process may have left its group.
+            // The process is killed by its own id, since it may have left its group.
             let _ = kill_process(self.pid, Signal::KILL);
             end_signal.wait_while(&mut life, |life| life.status.is_none());
         }

@@ -20,8 +20,9 @@ use serde::{Deserialize, Serialize};
 /// # Ok::<(), actinic_python::Error>(())
 /// ```
 ///
-/// A web client gets status 422 with the text of an exception, such as a `ValueError`. A fault of the server gives status 500, and
-/// its traceback is logged: an `OSError` of a built-in class, a failed import, a missing name or attribute, or a lack of memory.
+/// For an exception such as a `ValueError`, a web client gets status 422 with the exception's text. A fault of the server gives status 500,
+/// and its traceback is logged. Such faults are an `OSError` of a built-in class, a failed import, a missing name or attribute, and a lack
+/// of memory.
 ///
 /// A field `call` has the form `Class.method`, or `Class` for the constructor.
 #[derive(Clone, thiserror::Error, Serialize, Deserialize)]
@@ -33,7 +34,7 @@ pub enum Error {
          later (on a cluster: for the nodes, or with `RuntimeBuilder::env_var`)"
     )]
     Start {
-        /// Its name or path.
+        /// The name or path of the interpreter.
         interpreter: String,
         /// What has failed.
         reason: String,
@@ -51,7 +52,7 @@ pub enum Error {
         module: String,
         /// The path of the interpreter.
         interpreter: String,
-        /// Where it has failed.
+        /// Where the import has failed.
         #[source]
         traceback: Traceback,
     },
@@ -62,9 +63,9 @@ pub enum Error {
         call: String,
         /// The name of the exception's class, such as `ValueError`.
         class: String,
-        /// Its first 4,000 characters.
+        /// The first 4,000 characters of the exception's message.
         message: String,
-        /// Where it was raised.
+        /// Where the exception was raised.
         #[source]
         traceback: Traceback,
     },
@@ -83,7 +84,7 @@ pub enum Error {
         call: String,
         /// The limit.
         limit: Duration,
-        /// Where it was interrupted. `None` if the process had to be killed.
+        /// Where the call was interrupted. `None` if the process had to be killed.
         #[source]
         traceback: Option<Traceback>,
     },
@@ -103,14 +104,14 @@ pub enum Error {
     },
 }
 
-/// Prints the sentence, since `main` prints a returned error with `Debug`.
+/// Prints the message with its causes, since `main` prints a returned error with `Debug`.
 impl std::fmt::Debug for Error {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&sentence(self))
     }
 }
 
-/// The built-in exceptions that show a fault of the code or of its machine, and rarely one of an argument.
+/// The built-in exceptions that usually indicate a fault of the code or of its machine, and rarely a bad argument.
 const FAULTS: &str = "AttributeError BlockingIOError BrokenPipeError ChildProcessError ConnectionAbortedError ConnectionError \
     ConnectionRefusedError ConnectionResetError FileExistsError FileNotFoundError ImportError IsADirectoryError MemoryError \
     NameError NotADirectoryError OSError OutOfMemoryError PermissionError ProcessLookupError SyntaxError SystemError \
@@ -120,13 +121,14 @@ inventory::submit!(ServerFault(|error| error.downcast_ref().is_some_and(Error::i
 
 /// A traceback as Python prints it. The middle is left out if it has more than 12,000 characters.
 ///
-/// It is the source of its error. So a failed call and a log show it, and the clients of a web service do not get it.
+/// A traceback is the `source` of its error. So it appears in the error of a failed call and in logs, but the clients of a web service do
+/// not get it.
 #[derive(Clone, Debug, thiserror::Error, Serialize, Deserialize)]
 #[error("{0}")]
 pub struct Traceback(pub String);
 
 impl Error {
-    /// Whether a web client gets status 500 for it, instead of 422 with its text.
+    /// Whether a web client gets status 500 for this error, instead of 422 with the error's text.
     fn is_fault_of_server(&self) -> bool {
         match self {
             Self::Exception { class, .. } => FAULTS.split(' ').any(|fault| fault == class),

@@ -31,14 +31,14 @@
 //! | `Vec`, tuple | `list` | `tuple`, `set` |
 //! | struct, map | `dict` | dataclasses |
 //! | enum | `"Variant"` or `{"Variant": content}` | |
-//! | [`Tensor`](actinic::Tensor) | `numpy.ndarray` | what has `__array__`, such as PyTorch's tensors; `bool` becomes `u8` |
+//! | [`Tensor`](actinic::Tensor) | `numpy.ndarray` | any object with `__array__`, such as PyTorch's tensors; `bool` becomes `u8` |
 //!
 //! A result can also be one of these:
 //!
 //! | Python | Rust |
 //! |---|---|
 //! | an array of numbers or truth values | also nested `Vec`s, or a JSON value |
-//! | a `dict` with integer keys | also a JSON value, with their texts |
+//! | a `dict` with integer keys | also a JSON value, with the keys as strings |
 //! | an array of texts, times or objects | nested `Vec`s |
 //! | `datetime`, `date`, `time`, `numpy.datetime64` | their text in ISO 8601, as the types of `jiff` and `chrono` read it; `NaT` is `None` |
 //! | `timedelta`, `numpy.timedelta64` | `Duration`; a negative one is an error |
@@ -46,10 +46,10 @@
 //! | a data frame of pandas, Polars or PyArrow; a `Series` with labels | `RecordBatch`, with the labels as columns, apart from the row numbers of a frame. It needs the package `pyarrow` |
 //! | such a frame with only numbers | also a `Tensor` without its labels, if one type holds all its numbers exactly |
 //!
-//! A tensor is copied into shared memory and out of it, so both sides may keep and change theirs. Its element type must match
+//! A tensor is copied into shared memory and out of it, so each side may keep and change its copy. The element type must match
 //! exactly. `bf16` needs the package `ml_dtypes`. A result has at most 128 levels of nesting. Only memory limits its size.
 //!
-//! The encoded form of a tensor is the triple of a type code, a shape and bytes of that size. Another triple with such contents also
+//! The encoded form of a tensor is a triple: a type code, a shape, and bytes of the matching size. Any other triple with such contents also
 //! becomes an array.
 //!
 //! The interpreter is Python 3.10 or later. It needs NumPy only for tensors.

@@ -18,17 +18,17 @@ use crate::{
     Error, Python, Result, Traceback, Value,
 };
 
-/// The time for an interrupted call to return, and for the process to exit. Then it is killed.
+/// The time that an interrupted call has to return, and that the process has to exit. After this time, the process is killed.
 pub(crate) const GRACE: Duration = Duration::from_secs(2);
 
-/// Answers a question of Python during a request.
+/// Answers a question that Python asks during a request.
 pub(crate) type Answerer<'a> = &'a mut dyn FnMut(Value) -> Result<Value, String>;
 
 pub(crate) struct Link {
     pub(crate) child: Child,
     channel: Channel,
     pub(crate) time_limit: Option<Duration>,
-    /// The time in which the process can exit by itself after the drop.
+    /// The time that the process has to exit by itself after the link is dropped.
     pub(crate) exit_time: Duration,
 }
 
@@ -67,11 +67,11 @@ impl Interruption {
 
 /// The state of one request.
 struct Turn<'a> {
-    /// Its name in errors.
+    /// The name of the request in errors.
     call: &'a str,
     began: Instant,
     interrupted: Option<(Interruption, Instant)>,
-    /// Whether the runner handles signals. Before that, an interruption would print a traceback of its own start.
+    /// Whether the runner is ready to handle signals. An earlier interruption would print a traceback of the runner's start.
     has_runner: bool,
 }
 
@@ -178,7 +178,7 @@ impl Link {
 
     fn interruption(&self, began: Instant) -> Option<Interruption> {
         let exceeded = self.time_limit.filter(|limit| began.elapsed() >= *limit);
-        // The end of the process can be the cause of the interruption.
+        // The end of the process can itself be the reason why the task must end. That does not count as a cancel.
         let is_cancelled = must_end() && self.child.status().is_none();
         if is_cancelled {
             return Some(Interruption::Cancel);

@@ -13,12 +13,12 @@ use crate::{link::Link, Error, Python, Result};
 
 /// A Python object in a child process. Keep it in the state of your own actor, or use it in a task.
 ///
-/// The process writes to the output of this one, so on a cluster its lines appear in the logs. A drop lets Python exit normally, and
-/// waits up to two seconds for that. The process and those that it has started also end if this program is killed.
+/// The child process writes to the output of this program, so on a cluster its lines appear in the logs. A drop lets Python exit normally,
+/// and waits up to two seconds for the exit. If this program is killed, the child and the processes that it has started also end.
 ///
-/// The process is a part of the task or actor that starts it. It sees only the GPUs of that, and has [threads](Python::threads) for its
-/// CPUs. Its memory counts as that of the worker. If it ends between two calls, the actor crashes at once, unless the program uses
-/// [`PythonProcess::try_call`] or [`PythonProcess::is_running`] to replace it.
+/// The process belongs to the task or actor that starts it. It sees only the GPUs of that task or actor, and has
+/// [threads](Python::threads) for their CPUs. The process's memory counts as memory of the worker. If the process ends between two calls,
+/// the actor crashes at once, unless the program uses [`PythonProcess::try_call`] or [`PythonProcess::is_running`] to replace the process.
 ///
 /// ```
 /// use actinic_python::{Python, PythonProcess};
@@ -40,7 +40,7 @@ impl PythonProcess {
     /// Starts the interpreter, and waits for the constructor of the object.
     ///
     /// # Errors
-    /// [`Error::Start`], or those of [`PythonProcess::try_call`].
+    /// [`Error::Start`], or the errors of [`PythonProcess::try_call`].
     pub fn start(python: &Python) -> Result<Self> {
         let args = python.args.clone()?;
         let request = ("create", python.code.clone(), args);
@@ -75,7 +75,7 @@ impl PythonProcess {
     ///
     /// # Panics
     /// If the process has ended. That counts as [the loss of the worker](lose_worker): an actor crashes, and a task runs again. In an
-    /// embedded runtime, the task needs `retry_exceptions` for that. Deployments, searches and trainings repeat their work.
+    /// embedded runtime, the task runs again only with `retry_exceptions`. Deployments, searches and trainings repeat their work.
     pub fn call<R: DeserializeOwned + 'static>(&mut self, method: &str, args: impl Serialize + 'static) -> Result<R> {
         self.request_or_lose(method, &("call", method.to_owned(), args))
     }
@@ -199,7 +199,7 @@ impl PythonProcess {
         let result = self.request(Some(method), request);
         self.join_actor();
         match result {
-            // A retry would exceed the limit again.
+            // This is not reported as the loss of the worker, since a retry would exceed the limit again.
             Err(error @ Error::TimedOut { .. }) if self.has_ended() => panic!("the Python object is lost: {error}"),
             Err(error) if self.has_ended() => lose_worker(&format!("the Python object is lost: {error}")),
             result => result,
@@ -207,7 +207,7 @@ impl PythonProcess {
     }
 }
 
-/// The end of the process then crashes no actor.
+/// Clears the owner first, so that the end of the process crashes no actor.
 impl Drop for PythonProcess {
     fn drop(&mut self) {
         self.link.child.set_owner(None);
@@ -236,7 +236,7 @@ impl<T> Items<'_, T> {
     fn close(&mut self) {
         let was_open = std::mem::take(&mut self.is_open);
         if was_open && !self.process.has_ended() {
-            // No caller could get an error of the generator's `finally`.
+            // An error of the generator's `finally` is only logged, since no caller could receive it.
             if let Err(error) = self.process.request::<()>(Some(&self.method), &("close",)) {
                 actinic::library::warn(&format!("{error:?}"));
             }

@@ -1,4 +1,4 @@
-//! `PythonProgram`: a script or a function that runs to its end, and asks its Rust program meanwhile.
+//! `PythonProgram`: a script or a function that runs to its end, and can send questions to its Rust program meanwhile.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use serde::de::DeserializeOwned;
 
 use crate::{link::Link, Python, Result, Value};
 
-/// After a success, handlers of `atexit` may still write files or upload logs.
+/// The time that the process has to exit after a successful run. Handlers of `atexit` may still write files or upload logs.
 const EXIT_TIME: Duration = Duration::from_secs(60);
 
 /// A Python process that runs a [script](Python::script) or a function to its end. It can call back into Rust with `actinic_runner.ask`.
-/// The trainer of `actinic-train` runs its ranks so. The process ends at the drop.
+/// The trainer of `actinic-train` runs its ranks in this way. The process ends when this value is dropped.
 ///
 /// ```
 /// use actinic_python::{Python, PythonProgram, Value};
@@ -39,8 +39,8 @@ impl PythonProgram {
         Ok(Self { python: python.clone(), link })
     }
 
-    /// Runs the script or function, and returns its result. `answer` gives the result of each `ask`; its error becomes a
-    /// `RuntimeError`. A [time limit](Python::time_limit) applies to the whole run.
+    /// Runs the script or function, and returns its result. `answer` gives the result of each `ask`; an error of `answer` becomes a
+    /// `RuntimeError` in Python. A [time limit](Python::time_limit) applies to the whole run.
     ///
     /// # Errors
     /// As [`PythonProcess::try_call`](crate::PythonProcess::try_call).

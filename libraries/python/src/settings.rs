@@ -40,7 +40,7 @@ use crate::{Result, Value};
 #[must_use]
 pub struct Python {
     pub(crate) code: Code,
-    /// The start reports an error of the conversion.
+    /// The converted arguments. An error of the conversion is kept here, and reported at the start.
     pub(crate) args: Result<Value>,
     interpreter: Option<PathBuf>,
     pub(crate) variables: BTreeMap<String, String>,
@@ -61,13 +61,13 @@ pub(crate) struct Code {
     /// Further sources, by the names of their modules.
     #[serde(default)]
     modules: BTreeMap<String, String>,
-    /// The module that makes the object of the class or function.
+    /// The module that builds the object from the class or function.
     #[serde(default)]
     adapter: Option<String>,
 }
 
 impl Code {
-    /// Its name in errors.
+    /// The name of this code in errors.
     pub(crate) fn name(&self) -> &str {
         if self.class == MAIN {
             &self.module
@@ -114,7 +114,8 @@ impl Python {
 
     /// Describes an object of a class in this source text, as from `include_str!`. The nodes of a cluster need no file for it.
     ///
-    /// The text becomes the module `actinic_source`. If other programs load its pickles, name it with [`Python::with_module`].
+    /// The text becomes the module `actinic_source`. If other programs load pickles of its classes, name the module with
+    /// [`Python::with_module`].
     pub fn source(source: impl Into<String>, class: impl Into<String>) -> Self {
         let mut python = Self::module("actinic_source", class);
         python.code.source = Some(source.into());
@@ -150,36 +151,36 @@ impl Python {
     /// ```
     ///
     /// A list of [`Python::args`] is its command line. A struct or a map gives options: `--rate=0.1`, `--hidden 64 32`, `--fast` for
-    /// `true`, and nothing for `false` or `None`. If `argparse` knows the option `--no-fast`, `false` gives that. For an installed module,
-    /// write `Python::module("package.train", "__main__")`.
+    /// `true`, and nothing for `false` or `None`. If `argparse` knows the option `--no-fast`, `false` gives `--no-fast`. For an installed
+    /// module, write `Python::module("package.train", "__main__")`.
     pub fn script(source: impl Into<String>) -> Self {
         Self::module("actinic_script", MAIN).with_module("actinic_script", source)
     }
 
     /// Adds a module with this source text: `Python::module("model", "Model").with_module("model", include_str!("model.py"))`.
     ///
-    /// Each source becomes a file in a temporary folder of the user. So the processes that Python starts can import it, too.
+    /// Each source becomes a file in a temporary folder of the user. So the processes that Python starts can import the module, too.
     pub fn with_module(mut self, name: impl Into<String>, source: impl Into<String>) -> Self {
         self.code.modules.insert(name.into(), source.into());
         self
     }
 
     /// For a library that wraps the code of its users. The object is then the result of the function `adapt(target, args, apply)` in
-    /// this module. `target` is the class or function, and `apply(target, args)` would call it.
+    /// the module `name`. `target` is the class or function, and `apply(target, args)` would call it.
     #[doc(hidden)]
     pub fn with_adapter(mut self, name: &str, source: &str) -> Self {
         self.code.adapter = Some(name.to_owned());
         self.with_module(name, source)
     }
 
-    /// The threads of OpenMP and of the BLAS libraries, unless their variables are set, such as `OMP_NUM_THREADS`.
+    /// The number of threads for OpenMP and the BLAS libraries, unless their variables, such as `OMP_NUM_THREADS`, are set.
     ///
     /// The default is the `num_cpus` of the task or actor that starts the process. For an actor without CPUs, there is no limit.
     pub fn threads(self, threads: u32) -> Self {
         Self { threads: Some(threads.max(1)), ..self }
     }
 
-    /// The [threads](Python::threads) if neither that method nor the CPUs of the task or actor set them.
+    /// The number of threads if neither [threads](Python::threads) nor the CPUs of the task or actor determine it.
     pub fn default_threads(self, threads: u32) -> Self {
         Self { default_threads: Some(threads.max(1)), ..self }
     }
@@ -202,13 +203,13 @@ impl Python {
         self
     }
 
-    /// Sets an environment variable of the Python process, also in an embedded runtime. It inherits all others.
+    /// Sets an environment variable of the Python process, also in an embedded runtime. The process inherits all other variables.
     pub fn env_var(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.variables.insert(name.into(), value.into());
         self
     }
 
-    /// [Interrupts](crate::PythonProcess::call) each call of a method that runs longer. The constructor has no limit.
+    /// [Interrupts](crate::PythonProcess::call) each call of a method that runs longer than `limit`. The constructor has no limit.
     ///
     /// ```
     /// use std::time::Duration;

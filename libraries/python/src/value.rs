@@ -40,7 +40,7 @@ impl Form {
         matches!(self, Self::ArraysAsLists | Self::Json | Self::Numbers)
     }
 
-    /// The key of a map in this form. `None` if two keys could become one: the map has integers and texts.
+    /// Converts the key of a map into this form. `None` if two keys could collide, because the map has both integer and text keys.
     fn key(self, key: &Value, has_texts: bool) -> Option<Value> {
         let text = match key.0 {
             Tree::Unsigned(number) if self == Self::Json => number.to_string(),
@@ -100,20 +100,20 @@ impl Value {
     /// [`Error::Value`] if it cannot be encoded, or contains an object reference.
     pub fn of<T: Serialize + 'static>(value: T) -> Result<Self> {
         let what = || format!("a value of the type {}", type_name::<T>());
-        // In a tuple, since the codec has another form for a single text or vector.
+        // The value is wrapped in a tuple, since the codec has another form for a bare text or vector.
         let encoded = encode(&(value,), what)?;
         let parts = Parts::from(encoded);
         let (value,) = codec::decode(&parts).map_err(|error| Error::value(what(), &error))?;
         Ok(value)
     }
 
-    /// Converts it into a Rust value.
+    /// Converts this value into a Rust value.
     ///
     /// # Errors
     /// [`Error::Value`] if it does not fit `T`.
     pub fn decode<T: DeserializeOwned + 'static>(self) -> Result<T> {
         let what = || "a value".to_owned();
-        // In a tuple, as in `Value::of`.
+        // The value is wrapped in a tuple, as in `Value::of`.
         let tuple = (self,);
         let encoded = encode(&tuple, what)?;
         let parts = Parts::from(encoded);
@@ -126,8 +126,8 @@ impl Value {
 
     /// A data frame for Python: a `pandas.DataFrame`, or a `pyarrow.Table` without pandas. It needs the feature `arrow`.
     ///
-    /// A column of integers with a null has floats, unless those would round it. For the batches of a dataset, use `Dataset::map_python`
-    /// of `actinic-data`, which gives all batches the same types.
+    /// An integer column that has a null becomes a float column, unless floats would round its values. For the batches of a dataset, use
+    /// `Dataset::map_python` of `actinic-data`, which gives all batches the same types.
     ///
     /// A `RecordBatch` without this conversion arrives as the bytes of an Arrow stream.
     ///
@@ -181,7 +181,7 @@ impl Value {
     /// A copy of the value in another form. `None` if a part of it lacks that form.
     fn in_form(&self, form: Form) -> Option<Self> {
         if let Some((stream, array)) = self.as_frame() {
-            // Lists would lose the names of its columns.
+            // A frame has no form with lists, since lists would lose the names of its columns.
             if form.has_lists() {
                 return None;
             }
@@ -229,7 +229,7 @@ impl Value {
         })
     }
 
-    /// Its kind in the words of Python, and what Rust needs for it.
+    /// Describes the kind of this value in Python's terms, and the type that Rust needs for it.
     fn describe(&self) -> String {
         const ELEMENTS: [&str; 12] =
             ["f32", "f64", "i8", "i16", "i32", "i64", "u8", "u16", "u32", "u64", "f16", "bf16"];
@@ -297,7 +297,7 @@ fn lists(code: usize, shape: &[usize], bytes: &[u8]) -> Option<Value> {
     number.map(Value)
 }
 
-/// Decodes another form of a value that has failed with `error`.
+/// Tries to decode the other forms of `value`, after its original form has failed to decode with `error`.
 pub(crate) fn convert<T: DeserializeOwned + 'static>(
     what: impl Fn() -> String,
     value: Value,

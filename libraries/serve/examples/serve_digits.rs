@@ -43,7 +43,7 @@ impl Recogniser {
     }
 }
 
-/// Sends each image of the dataset. Returns the part of right answers.
+/// Sends each image of the dataset. Returns the fraction of correct answers.
 fn accuracy(url: &str, test: &Dataset) -> Outcome<f64> {
     let client: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
     let mut right = 0;

@@ -15,7 +15,7 @@ use crate::deployment::wait_for;
 
 /// The place of one model.
 struct Slot<M> {
-    /// `None` while it is not loaded. It is locked during a synchronous load.
+    /// `None` while the model is not loaded. The lock is held during a synchronous load.
     model: Mutex<Option<Arc<M>>>,
     async_load: Arc<tokio::sync::Mutex<()>>,
 }
@@ -40,22 +40,22 @@ struct Slot<M> {
 /// ```
 pub struct ModelCache<M> {
     capacity: usize,
-    /// The latest first.
+    /// The most recently used model first.
     slots: Mutex<VecDeque<(String, Arc<Slot<M>>)>>,
 }
 
 impl<M> ModelCache<M> {
-    /// A cache for so many models, one at least.
+    /// Creates a cache for `capacity` models, and for one at least.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
         Self { capacity: capacity.max(1), slots: Mutex::default() }
     }
 
-    /// The model with this name. If it is missing, the least recently used one is dropped before `load` runs. Concurrent calls for one model
-    /// load it once. If more models load at a time than the capacity, the next call drops the excess.
+    /// The model with this name. If it is missing, the least recently used model is dropped before `load` runs. Concurrent calls for one
+    /// model load it once. If the models that load at the same time exceed the capacity, the next call drops the excess.
     ///
-    /// It blocks its thread during the load. Calls for other models go on only in a class with `max_concurrency`. In an `async` method,
-    /// use [`ModelCache::get_or_spawn`].
+    /// This function blocks its thread during the load. Calls for other models go on only in a class with `max_concurrency`. In an `async`
+    /// method, use [`ModelCache::get_or_spawn`].
     ///
     /// # Errors
     /// Those of `load`. The next call tries again.
@@ -78,11 +78,11 @@ impl<M> ModelCache<M> {
         }
     }
 
-    /// As [`ModelCache::get_or_load`], for `async` methods. If the model is missing, `load` runs on a thread of its own. So it may block
-    /// without delaying calls for other models, and it goes on if its call is cancelled. Do not mix both functions for one model.
+    /// As [`ModelCache::get_or_load`], for `async` methods. If the model is missing, `load` runs on a thread of its own. So `load` may
+    /// block without delaying calls for other models, and goes on if its call is cancelled. Do not mix the two functions for one model.
     ///
     /// # Errors
-    /// Those of `load`, for the call that has started it. The next call tries again.
+    /// Those of `load`, for the call that has started the load. The next call tries again.
     ///
     /// # Panics
     /// If `load` panics, or the operating system refuses the thread.
@@ -127,8 +127,8 @@ impl<M> ModelCache<M> {
         result
     }
 
-    /// As [`ModelCache::get_or_spawn`], for a `load` that borrows. It is a part of its call: it must not block, and ends if that call is
-    /// cancelled. A [multiplexed](crate::DeploymentBuilder::multiplex) deployment does not cancel the first call for a model.
+    /// As [`ModelCache::get_or_spawn`], for a `load` that borrows. Here `load` runs within its call: it must not block, and ends if the
+    /// call is cancelled. A [multiplexed](crate::DeploymentBuilder::multiplex) deployment does not cancel the first call for a model.
     ///
     /// # Errors
     /// Those of `load`.
@@ -164,7 +164,7 @@ impl<M> ModelCache<M> {
         });
     }
 
-    /// Marks a model as the latest, and evicts others for it.
+    /// Marks a model as the most recently used, and evicts other models to make room for it.
     fn slot(&self, name: &str) -> Arc<Slot<M>> {
         let mut slots = self.slots.lock();
         let place = slots.iter().position(|(other, _)| other == name);

@@ -1,6 +1,6 @@
-//! The thread of a deployment that creates, watches and ends its replicas, and gives the ticks to its core.
+//! The controller: the thread that creates, watches and ends the replicas of a deployment, and sends ticks to the deployment's core.
 //!
-//! User code runs on further threads, so it cannot delay the timers of requests.
+//! User code runs on other threads, so it cannot delay the timers of requests.
 
 use std::{
     collections::BTreeMap,
@@ -25,9 +25,9 @@ use crate::{
 };
 
 const TICK: Duration = Duration::from_millis(50);
-/// The interval at which calls are polled for callers that do not.
+/// The interval at which the controller polls calls, in case their callers do not poll them.
 const POLL_TICK: Duration = Duration::from_millis(10);
-/// The first interval of the checks whether a replica has started. It doubles up to [`TICK`].
+/// The first interval between the checks for whether a replica has started. It doubles up to [`TICK`].
 const START_CHECK: Duration = Duration::from_millis(1);
 /// The time that a replica has for cancelled calls and for its hook `stopping`.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,7 +35,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest interval at which the streams of a replica are examined while its health check waits.
 const PULSE_TICK: Duration = Duration::from_secs(1);
 
-/// The ticks for which a call waits for the move of its replica.
+/// The most ticks that a call waits for the move of its replica.
 const MOVE_TICKS_MAX: u32 = 20;
 
 const RUNTIME_ENDS: &str = "the runtime is ending";
@@ -178,7 +178,7 @@ async fn attend<Q: Data, R: Data>(
         reason = serve(&router, id, &replica) => Some(reason),
     };
     if let Some(reason) = &failure {
-        // A runtime that has drained, or that ends, ends its replicas in order.
+        // No warning is needed if the runtime has drained or is ending, since it then ends its replicas in an orderly way.
         let is_orderly = is_left_to_runtime || router.is_drained() || router.rt.has_ended();
         if has_failed_itself || !is_orderly {
             let name = &router.settings.name;
@@ -186,7 +186,7 @@ async fn attend<Q: Data, R: Data>(
         }
         router.decide(|state, now, effects| state.core.on_broken(now, id, reason, effects));
     }
-    // A runtime that ends waits for the drops of its actors, but not of killed ones.
+    // An ending runtime waits for the drops of its actors, but not of killed actors. So a replica that is left to it is not ended here.
     if !is_left_to_runtime {
         let has_failed = failure.is_some() || replica.is_dead();
         end(&replica, has_failed).await;
@@ -198,7 +198,7 @@ async fn attend<Q: Data, R: Data>(
     spawn_blocking(move || drop(replica));
 }
 
-/// Ends a replica. Unless it has failed, this waits for the drop of its state, which may follow a running constructor.
+/// Ends a replica. Unless the replica has failed, this waits for the drop of its state, which may have to wait for a running constructor.
 async fn end<Q: Data, R: Data>(replica: &Arc<dyn Replica<Q, R>>, has_failed: bool) {
     if has_failed {
         kill(replica).await;
@@ -219,7 +219,7 @@ async fn kill<Q: Data, R: Data>(replica: &Arc<dyn Replica<Q, R>>) {
     let _ = spawn_blocking(move || replica.kill()).await;
 }
 
-/// Checks the health of a replica, and reports its start after the first check. Returns why it must be replaced.
+/// Checks the health of a replica, and reports its start after the first check. Returns why the replica must be replaced.
 async fn serve<Q: Data, R: Data>(
     router: &Arc<Router<Q, R>>,
     id: ReplicaId,
@@ -273,7 +273,7 @@ async fn check<Q: Data, R: Data>(
     };
     let check = check?;
     let answer = check.cancel_on_drop();
-    // A full mailbox and a move are no faults. The watch reports a death.
+    // A full mailbox and a move are not faults. A death is reported by the watch in `attend`.
     tokio::select! {
         biased;
         answer = answer => match answer {
@@ -286,7 +286,7 @@ async fn check<Q: Data, R: Data>(
     }
 }
 
-/// Returns once a replica has shown no sign of life for too long. A check can wait behind a stream, so items count.
+/// Returns once a replica has shown no sign of life for too long. A check can wait behind a stream, so each item counts as a sign of life.
 async fn silence<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, id: ReplicaId, replica: &dyn Replica<Q, R>) -> String {
     let limit = router.settings.check_timeout;
     let vigil = router.decide(|state, now, _| state.core.vigil(now, id, limit));
@@ -302,7 +302,8 @@ async fn silence<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, id: ReplicaId, re
     }
 }
 
-/// Tells the core whether a replica runs or moves. Returns if a call waits too long for a move, since the next host can be slow to start.
+/// Tells the core whether a replica runs or moves. Returns once a call has waited too long for a move, since the next host can be slow
+/// to start.
 async fn follow_moves<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, id: ReplicaId, replica: &dyn Replica<Q, R>) {
     let mut waited_ticks = 0;
     while waited_ticks < MOVE_TICKS_MAX {

@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! - A request is either in the queue or in one call.
-//! - Only a running replica gets a call, and it has at most `ongoing_max` of them.
+//! - Only a running replica gets a call, and a replica has at most `ongoing_max` calls.
 //! - A request waits in the queue, and not behind a slow call at a replica; see [`pace`]. So it can go to any replica that becomes idle.
 //! - A replica that has not failed is stopped only when it has no call.
 
@@ -40,11 +40,11 @@ pub(crate) use self::{
 };
 use crate::{Autoscaling, Status};
 
-/// The pool of all replicas but those of the canary. A pool is an index, as into [`RouterCore::open`].
+/// The pool of all replicas except the canary's. A pool is an index, for example into [`RouterCore::open`].
 const MAIN_POOL: usize = 0;
 const CANARY_POOL: usize = 1;
 
-/// The number of lanes that one dispatch skips because their requests must wait.
+/// The most lanes that one dispatch skips because their requests must wait.
 const SKIPPED_MAX: usize = 64;
 /// How long a request waits for a busy replica that has its model, before another replica loads the model.
 const MODEL_PATIENCE: Duration = Duration::from_millis(20);
@@ -56,7 +56,7 @@ const EVICTION_PATIENCE: Duration = Duration::from_secs(5);
 const CANARY_PATIENCE: Duration = Duration::from_secs(1);
 /// A model is in use for this time after a call.
 const MODEL_IN_USE: Duration = Duration::from_secs(1);
-/// A replica prefers a request for one of its models to another one that is up to this much older.
+/// A replica prefers a request for one of its loaded models to a request for another model that is up to this much older.
 const MODEL_LEAD_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,9 +73,9 @@ pub(crate) struct Load(u64);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Intake {
     pub(crate) ongoing_max: usize,
-    /// Whether the program has chosen `ongoing_max`. A replica then gets so many calls, however slow they are.
+    /// Whether the program has chosen `ongoing_max`. A replica then gets `ongoing_max` calls, however slow they are.
     pub(crate) is_fixed: bool,
-    /// The calls that a replica is known to run at a time.
+    /// The number of calls that a replica is known to run at a time.
     pub(crate) concurrency: usize,
     pub(crate) batch_max: usize,
     pub(crate) batch_wait: Duration,
@@ -106,7 +106,7 @@ pub(crate) enum Effect<T> {
     Start(ReplicaId, VersionId),
     /// End a replica. [`RouterCore::on_ended`] must follow.
     Stop(ReplicaId),
-    /// The start, update or canary has ended, with the last failure of a replica if it has failed.
+    /// The start, update or canary has ended. If it has failed, the error is the last failure of a replica.
     Settled(Result<(), String>),
     /// Fail these requests, since the deployment has ended.
     Refuse(Vec<T>),
@@ -118,7 +118,7 @@ enum Phase {
         since: Duration,
     },
     Running,
-    /// It completes its calls, and gets no new ones.
+    /// The replica completes its calls, and gets no new ones.
     Draining,
     Stopping,
 }
@@ -136,19 +136,20 @@ struct Replica {
     intake: Intake,
     phase: Phase,
     demand: ResourceSet,
-    /// `None` once it has its resources.
+    /// Since when the replica has waited for resources. `None` once it has them.
     waits_since: Option<Duration>,
     node: Option<NodeId>,
     gpus: Vec<u32>,
     delays_drain_since: Option<Duration>,
-    /// Whether it serves only until a replacement runs, since its node is drained.
+    /// Whether the replica serves only until a replacement runs, since its node is being drained.
     is_leaving: bool,
     calls: usize,
     pace: Pace,
     health: Health,
     /// The models of its latest calls, the latest first.
     models: VecDeque<LoadedModel>,
-    /// The value of [`RouterCore::loads`] at its last new model. So new models go to full replicas in turn.
+    /// The value of [`RouterCore::loads`] when this replica last got a new model. It lets replicas that are full of models take new models
+    /// in turn.
     last_load: u64,
     /// Its place in [`RouterCore::open`].
     open_at: Option<(usize, Rank)>,
@@ -167,7 +168,7 @@ impl Replica {
         matches!(self.phase, Phase::Starting { .. })
     }
 
-    /// For how long it has been starting. `None` in all other phases.
+    /// How long the replica has been starting. `None` in all other phases.
     fn start_duration(&self, now: Duration) -> Option<Duration> {
         let Phase::Starting { since } = self.phase else { return None };
         Some(now.saturating_sub(since))
@@ -197,7 +198,7 @@ impl Replica {
         self.is_running() && self.calls < self.calls_max(overload) && !self.is_blocked()
     }
 
-    /// Calls that wait for the load of a model leave half of the places to the other models.
+    /// Whether the replica has room for a call for `model`. While that model loads, half of the places are kept for the other models.
     fn has_room_for(&self, model: &Arc<str>, overload: &overload::Overload) -> bool {
         let is_loading = self.models.iter().any(|other| other.name == *model && other.load.is_some());
         let is_crowding = is_loading && self.models.len() > 1 && self.calls >= self.calls_max(overload) / 2;
@@ -208,7 +209,7 @@ impl Replica {
 pub(crate) struct RouterCore<T> {
     limits: Limits,
     replicas: BTreeMap<ReplicaId, Replica>,
-    /// The replicas with room for a call: the main ones, and those of the canary.
+    /// The replicas with room for a call: one set for the main pool, and one for the canary.
     open: [BTreeSet<Rank>; 2],
     queue: Queue<T>,
     rollout: rollout::Rollout,
@@ -251,7 +252,7 @@ impl<T> RouterCore<T> {
         }
     }
 
-    /// Whether a new request is accepted. It is not if the queue is full, or the deployment has ended.
+    /// Whether a new request is accepted. A request is refused if the queue is full, or the deployment has ended.
     pub(crate) fn admits(&mut self, now: Duration) -> bool {
         if self.is_refusing() {
             self.overload.on_unanswered(now);
@@ -287,7 +288,8 @@ impl<T> RouterCore<T> {
         !self.open[pool].is_empty()
     }
 
-    /// How much longer a request may wait for its batch or its model. [`RouterCore::dispatch`] is due then, since the ticks are too rare.
+    /// How much longer a request may wait for its batch or its model. The shell must call [`RouterCore::dispatch`] after that time, since
+    /// the ticks are too rare.
     pub(crate) fn patience(&self, ticket: &Ticket, waited: Duration) -> Option<Duration> {
         let model_wait = if ticket.lane.model.is_some() { MODEL_PATIENCE } else { Duration::ZERO };
         let waits = self.rollout.batch_waits().chain([model_wait]);
@@ -299,7 +301,7 @@ impl<T> RouterCore<T> {
         self.queue.len() >= self.limits.queued_max.div_ceil(2)
     }
 
-    /// A request arrives, or is repeated with its former ticket, which keeps its place.
+    /// A new request arrives, or a request is sent again. A repeated request has its former ticket, and so keeps its place.
     pub(crate) fn on_request(
         &mut self,
         now: Duration,
@@ -362,7 +364,7 @@ impl<T> RouterCore<T> {
         Some(request)
     }
 
-    /// A call with so many requests has ended. `has_answer`: its method has returned.
+    /// A call with `requests` requests has ended. `has_answer` tells whether its method has returned.
     pub(crate) fn on_call_ended(
         &mut self,
         now: Duration,
@@ -388,8 +390,8 @@ impl<T> RouterCore<T> {
         }
     }
 
-    /// The first call for a model at a replica is about to end. Returns whether a request for another model of that replica has waited
-    /// long for it, since the replica runs one call at a time.
+    /// The first call for a model at a replica is about to end. Returns whether this load has long delayed a request for another of the
+    /// replica's models, because the replica runs one call at a time.
     pub(crate) fn on_load_ended(&mut self, now: Duration, id: ReplicaId, load: Load) -> bool {
         let Some(replica) = self.replicas.get_mut(&id) else { return false };
         let Some(loaded) = replica.models.iter_mut().find(|model| model.load == Some(load)) else { return false };
@@ -413,7 +415,7 @@ impl<T> RouterCore<T> {
         false
     }
 
-    /// A running call shows that the replicas of its version run so many at a time.
+    /// A running call shows that the replicas of its version run `calls` calls at a time.
     pub(crate) fn on_concurrency(&mut self, now: Duration, id: ReplicaId, calls: usize, effects: &mut Vec<Effect<T>>) {
         let Some(replica) = self.replicas.get(&id) else { return };
         if calls <= replica.intake.concurrency {
@@ -430,7 +432,7 @@ impl<T> RouterCore<T> {
         self.dispatch(now, effects);
     }
 
-    /// A stream has got its first item. If its reader leaves later, that shows no overload.
+    /// A stream has got its first item. That counts as an answer, so a reader that leaves later is no sign of an overload.
     pub(crate) fn on_first_item(&mut self) {
         self.overload.on_ended(1);
     }
@@ -483,7 +485,7 @@ impl<T> RouterCore<T> {
         self.dispatch(now, effects);
     }
 
-    /// No further request is accepted. The replicas end after the accepted ones.
+    /// No further request is accepted. The replicas end after they have completed the accepted requests.
     pub(crate) fn on_close(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
         self.is_closed = true;
         self.reconcile(now, effects);
@@ -517,7 +519,7 @@ impl<T> RouterCore<T> {
         self.autoscaler.on_load(now, self.ongoing + self.queue.len());
     }
 
-    /// The oldest head with the number `from` or a greater one, among the lanes whose pool has room.
+    /// The oldest head with a number of at least `from`, among the lanes whose pool has room.
     fn oldest_head_with_room(&self, now: Duration, from: u64) -> Option<Head> {
         if !self.has_room_in(MAIN_POOL) && !self.has_room_in(CANARY_POOL) {
             return None;
@@ -531,7 +533,7 @@ impl<T> RouterCore<T> {
         self.queue.head_from(from, [main_has_room, canary_has_room])
     }
 
-    /// The replica for `oldest`, and the head that it serves next. `None` if that request must still wait.
+    /// The replica for `oldest`, and the head that this replica serves next. `None` if the request must still wait.
     fn due_call(&self, now: Duration, oldest: Head) -> Option<(ReplicaId, Intake, Head)> {
         let id = self.choose(now, &oldest.ticket.lane, oldest.since)?;
         let intake = self.replicas[&id].intake;
@@ -542,15 +544,15 @@ impl<T> RouterCore<T> {
         Some((id, intake, head))
     }
 
-    /// Whether a lane waits no longer for further requests.
+    /// Whether the lane of `head` is ready for a call, and need not wait for further requests to fill its batch.
     fn is_due(&self, now: Duration, intake: &Intake, head: &Head) -> bool {
         let can_grow = head.len < intake.batch_max && head.part.is_none() && !self.is_refusing();
         !can_grow || now.saturating_sub(head.since) >= intake.batch_wait
     }
 
-    /// A request for a model that this replica has loaded, to serve before `head`, for which the replica would have to load a model.
-    /// If no replica has the model of `head`, a request goes first only if it was queued when its own model began to load. So one load
-    /// serves all requests that waited for it.
+    /// A request to serve before `head`, if this replica has loaded that request's model but would have to load the model of `head`.
+    /// If no replica has the model of `head`, a request goes first only if it was already queued when its own model began to load. So one
+    /// load serves all requests that waited for it.
     fn own_head(&self, id: ReplicaId, head: &Head) -> Option<Head> {
         let Lane { is_canary, model } = &head.ticket.lane;
         let replica = &self.replicas[&id];
@@ -578,7 +580,7 @@ impl<T> RouterCore<T> {
         Some(own)
     }
 
-    /// The running replicas of a pool that have a model.
+    /// The running replicas of a pool that have `model`.
     fn holders<'a>(&'a self, pool: usize, model: &'a Arc<str>) -> impl Iterator<Item = (&'a ReplicaId, &'a Replica)> {
         self.replicas.iter().filter(move |(_, replica)| self.runs_in(replica, pool) && replica.has_model(model))
     }
@@ -609,7 +611,7 @@ impl<T> RouterCore<T> {
         effects.push(Effect::Call(id, requests, load));
     }
 
-    /// Counts a new call with so many requests.
+    /// Counts a new call with `requests` requests.
     fn occupy(&mut self, now: Duration, id: ReplicaId, requests: usize, effects: &mut Vec<Effect<T>>) {
         let replica = self.replicas.get_mut(&id).expect("invariant: a chosen replica exists");
         if replica.calls == 0 {
@@ -620,7 +622,7 @@ impl<T> RouterCore<T> {
         self.update(id, effects);
     }
 
-    /// The replica for the next call of a lane: the least busy one, if possible among those that have its model.
+    /// The replica for the next call of a lane: the least busy one, if possible among the replicas that have the lane's model.
     fn choose(&self, now: Duration, lane: &Lane, since: Duration) -> Option<ReplicaId> {
         let waited = now.saturating_sub(since);
         let pool = self.pool_for(lane.is_canary, waited);
@@ -653,7 +655,7 @@ impl<T> RouterCore<T> {
         }
     }
 
-    /// The pool for a request that has waited so long.
+    /// The pool for a request that has been waiting for the time `waited`.
     fn pool_for(&self, is_canary: bool, waited: Duration) -> usize {
         let is_canary_late =
             !self.has_room_in(CANARY_POOL) && waited >= CANARY_PATIENCE.min(self.limits.patience_max());
@@ -669,7 +671,7 @@ impl<T> RouterCore<T> {
         }
     }
 
-    /// Whether a main replica has room, and no request waits for one.
+    /// Whether a main replica has room, and no request waits for a main replica.
     fn is_main_idle(&self) -> bool {
         self.has_room_in(MAIN_POOL) && self.queue.head_from(0, MAIN_LANES).is_none()
     }

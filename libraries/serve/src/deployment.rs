@@ -68,7 +68,7 @@ pub struct DeploymentBuilder<Q, R> {
     pub(crate) streaming: Option<Streaming<Q>>,
 }
 
-/// The end of a start or a change, with the last failure of a replica if it has failed.
+/// Receives the outcome of a start or a change. The error is the last failure of a replica.
 pub(crate) type Settled = oneshot::Receiver<Result<(), String>>;
 
 pub(crate) async fn outcome(settled: Settled) -> Result<(), String> {
@@ -130,7 +130,8 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
         self
     }
 
-    /// The requests that can wait for a replica or for their batch; further ones fail at once. It is 1 at least, and 10,000 by default.
+    /// The most requests that can wait for a replica or for their batch; further requests fail at once. The limit is at least 1, and
+    /// 10,000 by default.
     ///
     /// If most calls time out for some rounds, the youngest requests go first, and synchronous replicas get fewer calls at a time. The
     /// usual order is tried again after 30 s or more. Many clients with too short a deadline have the same effect. A reader that leaves
@@ -145,23 +146,23 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     /// The longest time for a request, or for each item of a stream, with its wait in the queue. The default is a minute.
     /// A stream also fails if its method waits this long for the reader.
     ///
-    /// A call that runs on for this time after its caller has left counts as hung, and its replica is replaced. That time is a second at least.
-    /// After each such replacement it doubles for an hour, up to the `start_timeout`.
+    /// A call that runs on for this time after its caller has left counts as hung, and its replica is replaced. The limit for a hung call
+    /// is at least a second. After each such replacement, that limit doubles for an hour, up to the `start_timeout`.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeout = timeout;
         self.limits.timeout = timeout;
         self
     }
 
-    /// How often a request is sent again that may have run at a lost replica. The default is 3. Set 0 if a request must not run twice, and
-    /// use no batches then. A request that has certainly not run is always sent again.
+    /// How many times a request that may have run at a lost replica is sent again. The default is 3. If a request must not run twice, set 0
+    /// and use no batches. A request that has certainly not run is always sent again.
     pub fn max_retries(mut self, times: u32) -> Self {
         self.settings.retries_max = times;
         self
     }
 
     /// The additional replicas during an update. The default is 1. With 0, an old replica ends before each new one starts; this suits
-    /// replicas that take all GPUs. Otherwise, old replicas that only complete their requests do not count.
+    /// replicas that take all GPUs. With 1 or more, old replicas that only complete their requests do not count towards the limit.
     ///
     /// With 0 and one replica, requests wait during an update. With `min_replicas` of two or more, one replica always stays.
     pub fn max_surge(mut self, replicas: usize) -> Self {
@@ -176,11 +177,11 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
         self
     }
 
-    /// The time between two [health checks](Version::health_check), and the longest silence while one waits. A check can wait behind a call, so
-    /// each answer and each item of a stream ends a silence. A new replica gets requests after its first check.
+    /// The time between two [health checks](Version::health_check), and how long a replica may stay silent while a check waits. A check can
+    /// wait behind a call, so each answer and each item of a stream ends a silence. A new replica gets requests after its first check.
     ///
-    /// The defaults are 10 s, and the `timeout` of the deployment, within 30 s and the `start_timeout`. The silence doubles as the time
-    /// for a [hung call](DeploymentBuilder::timeout) does.
+    /// The default `period` is 10 s. The default `timeout` is the deployment's `timeout`, but at most the `start_timeout` and at least
+    /// 30 s. The allowed silence doubles in the same way as the time for a [hung call](DeploymentBuilder::timeout).
     pub fn health_check_times(mut self, period: Duration, timeout: Duration) -> Self {
         self.settings.check_period = period;
         self.check_timeout = Some(timeout);
@@ -234,15 +235,15 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
-    /// A request goes to a replica that has its model. If those have no room for 20 ms, it goes to the one with the fewest
-    /// models. While that would evict a model that was used in the last second, it waits up to 5 s, or a quarter of the `timeout`.
-    /// It does not wait if the queue is half full, or no replica has the model.
+    /// A request goes to a replica that has its model. If those replicas have no room for 20 ms, the request goes to the replica with the
+    /// fewest models. If that would evict a model that was used in the last second, the request waits up to 5 s, or a quarter of the
+    /// `timeout`. It does not wait if the queue is half full, or no replica has the model.
     ///
-    /// One load serves the requests that wait for its model, ahead of others that are up to a second older.
+    /// One load serves the requests that wait for its model, ahead of other requests that are up to a second older.
     /// A batch has requests for one model only. The call that brings a model to a replica is not cancelled when its caller leaves.
     ///
-    /// So only a health check finds a hang of that call before the `start_timeout`. A model is evicted before the next one loads, also
-    /// if that load fails. So check the names that clients send.
+    /// So if the call that loads a model hangs, only a health check finds the hang before the `start_timeout`. A model is evicted before
+    /// the next model loads, even if that load fails. So validate the model names that clients send.
     pub fn multiplex(
         mut self,
         models_per_replica: usize,
@@ -378,32 +379,33 @@ impl<Q: Data, R: Data> Drop for Owner<Q, R> {
 /// canary. Its other replicas are *spare*. If a deployment has waited a second for its minimum, an update or a canary, spare replicas
 /// complete their requests and end.
 ///
-/// - They are chosen on one node and on the same GPUs. Labels, placement groups and the GPU fractions of other actors are not
-///   considered.
-/// - Room is made for one replica every two seconds. If a long request keeps a replica for three seconds, another one gives way, up to
-///   two in each deployment.
-/// - The spare replicas of an update give way to a minimum. They give way to another update after their own has lacked resources for
-///   five seconds.
-/// - Resources beyond the minimums go to the deployment that asks first. Replicas within a minimum do not move to join free fractions.
+/// - The replicas that end are chosen on one node and on the same GPUs. Labels, placement groups and the GPU fractions of other actors
+///   are not considered.
+/// - Room is made for one replica every two seconds. If a long request delays the end of a replica for three seconds, another replica
+///   gives way. This happens for up to two replicas in each deployment.
+/// - During an update, a deployment's spare replicas give way to the minimum of any deployment. They give way to another update only
+///   after their own update has lacked resources for five seconds.
+/// - Resources beyond the minimums go to the deployment that asks first. Replicas within a minimum are not moved to combine free GPU
+///   fractions.
 ///
 /// # Drains
 ///
-/// The drain of a node moves a replica if its state has serde. Meanwhile the replica counts as starting, so without another one, new
-/// requests wait. A replica that cannot move within a second is replaced, and serves until its successor runs. If the successor lacks
+/// The drain of a node moves a replica if its state has serde. A moving replica counts as starting, so new requests wait unless another
+/// replica runs. A replica that cannot move within a second is replaced, and serves until its successor runs. If the successor lacks
 /// resources, the drain waits. Only a spare replica then ends without a successor, after five seconds.
 ///
-/// The drain of the runtime accepts the calls and streams that an accepted handler creates. It refuses those from `web::block` or from
-/// the body of a response.
+/// The drain of the runtime accepts the calls and streams that an accepted handler creates. It refuses calls and streams from
+/// `web::block` or from the body of a response.
 ///
 /// # Limits
 ///
 /// - On a cluster, requests and answers travel through serde. So a field that is skipped, or renamed in one direction, arrives only
-///   embedded.
-/// - An update succeeds once its replicas run, whatever they answer. Use a health check or a canary for that.
+///   in an embedded runtime.
+/// - An update succeeds once its replicas run, whatever they answer. To test their answers, use a health check or a canary.
 /// - A full batch must take less than the `timeout`. Otherwise an overload leaves no answers.
-/// - Embedded, a request that hangs is sent again after a health check, and can hang all replicas in turn. Use `max_retries(0)` or a
-///   cluster.
-/// - Replicas without resources can share a process. Give `num_cpus` or `num_gpus` to one that can abort.
+/// - In an embedded runtime, a request that hangs is sent again after a health check, and can hang all replicas in turn. Use
+///   `max_retries(0)` or a cluster.
+/// - Replicas without resources can share a process. Give `num_cpus` or `num_gpus` to a replica that can abort its process.
 pub struct Deployment<Q: Data, R: Data> {
     owner: Arc<Owner<Q, R>>,
 }
@@ -551,11 +553,11 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     /// other work took their resources. The deployment does not grow meanwhile.
     ///
     /// If the new replica lacks resources, a spare replica makes room after five seconds. A rollback does not end the last running
-    /// replica: if the former version cannot start beside it, the new one serves until it can.
+    /// replica: if the former version cannot start beside that replica, the new version serves until the former one can start.
     ///
     /// # Errors
-    /// If the version fails to start three times in a row, or once by `start_timeout`, or keeps losing replicas before all run. The
-    /// deployment then returns to the former version. If there is a canary or another change.
+    /// If the version fails to start three times in a row, or exceeds `start_timeout` once, or keeps losing replicas before all of them
+    /// run. The deployment then returns to the former version. It is also an error if there is a canary, or another change runs.
     pub fn update<H: Handle>(&self, version: Version<H, Q, R>) -> Result<()> {
         let new = check_intake(version.intake)?;
         let factory = version.into_factory();
@@ -593,13 +595,15 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
-    /// The canary gets the same share of replicas in addition, one at least. This method blocks until they run. The deployment does not
-    /// grow meanwhile.
+    /// The canary gets additional replicas: that share of the main replicas, and one at least. This method blocks until they run. The
+    /// deployment does not grow meanwhile.
     ///
-    /// A canary needs resources beside `min_replicas` main replicas. It keeps one replica while the deployment is scaled to zero. It
-    /// gets less than its share if it is slow or lacks resources: an idle main replica takes a request that has waited for a second or
-    /// a quarter of the `timeout`, or at once if the queue is half full. While all other replicas are lost, the canary gets all
-    /// requests, unless its share is 0. In a multiplexed deployment it loads all models.
+    /// A canary needs resources beside `min_replicas` main replicas. It keeps one replica while the deployment is scaled to zero. In a
+    /// multiplexed deployment, it loads all models.
+    ///
+    /// A canary that is slow or lacks resources gets less than its share. An idle main replica takes a canary's request that has waited for
+    /// a second or a quarter of the `timeout`, and takes it at once if the queue is half full. While all other replicas are lost, the
+    /// canary gets all requests, unless its share is 0.
     ///
     /// # Errors
     /// As [`Deployment::update`].
@@ -610,10 +614,10 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         self.change(Some((new, factory)), |core, now, effects| core.on_canary(now, Some(new), share, effects))
     }
 
-    /// Changes the share of the canary, and blocks until it has its replicas, or those for which there are resources.
+    /// Changes the share of the canary, and blocks until the canary has its replicas, or as many as there are resources for.
     ///
     /// # Errors
-    /// If there is no canary, another change runs, or its replicas fail to start. A failed start removes the canary.
+    /// If there is no canary, another change runs, or the canary's replicas fail to start. A failed start removes the canary.
     pub fn set_canary_share(&self, share: f64) -> Result<()> {
         require((0.0..=1.0).contains(&share), "the share of a canary must be from 0 to 1")?;
         self.change(None, |core, now, effects| core.on_canary(now, None, share, effects))
@@ -627,7 +631,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         self.change(None, |core, now, effects| core.on_update(now, None, effects))
     }
 
-    /// Sends no further request to the canary. Its replicas complete those that they have.
+    /// Sends no further request to the canary. Its replicas complete the requests that they have.
     ///
     /// # Errors
     /// If there is no canary, or another change runs.
@@ -638,7 +642,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         })
     }
 
-    /// A change with a new version needs a deployment without a canary. All others need the canary.
+    /// A change with a new version needs a deployment without a canary. All other changes need a canary.
     fn change(
         &self,
         mut new: Option<((VersionId, Intake), Factory<Q, R>)>,

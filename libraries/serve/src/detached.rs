@@ -19,20 +19,20 @@ use crate::{
     DeploymentBuilder, Error, Result, Status, Streamed,
 };
 
-/// The longest wait for the role or the status of a host. It covers a restart.
+/// The longest wait for the role or the status of a host. It is long enough for a restart of the host.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A host, as it was when it was found.
 #[derive(Clone)]
 struct Found {
     host: HostHandle,
-    /// Which of the two names it has.
+    /// Which of the deployment's two host names this host has.
     slot: usize,
     role: Role,
     timeout: Duration,
 }
 
-/// The way to the hosts of one deployment.
+/// Finds and calls the hosts of one deployment.
 struct Link {
     name: String,
     rt: Runtime,
@@ -75,7 +75,7 @@ impl Link {
     /// The living hosts. The last one gets the requests.
     fn hosts(&self) -> Result<Vec<Found>> {
         let mut hosts = Vec::new();
-        // An update can pass the deployment from the second name to the first between two lookups.
+        // The first name is looked up twice, since an update can move the deployment from the second name to the first between two lookups.
         for slot in [0, 1, 0] {
             if hosts.iter().any(|found: &Found| found.slot == slot) {
                 continue;
@@ -101,7 +101,7 @@ impl Link {
         hosts.pop().ok_or_else(|| Error::NotFound(self.name.clone()))
     }
 
-    /// The host for a request, other than `refuser`, which has refused it. Concurrent requests share one lookup.
+    /// The host for a request. It is never `refuser`, the host that has refused the request. Concurrent requests share one lookup.
     async fn host(self: &Arc<Self>, refuser: Option<&HostHandle>) -> Result<Found, TaskError> {
         let has_refused = |found: &Found| match refuser {
             Some(refuser) => refuser.raw() == found.host.raw(),
@@ -115,7 +115,7 @@ impl Link {
         }
         let link = self.clone();
         let (sender, lookup) = oneshot::channel();
-        // The lookup blocks.
+        // The lookup blocks, so it runs on a thread of its own.
         let spawned = std::thread::Builder::new().spawn(move || {
             let _ = sender.send(link.hosts());
         });
@@ -190,11 +190,12 @@ where
 
 /// The handle to a deployment that outlives its program. Any program on the cluster finds it by its name, in any namespace.
 ///
-/// A [*recipe*](crate::recipe!) describes it: a function from settings to a [`DeploymentBuilder`]. A detached actor, the *host*, calls the
-/// recipe and keeps the deployment. So the requests of all programs share one queue, and each takes one more hop. Settings, requests and
-/// answers travel through serde, and cannot contain references or handles. Embedded, the deployment ends with the runtime.
+/// A [*recipe*](crate::recipe!), a function from settings to a [`DeploymentBuilder`], describes the deployment. A detached actor, the
+/// *host*, calls the recipe and keeps the deployment. So the requests of all programs share one queue, and each request takes one more hop.
+/// Settings, requests and answers travel through serde, and cannot contain references or handles. In an embedded runtime, the deployment
+/// ends with the runtime.
 ///
-/// If the host is lost, its open requests fail with `ActorUnavailable`. It then restarts with new replicas.
+/// If the host is lost, its open requests fail with `ActorUnavailable`. The host then restarts with new replicas.
 ///
 /// The host cannot move, so it delays the drain of its node. There is no canary and no `scale`: update the deployment with other
 /// settings. An update goes on if its program is lost.
@@ -248,7 +249,7 @@ impl<Q: Data, R: Data> Detached<Q, R> {
     /// Starts the deployment of `recipe(settings)`, and blocks until its first replicas run. The recipe is also called in this process.
     ///
     /// # Errors
-    /// As [`DeploymentBuilder::start`]. If the function is no [recipe](crate::recipe!), or a deployment with its name exists.
+    /// As [`DeploymentBuilder::start`]. Also if the function is not a [recipe](crate::recipe!), or a deployment with the same name exists.
     pub fn start<S: Data>(recipe: impl Fn(S) -> DeploymentBuilder<Q, R>, settings: S) -> Result<Self> {
         let (name, order) = order(recipe, settings)?;
         let link = Link::new(&name)?;
@@ -260,7 +261,8 @@ impl<Q: Data, R: Data> Detached<Q, R> {
         Ok(Self { link, types: PhantomData })
     }
 
-    /// Finds a deployment. This program needs neither its recipe nor its class. If `Q` or `R` does not fit, requests fail with `Codec`.
+    /// Finds a deployment. This program needs neither the deployment's recipe nor its actor class. If `Q` or `R` does not fit, requests
+    /// fail with `Codec`.
     ///
     /// # Errors
     /// [`Error::NotFound`], or if the cluster does not answer.
@@ -279,7 +281,7 @@ impl<Q: Data, R: Data> Detached<Q, R> {
     /// As [`Deployment::call`](crate::Deployment::call).
     ///
     /// # Errors
-    /// The same, and `ActorUnavailable` if the host was lost.
+    /// The errors of that method, and `ActorUnavailable` if the host was lost.
     pub fn call(&self, request: Q) -> impl Future<Output = Result<R, TaskError>> + Send + 'static + use<Q, R> {
         Self::answer(self.link.clone(), request, None)
     }
@@ -315,7 +317,8 @@ impl<Q: Data, R: Data> Detached<Q, R> {
         decode(&answer)
     }
 
-    /// Replaces the deployment by that of `recipe(settings)`, with the code of this program. No request fails, and all handles follow.
+    /// Replaces the deployment by the one that `recipe(settings)` describes, with the code of this program. No request fails, and all
+    /// handles switch to the new deployment.
     ///
     /// ```
     /// # use actinic::prelude::*;
@@ -345,11 +348,12 @@ impl<Q: Data, R: Data> Detached<Q, R> {
     /// # }
     /// ```
     ///
-    /// The new replicas start beside the old ones, so both need resources. It blocks until the old ones have completed their requests.
+    /// The new replicas start beside the old ones, so both need resources. This method blocks until the old replicas have completed their
+    /// requests.
     ///
     /// # Errors
-    /// As [`Detached::start`]; the old replicas then stay. If the recipe gives another name, the deployment is deleted, or another
-    /// update runs.
+    /// As [`Detached::start`]; the old replicas then stay. It is also an error if the recipe gives another name, the deployment is deleted,
+    /// or another update runs.
     pub fn update<S: Data>(&self, recipe: impl Fn(S) -> DeploymentBuilder<Q, R>, settings: S) -> Result<()> {
         let (name, order) = order(recipe, settings)?;
         if name != self.name() {
@@ -407,7 +411,7 @@ async fn later_item(
 ) -> Result<Option<(Bytes, ObjectRefStream<Hosted>)>, TaskError> {
     let next = match next_item(&mut items, timeout).await {
         Ok(next) => next,
-        // The request has run, since it has an item already.
+        // The request has run, since it has an item already. So the caller must not get an error that is safe to retry.
         Err(error) if error.is_safe_to_retry() => return Err(host::interrupted("its stream was cut off")),
         Err(error) => return Err(error),
     };

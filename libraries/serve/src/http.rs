@@ -110,7 +110,7 @@ fn is_down_or_unreachable(status: Result<Status, TaskError>) -> bool {
 /// }
 /// ```
 ///
-/// `GET /openapi.json` describes the routes. A path has no parameters. Of two routes with one path, the first counts.
+/// `GET /openapi.json` describes the routes. A path has no parameters. If two routes have the same path, the first route is used.
 ///
 /// Errors of a route have the body `{"error": TEXT}` and the statuses of [`actinic::web::Error`]. The routes have no authentication: add a
 /// middleware to your own `App`, and use [`Api::configure`]. For a body that is not JSON, write a handler that awaits [`Deployment::call`].
@@ -122,7 +122,7 @@ fn is_down_or_unreachable(status: Result<Status, TaskError>) -> bool {
 /// | a replica is lost | the request goes to another one; after [`max_retries`](crate::DeploymentBuilder::max_retries), status 502 |
 /// | the [queue](crate::DeploymentBuilder::max_queued_requests) is full | status 503 with `Retry-After` |
 /// | the client leaves | the call is cancelled, once no other request of its batch waits |
-/// | the [`timeout`](crate::DeploymentBuilder::timeout) ends | the same, and status 504 |
+/// | the [`timeout`](crate::DeploymentBuilder::timeout) ends | the call is cancelled in the same way; status 504 |
 /// | the runtime is drained | accepted requests and open streams complete; new ones get status 503 |
 #[derive(Clone)]
 #[must_use]
@@ -277,7 +277,7 @@ impl Api {
     /// # }
     /// ```
     ///
-    /// The response begins with the first item, so an error before that has its status. A later one is an event of the type `failure`.
+    /// The response begins with the first item, so an earlier error sets the HTTP status. A later error is an event of the type `failure`.
     pub fn stream<Q: Data + JsonSchema, T: Data + JsonSchema>(
         self,
         path: &str,
@@ -326,7 +326,7 @@ impl Api {
         self
     }
 
-    /// The OpenAPI 3.1 description. The doc comments of the types are its texts.
+    /// The OpenAPI 3.1 description. Its texts come from the doc comments of the types.
     ///
     /// ```
     /// # use actinic::prelude::*;
@@ -371,7 +371,7 @@ impl Api {
             schemas.insert(format!("{prefix}{name}"), schema);
         }
         let mut paths = Map::new();
-        // In reverse, so that the first of two routes with one path counts.
+        // The loop runs in reverse, so that the first of two routes with the same path is the one that remains.
         for (endpoint, [request, answer]) in endpoints.into_iter().rev() {
             let Endpoint { path, deployment, is_stream, .. } = endpoint;
             let mut answer = answer.to_value();
@@ -391,8 +391,8 @@ impl Api {
         json!({ "openapi": "3.1.0", "info": self.info, "paths": paths, "components": { "schemas": schemas } })
     }
 
-    /// Adds the routes to an `App` or a scope. Wrap that in [`Requests`], and build the server with `h1_allow_half_closed(false)`, so that a
-    /// request is cancelled when its client leaves.
+    /// Adds the routes to an `App` or a scope. Wrap the `App` or scope in [`Requests`], and build the server with
+    /// `h1_allow_half_closed(false)`, so that a request is cancelled when its client leaves.
     pub fn configure(&self, config: &mut ServiceConfig) {
         let json = JsonConfig::default().limit(self.body_bytes_max).error_handler(refuse_body);
         for endpoint in &self.endpoints {
@@ -470,8 +470,8 @@ impl Api {
     /// }
     /// ```
     ///
-    /// Socket buffers hide the progress of a client. If they are full, it must read up to 2 MB within the `timeout`, or its stream
-    /// fails. This server limits its own buffer with `TCP_NOTSENT_LOWAT`. In a server of your own, set that option on the listener, and
+    /// Socket buffers hide the progress of a client. If they are full, the client must read up to 2 MB within the `timeout`, or its stream
+    /// fails. This server limits its own buffer with `TCP_NOTSENT_LOWAT`. In a server of your own, set that option on the listener, and use
     /// `h1_allow_half_closed(false)`.
     ///
     /// The header `Request-Timeout` shortens the `timeout` of a request, or of the first item of a stream. An invalid value is ignored.

@@ -44,12 +44,13 @@
 //!
 //! # Metrics
 //!
-//! These appear at `/metrics` of the dashboard. A gauge also has the label `worker`, and a counter or histogram `node`.
+//! These metrics appear at `/metrics` of the dashboard. A gauge also has the label `worker`, and a counter or histogram has the label
+//! `node`.
 //!
 //! | metric | labels | meaning |
 //! |---|---|---|
 //! | `serve_replicas`, `serve_target_replicas` | `deployment` | running and intended replicas |
-//! | `serve_queued_requests`, `serve_ongoing_requests` | `deployment` | requests that wait for a replica, and those at one |
+//! | `serve_queued_requests`, `serve_ongoing_requests` | `deployment` | requests that wait for a replica, and requests at a replica |
 //! | `serve_requests_total`, `serve_errors_total` | `deployment` | requests with an answer or an error; those that have failed or were refused |
 //! | `serve_latency_seconds` | `deployment` | a histogram of the time until an answer, or until the first item of a stream |
 #![deny(missing_docs)]
@@ -96,7 +97,7 @@ pub enum Error {
     /// The replicas of a version do not start.
     #[error("the replicas of deployment `{deployment}` have not started: {reason}")]
     Start {
-        /// Its name.
+        /// The name of the deployment.
         deployment: String,
         /// The last failure.
         reason: String,
@@ -104,7 +105,7 @@ pub enum Error {
     /// The change is not possible at present.
     #[error("cannot change deployment `{deployment}`: {reason}")]
     Conflict {
-        /// Its name.
+        /// The name of the deployment.
         deployment: String,
         /// What is in the way.
         reason: &'static str,
@@ -123,7 +124,7 @@ pub enum Error {
     Io(#[from] std::io::Error),
 }
 
-/// Prints the sentence, since `main` prints a returned error with `Debug`.
+/// Prints the same text as `Display`, since `main` prints a returned error with `Debug`.
 impl std::fmt::Debug for Error {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Display::fmt(self, f)
@@ -135,8 +136,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Lets the number of replicas follow the load.
 ///
-/// The intended number is that of the requests that wait or run, divided by `target_requests`, within the bounds. While a full queue
-/// refuses requests, one more replica is needed.
+/// The intended number of replicas is the number of requests that wait or run, divided by `target_requests`, within the bounds. While a
+/// full queue refuses requests, one more replica is needed.
 ///
 /// ```
 /// use std::time::Duration;
@@ -160,12 +161,12 @@ pub struct Autoscaling {
     pub min_replicas: usize,
     /// The most replicas. An update or a canary can add further ones.
     pub max_replicas: usize,
-    /// The intended mean number of requests for each replica. With batches, set it to their size or more. With long requests, keep it
+    /// The intended mean number of requests for each replica. With batches, set it to the batch size or more. With long requests, keep it
     /// within `max_ongoing_calls`.
     pub target_requests: f64,
     /// How long more replicas must be needed before they start.
     pub upscale_delay: Duration,
-    /// How long fewer replicas must suffice before the others end.
+    /// How long fewer replicas must suffice before the surplus replicas end.
     pub downscale_delay: Duration,
 }
 
@@ -205,7 +206,7 @@ pub struct Status {
     pub queued_requests: usize,
     /// The share of the requests for the canary, from 0 to 1. `None` without a canary.
     pub canary_share: Option<f64>,
-    /// Why a replica has failed last.
+    /// The reason for the latest failure of a replica.
     pub last_failure: Option<String>,
     /// Whether requests cannot expect an answer: no replica runs, and a start has failed or has taken longer than the `timeout` of a
     /// request. It is `false` for a deployment that is scaled to zero.

@@ -1,6 +1,6 @@
 //! The metrics of a deployment.
 //!
-//! A request only notes its end, under the router's lock. The controller passes these notes on at each tick.
+//! A request only records its end, under the router's lock. The controller passes these records to the metrics at each tick.
 
 use std::time::Duration;
 

@@ -55,7 +55,7 @@ pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>) {
             Default::default()
         };
         router.decide(|state, now, effects| {
-            // One lock for decision and report, so that only one deployment gives way.
+            // The decision and the report happen under one lock, so that only one deployment gives way.
             let mut all = USAGES.lock();
             state.core.on_neighbours(now, &listing.others(&all), &room, effects);
             state.core.on_shortage(now, total, &room, effects);

@@ -1,8 +1,8 @@
 //! `Router`: the shell of the [core](crate::core) on the path of a request.
 //!
 //! Usually no other thread takes part in a request. The requests of a call share one future, which makes the call when one of them polls it.
-//! When the last of them is dropped, so is that future, which cancels the call. The controller also polls each call that takes long, so a caller
-//! that stops polling keeps no place at a replica.
+//! When the last request is dropped, the future is dropped too, and that cancels the call. The controller also polls each call that takes
+//! long, so a caller that stops polling does not keep its place at a replica.
 //!
 //! A request that need not wait for a replica usually begins as a cheaper [lone call](request).
 
@@ -39,13 +39,13 @@ use crate::{
     version::{Answer, Factory, Replica},
 };
 
-/// The longest wait for the report of a death, after a call has failed with it.
+/// The longest wait for the report of a replica's death, after a call has failed with `ActorDied`.
 const DEATH_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The longest wait for the answer of a killed replica, which tells whether the call has run.
 const KILLED_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// A call of this age is examined for the concurrency of its replica.
+/// From this age on, a call is examined to learn the concurrency of its replica.
 const EXAMINED_AGE: Duration = Duration::from_millis(5);
 
 /// The longest wait for [`Router::suspects`].
@@ -84,7 +84,7 @@ pub(crate) struct State<Q, R> {
     pub(crate) core: RouterCore<Waiter<Q, R>>,
     pub(crate) replicas: BTreeMap<ReplicaId, Arc<dyn Replica<Q, R>>>,
     pub(crate) factories: BTreeMap<VersionId, Factory<Q, R>>,
-    /// Gets the end of the current start, update or canary.
+    /// Receives the outcome of the current start, update or canary.
     pub(crate) on_settled: Option<oneshot::Sender<Result<(), String>>>,
     pub(crate) ended: EndedRequests,
 }
@@ -108,9 +108,9 @@ pub(crate) struct Router<Q, R> {
     pub(crate) timers: tokio::runtime::Handle,
     pub(crate) rt: Runtime,
     pub(crate) began: Instant,
-    /// Each open request and stream has a clone, since it needs the controller.
+    /// Each open request and stream holds a clone, which keeps the controller running.
     pub(crate) open: Arc<()>,
-    /// An entry for each shared call. It is empty once the controller has taken the call.
+    /// An entry for each shared call. The entry is empty once the controller has taken the call.
     pub(crate) calls: Mutex<Slab<Option<WeakCall<R>>>>,
     pub(crate) requests: request::Entries<Q, R>,
     /// Requests that have lost their replica twice take turns under this lock. So a request that crashes each replica does not use up the
@@ -125,7 +125,7 @@ struct Ongoing<Q: Data, R: Data> {
     requests: usize,
     load: Option<Load>,
     has_answer: bool,
-    /// Its place in [`Router::calls`].
+    /// The key of this call in [`Router::calls`].
     key: usize,
 }
 
@@ -175,7 +175,7 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
     panic.downcast_ref::<&str>().copied().unwrap_or("no message")
 }
 
-/// A request in the queue. Its drop removes it.
+/// A request in the queue. Dropping this guard removes the request from the queue.
 struct Waiting<'a, Q: Data, R: Data>(&'a Arc<Router<Q, R>>, &'a Ticket);
 
 impl<Q: Data, R: Data> Drop for Waiting<'_, Q, R> {
@@ -255,7 +255,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         }
     }
 
-    /// The future of a call that has its place at a replica, for its requests and for the controller.
+    /// Creates the future of a call that has its place at a replica. The call's requests and the controller share this future.
     fn share<F: Future<Output = Answers<R>> + Send + 'static>(
         self: &Arc<Self>,
         replica: ReplicaId,
@@ -290,7 +290,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         }
     }
 
-    /// Records a failed call. It must precede the end of that call in the core.
+    /// Records a failed call. This must happen before the core learns that the call has ended.
     fn failure(self: &Arc<Self>, id: ReplicaId, requests: usize, error: TaskError, is_moving: bool) -> Failure {
         let core = &mut self.state.lock().core;
         core.on_call_failed();
@@ -307,7 +307,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         }
     }
 
-    /// Waits for the answers of a call. From `examined_at` on, each poll [examines](Router::examine) it.
+    /// Waits for the answers of a call. From `examined_at` on, each poll [examines](Router::examine) the call.
     async fn complete(
         self: Arc<Self>,
         replica: Arc<dyn Replica<Q, R>>,
@@ -352,7 +352,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         Err(self.failure(id, count, error, false))
     }
 
-    /// Whether the runtime is drained, and no request is left. Starts and health checks would then only delay its end.
+    /// Whether the runtime is drained, and no request is left. Starts and health checks would then only delay the end of the runtime.
     pub(crate) fn is_drained(&self) -> bool {
         self.rt.is_draining() && Arc::strong_count(&self.open) == 1 && !self.rt.has_accepted_work()
     }
@@ -381,7 +381,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         f()
     }
 
-    /// Runs user code. Its panic fails only the request.
+    /// Runs user code. A panic in that code fails only the request.
     pub(crate) fn guarded<V>(&self, what: &str, code: impl FnOnce() -> V) -> Result<V, TaskError> {
         std::panic::catch_unwind(AssertUnwindSafe(code)).map_err(|panic| {
             let message = panic_message(&*panic);
@@ -453,7 +453,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         }
     }
 
-    /// Waits for [`Router::suspects`], if the request needs it.
+    /// Waits for the lock [`Router::suspects`], if the request is a suspect.
     pub(crate) async fn turn(&self, retries: &Retries) -> Option<tokio::sync::MutexGuard<'_, ()>> {
         if !retries.is_suspect() {
             return None;
@@ -461,7 +461,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         self.within(SUSPECT_WAIT_MAX, self.suspects.lock().boxed()).await
     }
 
-    /// Answers a request. `first` is its seat if its call has begun. `retries` decides whether it is sent again.
+    /// Answers a request. `first` is the request's seat if its call has begun. `retries` decides whether the request is sent again.
     pub(crate) async fn request(
         self: &Arc<Self>,
         admission: &mut Admission,

@@ -52,7 +52,7 @@ impl Pipe {
         self.pass_on();
     }
 
-    /// Answers with no item at the end.
+    /// Answers with the next items, or with an empty list at the end of the stream.
     fn pull(&mut self, reply: Reply<Vec<Bytes>>) {
         self.reader = Some(reply);
         self.read_at = Instant::now();
@@ -123,7 +123,7 @@ impl Pulse {
 /// Encoded items.
 pub(crate) type Items = BoxStream<'static, Result<Bytes, TaskError>>;
 
-/// What code that is generic over the request `Q` needs of a streaming version.
+/// The operations of a streaming version, for code that is generic over the request `Q`.
 pub(crate) struct Streaming<Q> {
     pub(crate) pulse: fn(&Q) -> Pulse,
     /// Opens a stream of the deployment for an encoded request.
@@ -227,12 +227,13 @@ impl<T: Data> Sink<T> {
         Ok(self.pipe.push(encoded))
     }
 
-    /// A wait for room has ended after the reader was silent for this time. Returns the next wait: other sends may have got the room.
+    /// Handles a send that has timed out, when the reader has not read for `unread_for`. Returns the time for another wait, since other
+    /// sends may have taken the room that the reader made.
     fn next_wait(&self, unread_for: Duration) -> Result<Duration, TaskError> {
         if let Some(wait) = self.timeout.checked_sub(unread_for) {
             return Ok(wait);
         }
-        // A late reader must get an error, even if the method ignores it.
+        // The pipe is killed, so that a late reader gets an error even if the method ignores the error of its send.
         self.pipe.raw().kill();
         Err(TaskErrorKind::TimedOut { waited: self.timeout }.into())
     }
@@ -256,7 +257,8 @@ impl<T: Data> Sink<T> {
         }
     }
 
-    /// Ends the stream before the method returns, so that it does not wait for the others of its [batch](Version::streaming_batched).
+    /// Ends the stream before the method returns, so that the reader does not wait for the other streams of the
+    /// [batch](Version::streaming_batched).
     /// A call is cancelled once all of its streams have ended.
     pub fn finish(self) {
         self.pipe.close();
@@ -355,7 +357,7 @@ impl<H: Handle, Q: Data, T: Data> Version<H, Streamed<Q, T>, ()> {
     /// A call takes up to `max_batch_size` of the requests that wait, each with its [`Sink`]. Later requests do not join a running call.
     ///
     /// If a send fails, the reader of that sink has left: go on with the others. [`Sink::finish`] ends one stream early. If the
-    /// method returns an `Err` or panics, that is the last item of each open stream.
+    /// method returns an `Err` or panics, that error is the last item of each open stream.
     pub fn streaming_batched(
         max_batch_size: usize,
         create: impl Fn() -> H + Send + Sync + 'static,
@@ -387,7 +389,7 @@ impl Drop for Attempt {
     }
 }
 
-/// The reason for the reader whose pipe does not answer.
+/// The reason that a reader gets if its pipe does not answer.
 fn why_pipe_is_lost(rt: &Runtime) -> &'static str {
     if rt.is_draining() {
         "its stream was cut off during the end of the runtime"
@@ -399,7 +401,8 @@ fn why_pipe_is_lost(rt: &Runtime) -> &'static str {
 struct Reader<Q: Data, T: Data> {
     deployment: StreamingDeployment<Q, T>,
     request: Q,
-    /// From its creation to its first poll. The body of a response is polled after the end of its web request.
+    /// Makes a drain wait for the reader from its creation to its first poll. The body of a response is polled only after its web request
+    /// has ended.
     accepted: Option<AcceptedWork>,
     attempt: Option<Attempt>,
     items: VecDeque<Bytes>,
@@ -433,7 +436,7 @@ impl<Q: Data, T: Data> Reader<Q, T> {
         };
         let admission = admitted?;
         let admission = Arc::new(tokio::sync::Mutex::new(admission));
-        // A refused request must not cost a pipe.
+        // The room is checked first, so that no pipe is created for a refused request.
         router.check_room()?;
         let mut retries = Retries::new(router.settings.retries_max);
         loop {
@@ -454,13 +457,13 @@ impl<Q: Data, T: Data> Reader<Q, T> {
     async fn pull(&mut self) -> Result<Vec<Bytes>, TaskError> {
         let router = self.deployment.router();
         let attempt = self.attempt.as_mut().ok_or_else(|| router.ended())?;
-        // A drain would refuse these calls on the reader's thread.
+        // The pipe is called on the controller's thread, since a drain would refuse these calls on the reader's thread.
         let pipe = attempt.pipe.clone();
         let pipe_to_close = attempt.pipe.clone();
         let pulled = router.timers.spawn(async move { pipe.pull().await.ok() });
         let mut pulled = pulled.map(|joined| match joined {
             Ok(Some(items)) => Ok(items),
-            // The error of the pipe would say that nothing has run.
+            // The pipe's own error is replaced, since it would say that nothing has run.
             _ => Err(router.interrupted(why_pipe_is_lost(&router.rt))),
         });
         if let Either::Left(call) = &mut attempt.call {
@@ -481,7 +484,7 @@ impl<Q: Data, T: Data> Reader<Q, T> {
         Ok(items)
     }
 
-    /// A slow reader makes room for one item each time. Otherwise the method would time out while the reader still has items.
+    /// Takes one item from the pipe at each read of a slow reader. Otherwise the method would time out while the reader still has items.
     async fn make_room(&mut self) {
         let router = self.deployment.router();
         let Some(attempt) = &self.attempt else { return };

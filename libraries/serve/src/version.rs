@@ -17,7 +17,7 @@ use crate::{
 /// The result of a call, without its type.
 pub(crate) trait Answer<R>: Send + Sync {
     fn get(&self) -> BoxFuture<'static, Result<Vec<R>, TaskError>>;
-    /// Its callers have left.
+    /// Cancels the call, since its callers have left.
     fn cancel(&self, rt: &Runtime);
     fn call(&self) -> Option<library::Call>;
 }
@@ -50,9 +50,9 @@ pub(crate) trait Replica<Q, R>: Send + Sync {
     fn call(&self, requests: Vec<Q>) -> Box<dyn Answer<R>>;
     /// `None` if the version has no health check. Runs user code.
     fn check(&self) -> Option<ObjectRef<()>>;
-    /// How many calls like this one it runs at a time. `None` unless the call runs now.
+    /// How many calls like `call` the replica runs at a time. `None` unless `call` is running.
     fn concurrency(&self, call: &dyn Answer<R>) -> Option<usize>;
-    /// Those of its open streams.
+    /// The pulses of the replica's open streams.
     fn pulses(&self) -> Vec<Pulse>;
     fn is_alive(&self) -> bool;
     fn is_dead(&self) -> bool;
@@ -98,7 +98,7 @@ impl<H: Handle, Q, R> Replica<Q, R> for Typed<H, Q, R> {
         let call = call.call()?;
         let replica = self.handle.raw().id().ok()?;
         if call.actor() != Some(replica) {
-            // The answer comes from other work, of which nothing is known.
+            // The answer comes from work outside this replica, and the concurrency of that work is unknown.
             return Some(usize::MAX);
         }
         call.concurrency()
@@ -192,8 +192,8 @@ pub(crate) type Factory<Q, R> = Arc<dyn Fn() -> Arc<dyn Replica<Q, R>> + Send + 
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// Its closures run in this process. Resources, labels and concurrency are options of the class. Leave `max_restarts` at zero, since the
-/// deployment replaces a dead replica.
+/// The closures of a version run in this process. Resources, labels and concurrency are options of the actor class. Leave `max_restarts`
+/// at zero, since the deployment replaces a dead replica.
 ///
 /// A closure should make one call to its replica. If an argument comes from an interrupted call of the same class, the replica counts
 /// as lost.
@@ -270,8 +270,9 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
-    /// If the call returns an `Err`, its requests are sent again in halves, and after a panic alone. So only a bad request fails, but
-    /// it costs about ten calls in a batch of 32. If bad requests are common, make each answer a `Result` instead.
+    /// If the call returns an `Err`, its requests are sent again in two halves. After a panic, each request is sent again alone. So only a
+    /// bad request fails, but finding it costs about ten calls in a batch of 32. If bad requests are common, make each answer a `Result`
+    /// instead.
     /// A panic also ends the replica, which costs its other running calls one of their `max_retries`.
     pub fn batched(
         max_batch_size: usize,
@@ -292,16 +293,18 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
         self
     }
 
-    /// The calls that one replica has at a time, also if they wait in its mailbox. Further requests wait in the deployment.
+    /// The number of calls that one replica has at a time, including calls that wait in its mailbox. Further requests wait in the
+    /// deployment.
     ///
-    /// By default, a replica gets as many calls as it runs at a time, up to 8, or 2 for batches. For a synchronous method without a `Reply` that is one,
-    /// unless the class sets `max_concurrency`. It gets the full number also while its calls take less than 10 ms on average.
+    /// By default, a replica gets as many calls as it runs at a time, up to 8, or up to 2 for batches. A synchronous method without a
+    /// `Reply` runs one call at a time, unless the class sets `max_concurrency`. While its calls take less than 10 ms on average, any
+    /// replica gets the full 8 or 2 calls.
     ///
     /// Set 1 for an `async` method that computes without an `await`.
     ///
-    /// After a backlog of short calls, a rare slow call can delay up to seven others; 1 prevents that, too. The 10 ms include the round
-    /// trip, so set this option for tiny calls over a slow network. The limits of concurrency groups count. A `max_concurrency` of
-    /// 1,000 or more counts only for `async` methods.
+    /// After a backlog of short calls, a rare slow call can delay up to seven other calls; a limit of 1 prevents that, too. The 10 ms
+    /// include the round trip, so set this option for tiny calls over a slow network. The limits of concurrency groups count towards the
+    /// calls that a replica runs at a time. A `max_concurrency` of 1,000 or more counts only for `async` methods.
     pub fn max_ongoing_calls(mut self, calls: usize) -> Self {
         self.intake = Intake { ongoing_max: calls, is_fixed: true, ..self.intake };
         self

@@ -12,11 +12,12 @@ const WINDOW: Duration = Duration::from_millis(100);
 pub(super) struct Autoscaler {
     settings: Autoscaling,
     target: usize,
-    /// The number of requests, and its last change.
+    /// The number of requests, and the time of its last change.
     load: (usize, Duration),
     /// The start of the window, and the integral of the load since then, in request seconds.
     window: (Duration, f64),
-    /// Since when the needed replicas have stayed above, or below, the target, and the needed number closest to the target since then.
+    /// While the number of needed replicas stays on one side of the target: since when, and the needed number that came closest to the
+    /// target.
     trend: Option<(Duration, usize)>,
     /// When a request was last refused, and the number of replicas that ran then.
     refusal: Option<(Duration, usize)>,
@@ -24,7 +25,7 @@ pub(super) struct Autoscaler {
 
 impl Autoscaler {
     pub(super) fn new(settings: Autoscaling) -> Self {
-        // The first replica shows whether the version can start.
+        // At least one replica starts, since it shows whether the version can start.
         let target = settings.min_replicas.max(1);
         Self { settings, target, load: (0, Duration::ZERO), window: (Duration::ZERO, 0.0), trend: None, refusal: None }
     }
@@ -53,7 +54,7 @@ impl Autoscaler {
         is_first
     }
 
-    /// A short queue bounds the load, so a refusal counts as the need for one more replica.
+    /// A refusal counts as the need for one more replica, since a short queue caps the load that can be measured.
     pub(super) fn on_refused(&mut self, now: Duration, running: impl FnOnce() -> usize) {
         let has_recent_refusal = self.refusal.is_some_and(|(at, _)| now.saturating_sub(at) < WINDOW);
         if !has_recent_refusal {
@@ -68,7 +69,7 @@ impl Autoscaler {
         self.load = (requests, now.max(changed_at));
     }
 
-    /// A cold start continues after its requests have timed out. Otherwise rare requests might never get a replica.
+    /// A cold start continues after its requests have timed out. Otherwise requests that arrive rarely might never get a replica.
     pub(super) fn on_time(&mut self, now: Duration, is_cold_start: bool) {
         let (requests, _) = self.load;
         self.on_load(now, requests);
@@ -80,7 +81,7 @@ impl Autoscaler {
         self.window = (now, 0.0);
         let mean = integral / length.as_secs_f64();
         let Autoscaling { min_replicas, max_replicas, target_requests, upscale_delay, downscale_delay } = self.settings;
-        // The refusal of one burst must not count for the whole `upscale_delay`.
+        // A refusal is forgotten early, so that a single burst does not count for the whole `upscale_delay`.
         let remembered = (upscale_delay / 2).max(WINDOW + length);
         if let Some((at, _)) = self.refusal
             && now.saturating_sub(at) > remembered

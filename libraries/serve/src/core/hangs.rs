@@ -1,8 +1,8 @@
 //! Tells a hung replica from a working one.
 //!
-//! A replica hangs if a *straggler*, a call without a caller, does not end. It also hangs if it answers neither its health check nor a call,
-//! and sends no item. Only time can tell that from slow work. So each replacement doubles the [`Patience`], and so does each late answer
-//! with its own duration: a slow call costs a few replicas at most.
+//! A replica hangs if a *straggler*, a call without a caller, does not end. A replica also hangs if it answers neither its health check nor
+//! a call, and sends no item. Only time can tell a hang from slow work. So each replacement doubles the [`Patience`], and each late answer
+//! raises it to twice that answer's delay. A slow call then costs a few replicas at most.
 //!
 //! Invariants:
 //! - A replica gets no call that could only wait behind stragglers.
@@ -14,13 +14,13 @@ use super::{Effect, ReplicaId, RouterCore};
 
 /// The least time that a straggler gets to end. On a busy machine, even a cancel can take longer than a short timeout.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
-/// A raised patience lasts for this time after its last cause.
+/// How long the patience stays raised after the last event that raised it.
 pub(super) const MEMORY: Duration = Duration::from_secs(3_600);
 
 #[derive(Default)]
 pub(super) struct Health {
     pub(super) stragglers: usize,
-    /// The time of its last answer or item.
+    /// The time of the replica's last answer or item.
     pub(super) alive_at: Duration,
     pub(super) is_hung: bool,
 }
@@ -42,7 +42,7 @@ impl Patience {
     }
 }
 
-/// A wait for a replica. Its limit is fixed, so that replicas that hang together are replaced together.
+/// A wait for a replica. The limit is fixed when the wait begins, so that replicas that hang together are replaced together.
 pub(crate) struct Vigil {
     replica: ReplicaId,
     since: Duration,
@@ -56,19 +56,19 @@ pub(crate) struct Straggler {
 }
 
 impl Straggler {
-    /// Whether it must not be cancelled yet, since it loads a model for later requests.
+    /// Whether the call must not be cancelled yet, since it loads a model for later requests.
     pub(crate) fn is_spared(&self) -> bool {
         self.is_spared
     }
 }
 
 impl<T> RouterCore<T> {
-    /// Begins a wait of `least` or more.
+    /// Begins a wait with a limit of `least`, or of the raised patience if that is longer.
     pub(crate) fn vigil(&self, now: Duration, replica: ReplicaId, least: Duration) -> Vigil {
         Vigil { replica, since: now, limit: least.max(self.patience.at(now)) }
     }
 
-    /// Raises the patience to twice `silence`, up to `start_timeout`: a replica was silent for so long, and may only have been slow.
+    /// Raises the patience to twice `silence`, up to `start_timeout`. A replica was silent for that time, and may only have been slow.
     fn allow_for(&mut self, now: Duration, silence: Duration) {
         let needed = silence.saturating_mul(2).min(self.limits.start_timeout);
         let present = self.patience.at(now);
@@ -129,7 +129,7 @@ impl<T> RouterCore<T> {
         waited < limit
     }
 
-    /// The straggler has ended, or has lost its place. `has_answer`: its method has run to its end, as a synchronous one does.
+    /// The straggler has ended, or has lost its place. `has_answer` tells whether its method ran to the end, as a synchronous method does.
     pub(crate) fn on_straggler_ended(&mut self, now: Duration, straggler: &Straggler, has_answer: bool) {
         let Vigil { replica: id, since, .. } = straggler.vigil;
         let is_replica_sound = !self.is_gone(id) && !self.is_hung(id);
@@ -144,7 +144,8 @@ impl<T> RouterCore<T> {
         }
     }
 
-    /// A health check still has no answer. `silence` is the time since the last item of the replica's streams. Returns why it has failed.
+    /// A health check still has no answer. `silence` is the time since the last item of the replica's streams. If the check has failed,
+    /// returns the reason.
     pub(crate) fn on_check_waits(&mut self, now: Duration, check: &Vigil, silence: Option<Duration>) -> Option<String> {
         let replica = self.replicas.get_mut(&check.replica)?;
         if let Some(silence) = silence {
@@ -165,7 +166,7 @@ impl<T> RouterCore<T> {
         ))
     }
 
-    /// The replica first completes the calls that run beside its stragglers.
+    /// Replaces a hung replica. The replica first completes the calls that run beside its stragglers.
     fn replace_hung(&mut self, now: Duration, id: ReplicaId, reason: &str, effects: &mut Vec<Effect<T>>) {
         let Some(replica) = self.replicas.get_mut(&id) else { return };
         replica.health.is_hung = true;

@@ -1,22 +1,23 @@
 //! `Overload`: detects that requests start too late for an answer.
 //!
-//! Under a lasting overload, the oldest request is always about to time out, so a queue in order answers none. Then the old requests go behind
-//! the others, as with adaptive LIFO (Maurer, *Fail at Scale*, ACM Queue, 2015). It needs no deadlines, since only a client may know its own.
+//! Under a lasting overload, the oldest request is always about to time out, so a FIFO queue answers no request in time. The old requests
+//! are then moved behind the others, as with adaptive LIFO (Maurer, *Fail at Scale*, ACM Queue, 2015). The detection uses no deadlines,
+//! since a deadline may be known only to its client.
 //!
 //! The mailbox of a synchronous replica is such a queue, too. So if the overload persists, those replicas get fewer calls at a time.
 //! A lower limit can itself cause an overload, so it rises again while calls are answered. Batches keep their size for the same reason.
 
 use std::time::Duration;
 
-/// The abandoned requests that show an overload, in addition to the ongoing ones.
+/// An overload is detected when the abandoned requests exceed the ongoing requests by more than this number.
 const ABANDONED_MAX: usize = 4;
-/// A `Relief` lasts for this multiple of the wait in the queue at its start, and at least for [`LIFETIME_MIN`].
+/// A `Relief` lasts for this multiple of the queue's wait when the relief began, and at least for [`LIFETIME_MIN`].
 const LIFETIME: u32 = 10;
 const LIFETIME_MIN: Duration = Duration::from_secs(30);
-/// A `Relief` ends earlier if no request is refused or abandoned for this time plus the wait in the queue at its start.
+/// A `Relief` ends earlier if no request is refused or abandoned for this time plus the queue's wait when the relief began.
 const CALM: Duration = Duration::from_secs(2);
 
-/// The calls with answers after which the limit of calls doubles again.
+/// The number of answered calls after which a halved limit of calls doubles again.
 const ANSWERED_MAX: u32 = 50;
 const THROTTLE_MAX: u32 = 3;
 
@@ -24,20 +25,21 @@ const THROTTLE_MAX: u32 = 3;
 struct Relief {
     /// The wait after which a request goes behind the others. `None` while the queue has had no part in the overload.
     wait_max: Option<Duration>,
-    /// How often the limit of calls at a replica is halved.
+    /// How many times the limit of calls at a replica is halved.
     throttle: u32,
-    /// The calls since the last change of `throttle`, and since the last abandoned one.
+    /// The calls that have ended since `throttle` was last lowered. Abandoned calls reset the count.
     answered: u32,
     /// Whether a cancelled call has run to its end, as a synchronous one does.
     has_late_answer: bool,
     end: Duration,
-    /// When a request was last refused or abandoned, and the time after that at which the relief ends.
+    /// When a request was last refused or abandoned, and how long after that the relief ends.
     calm: (Duration, Duration),
 }
 
 #[derive(Default)]
 pub(super) struct Overload {
-    /// Two for each request that was abandoned at a replica, less one for each that has ended. It grows while most are abandoned.
+    /// Rises by two for each request that is abandoned at a replica, and falls by one for each request that ends. So the score grows while
+    /// most requests are abandoned.
     score: usize,
     relief: Option<Relief>,
 }
@@ -110,7 +112,7 @@ impl Overload {
         }
     }
 
-    /// Requests from before this time go behind the others.
+    /// Requests that were queued before the returned time go behind the others.
     pub(super) fn late_before(&self, now: Duration) -> Option<Duration> {
         let relief = self.relief.as_ref()?;
         let wait_max = relief.wait_max?;

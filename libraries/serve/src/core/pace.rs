@@ -2,22 +2,22 @@
 //!
 //! A call in a mailbox cannot go to another replica that becomes idle. But without such calls, a replica pauses for a round trip after each
 //! answer, which is most of the time for a call of microseconds. So a replica gets calls ahead only while its calls are quick.
-//! Each call adds its duration to a debt, and each call with others behind it takes [`QUICK`] away. Long calls add much more than their
-//! duration. So rare calls of seconds keep a replica in debt, and the stalls of a busy machine do not.
+//! Each call adds its duration to a debt, and each call with others behind it subtracts [`QUICK`]. Long calls add much more than their
+//! duration. So rare calls that take seconds keep a replica in debt, while the short stalls of a busy machine do not.
 
 use std::time::Duration;
 
 /// The longest mean duration of quick calls.
 pub(super) const QUICK: Duration = Duration::from_millis(10);
-/// A call of this duration counts twice, and one of ten times this duration eleven times.
+/// A call of this duration adds twice its duration to the debt. A call that is ten times as long adds eleven times its duration.
 const LONG: Duration = Duration::from_millis(100);
-/// The debt after a pause, since the next burst can have other requests.
+/// The least debt after a pause, since the next burst can have slower requests.
 const DEBT_AT_FIRST: Duration = QUICK.saturating_mul(16);
 const DEBT_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct Pace {
     debt: Duration,
-    /// The end of the last call, or the start of one at the idle replica.
+    /// When the last call ended, or when the idle replica last got a call.
     since: Duration,
 }
 

@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{CANARY_POOL, MAIN_POOL};
 
-/// A postponed request has the complement of its number, so this value or more. The youngest of them comes first.
+/// A postponed request is stored under the bitwise complement of its number, which is at least this value. So the youngest postponed
+/// request comes first.
 const POSTPONED: u64 = 1 << 63;
 
 /// Selections of lanes for [`Queue::head_from`].
@@ -28,7 +29,7 @@ pub(crate) struct Ticket {
 pub(crate) struct Queued<T> {
     pub(crate) request: T,
     pub(crate) since: Duration,
-    /// The size of its next batch, if an earlier one has failed.
+    /// The size limit of the request's next batch, if an earlier batch has failed.
     pub(crate) part: Option<usize>,
 }
 
@@ -44,7 +45,7 @@ pub(super) struct Head {
 pub(super) struct Queue<T> {
     /// No lane is empty.
     lanes: BTreeMap<Lane, BTreeMap<u64, Queued<T>>>,
-    /// The lanes by the number of their oldest request: the main ones, and those of the canary.
+    /// The lanes by the number of their oldest request: one map for the main lanes, and one for the canary's lanes.
     heads: [BTreeMap<u64, Lane>; 2],
     len: usize,
     next: u64,
@@ -104,7 +105,7 @@ impl<T> Queue<T> {
         Some(queued.request)
     }
 
-    /// Moves the requests from before this time behind all others.
+    /// Moves the requests that were queued before the time `before` behind all others.
     pub(super) fn postpone(&mut self, before: Duration) {
         while let Some(head) = self.head_from(0, ALL_LANES) {
             let is_late = head.ticket.number < POSTPONED && head.since < before;
@@ -132,7 +133,7 @@ impl<T> Queue<T> {
         }
     }
 
-    /// The oldest head with this number or a greater one. `is_meant` selects the main lanes, and those of the canary.
+    /// The oldest head with a number of at least `number`. The two flags of `is_meant` select the main lanes and the canary's lanes.
     pub(super) fn head_from(&self, number: u64, is_meant: [bool; 2]) -> Option<Head> {
         let meant = self.heads.iter().zip(is_meant).filter(|(_, is_meant)| *is_meant);
         let firsts = meant.filter_map(|(heads, _)| heads.range(number..).next());

@@ -2,7 +2,7 @@
 
 use actinic::{TaskError, TaskErrorKind as Kind};
 
-/// How often a request is sent again although it has not run, each time to another replica.
+/// How many times a request that has not run is sent again, each time to another replica.
 const REFUSALS_MAX: u32 = 100;
 
 /// Whether the replica was lost, so that another one may succeed.
@@ -25,13 +25,13 @@ pub(crate) struct FailedCall {
 #[derive(Default)]
 pub(crate) struct Retries {
     losses_max: u32,
-    /// Whether the error of a batch is that of each of its requests.
+    /// Whether the error of a batch counts as the error of each request in the batch.
     shares_errors: bool,
     losses: u32,
     refusals: u32,
     /// The error of a call that may have had an effect.
     may_have_run: Option<TaskError>,
-    /// The size of its next batch, if that is limited.
+    /// The size limit of the request's next batch, if there is one.
     pub(crate) part: Option<usize>,
 }
 
@@ -40,7 +40,8 @@ impl Retries {
         Self { losses_max, ..Self::default() }
     }
 
-    /// For one attempt of a stream. It is sent again only if it has not run, since it may have items already.
+    /// The retries within one attempt of a stream. The request is sent again only if it has not run, since it may have produced items
+    /// already.
     pub(crate) fn of_stream() -> Self {
         Self { shares_errors: true, ..Self::default() }
     }
@@ -69,8 +70,8 @@ impl Retries {
             self.part = Some(1);
             return Ok(());
         }
-        // Halving the batch finds the bad request in fewer calls. It is not used after a panic, since each failing half would end a
-        // replica.
+        // Halving the batch finds the bad request in fewer calls. The batch is not halved after a panic, since each failing half would end
+        // a replica.
         self.part = match error.kind() {
             Kind::Failed { .. } => Some(requests.div_ceil(2)),
             _ => Some(1),
@@ -86,7 +87,8 @@ impl Retries {
         }
         self.may_have_run = Some(error);
         self.losses += 1;
-        // Most losses have another cause than a request, and single calls are slow. So the request goes alone only late.
+        // Most losses are not caused by a request, and calls with a single request are slow. So the request is sent alone only after
+        // repeated losses, or near its limit of retries.
         let is_near_limit = self.losses + 1 >= self.losses_max;
         if self.is_suspect() || is_near_limit {
             self.part = Some(1);
@@ -94,7 +96,7 @@ impl Retries {
         Ok(())
     }
 
-    /// The error for the caller. If `last` is safe to retry but an earlier call may have run, it is the error of that earlier call.
+    /// The error for the caller. If `last` is safe to retry but an earlier call may have run, returns the error of that earlier call.
     pub(crate) fn final_error(&mut self, last: TaskError) -> TaskError {
         match self.may_have_run.take() {
             Some(earlier) if last.is_safe_to_retry() => earlier,

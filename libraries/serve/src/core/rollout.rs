@@ -1,7 +1,7 @@
 //! Starts and stops replicas until they have the intended versions and number.
 //!
-//! An update starts a replica of the new version, and drains an old one when that runs. If the new version fails to start
-//! [`FAILURES_MAX`] times in a row, or keeps losing replicas, the former version is the intended one again.
+//! An update starts a replica of the new version, and drains an old replica once the new one runs. If the new version fails to start
+//! [`FAILURES_MAX`] times in a row, or keeps losing replicas, the former version becomes the intended version again.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
@@ -14,12 +14,13 @@ use super::{
 use crate::Autoscaling;
 
 const FAILURES_MAX: u32 = 3;
-/// The running replicas that a change may lose, in addition to one full set.
+/// The number of running replicas that a change may lose, in addition to the target number of replicas.
 const LOSSES_MAX: usize = 10;
 /// The first and the longest wait after a failed start.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
 
-/// The wait for resources after which a deployment goes on with fewer replicas. Spare ones of others usually give way before.
+/// The wait for resources after which a deployment goes on with fewer replicas. The spare replicas of other deployments usually give way
+/// sooner.
 pub(super) const SHRINK_DELAY: Duration = Duration::from_secs(5);
 
 /// A change for which the program waits.
@@ -28,7 +29,7 @@ enum Change {
     Start,
     Update {
         former: VersionId,
-        /// There may be no resources for more replicas than before.
+        /// Limits the replicas during the update, since there may be no resources for more replicas than before.
         replicas_max: usize,
     },
     Canary {
@@ -54,7 +55,8 @@ struct Version {
 }
 
 impl Version {
-    /// Delays the next start, and counts the failure unless that of its attempt is counted already. `newest` is the latest replica.
+    /// Delays the next start, and counts the failure unless a failure of the same attempt is counted already. `newest` is the latest
+    /// replica.
     fn on_failed_start(&mut self, now: Duration, failed: ReplicaId, newest: ReplicaId) {
         let (first_wait, longest_wait) = BACK_OFF;
         if failed <= self.counted {
@@ -71,19 +73,19 @@ impl Version {
 pub(super) struct Rollout {
     versions: BTreeMap<VersionId, Version>,
     pub(super) main: VersionId,
-    /// With its share of the requests.
+    /// The version of the canary, with its share of the requests.
     pub(super) canary: Option<(VersionId, f64)>,
     change: Option<Change>,
     pub(super) last_failure: Option<String>,
-    /// Whether no main replica has run since one has failed. The canary then takes all requests.
+    /// Whether no main replica has run since the last running one failed or began to move. The canary then takes all requests.
     pub(super) is_main_lost: bool,
     /// See [`RouterCore::is_unable_to_start`], as of the last tick.
     pub(super) is_stuck: bool,
     next_replica: u64,
     /// The resources of the cluster, as last seen by the present update.
     cluster: ResourceSet,
-    /// How often the present update has lowered its number of replicas since a replica last began to run. Each time doubles the wait before
-    /// it does so again.
+    /// How many times the present update has lowered its number of replicas since a replica last began to run. Each reduction doubles the
+    /// wait before the next one.
     shrinks: u32,
 }
 
@@ -176,13 +178,13 @@ impl<T> RouterCore<T> {
         self.rollout.versions.contains_key(&version)
     }
 
-    /// Whether the first main replica starts, and none has failed to.
+    /// Whether the first main replica is starting, and no start has failed.
     pub(super) fn is_cold_start(&self) -> bool {
         let has_failed = self.rollout.versions.get(&self.rollout.main).is_none_or(|version| version.failures > 0);
         self.autoscaler.target() > 0 && !has_failed && !self.has_running(MAIN_POOL)
     }
 
-    /// Whether replicas are needed, and the start of one has failed or takes longer than a request may wait.
+    /// Whether replicas are needed, and the start of a replica has failed or takes longer than a request may wait.
     pub(super) fn is_unable_to_start(&self, now: Duration) -> bool {
         if self.autoscaler.target() == 0 {
             return false;
@@ -221,14 +223,14 @@ impl<T> RouterCore<T> {
     fn size_in_change(&self) -> usize {
         let running = self.running(&self.live_in(MAIN_POOL));
         let mut least = self.autoscaler.least();
-        // Without a surge, two suffice so that one always runs.
+        // Without a surge, two replicas suffice to keep one running at all times.
         if self.limits.surge_max == 0 {
             least = least.min(2);
         }
         running.max(least)
     }
 
-    /// Replaces all main replicas: by a new version, or with `None` by the canary.
+    /// Replaces all main replicas by those of `version`, or by those of the canary if `version` is `None`.
     pub(crate) fn on_update(
         &mut self,
         now: Duration,
@@ -251,13 +253,13 @@ impl<T> RouterCore<T> {
         self.on_pools_changed(now, effects);
     }
 
-    /// The total resources before a change.
+    /// Records the total resources of the cluster before a change.
     pub(crate) fn on_cluster_resources(&mut self, total: ResourceSet) {
         self.rollout.cluster = total;
         self.rollout.shrinks = 0;
     }
 
-    /// The present change goes on with at most so many main replicas. Returns whether they are fewer than before.
+    /// Limits the present change to `size` main replicas. Returns whether this lowers the limit.
     pub(super) fn limit_change(&mut self, size: usize) -> bool {
         let replicas_max = match &mut self.rollout.change {
             None | Some(Change::Start) => return false,
@@ -272,7 +274,7 @@ impl<T> RouterCore<T> {
         true
     }
 
-    /// A change waits for resources. If no spare replica can make room, it may go on with fewer replicas.
+    /// A change waits for resources. If no spare replica can make room, the change may go on with fewer replicas.
     pub(crate) fn on_shortage(&mut self, now: Duration, total: ResourceSet, room: &Room, effects: &mut Vec<Effect<T>>) {
         let is_known = !total.is_empty() && !room.is_empty();
         let Some(claim) = self.claim_of_change(now) else { return };
@@ -287,7 +289,7 @@ impl<T> RouterCore<T> {
         let can_make_room = has_large_replica && may_end_one;
         let must_shrink = has_lost_node || (is_stuck && can_make_room);
         match self.rollout.change {
-            // A canary that runs gets less than its share, as it would after a loss.
+            // A running canary that lacks resources for more replicas gets less than its share, as it would after a loss.
             Some(Change::Canary { .. }) if is_stuck && self.has_running(CANARY_POOL) => {
                 self.rollout.change = None;
                 effects.push(Effect::Settled(Ok(())));
@@ -309,7 +311,7 @@ impl<T> RouterCore<T> {
         }
         self.rollout.cluster = total;
         self.rollout.shrinks += 1;
-        // An old replica makes room only while no new one waits.
+        // The waiting replicas are withdrawn, since an old replica makes room only while no new replica waits.
         let mut waiting = self.live(|_| true);
         waiting.retain(|id| self.replicas[id].waits_since.is_some());
         for id in waiting {
@@ -318,7 +320,7 @@ impl<T> RouterCore<T> {
         self.reconcile(now, effects);
     }
 
-    /// Starts a canary, or with `None` changes the share of the present one.
+    /// Starts a canary of `version`, or changes the share of the present canary if `version` is `None`.
     pub(crate) fn on_canary(
         &mut self,
         now: Duration,
@@ -431,7 +433,7 @@ impl<T> RouterCore<T> {
             } else if self.rollout.change.is_some() {
                 version.losses += 1;
             } else {
-                // Earlier starts may have lacked the resources that are free now.
+                // The back-off is reset, since earlier starts may have lacked the resources that this replica frees.
                 version.failures = 0;
                 version.next_start = now;
             }
@@ -474,9 +476,10 @@ impl<T> RouterCore<T> {
         self.update(id, effects);
     }
 
-    /// Gives calls to draining replicas again until `count` of their version run. New ones might have to wait for the same resources.
+    /// Gives calls to draining replicas again until `count` replicas of `version` run. New replicas might have to wait for the resources
+    /// that the draining ones hold.
     fn revive(&mut self, version: VersionId, count: usize, effects: &mut Vec<Effect<T>>) {
-        // A replica that gives way does not stand in for one in its constructor.
+        // A replica that gives way to a claim is not revived to stand in for a replica that still runs its constructor.
         let pool = self.rollout.pool_of(version);
         if self.is_conceding() && self.serving(pool) >= self.guaranteed(pool) {
             return;
@@ -495,7 +498,7 @@ impl<T> RouterCore<T> {
         }
     }
 
-    /// The replicas of a version in this phase that neither leave their node nor hang.
+    /// The replicas of a version that are in this phase, and are neither leaving their node nor hung.
     fn lasting(&self, version: VersionId, phase: Phase) -> impl Iterator<Item = ReplicaId> {
         self.replicas
             .iter()
@@ -504,12 +507,12 @@ impl<T> RouterCore<T> {
             .map(|(id, _)| *id)
     }
 
-    /// Starts or drains replicas of a version until it has `count`.
+    /// Starts or drains replicas until the version has `count` replicas.
     fn scale(&mut self, now: Duration, id: VersionId, count: usize, effects: &mut Vec<Effect<T>>) {
         self.revive(id, count, effects);
         let (leaving, live): (Vec<_>, Vec<_>) =
             self.live(|version| version == id).into_iter().partition(|replica| self.replicas[replica].is_leaving);
-        // A spare replica does not delay the drain while its replacement lacks resources.
+        // A spare replica does not delay the drain of its node if its replacement has lacked resources for `SHRINK_DELAY`.
         let placed = live
             .iter()
             .filter(|replica| match self.replicas[replica].waits_since {
@@ -558,7 +561,8 @@ impl<T> RouterCore<T> {
         }
     }
 
-    /// The time for a start begins anew while another replica completes its calls, since that may have the resources.
+    /// Fails the starts that exceed `start_timeout`. The time for a start begins anew while another replica completes its calls, since that
+    /// replica may hold the needed resources.
     fn fail_late_starts(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
         let is_ending_calls = self.replicas.values().any(|replica| {
             let gets_no_calls = matches!(replica.phase, Phase::Draining | Phase::Starting { .. });
@@ -635,7 +639,7 @@ impl<T> RouterCore<T> {
         !self.live(|other| other == version).is_empty()
     }
 
-    /// Returns whether the canary has its replicas. It has one also without load, since a canary that starts gets no requests.
+    /// Returns whether the canary has its replicas. It keeps one replica even without load, since a starting canary gets no requests.
     fn scale_canary(
         &mut self,
         now: Duration,
@@ -647,14 +651,14 @@ impl<T> RouterCore<T> {
         let share_of = |count: usize| ((count as f64 * share).ceil() as usize).max(1);
         let running_main = self.running(&self.live_in(MAIN_POOL));
         let running = self.running(&self.live_in(CANARY_POOL));
-        // It grows only after the main version, which can take its requests if resources are scarce.
+        // The canary grows only after the main version has, since the main version can take the canary's requests if resources are scarce.
         let allowed = share_of(running_main).max(running);
         let count = share_of(target).min(allowed).min(self.ceiling(CANARY_POOL));
         self.scale(now, version, count, effects);
         running >= count
     }
 
-    /// One step towards `target` replicas of the main version. Returns whether they run, and no older one gets calls.
+    /// One step towards `target` replicas of the main version. Returns whether they run, and no replica of an older version gets calls.
     fn roll(&mut self, now: Duration, target: usize, effects: &mut Vec<Effect<T>>) -> bool {
         let main = self.rollout.main;
         self.revive(main, target, effects);
@@ -735,7 +739,7 @@ impl<T> RouterCore<T> {
             self.rollout.change = None;
             effects.push(Effect::Settled(Err("the deployment was shut down".to_owned())));
         }
-        // The request of a lost replica needs another one.
+        // The replicas stay until no request is left, since the request of a lost replica needs another replica.
         if !self.has_requests() {
             for id in self.live(|_| true) {
                 self.drain(id, effects);

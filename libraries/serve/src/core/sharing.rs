@@ -1,13 +1,13 @@
 //! Shares scarce resources between the deployments of one runtime.
 //!
-//! A deployment *claims* resources for its `min_replicas`, for its first replica, for that of its canary, and for a change. All further
-//! replicas are *spare*. If no node has room for a claim, each deployment computes the same [plan]. One after the other, they end their
-//! spare replicas in it. No new spare ones start meanwhile.
+//! A deployment *claims* resources for its `min_replicas`, for its first replica, for the first replica of its canary, and for a change.
+//! All further replicas are *spare*. If no node has room for a claim, each deployment computes the same [plan]. One after the other, the
+//! deployments end those of their spare replicas that the plan names. No new spare replica starts meanwhile.
 //!
 //! A priority in the scheduler would not help: a lost replica frees its GPU before its successor exists.
 //!
 //! Invariants:
-//! - No replica ends for a claim that the spare replicas of no node could serve.
+//! - A replica ends for a claim only if the spare replicas of some node could make room for that claim.
 //! - A deployment gives way to a claim [`ATTEMPTS_MAX`] times. If the claim still waits, further attempts follow ever more rarely.
 
 mod plan;
@@ -18,16 +18,16 @@ use actinic::{FreeResources, NodeId, ResourceSet};
 
 use super::{rollout::SHRINK_DELAY, Effect, Phase, Replica, ReplicaId, RouterCore, VersionId, CANARY_POOL, MAIN_POOL};
 
-/// A replica claims its resources after this wait. A worker usually starts in less.
+/// A replica claims its resources after this wait. A worker usually starts in less time.
 const CLAIM_DELAY: Duration = Duration::from_secs(1);
 /// The time that a claim has to take the resources of an ended replica.
 const HANDOVER: Duration = Duration::from_secs(2);
-/// If a replica takes longer to end, another one may give way instead.
+/// If a replica takes longer than this to end, another replica may give way instead.
 const END_PATIENCE: Duration = Duration::from_secs(3);
-/// A deployment with so many replicas that exceed `END_PATIENCE` offers no further spare replica.
+/// A deployment offers no further spare replica while this number of its replicas exceed `END_PATIENCE`.
 const OVERDUE_MAX: usize = 2;
 const ATTEMPTS_MAX: u32 = 2;
-/// The next attempt for a claim follows after this many times its wait.
+/// The next attempt for a claim follows after the claim's wait so far, multiplied by this factor.
 const RETRY_FACTOR: u32 = 8;
 /// A replica that delays the drain of its node for this time is replaced. A move usually takes less.
 const LEAVE_DELAY: Duration = Duration::from_secs(1);
@@ -44,8 +44,8 @@ pub(crate) struct Placement {
     pub(crate) delays_drain: bool,
 }
 
-/// The replica, and the number of its siblings with resources. So the start of any of them begins a new claim.
-/// Versions are unique within a process.
+/// Identifies a claim by the version, the waiting replica, and the number of that replica's siblings that have resources. So the start of
+/// any sibling begins a new claim. Versions are unique within a process.
 type ClaimId = (VersionId, ReplicaId, usize);
 
 /// A replica that waits for resources.
@@ -65,9 +65,9 @@ pub(super) fn fits(demand: &ResourceSet, room: &Room) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Tenure {
     Ending,
-    /// It may end if its pool has spare replicas.
+    /// The replica may end if its pool has spare replicas.
     Running,
-    /// It ends, but a long call delays that.
+    /// The replica is ending, but a long call delays its end.
     Overdue,
     Kept,
 }
@@ -78,7 +78,7 @@ struct Holding {
     id: ReplicaId,
     pool: usize,
     tenure: Tenure,
-    /// Whether it gives way only to a claim for a minimum.
+    /// Whether the replica gives way only to a claim for a minimum.
     is_needed_by_change: bool,
     node: NodeId,
     gpus: Vec<u32>,
@@ -107,7 +107,7 @@ pub(super) struct Concessions {
     ceiling_until: Option<Duration>,
     handover_until: Duration,
     ending_since: BTreeMap<ReplicaId, Duration>,
-    /// For each claim: how often replicas have ended for it, and when that is forgotten.
+    /// For each claim: how many times replicas have ended for it, and when that count is forgotten.
     attempts: BTreeMap<ClaimId, (u32, Duration)>,
 }
 
@@ -205,7 +205,7 @@ impl<T> RouterCore<T> {
         None
     }
 
-    /// `None` while a replica ends, since that is about to free resources.
+    /// The claim of the present change. `None` while a main replica ends, since that replica is about to free resources.
     pub(super) fn claim_of_change(&self, now: Duration) -> Option<Claim> {
         let pool = self.changing_pool()?;
         let claim = self.claim(now, pool)?;
@@ -222,7 +222,7 @@ impl<T> RouterCore<T> {
             return if is_overdue { Tenure::Overdue } else { Tenure::Ending };
         }
         let is_of_change = self.rollout.tried() == Some(replica.version);
-        // The change would start it again at once.
+        // A new replica is kept, since the change would start it again at once.
         let is_new = is_of_change && (!replica.is_running() || self.has_canary());
         if replica.is_leaving || is_new {
             Tenure::Kept
@@ -247,7 +247,7 @@ impl<T> RouterCore<T> {
     }
 
     pub(crate) fn usage(&self, now: Duration) -> Usage {
-        // A change needs its replicas while it makes progress, or others are about to give way to it.
+        // A change needs its replicas while it makes progress, or while other replicas are about to give way to it.
         let may_shrink =
             !self.is_changing() || self.claim_of_change(now).is_some_and(|claim| claim.waited >= SHRINK_DELAY);
         let mut holdings = Vec::new();
@@ -315,7 +315,7 @@ impl<T> RouterCore<T> {
             Some((claim, part))
         });
         let Some((claim, part)) = plans.min_by_key(|(_, part)| part.is_delayed) else { return };
-        // The first step only withdraws the spare replicas that wait, since they would take what others free.
+        // The first step only withdraws the waiting spare replicas, since they would take the resources that other replicas free.
         let is_due = self.is_conceding() && all.iter().all(|usage| !usage.is_handing_over);
         if is_due && part.replicas.iter().any(|id| !self.replicas[id].is_ending()) {
             let is_new_attempt = self.overdue(now) == 0;
@@ -338,7 +338,7 @@ impl<T> RouterCore<T> {
         self.reconcile(now, effects);
     }
 
-    /// The size with which a change starts no further replica, except for that of its own claim.
+    /// The size at which a change starts no further replica, except the replica for its own claim.
     fn size_after_concession(&self, is_own_claim: bool) -> usize {
         let staying = self.staying(MAIN_POOL);
         if is_own_claim {

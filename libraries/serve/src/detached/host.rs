@@ -1,11 +1,11 @@
 //! `Host`: the detached actor that keeps a deployment in its process, and so owns its replicas.
 //!
-//! A worker runs the executable of the program that has created its actor. So an update is a second host, which retires the first one once
-//! its own replicas run. The hosts do that themselves, so an update ends well without its program.
+//! A worker runs the executable of the program that has created its actor. So an update creates a second host, which retires the first host
+//! once its own replicas run. The hosts do this themselves, so an update completes even if its program is lost.
 //!
 //! Invariants:
 //! - A deployment has two names for hosts, so at most one update runs.
-//! - A retiring host completes its accepted requests. It answers further ones with `None`, and has not run them.
+//! - A retiring host completes its accepted requests. It answers further requests with `None`, and does not run them.
 
 use std::{
     panic::{catch_unwind, AssertUnwindSafe},
@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::recipe::{self, Encoded, Started};
 use crate::{deployment::outcome, stream::Items, Status};
 
-/// The same for all jobs, so that a later program needs only the name.
+/// The namespace of the hosts. It is the same for all jobs, so that a later program needs only the name of a deployment.
 pub(super) const NAMESPACE: &str = "actinic-serve";
 
 /// The phase of a host. Of two hosts, the one with the greater role gets the requests.
@@ -40,7 +40,7 @@ pub(super) enum Role {
 pub(super) struct Order {
     pub(super) recipe: String,
     pub(super) settings: Bytes,
-    /// The host that it replaces, with the name of that actor.
+    /// The actor name and the id of the host that this host replaces.
     pub(super) predecessor: Option<(String, ActorId)>,
 }
 
@@ -62,17 +62,17 @@ pub(super) fn interrupted(reason: &str) -> TaskError {
     TaskErrorKind::ActorUnavailable { actor, method, reason: reason.to_owned() }.into()
 }
 
-/// Starts the deployment of an order. The error is the reason why it has not started.
+/// Starts the deployment of an order. The error is the reason why the deployment has not started.
 fn start_deployment(order: &Order) -> Result<Started, String> {
     let recipe = recipe::find(&order.recipe).ok_or("its recipe is missing in the worker")?;
     (recipe.start)(&order.settings).map_err(|error| error.to_string())
 }
 
-// The queue of the deployment bounds the requests.
+// `max_concurrency` is practically unlimited, since the queue of the deployment bounds the requests.
 #[remote(max_restarts = -1, max_concurrency = 1_000_000)]
 pub(super) struct Host {
     role: Mutex<Role>,
-    /// `None` if it could not be built, or is retired.
+    /// `None` if the deployment could not be built, or is retired.
     deployment: Mutex<Option<Arc<dyn Encoded>>>,
     settled: Shared<BoxFuture<'static, Result<(), String>>>,
     ended: Option<Shared<oneshot::Receiver<()>>>,
@@ -151,7 +151,7 @@ impl Host {
         let me = HostHandle::current();
         let timeout = self.timeout;
         *self.role.lock() = Role::Retiring;
-        // Each open request has a handle of its own.
+        // Dropping this handle does not cut off open requests, since each of them has a handle of its own.
         let deployment = self.deployment.lock().take();
         drop(deployment);
         if let Some(ended) = self.ended.clone() {

@@ -53,7 +53,7 @@ pub(super) trait Encoded: Send + Sync {
         request: &[u8],
         timeout: Duration,
     ) -> Result<BoxFuture<'static, Result<Bytes, TaskError>>, TaskError>;
-    /// `None` if it does not stream.
+    /// `None` if the deployment does not stream.
     fn stream(&self, request: &[u8]) -> Option<Result<Items, TaskError>>;
     fn status(&self) -> Status;
 }
@@ -85,7 +85,7 @@ impl<Q: Data, R: Data> Encoded for (Deployment<Q, R>, Option<Streaming<Q>>) {
     }
 }
 
-/// A deployment with replicas that start.
+/// A deployment with replicas that are still starting.
 pub struct Started {
     pub(super) deployment: Arc<dyn Encoded>,
     pub(super) settled: Settled,

@@ -1,6 +1,6 @@
 //! `Attended`: a future that the controller polls if its caller does not.
 //!
-//! So a request times out, is sent again, and stops delaying a shutdown, also while its caller does not poll it.
+//! So a request can time out, be sent again, and stop delaying a shutdown, even while its caller does not poll it.
 
 use std::{
     sync::{
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 /// The waker of the future. It does not own the future, so a caller that leaves cancels the request.
 struct Signal {
     caller: AtomicWaker,
-    /// Zero after a poll. One at first, and after a wake-up. The next tick of the controller sets it to two.
+    /// 0 after a poll. 1 initially, and after a wake-up. The next tick of the controller raises 1 to 2.
     ticks: AtomicU8,
 }
 
@@ -68,7 +68,7 @@ impl<T> Attended<T> {
         if let Some(mut state) = self.state.try_lock() {
             self.advance(&mut state);
             drop(state);
-            // The caller may have found the lock taken.
+            // The caller is woken, since its own poll may have found the lock taken.
             self.signal.caller.wake();
         }
     }

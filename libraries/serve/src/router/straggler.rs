@@ -11,7 +11,7 @@ use crate::version::Answer;
 /// The interval at which the core decides about such a call.
 const TICK: Duration = Duration::from_millis(50);
 
-/// A call without an answer. Its drop cancels the call, unless that loads a model.
+/// A call without an answer. Dropping this guard cancels the call, unless the call loads a model.
 pub(super) struct Unanswered<Q: Data, R: Data>(pub(super) Option<OpenCall<Q, R>>);
 
 type OpenCall<Q, R> = (Box<dyn Answer<R>>, Ongoing<Q, R>);

@@ -42,7 +42,7 @@ fn total_share(holders: &[Holder<'_>], gpu: u32) -> u64 {
 }
 
 impl Plan<'_> {
-    /// The number of further replicas that may end in the pool of this one.
+    /// The number of further replicas that may end in the pool of the given replica.
     fn spare(&self, (deployment, holding): Holder<'_>) -> usize {
         let taken = self.evicted().filter(|(other, taken)| *other == deployment && taken.pool == holding.pool);
         self.all[deployment].spare[holding.pool] - taken.count()
@@ -76,7 +76,7 @@ impl Plan<'_> {
         }
     }
 
-    /// Adds the replica with the most `gain`.
+    /// Adds the replica with the most `gain` to the replicas that end.
     fn end_one(&mut self, gain: impl Fn(&Holding) -> u64) -> Option<()> {
         let candidates = self.staying.iter().enumerate().filter_map(|(at, &holder)| {
             let (_, holding) = holder;
@@ -142,7 +142,7 @@ pub(super) struct Part {
     pub(super) is_delayed: bool,
 }
 
-/// The part of the first deployment in the cheapest plan. `None` if the demand fits already, or no plan makes it fit.
+/// The part of the cheapest plan that concerns the first deployment in `all`. `None` if the demand fits already, or no plan makes it fit.
 pub(super) fn own_part(claim: &Claim, room: &Room, all: &[&Usage]) -> Option<Part> {
     let demand = &claim.demand;
     if super::fits(demand, room) {
