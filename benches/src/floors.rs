@@ -43,6 +43,7 @@ const ALL: [&Reference; 37] = [
     &socket::TCP_CALLS,
     &socket::TCP_STREAM,
     &socket::TCP_THREE_STREAMS,
+    &socket::TCP_THREE_COPIES,
     &socket::TCP_STREAMS,
     &tls::ROUND_TRIP,
     &tls::STREAM,

@@ -51,13 +51,15 @@ pub(crate) static TCP_STREAMS: Reference =
 
 /// Three concurrent streams. They are the limit for a node that sends to three other nodes on the same machine, since all four
 /// nodes share the machine's processors and memory.
+pub(crate) static TCP_THREE_STREAMS: Reference =
+    Reference { name: "TCP loopback, three streams", unit: Unit::BytesPerSecond, measure: tcp_streams::<3> };
+
+/// As `TCP_THREE_STREAMS`, with buffers that are larger than the processor's caches.
 pub(crate) static TCP_THREE_COPIES: Reference = Reference {
     name: "TCP loopback, three streams, beyond the caches",
     unit: Unit::BytesPerSecond,
     measure: tcp_copies,
 };
-pub(crate) static TCP_THREE_STREAMS: Reference =
-    Reference { name: "TCP loopback, three streams", unit: Unit::BytesPerSecond, measure: tcp_streams::<3> };
 
 fn unix(ctx: &mut Ctx) -> Outcome<f64> {
     let (here, there) = UnixStream::pair()?;
