@@ -25,7 +25,7 @@ use actinic_bench_harness::machine::resident_bytes;
 use crate::row::{Goal, Outcome, Reference, Row};
 
 /// Every floor and peer, in the order of the table.
-const ALL: [&Reference; 37] = [
+const ALL: [&Reference; 38] = [
     &spawn::TOKIO_BATCHES,
     &spawn::TOKIO_ONE,
     &spawn::TOKIO_FROM_OUTSIDE,
