@@ -17,11 +17,11 @@
 //! | `SCHEME:…` | your own [`Storage`] | [your choice](Storage::write_bytes_max) | |
 //!
 //! The default of an embedded runtime is `folder:actinic-data`. On a cluster, it is `control-store`. The control store is in memory unless
-//! it has a folder (`gcs_folder`, or `--gcs-folder` for a node), so embedded it suits tests.
+//! it has a folder (`gcs_folder`, or `--gcs-folder` for a node), so in an embedded runtime it suits tests.
 //!
 //! - A program with a durable class opens its storage when its runtime starts.
 //! - The data of different [namespaces](crate::RuntimeBuilder::namespace) is separate. One embedded runtime at a time can use a
-//!   namespace of a folder or a database. To share it, run the processes as [replicas](crate::service).
+//!   namespace of a folder or a database. To share a namespace, run the processes as [replicas](crate::service).
 //! - A folder serves one machine. On a cluster, that is the machine of the driver.
 //! - [`Store`](crate::entity::Store) reads, repairs and copies what is stored.
 //!
@@ -33,9 +33,9 @@
 //! | `sslmode=require` | encrypts, and checks the authority only with `sslrootcert` |
 //! | `sslmode=prefer` | encrypts if the server can. The default otherwise |
 //! | `sslmode=disable` | never encrypts |
-//! | `sslrootcert` | a PEM file of authorities. Without it, `verify-full` uses those of the system |
+//! | `sslrootcert` | a PEM file of authorities. Without it, `verify-full` uses the system's authorities |
 //! | `sslcert`, `sslkey` | PEM files with a certificate of the client |
-//! | `pool_size` | the most connections of one host, 3 by default. A replica needs as many again for its lease |
+//! | `pool_size` | the maximum number of connections of one host, 3 by default. A replica needs the same number again for its lease |
 //!
 //! The other parameters mean what they mean to `psql`, such as several hosts, `connect_timeout` and `target_session_attrs`. What the URL
 //! leaves out comes from `PGPASSWORD`, `PGSSLMODE` and the other variables, `~/.pgpass`, `~/.pg_service.conf` and `~/.postgresql`.
@@ -160,11 +160,11 @@ pub struct Batch {
 ///
 /// - Keys have up to 1 KiB, and are ordered as bytes.
 /// - All methods block, and several threads call them at the same time.
-/// - Entities use the partitions 0 to 127. [Replicas](crate::service) also use 128 and 129, and several of them commit with one epoch
-///   there.
-/// - Your own store keeps no [`Table`](crate::entity::Table).
+/// - Entities use the partitions 0 to 127. [Replicas](crate::service) also use 128 and 129, to which several replicas commit with the
+///   same epoch.
+/// - Your own store does not support [`Table`](crate::entity::Table).
 pub trait Storage: Send + Sync + 'static {
-    /// Increments the epoch of each partition durably, and returns the new ones in the same order. The first epoch is 1. No batch
+    /// Increments the epoch of each partition durably, and returns the new epochs in the same order. The first epoch is 1. No batch
     /// with an older epoch may take effect afterwards.
     ///
     /// # Errors
@@ -180,15 +180,15 @@ pub trait Storage: Send + Sync + 'static {
 
     /// Reads the first rows of a partition within `keys`, in the order of their keys.
     ///
-    /// The page has at most `limit` rows. It may have fewer, but it is empty only if the range is.
+    /// The page has at most `limit` rows. It may have fewer, but it is empty only if the range has no rows.
     ///
     /// # Errors
     /// If the store cannot be reached or read.
     fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError>;
 
-    /// Reads one page for each scan, in their order or at one moment. The default calls [`Storage::scan`] for each.
+    /// Reads one page for each scan, either in the order of the scans or all at one moment. The default calls [`Storage::scan`] for each.
     ///
-    /// A store behind a network should answer all in one round trip: a host makes hundreds when it starts.
+    /// A store behind a network should answer all scans in one round trip: a host makes hundreds of scans when it starts.
     ///
     /// # Errors
     /// As [`Storage::scan`].
@@ -201,19 +201,19 @@ pub trait Storage: Send + Sync + 'static {
         Ok(pages)
     }
 
-    /// Creates or extends an SQL table. Returns `false` if the store has none.
+    /// Creates or extends an SQL table. Returns `false` if the store does not support SQL tables.
     #[doc(hidden)]
     fn prepare_table(&self, _table: &tables::TableShape) -> Result<bool, StorageError> {
         Ok(false)
     }
 
-    /// As [`Storage::commit`], for batches that can change SQL tables. After a refusal, none is written.
+    /// As [`Storage::commit`], for batches that can change SQL tables. After a refusal, no batch is written.
     #[doc(hidden)]
     fn commit_with_tables(&self, batches: &[Batch]) -> Result<Result<Vec<bool>, tables::Refusal>, StorageError> {
         self.commit(batches).map(Ok)
     }
 
-    /// The way in which a process without a claim reaches the hosts, if the store has one.
+    /// The inbox through which a process without a claim reaches the hosts, if the store has an inbox.
     #[doc(hidden)]
     fn inbox(&self) -> Option<&dyn inbox::Inbox> {
         None
@@ -269,7 +269,7 @@ pub struct Location<'a> {
 pub enum Role {
     /// An embedded runtime. No other runtime should use the namespace at the same time.
     Embedded,
-    /// The driver of a cluster or a replica of a service, which creates the store and checks it.
+    /// The driver of a cluster or a replica of a service. It creates the store and checks it.
     Driver,
     /// One of the processes that host the entities of a cluster or of replicas.
     Host,
@@ -311,7 +311,7 @@ const IN_USE: &str =
 /// The replicas of a service share a namespace like the processes of a cluster with this id.
 const REPLICAS: u128 = 1;
 
-/// The folder of an embedded runtime without a setting.
+/// The folder that an embedded runtime uses if no storage is configured.
 pub(crate) const DEFAULT_FOLDER: &str = "actinic-data";
 
 impl StorageUrl {
@@ -435,7 +435,7 @@ pub(crate) fn successor(key: &[u8]) -> Vec<u8> {
 
 const PAGE_LEN: usize = 4_096;
 
-/// The first page of a range in each partition. They are short, since all are in memory at once.
+/// The first page of a range in each partition. `limit` should be small, since all pages are in memory at once.
 pub(crate) fn first_pages(
     storage: &dyn Storage,
     partitions: &[u16],

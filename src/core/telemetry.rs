@@ -1,8 +1,8 @@
 //! Follows a request through tasks and actors as one trace of OpenTelemetry. It needs the feature `opentelemetry`.
 //!
 //! A task or a call that is made inside a span runs inside a child span, in any process. So a trace goes on from a web request
-//! through tasks, actors and stored messages, with its `tracestate` and baggage. Calls outside of any span have none. Constructors,
-//! timers and periodic reminders have none.
+//! through tasks, actors and stored messages, with its `tracestate` and baggage. A call that is made outside of any span gets no span.
+//! Neither do constructors, timers and periodic reminders.
 //!
 //! ```no_run
 //! use actinic::{prelude::*, telemetry::{self, opentelemetry::{global, trace::Tracer}}};
@@ -22,9 +22,9 @@
 //! A driver can also install any other global tracer provider. Workers never run `main`. They get the variables `OTEL_*` of their
 //! driver, and call [`export_from_env`] themselves.
 //!
-//! Subscribers, and messages to an `Addr` or a `Recipient`, continue no trace either.
+//! Subscribers, and messages to an `Addr` or a `Recipient`, do not continue a trace.
 //!
-//! The span must be the current one of the crate `opentelemetry`, in the version that this module exports.
+//! The caller's span must be the current span of the crate `opentelemetry`, in the version that this module exports.
 
 mod exporter;
 
@@ -79,13 +79,13 @@ impl Drop for TraceExport {
 /// It installs a global tracer provider that sends spans to `OTEL_EXPORTER_OTLP_ENDPOINT`, over HTTP or HTTPS. It does nothing if that
 /// variable is not set, if `OTEL_SDK_DISABLED` is `true`, or if `OTEL_TRACES_EXPORTER` is `none`.
 ///
-/// It also reads `OTEL_EXPORTER_OTLP_` with `HEADERS`, `CERTIFICATE`, `TIMEOUT`, `COMPRESSION` (`none` or `gzip`) and `PROTOCOL`
+/// It also reads `OTEL_EXPORTER_OTLP_*` for `HEADERS`, `CERTIFICATE`, `TIMEOUT`, `COMPRESSION` (`none` or `gzip`) and `PROTOCOL`
 /// (`http/json`, the default, or `http/protobuf`). The variables of the SDK apply, such as `OTEL_SERVICE_NAME`.
 ///
 /// For gRPC, client certificates or redirects, use a local collector.
 ///
-/// Another protocol gives a warning, and `http/json`. If another variable cannot work, or HTTPS has no root certificate, this warns
-/// and exports nothing.
+/// Any other protocol gives a warning, and `http/json` is used. If any other variable is invalid, or HTTPS has no root certificate, this
+/// function warns and exports nothing.
 ///
 /// After a network error or the status 429, 502, 503 or 504, a batch is retried up to three times within `TIMEOUT`. Batches leave every
 /// five seconds, so a killed process loses its last spans. On a cluster, `CERTIFICATE` needs the same absolute path on each node.
@@ -117,11 +117,11 @@ pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
     })
 }
 
-/// Whether this thread still has its context. `opentelemetry` panics without it, and the destructor of a thread-local value may
-/// make calls.
+/// Whether this thread's `opentelemetry` context still exists. The destructor of a thread-local value may make calls after the context
+/// is destroyed, and `opentelemetry` would then panic.
 #[inline]
 pub(crate) fn has_context() -> bool {
-    // Created after the context, and so destroyed before it.
+    // `MARK` is created after the context, so it is destroyed before the context.
     thread_local!(static MARK: Box<u8> = Context::map_current(|_| Box::new(0)));
     MARK.try_with(|_| ()).is_ok()
 }

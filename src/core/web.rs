@@ -8,7 +8,7 @@
 //! ```
 //!
 //! This program has one durable [entity](crate::entity) for each show. `curl --json 2 127.0.0.1:8080/shows/hamlet` reserves two seats, and
-//! returns the number of free ones. The reservation is stored before the response, so it survives a crash.
+//! returns the number of free seats. The reservation is stored before the response, so it survives a crash.
 //!
 //! ```rust,no_run,standalone_crate
 //! use std::process::ExitCode;
@@ -84,12 +84,12 @@
 //!
 //! # Repeated requests
 //!
-//! The header `Idempotency-Key` has no effect until you choose one of these. If in doubt, choose the last one.
+//! The header `Idempotency-Key` has no effect until you choose one of the following. If in doubt, choose `first_responses`.
 //!
 //! | choice | the key covers | a repetition |
 //! |---|---|---|
 //! | the extractor [`Idempotent`] in place of [`Of`] | the calls through that one handle | runs the handler again; the calls give their first answers |
-//! | [`Requests::idempotent`] | all that a handler sends to durable entities | the same; with another body or query, it gets status 422 |
+//! | [`Requests::idempotent`] | all that a handler sends to durable entities | as above, but gets status 422 with another body or query |
 //! | [`Requests::first_responses`] | the whole request | gets the stored response, and the handler does not run |
 //!
 //! Outside of a request, give a call its key with [`Entity::idempotent`](crate::Entity::idempotent).
@@ -130,7 +130,7 @@ use crate::{
     TaskError, TaskErrorKind,
 };
 
-/// The time that a server has at least to close its connections after a drain. Actix-web checks them once a second.
+/// The minimum time that a server gets to close its connections after a drain. Actix-web checks the connections once a second.
 const CLOSE_MIN: Duration = Duration::from_secs(2);
 
 /// The result of a handler. Its [`Error`] becomes an HTTP response.
@@ -140,7 +140,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 ///
 /// | error | status | text |
 /// |---|---|---|
-/// | the method or function returned `Err` | 422 | that of its error |
+/// | the method or function returned `Err` | 422 | the text of that error |
 /// | no actor has the name | 404 | fixed |
 /// | the call did not run: a full mailbox, a dead actor, a drain | 503, with `Retry-After: 1` | fixed |
 /// | the call may have run: its actor, worker or result was lost | 502 | fixed |
@@ -219,7 +219,7 @@ pub fn json<T: Data>(value: ObjectRef<T>) -> impl Future<Output = Result<Json<T>
 
 enum JsonFuture<T: Data> {
     Ready(Option<T>),
-    /// The wait for the value. A wait that begins after the timeout of its request gets no error, so that a loop of retries ends.
+    /// The wait for the value. If it begins after its request has timed out, it gives no timeout error, so that a retry loop ends.
     Waiting {
         value: CancelOnDrop<T>,
         is_late: bool,
@@ -255,7 +255,7 @@ impl<T: Data> Future for JsonFuture<T> {
 ///
 /// Mount it with `.route("/ready", get().to(web::ready))`, as the [example of the module](crate::web) does.
 ///
-/// If the program has a storage, each probe reads from it. The status is 503 while that fails or takes over five seconds,
+/// If the program has a storage, each probe reads from it. The status is 503 while that read fails or takes over five seconds,
 /// and while the entities of this process cannot run or write.
 ///
 /// # Errors
@@ -271,8 +271,8 @@ pub async fn ready(rt: Runtime) -> Result<&'static str> {
 
 /// A future that completes at `SIGTERM` or `SIGINT`, as the argument `stop` of [`serve`].
 ///
-/// Await it within a Tokio or Actix runtime. If you also call this function within one, it catches the signals from the call on. So call it
-/// before `Runtime::init`: a signal during a slow start then leads to a drain, too.
+/// Await it within a Tokio or Actix runtime. If you also call this function within such a runtime, signals are caught from the moment of
+/// the call. So call it before `Runtime::init`: a signal during a slow start then leads to a drain, too.
 pub fn termination() -> impl Future<Output = ()> {
     use tokio::signal::unix::{signal, SignalKind};
     let listen = || match (signal(SignalKind::terminate()), signal(SignalKind::interrupt())) {
@@ -319,7 +319,8 @@ pub fn termination() -> impl Future<Output = ()> {
 /// `timeout` is the time for the drain. After it, running tasks and open connections each get two more seconds.
 ///
 /// # Errors
-/// Those of the server. If the runtime's node ends before `stop`, the server stops with `NotConnected`, so that the process can be replaced.
+/// The errors of the server. If the runtime's node ends before `stop`, the server stops with `NotConnected`, so that the process can be
+/// replaced.
 pub async fn serve(
     server: Server,
     rt: Runtime,
@@ -347,7 +348,7 @@ pub async fn serve(
     }
 }
 
-/// Completes when the runtime has lost its node. It never connects again.
+/// Completes when the runtime has lost its node. The runtime never connects again after that.
 async fn node_lost(rt: &Runtime) -> std::io::Error {
     let Some(core) = CoreWorker::of(&rt.engine) else { return future::pending().await };
     let reason = core.link.node_lost().await;

@@ -53,7 +53,7 @@
 //! - Put each effect into a [step](Steps::run). A replay repeats all code outside of steps.
 //! - Outside of steps, use [`now`](crate::now), [`random`](crate::random) and [`new_id`](crate::new_id). Each replay gets the same values
 //!   from them.
-//! - A replay finds a step by its name, and steps with one name by their order. So give each place in the function a name of its own.
+//! - A replay finds a step by its name, and steps with the same name by their order. So give each step in the code a name of its own.
 //! - Give a [key](Steps::keyed) to each parallel branch with the same code, and to each turn of a loop that can change its order.
 //!
 //! # Options of the attribute
@@ -61,9 +61,9 @@
 //! | option | effect |
 //! |---|---|
 //! | `version = N` | numbers the changes of the function; see below |
-//! | `max_running = N` | at most `N` runs are under way in the whole service. Further ones wait in the order of their starts |
-//! | `retention = DURATION` | [deletes](Run::delete) a run that long after its end, also a failed one, and the signals for an id that is never started |
-//! | `name = "…"` | keeps the stored name when the function gets another one |
+//! | `max_running = N` | at most `N` runs are under way in the whole service. Further runs wait in the order of their starts |
+//! | `retention = DURATION` | [deletes](Run::delete) a run that long after it ends or fails, and the signals for an id that never starts |
+//! | `name = "…"` | keeps the stored name when the function is renamed |
 //!
 //! Without a retention, all runs stay.
 //!
@@ -74,16 +74,16 @@
 //!
 //! | change | an open run |
 //! |---|---|
-//! | an added step | runs it at its next replay, even before it undoes its work. Its other results, times and ids stay the same |
+//! | an added step | runs the step at its next replay, even before it undoes its work. Its other results, times and ids stay the same |
 //! | a renamed signal | begins that wait anew, and ignores the signals with the old name |
 //! | a stored step is not reached: after a rename, a removal, a rollback or an early return | stops, and [`Run::status`] gives the reason |
 //!
 //! To tell an added step from a renamed one, the runtime first replays the function with placeholder results for the new steps, and looks
-//! for the stored steps behind them. These replays attempt no step. If the type of a new result accepts no placeholder, the run can stop.
+//! for the stored steps after them. These replays attempt no step. If the type of a new result accepts no placeholder, the run can stop.
 //! Examples are an internally tagged or flattened type, and a type that parses a special text. So put such a step under a version.
 //!
-//! A workflow with a `version` also stops where a change may have mixed up results or ids; one without gives a warning. With a `version`,
-//! calls with other arguments also get other [ids](crate::entity::call_id).
+//! If a change may have mixed up results or ids, a workflow with a `version` also stops. A workflow without a `version` gives a warning.
+//! With a `version`, calls with different arguments also get different [ids](crate::entity::call_id).
 //!
 //! Before a deploy, [`stopped_runs`] lists the runs that would stop. [`Run::allow_change`] lets such a run continue.
 
@@ -221,7 +221,7 @@ pub enum Status<T> {
 /// ```
 ///
 /// `start`, `signal`, `cancel` and `delete` are [messages](Entity::tell). Their references are ready when the message is stored, which can be
-/// before it takes effect. Within a durable method, they are part of its write.
+/// before it takes effect. Within a durable method, the messages are part of the method's write.
 pub struct Run<I, T> {
     key: RunKey,
     /// A hash of the idempotency key of its signals.
@@ -257,7 +257,7 @@ impl<I: Data, T: Data> Run<I, T> {
 
     /// Starts the run with this input. [`Run::result`] waits for its end.
     ///
-    /// It has no effect if a run with this id exists, also one that has ended. So a client can repeat it. Another input then gives a warning.
+    /// It has no effect if a run with this id exists, even an ended run. So a client can repeat the start. Another input gives a warning.
     pub fn start(&self, input: I) -> ObjectRef<()> {
         let (workflow, _) = &self.key;
         if let Err(error) = Definition::named(workflow) {
@@ -269,12 +269,13 @@ impl<I: Data, T: Data> Run<I, T> {
         }
     }
 
-    /// Sends a value to [`Steps::signal`]. It is kept until the run waits for it. If the run ends first or has ended, a warning names it.
+    /// Sends a value to [`Steps::signal`]. The signal is kept until the run waits for it. If the run ends without taking the signal,
+    /// a warning names the signal.
     pub fn signal<S: Data>(&self, name: &str, value: S) -> ObjectRef<()> {
         let entity = match self.signal_key {
             Some(signal_key) => {
                 let key = hash(&[&signal_key.to_be_bytes(), name.as_bytes()]);
-                // A repetition may have other bytes, as by a time or a `HashMap`.
+                // The key ignores the value, since a repetition may have other bytes, as with a timestamp or a `HashMap`.
                 with_key(&self.entity, HandleKey::Call(CallKey::new(key, Some(0))))
             }
             None => self.entity.clone(),
@@ -285,10 +286,10 @@ impl<I: Data, T: Data> Run<I, T> {
         }
     }
 
-    /// Stops the run in order. Its running attempts finish, and its children are cancelled. Its waits, retries and later steps return a
-    /// [`StepError`], except the [shielded](Steps::shielded) ones, with which the function undoes its work.
+    /// Stops the run gracefully. Its running attempts finish, and its children are cancelled. Its waits, retries and later steps return a
+    /// [`StepError`], except the [shielded](Steps::shielded) steps, with which the function undoes its work.
     ///
-    /// It has no effect on a run that has ended. Before the start, it is kept like a signal.
+    /// It has no effect on a run that has ended. A cancel that arrives before the start is kept like a signal.
     pub fn cancel(&self) -> ObjectRef<()> {
         self.entity.tell().cancel()
     }
@@ -337,10 +338,11 @@ impl<I: Data, T: Data> Run<I, T> {
     /// Waits for the end of the run, and returns the value of its function.
     ///
     /// If the run has not been started, it waits for the start, too. So for an id from a client, check [`Run::status`] first.
-    /// It works in any executor, and its drop does not affect the run. Within a workflow, use [`Steps::child`].
+    /// The future works in any executor, and dropping it does not affect the run. Within a workflow, use [`Steps::child`].
     ///
     /// # Errors
-    /// `Failed` with the text of the function's error, or if the run is deleted meanwhile. `Cancelled` after a cancel. Also those of [`Run::status`].
+    /// `Failed` with the text of the function's error, or if the run is deleted meanwhile. `Cancelled` after a cancel. Also the errors of
+    /// [`Run::status`].
     pub async fn result(&self) -> Result<T, TaskError> {
         let engine = context::with_thread(|thread| thread.engine().clone())?;
         let (workflow, id) = &self.key;
@@ -356,7 +358,7 @@ impl<I: Data, T: Data> Run<I, T> {
                 let result = Steps::new(pass.clone()).wait_for("result", self, None).await;
                 return result.map_err(|error| if error.is_cancelled { cancelled() } else { failed(error.message) });
             }
-            // The start would otherwise be sent only after the attempt.
+            // The attempt's messages to this run are sent at once. The start would otherwise be sent only after the attempt.
             let start = Effects::of_call(|effects| effects.take_for(&self.entity)).unwrap_or_default();
             let bytes = start.size_bytes()?;
             pass.lock().write(None, Order::Messages(start), bytes);
@@ -384,7 +386,7 @@ impl<I: Data, T: Data> Run<I, T> {
                 Status::NotStarted => waited += pause,
                 Status::Queued | Status::Running { .. } => has_started = true,
             }
-            // It polls, since a kept `Reply` would keep a drain from ending.
+            // This loop polls, since a `Reply` that the run kept would prevent a drain from ending.
             let timer =
                 actinic_actors::runtime::own_tasks::spawn(&engine.io, async move { tokio::time::sleep(pause).await });
             let _ = timer.await;

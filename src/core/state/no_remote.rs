@@ -1,4 +1,4 @@
-//! Stands for `remote.rs` without the feature `cluster`: a state is that of an embedded runtime, or of a history.
+//! Replaces `remote.rs` if the feature `cluster` is off. A `State` then reads only an embedded runtime or a history.
 
 use std::sync::Arc;
 

@@ -154,7 +154,7 @@ fn is_taken_by_histogram(name: &str, histograms: &SortedSet<&str>) -> bool {
     bases.any(|base| histograms.contains(base))
 }
 
-/// A gauge of the runtime that ends in `_since_ms` is a time, or zero. It appears as the seconds since then.
+/// Converts a runtime gauge named `*_since_ms`, which holds a timestamp or zero, into the seconds since that timestamp.
 fn as_age((mut series, mut sample): (Series, Sample)) -> (Series, Sample) {
     if let Some(name) = series.name.strip_suffix("_since_ms")
         && name.starts_with("actinic_")
@@ -188,7 +188,7 @@ fn metric_of(series: &Series, sample: &Sample) -> (proto::MetricType, proto::Met
             (proto::MetricType::GAUGE, metric)
         }
         MetricType::Histogram => {
-            // The encoder adds the last bucket as `+Inf`. It would spell a given one as `inf`.
+            // The encoder adds the `+Inf` bucket by itself. If it were given an infinite bound, it would spell the bound `inf`.
             let buckets = sample.buckets.iter().filter(|(bound, _)| bound.is_finite()).map(|&(bound, count)| {
                 let mut bucket = proto::Bucket::default();
                 bucket.set_upper_bound(bound);

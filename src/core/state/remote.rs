@@ -64,7 +64,7 @@ pub(super) enum Nodes {
         cluster: String,
         /// The node that has answered last.
         preferred: Arc<Mutex<String>>,
-        /// The runtime that asks, if any.
+        /// The runtime that makes the requests, if any.
         engine: Weak<Engine>,
     },
     Remote(Arc<RemoteNodes>),
@@ -139,8 +139,8 @@ impl Nodes {
 }
 
 impl State {
-    /// The cluster at `address`: `host:port` of any node, or `auto`. One of its nodes must run on this machine. If that node ends,
-    /// requests go to another one of this machine.
+    /// Connects to the cluster at `address`: `host:port` of any node, or `auto`. A node of the cluster must run on this machine. If that
+    /// node ends, requests go to another node on this machine.
     ///
     /// # Errors
     /// [`StateError::Connect`].
@@ -164,8 +164,8 @@ impl State {
         }
     }
 
-    /// The cluster with a node at `address`, from any machine. Several addresses are separated by commas. If that node ends,
-    /// requests go to the others, and to those with a replica of the control store.
+    /// Connects from any machine to the cluster with a node at `address`. Several addresses are separated by commas. If a node ends,
+    /// requests go to the other addresses, and to the nodes with a replica of the control store.
     ///
     /// # Errors
     /// [`StateError::Unreachable`].
@@ -178,7 +178,7 @@ impl State {
     /// The nodes and the replicas of the control store, as one node sees them.
     ///
     /// # Errors
-    /// If no node answers, or this is no cluster.
+    /// If no node answers, or this is not the state of a cluster.
     pub fn status(&self) -> Result<ClusterStatus> {
         match self.request(&ToolRequest::Status, None)? {
             ToolReply::Status(status) => Ok(*status),
@@ -189,7 +189,7 @@ impl State {
     /// Begins or cancels the drain of a node, and returns at once. The node ends when its drain is complete.
     ///
     /// # Errors
-    /// If no node answers, or this is no cluster.
+    /// If no node answers, or this is not the state of a cluster.
     pub fn drain_node(&self, node: NodeId, is_on: bool) -> Result<()> {
         self.request(&ToolRequest::Drain { node, is_on }, None).map(drop)
     }

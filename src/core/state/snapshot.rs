@@ -65,7 +65,7 @@ impl StateSnapshot {
     pub(super) fn new(mut report: Report, is_history: bool, at_us: u64) -> Self {
         let ended: SortedSet<_> =
             report.gcs.jobs.iter().filter(|job| job.state != JobState::Running).map(|job| job.spec.id).collect();
-        // The row of a job changes before those of its actors.
+        // A job's row is updated before the rows of its actors, so the actors of an ended job may still be listed as alive.
         for actor in &mut report.gcs.actors {
             if let Some(job) = job_of(actor.spec.lifetime)
                 && ended.contains(&job)
@@ -161,7 +161,7 @@ impl StateSnapshot {
 }
 
 impl State {
-    /// All submissions. `None` if they cannot be read. If `all` has already waited for the control store in vain, this does not.
+    /// All submissions, or `None` if they cannot be read. Makes no request if the control store has not answered for the snapshot `all`.
     pub(crate) fn submissions_beside(&self, all: &StateSnapshot) -> Option<Vec<SubmissionRow>> {
         let is_down = all.warnings.iter().any(|warning| KnownCause::SilentControlStore.is_in(warning));
         if is_down {
@@ -171,7 +171,7 @@ impl State {
         Some(page.rows)
     }
 
-    /// The dead nodes that have not left in order.
+    /// The dead nodes, except those that have left the cluster gracefully.
     #[doc(hidden)]
     pub fn lost_nodes(&self) -> super::Result<Vec<NodeRow>> {
         let has_not_left = format!("detail!={}", death_of_node(NodeDeath::Left));
@@ -229,7 +229,7 @@ fn state_of_job(outcome: &JobOutcome) -> (&'static str, &'static str) {
     }
 }
 
-/// A history has no `now_us`.
+/// `now_us` is `None` if the state is read from a history.
 fn job_row(info: &JobInfo, tasks: Option<&FunctionRow>, now_us: Option<u64>) -> JobRow {
     let spec = &info.spec;
     let started_at_us = micros(info.started_at);
@@ -319,7 +319,7 @@ fn group_row(info: &PlacementGroupInfo) -> PlacementGroupRow {
     }
 }
 
-/// The replicas that have answered, the voters that have not, and those of failed nodes that no other node has replaced.
+/// One row for each replica that has answered. Voters that have not answered, and unreplaced replicas of failed nodes, get a `LOST` row.
 fn shard_rows(report: &Report) -> Vec<ShardRow> {
     let mut rows = report.shards.clone();
     for row in &mut rows {
@@ -331,7 +331,7 @@ fn shard_rows(report: &Report) -> Vec<ShardRow> {
         };
     }
     for (shard, voters) in (0..).zip(&report.gcs.replicas.shards) {
-        // A replica that answers and is not healthy has only the row of a lost one.
+        // An unhealthy replica gets only a `LOST` row, even if it answers.
         let is_unhealthy = |address: &String| voters.contains(&(address.clone(), false));
         rows.retain(|row| row.shard != shard || row.role == "LEARNER" || !is_unhealthy(&row.address));
         let is_silent =
@@ -344,7 +344,7 @@ fn shard_rows(report: &Report) -> Vec<ShardRow> {
         }
         let nodes = &report.gcs.nodes;
         let wanted = report.gcs.replicas.wanted as usize;
-        // A voter in a folder stays listed until it is replaced.
+        // A voter that keeps its data in a folder stays listed until it is replaced, so the loop above has covered it.
         let uses_folders = nodes.iter().any(|node| node.spec.labels.contains_key(actinic_actors::gcs::FOLDER_LABEL));
         if uses_folders {
             continue;
@@ -384,7 +384,7 @@ fn lost_replica_row(shard: u64, address: &str) -> ShardRow {
     }
 }
 
-/// The events that nodes have recorded. Each replica records an election, of which the earliest record stays.
+/// The events that nodes have recorded. Every replica records the same election, so only the earliest record of each election is kept.
 fn recorded_events(report: &Report) -> Vec<EventRow> {
     let mut events = report.events.clone();
     let mut elections = SortedSet::new();
@@ -409,7 +409,7 @@ fn recorded_events(report: &Report) -> Vec<EventRow> {
     events
 }
 
-/// Events about nodes, jobs and actors follow from their rows, so the control store needs no further write for them.
+/// All events. Those about nodes, jobs and actors are derived from their rows, so they cost no extra write to the control store.
 fn events_of(report: &Report) -> Vec<EventRow> {
     let mut events = recorded_events(report);
     let mut restarts = SortedSet::new();
@@ -469,7 +469,7 @@ fn events_of(report: &Report) -> Vec<EventRow> {
                 add(*since, "INFO", "ACTOR_DIED", spec.id.to_string(), message);
             }
         } else if *incarnation > 0 {
-            // An embedded runtime records no restarts, and the records of a lost node are gone.
+            // The restart may have no recorded event: an embedded runtime records none, and the records of a lost node are gone.
             let subject = spec.id.to_string();
             let restart = format!("restart number {incarnation}");
             if !restarts.contains(&(subject.as_str(), restart.as_str())) {

@@ -1,7 +1,7 @@
 //! The rows for stored messages, reminders and runs.
 //!
-//! They come from the storage, so they include those of all hosts. Only a runtime of the service has its URL. They omit the arguments, since
-//! the dashboard shows no values.
+//! The rows are read from the storage, so they cover all hosts. Only a runtime of the service has the URL of the storage. The rows omit
+//! the arguments of calls, since the dashboard shows no values.
 
 use actinic_actors::state::query::Selection;
 use serde::{Deserialize, Serialize};

@@ -73,7 +73,7 @@ impl SubmissionRow {
         }
     }
 
-    /// Whether it is neither queued nor running. Its log is complete then.
+    /// Whether the submission is neither queued nor running. If so, its log is complete.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         !["QUEUED", "RUNNING"].contains(&self.state.as_str())

@@ -9,7 +9,7 @@ const PAGES_MAX: usize = 20;
 
 impl State {
     /// The latest 200,000 attempts that match the filters of `query`, as JSON for <https://ui.perfetto.dev> or `chrome://tracing`.
-    /// Each process has as many rows as tasks have run there at the same time.
+    /// Each process gets as many rows as the largest number of tasks that it has run at once.
     ///
     /// # Errors
     /// As [`State::list`].
@@ -24,7 +24,7 @@ impl State {
             let Some(next) = page.next else { break };
             query = query.after(next);
         }
-        // For each process: its number, and the rows by the time from which they are free.
+        // For each process: its number in the trace, and its rows, ordered by the time at which they become free.
         let mut processes = SortedMap::new();
         let mut events: Vec<String> = Vec::new();
         for task in tasks.iter().rev() {

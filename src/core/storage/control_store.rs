@@ -14,13 +14,13 @@ use bytes::Bytes;
 
 use super::{successor, Batch, Page, Scan, Storage, StorageError};
 
-/// The key of the epoch. It follows the keys of all rows.
+/// The key of the epoch. It sorts after the keys of all rows.
 const EPOCH: &[u8] = &[0xff];
 
 /// How often a claim is repeated if another process claims the partition at the same time.
 const CLAIMS_MAX: usize = 8;
 
-/// The scans that are sent together. The reply to each can have 4 MiB, whatever its limit of rows.
+/// The number of scans that are sent together. Each reply can have 4 MiB, regardless of the scan's row limit.
 const SCANS_AT_ONCE: usize = 32;
 
 pub(super) struct ControlStore {

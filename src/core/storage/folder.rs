@@ -1,6 +1,6 @@
 //! A local folder as a [`Storage`]: one SQLite database for each namespace, in WAL mode, synced at each commit.
 //!
-//! SQLite lets the processes of a cluster on one machine share the folder, and compiles in a small part of the time of RocksDB.
+//! SQLite lets the processes of a cluster on one machine share the folder, and compiles much faster than RocksDB.
 //! This module must compile with each version of rusqlite that the manifest allows: `scripts/publishable.sh sqlite_range` checks it.
 
 mod checkpoints;
@@ -37,7 +37,7 @@ const ENDING_MAX: Duration = Duration::from_secs(3);
 const READERS_MAX: usize = 8;
 /// The size after which a page of a scan ends.
 const PAGE_BYTES_MAX: usize = 4 << 20;
-/// The version of the tables. The rows have their own.
+/// The version of the SQL schema. The contents of the rows are versioned separately.
 const FORMAT: u32 = 1;
 
 const SCHEMA: &str = "
@@ -80,7 +80,7 @@ fn file_name(namespace: &str) -> String {
     name
 }
 
-/// Creates the folder for this user alone, and refuses one in which another user can place files.
+/// Creates the folder, accessible only to this user. Fails if another user can place files in an existing folder.
 fn create_folder(folder: &Path) -> std::io::Result<()> {
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
@@ -101,7 +101,7 @@ fn create_folder(folder: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Opens a file, and creates it for this user alone. SQLite gives its other files the same mode.
+/// Opens a file, or creates it accessible only to this user. SQLite gives its other files the mode of the database file.
 fn private_file(path: &Path) -> std::io::Result<File> {
     let mut options = File::options();
     #[cfg(unix)]
@@ -116,13 +116,13 @@ fn connect(database: &Path) -> rusqlite::Result<Connection> {
     Ok(connection)
 }
 
-/// Some versions of rusqlite convert a `u64` only with a feature that others lack.
+/// Reads an epoch as `i64`, since some versions of rusqlite convert a `u64` only with a feature that other versions lack.
 fn epoch(row: &Row<'_>) -> rusqlite::Result<u64> {
     let stored: i64 = row.get(0)?;
     u64::try_from(stored).map_err(|_| rusqlite::Error::IntegralValueOutOfRange(0, stored))
 }
 
-/// Takes the shared lock, unless processes of another cluster have it. The file `.cluster` has the id of the cluster that uses it.
+/// Takes the shared lock, unless processes of another cluster hold it. The file `.cluster` has the id of the cluster that uses `database`.
 fn share(lock: &FileLock, database: &Path, cluster: u128) -> Result<(), TryLockError> {
     let path = database.with_extension("cluster");
     let mut user = private_file(&path).map(FileLock::from).map_err(TryLockError::Error)?;
@@ -130,7 +130,7 @@ fn share(lock: &FileLock, database: &Path, cluster: u128) -> Result<(), TryLockE
     let own = format!("{cluster:032x}");
     let found = fs::read_to_string(&path).map_err(TryLockError::Error)?;
     if found != own {
-        // The processes of earlier releases write no id.
+        // A held lock is no conflict if the file is empty, since the processes of earlier releases write no id.
         if let Err(error) = lock.try_lock()
             && !found.is_empty()
         {
@@ -142,7 +142,7 @@ fn share(lock: &FileLock, database: &Path, cluster: u128) -> Result<(), TryLockE
     lock.try_lock_shared()
 }
 
-/// Processes take turns, by the lock of the file `.cluster`. If two switch a database to WAL at once, SQLite fails one without a wait.
+/// Processes take turns by locking the file `.cluster`. If two of them switched a database to WAL at once, one would fail without waiting.
 fn create_tables(writer: &Connection, database: &Path) -> Result<(), Box<dyn std::error::Error>> {
     let file = private_file(&database.with_extension("cluster"))?;
     let turn = FileLock::from(file);
@@ -174,7 +174,7 @@ impl Folder {
             Role::Reader => Ok(()),
             Role::Driver | Role::Host => share(&lock, &database, cluster.unwrap_or_default()),
         };
-        // The workers of a cluster that has just ended may still have it.
+        // The workers of a cluster that has just ended may still hold the lock.
         let patience = if location.role == Role::Driver { ENDING_MAX } else { Duration::ZERO };
         let is_settled = || !matches!(try_lock(), Err(TryLockError::WouldBlock));
         wait_until(deadline_after(patience), is_settled);
@@ -185,7 +185,7 @@ impl Folder {
             }
             Err(TryLockError::Error(error)) => return Err(failed(&error)),
         }
-        // Closing a file releases all POSIX locks of the process on it, so an existing database is left to SQLite.
+        // Closing a file releases all POSIX locks that the process holds on it, so only SQLite may open an existing database.
         if !database.exists() {
             private_file(&database).map_err(|error| failed(&error))?;
         }
@@ -221,7 +221,7 @@ impl Folder {
         let transaction = writer.transaction_with_behavior(TransactionBehavior::Immediate)?;
         let result = change(&transaction)?;
         transaction.commit()?;
-        // The commit is durable without it, and the next commit tries again.
+        // The commit is durable even if the checkpoint fails, and the next commit tries the checkpoint again.
         if let Err(error) = self.checkpoints.after_commit(&mut writer) {
             log!(warn, database = %self.database.display(), %error, "a checkpoint of SQLite has failed");
         }
@@ -258,7 +258,7 @@ impl Folder {
                 let changed =
                     database.prepare_cached(&statement).and_then(|mut cached| cached.execute([&self.namespace, &rows]));
                 if let Err(error) = changed {
-                    // A dropped table or column is no fault of a row.
+                    // If the statement cannot even be prepared, a table or column was dropped. No row is at fault then.
                     has_changed_tables = database.prepare(&statement).is_ok();
                     return Err(error);
                 }
@@ -306,7 +306,7 @@ impl Folder {
     }
 }
 
-/// A function in an index or a trigger fails with the general code, as for malformed JSON.
+/// Whether a row has caused the error. `Unknown` counts, since a function in an index or a trigger fails with it, as on malformed JSON.
 fn is_of_row(error: &rusqlite::Error) -> bool {
     use ErrorCode::{ConstraintViolation, TooBig, TypeMismatch, Unknown};
     matches!(error.sqlite_error_code(), Some(ConstraintViolation | TooBig | TypeMismatch | Unknown))

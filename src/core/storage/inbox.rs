@@ -1,11 +1,11 @@
-//! `Inbox`: a partition of a store without epochs, so that a command can write to it while a service runs.
+//! `Inbox`: a partition that has no epochs, so that a command can write to it while a service runs.
 
 use super::StorageError;
 
-/// It is read as any other partition.
+/// The partition of the inbox. It is read like any other partition.
 pub(crate) const INBOX: u16 = 130;
 
-/// The writes to that partition.
+/// Writes to the partition of the inbox.
 pub trait Inbox {
     /// Writes a row, or deletes it.
     ///

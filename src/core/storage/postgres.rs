@@ -1,6 +1,6 @@
 //! PostgreSQL as a [`Storage`]: the tables `actinic_partitions` and `actinic_rows`.
 //!
-//! A commit locks the rows of its partitions, so a claim waits for it, and later commits see the new epoch.
+//! A commit locks the rows of its partitions. So a claim waits for a running commit, and later commits see the new epoch.
 //!
 //! Invariant: each transaction is sent whole, without a wait for an answer. So a frozen process holds no lock, and a request takes one
 //! round trip.
@@ -33,10 +33,10 @@ use super::{
     Batch, Location, Page, Role, Scan, Storage, StorageError,
 };
 
-/// The time in which a store that closes tries to give up its lease.
+/// How long a closing store tries to release its lease.
 const RELEASE_MAX: Duration = Duration::from_secs(1);
 
-/// Without free room in a page, nearly each update of a row would first prune that page.
+/// `fillfactor` leaves free room in each page. Without that room, nearly every update of a row would first prune its page.
 const SCHEMA: &str = r#"
     BEGIN;
     SELECT pg_advisory_xact_lock(hashtext('actinic schema'));
@@ -47,7 +47,7 @@ const SCHEMA: &str = r#"
         WITH (fillfactor = 80);
     COMMIT;"#;
 
-/// An older copy of the database must not give this process an epoch for the second time.
+/// The new epoch exceeds `used`, so that an older copy of the database cannot give this process the same epoch twice.
 const CLAIM: &str = "changed AS (
     INSERT INTO actinic_partitions SELECT $1, id, used + 1 FROM lease, unnest($5, $6) AS claim(id, used) ORDER BY id
     ON CONFLICT (namespace, partition) DO UPDATE SET epoch = greatest(actinic_partitions.epoch + 1, excluded.epoch)
@@ -87,7 +87,7 @@ impl Postgres {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        // After a failure, the lease expires.
+        // If the release fails, the lease expires by itself.
         let _ = self.executor.run(RELEASE_MAX, self.lease.clone().release());
     }
 }
@@ -95,7 +95,7 @@ impl Drop for Postgres {
 /// Creates the tables if they are missing. A reader gets an error instead.
 async fn require_tables(database: Database, role: Role) -> Result<(), Failure> {
     let client = database.connection().await?;
-    // A user without the right to create tables can use existing ones.
+    // The check comes first, so that a user without the right to create tables can use existing tables.
     let found = client.query_typed("SELECT 1 WHERE to_regclass('actinic_rows') IS NOT NULL", &[]).await?;
     if found.is_empty() {
         if role == Role::Reader {

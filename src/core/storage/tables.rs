@@ -1,7 +1,7 @@
 //! The SQL for the tables of durable classes, in the dialects of SQLite and PostgreSQL.
 //!
 //! A change of a table travels among the puts of a [`Batch`], so it has the same transaction and the same fencing. Its values are one
-//! bound parameter in JSON. Only checked names are a part of a statement.
+//! bound parameter in JSON. Only validated names appear in the text of a statement.
 #![cfg_attr(not(all(feature = "sqlite", feature = "postgres")), allow(dead_code))]
 
 use actinic_actors::entities::core::{rows::Change, PARTITIONS};
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::{Batch, Row};
 
-/// The start of the key of such a put. The name of the table, a zero and the key of the row follow.
+/// The first byte of the key of a put that changes a table. The name of the table, a zero byte and the key of the row follow.
 const CHANGE: u8 = 0xfe;
 /// The column with the [`claim`] that has written a row.
 const CLAIM: &str = "actinic_claim";
@@ -32,7 +32,7 @@ pub enum SqlType {
 pub struct TableShape {
     pub(crate) name: &'static str,
     pub(crate) columns: Vec<(&'static str, SqlType)>,
-    /// The columns of other builds, once a store has prepared the table.
+    /// The columns that only other builds have. They are known once a store has prepared the table.
     pub(crate) others: Vec<String>,
 }
 
@@ -57,7 +57,7 @@ pub(crate) enum RowAction {
     Sweep,
 }
 
-/// The database has not written a commit, because of what its user has put on a table.
+/// The database has refused a commit because of a constraint, an index, a trigger or a lock that its user has put on a table.
 #[derive(Clone, Debug)]
 pub struct Refusal {
     pub(crate) cause: RefusalCause,
@@ -122,7 +122,7 @@ impl TableShape {
         Change::Put(put_key, put_value)
     }
 
-    /// The statements that give this shape to a table with the `existing` names and types. Empty if it has the shape.
+    /// The statements that give this shape to a table with the `existing` columns. Empty if the table already has the shape.
     pub(super) fn definition(&self, dialect: Dialect, existing: &[StoredColumn]) -> Result<String, String> {
         let table = self.name;
         let type_of = |column: &str| {
@@ -153,7 +153,7 @@ impl TableShape {
         Ok(sql)
     }
 
-    /// `rows` is a source with the column `value`. The first parameter is the namespace.
+    /// `rows` is an SQL `FROM` item with the column `value`. The first parameter of the statement is the namespace.
     pub(super) fn statement(&self, dialect: Dialect, action: RowAction, rows: &str) -> String {
         let Self { name: table, columns, others } = self;
         let namespace = if dialect == Dialect::Sqlite { "?1" } else { "$1" };

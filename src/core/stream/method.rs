@@ -1,4 +1,5 @@
-//! The source of a streaming method. Its iterator may borrow the actor's state, so both live in one future with the state's lock.
+//! The source of a streaming method. The method's iterator may borrow the actor's state, so one future holds the iterator, the state and
+//! the state's lock.
 
 use std::{future::Future, pin::pin, sync::Arc, task::Poll};
 
@@ -16,12 +17,12 @@ use parking_lot::Mutex;
 use super::{StreamSource, Streaming};
 use crate::task::task_cell::Given;
 
-/// The items that a method yields beyond its room while it blocks another call.
+/// How many items a method may yield beyond the room of its stream while it blocks another call.
 const EXTRA_ITEMS_MAX: u32 = 100_000;
 
 impl<T> Streaming<T> {
-    /// Awaits the delivery of an item. A reader that has stopped may wait for a call that this method blocks. The room then grows, as in
-    /// Parks' scheduling of process networks (1995).
+    /// Awaits the delivery of an item. The reader may have stopped reading to wait for a call that this method blocks. The stream's room
+    /// then grows, as in Parks' scheduling of process networks (1995).
     pub(super) async fn unblocking<F: Future>(&self, delivery: F) -> Result<F::Output, TaskError> {
         let mut delivery = pin!(delivery);
         if let Some(delivered) = poll_immediate(&mut delivery).await {

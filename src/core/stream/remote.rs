@@ -38,7 +38,7 @@ pub(super) struct ProducerEnd {
     done: Arc<ObjectCell<u32>>,
 }
 
-/// A credit that is sent without the lock.
+/// A credit that is to be sent after the stream's lock is released.
 #[must_use]
 pub(super) struct DueCredit(Option<(SendCredit, StreamCredit)>);
 
@@ -73,7 +73,7 @@ impl<T> Inner<T> {
 }
 
 impl<T: Data> Streaming<T> {
-    /// Makes this the end in the worker. Returns the result of the task.
+    /// Makes this stream the end in the worker. Returns the result of the task.
     pub(super) fn serve(&self) -> Arc<dyn Object> {
         let done = ObjectCell::pending(ObjectId::of_return(self.producer, 0));
         self.inner.lock().producer_end = Some(ProducerEnd { send: None, limit: 0, done: done.clone() });
@@ -116,7 +116,7 @@ impl<T: Data> Streaming<T> {
         }
     }
 
-    /// Fails unless all items have arrived. A repeated call can get a saved answer without them.
+    /// Fails unless all items have arrived. A repeated call can get a saved answer that comes without the items.
     pub(super) fn check_count(&self, results: &[WireForm]) -> Result<(), TaskError> {
         let delivered = self.inner.lock().delivered;
         if let [WireForm::Inline(count)] = results {
@@ -141,7 +141,7 @@ impl<T: Data> RemoteStream for Streaming<T> {
         let consumed = delivered.saturating_sub(inner.items.len() as u32);
         let limit = consumed.saturating_add(room);
         inner.consumer_end = Some(ConsumerEnd { send: send.clone(), room, limit });
-        // Under the lock, since the first credit says where this attempt continues.
+        // The credit is sent under the lock, since the first credit determines where this attempt continues.
         send(StreamCredit { delivered, limit, is_over: inner.is_over(), digest: inner.digest });
     }
 
@@ -153,7 +153,7 @@ impl<T: Data> RemoteStream for Streaming<T> {
         if self.inner.lock().is_local {
             return true;
         }
-        // Where the type shows a `Local` or a `LocalOnce`, no attempt at a worker is needed to find it.
+        // If the type's name shows a `Local` or a `LocalOnce`, the stream is known to be local without an attempt on a worker.
         let local_name = type_name::<Local<()>>().trim_end_matches("<()>");
         type_name::<T>().contains(local_name)
     }

@@ -33,7 +33,7 @@ impl Repeated {
         Self { delivered, expected, seen: 0, digest: expected.map(|_| NO_ITEMS) }
     }
 
-    /// Whether the next item must be skipped. Fails if a repeatable stream has yielded other items before.
+    /// Whether the next item must be skipped. Fails if a repeatable stream has yielded different items in an earlier attempt.
     pub(super) fn skips<T: Data>(&mut self, engine: &Engine, item: &T) -> Result<bool, TaskError> {
         if let Some(digest) = &mut self.digest {
             *digest = digest_after(*digest, item)?;
@@ -50,7 +50,7 @@ impl Repeated {
         Ok(true)
     }
 
-    /// Fails if the attempt has ended before it yielded the items of earlier ones.
+    /// Fails if this attempt has ended with fewer items than earlier attempts have delivered.
     pub(super) fn check_count(&self, engine: &Engine) -> Result<(), TaskError> {
         let Self { delivered, seen, .. } = *self;
         if seen < delivered {
@@ -69,7 +69,8 @@ fn digest_after<T: Data>(before: u64, item: &T) -> Result<u64, TaskError> {
     Ok(hasher.finish())
 }
 
-/// By default the items are not compared, since those of a correct attempt may differ, such as times.
+/// Warns that items are skipped unchecked. They are not compared by default, since correct attempts may yield different items, such as
+/// timestamps.
 fn warn(delivered: u32) {
     let Some(task) = context::current_task() else { return };
     let function = *task.head().function();

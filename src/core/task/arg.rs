@@ -9,7 +9,8 @@
 //!
 //! For an empty `vec![]` the compiler cannot choose between values and references; write `Vec::<T>::new()`.
 //!
-//! A reference as an argument is a data edge: the task starts when its value is ready. A reference within a structure is not.
+//! A reference as an argument is a data edge: the task starts when the referenced value is ready. A reference within a structure is no
+//! data edge.
 
 use std::borrow::Borrow;
 use std::hash::Hash;
@@ -305,7 +306,7 @@ pub trait IntoArg<T> {
     fn into_arg(self) -> Arg<T>;
 }
 
-// Without `T: Data`, so that a missing trait causes only one error, at the function.
+// This impl has no bound `T: Data`, so that a missing trait causes only one error, at the function.
 impl<T> IntoArg<T> for T {
     fn into_arg(self) -> Arg<T> {
         Arg::Value(self)
@@ -366,14 +367,14 @@ pub trait ArgSet: Clone + Send + Sync + 'static {
     /// Reads the values.
     ///
     /// # Errors
-    /// The error of the first object that has one, or that an argument cannot be decoded.
+    /// The error of the first object that has one, or an error if an argument cannot be decoded.
     fn resolve(self) -> Result<Self::Params, TaskError>;
     /// Passes each object among the arguments to `visit`.
     fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>));
     /// Encodes the arguments for another process. All objects are ready.
     ///
     /// # Errors
-    /// The error of the first object that has one, or that an argument cannot leave this process.
+    /// The error of the first object that has one, or an error if an argument cannot leave this process.
     fn export(&self, exporter: &dyn TaskEncoder) -> Result<Vec<WireArg>, TaskError>;
     /// Takes arguments from another process. They are decoded by [`ArgSet::resolve`].
     ///
@@ -399,7 +400,7 @@ pub trait ArgSet: Clone + Send + Sync + 'static {
     }
 }
 
-/// Arguments that are cloned without user code.
+/// Arguments that can be cloned without running user code.
 pub trait SharedArgs<A>: From<A> + Borrow<A> + Clone + Send + Sync + 'static {
     /// Runs the `Clone` of the arguments, unless this is the only holder.
     fn into_owned(self) -> A;

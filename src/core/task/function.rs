@@ -47,15 +47,15 @@ pub trait Function: Send + Sync + 'static {
     type Out: Output;
     /// The name of the function with its module path.
     const NAME: &'static str;
-    /// The types of arguments and result as text. It must be equal in the worker.
+    /// The types of the arguments and the result, as text. The worker must have the same text.
     const SIGNATURE: &'static str;
     /// The place in the source code. Functions inside of other functions can have the same name and signature.
     const PLACE: &'static str;
-    /// Whether this is the variant of another function that splits its vector.
+    /// Whether this is the variant of a function that splits the returned vector into separate objects.
     const SPLITS: bool = false;
     /// Whether `async` code computes the results. The items of an iterator come from synchronous code.
     const IS_ASYNC: bool;
-    /// Runs a chunk of `map`, if the function has one.
+    /// Runs a chunk of `map`, if the function supports `map`.
     const RUN_CHUNK: Option<ChunkRunner> = None;
     /// The id. The macro computes it once.
     fn id() -> FunctionId
@@ -87,7 +87,7 @@ pub(crate) fn functions() -> SortedMap<FunctionId, Importer> {
     inventory::iter::<RegisteredFunction>.into_iter().map(|function| ((function.id)(), function.import)).collect()
 }
 
-/// The only use of a [`Function`] implementation by generated code, so that an invalid type causes only one error.
+/// Generated code uses a [`Function`] implementation only through this type, so that an invalid type causes only one error.
 pub struct RemoteFunction<A, R> {
     /// [`submit`].
     pub submit: fn(A, Option<Arc<TaskOptions>>) -> R,
@@ -134,7 +134,8 @@ impl FunctionEntry {
 }
 
 /// Whether the worker of a task may run the task's children under its lease. The crash of a child then costs the parent an attempt,
-/// so the parent needs a retry, in which its children run elsewhere. Children must not see its variables, either.
+/// so the parent must have a retry, in which its children run elsewhere. The parent must also have no environment variables of its own,
+/// since the children would see them.
 pub(super) fn hosts_children(task: &TaskHead) -> bool {
     let allows = |options: &TaskOptions| {
         options.has_cpu() && options.max_retries != Some(0) && RunSettings::of(&options.labels).variables.is_empty()
@@ -200,7 +201,7 @@ fn new_head(thread: &ThreadState, function: &'static FunctionEntry, mut options:
     TaskHead::new(id, parent, &function.name, TaskKind::Function, None, options)
 }
 
-/// Completes a task before other threads can reach it.
+/// Finishes setting up a task before other threads can reach it.
 fn prepare(cell: &dyn AnyCell, thread: &ThreadState, function: &FunctionEntry, has_refs: bool) {
     let is_on_cluster = thread.engine().config.cluster.is_some();
     let is_hashed = FingerprintHasher::is_needed(thread.engine());
@@ -232,14 +233,14 @@ fn start(task: Arc<dyn Task>, thread: Rc<ThreadState>) {
         task.fail(error);
         return;
     }
-    // A cancelled task must not leave others behind.
+    // A cancelled task must not start children that would outlive it.
     if context::is_cancelled() {
         task.fail(head.cancelled_error());
         return;
     }
     let child = if context::depth() > 0 { Some(task.clone()) } else { None };
     thread.engine().submit(task, &thread);
-    // A cancellation may have listed the children just before this one was added.
+    // A cancellation may have listed the parent's children just before this child was added, and so missed it.
     if let Some(child) = child
         && context::is_cancelled()
     {

@@ -1,6 +1,6 @@
 //! `f.map(inputs)`: calls of one function, in chunks of a few milliseconds.
 //!
-//! Invariant: each input that was read is in one place: returned by a chunk, in a running one, or among the results.
+//! Invariant: each input that was read is in exactly one place: in `returned`, in a running chunk, or among the results.
 
 pub(crate) mod chunk;
 mod shared;
@@ -36,12 +36,12 @@ use crate::{
     runtime::{Cancel, Runtime},
 };
 
-/// Tasks without a demand for CPUs count as having this one.
+/// The CPU demand that is assumed for a task that demands less, or no CPU at all.
 const CPUS_MIN: f64 = 1.0 / 64.0;
 /// A cluster can grow, so its CPUs are counted again after this time. If no chunk has ended meanwhile, the map has stalled.
 const SLOTS_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// Exact to a few milliseconds, and cheap enough to read after each input.
+/// A clock that is accurate to a few milliseconds, and cheap enough to read after each input.
 #[inline]
 fn coarse_time() -> Duration {
     #[cfg(target_os = "linux")]
@@ -57,23 +57,23 @@ struct Span {
     len: usize,
     /// The size of its inputs, if that is known.
     bytes: usize,
-    /// On a cluster, several inputs are kept in case that their chunk fails.
+    /// On a cluster, a chunk with several inputs keeps them here, in case it fails.
     kept: Option<Packed>,
 }
 
-/// The chunks that have not ended. Dropping it cancels them.
+/// The chunks that have not ended. Dropping this value cancels them.
 struct Running {
     function: FunctionId,
     shared: Option<Result<Packed, TaskError>>,
     options: Arc<TaskOptions>,
-    /// The options for several inputs on a cluster, and for one input of such a chunk after its failure.
+    /// On a cluster: the options for a chunk with several inputs, and those for retrying a single input after such a chunk has failed.
     divided: [Arc<TaskOptions>; 2],
     chunks: Completions<ChunkResult, Span>,
-    /// The number of chunks that can run at once, and when that was found.
+    /// The number of chunks that can run at once, and when that number was computed.
     slots: Option<(usize, Instant)>,
     /// The size of the known inputs of the running chunks, and of the results that wait for an earlier chunk.
     bytes: usize,
-    /// The size of the latest known results of a chunk.
+    /// The size of the results of the latest chunk for which that size is known.
     result_bytes: usize,
     /// See [`Ahead::stalled`].
     stalled: usize,
@@ -144,7 +144,7 @@ impl Running {
         self.chunks.push(task, span);
     }
 
-    /// Waits for the end of a chunk. `None` if the map may be able to submit more first.
+    /// Waits for the end of a chunk. Returns `None` if the wait ends early, since the map may be able to submit more chunks.
     fn wait(&mut self) -> Option<(ObjectRef<ChunkResult>, Span)> {
         let deadline = Instant::now() + SLOTS_AGE_MAX;
         let has_ended = self.chunks.wait(Some(deadline));
@@ -196,22 +196,22 @@ impl Drop for Running {
 /// A function with several parameters takes tuples.
 /// `f.map_with(&object, inputs)` and `f.map_unordered_with` pass a clone of one object as the first argument of each call.
 ///
-/// One task handles as many inputs as take about 5 ms. The iterator reads inputs and starts tasks only within `next`, and only a few
-/// tasks for each CPU ahead while tasks end, so the inputs can be endless. Dropping it cancels the rest.
+/// One task handles about 5 ms worth of inputs. The iterator reads inputs and starts tasks only within `next`. As long as tasks keep
+/// ending, it stays only a few tasks per CPU ahead, so the inputs can be endless. Dropping the iterator cancels the remaining tasks.
 ///
-/// An `Err`, a panic, a crash, or a value that cannot be encoded is the result of its own input.
+/// An `Err`, a panic, a crash, or a value that cannot be encoded affects only the result of the input that has caused it.
 ///
 /// Options come first: `f.options().num_gpus(1).map(..)`. Each call clones the shared object, so put a large one into an `Arc` or a
 /// `Tensor`.
 ///
 /// # Chunks
 ///
-/// A *chunk* is one task with up to 65,536 inputs: about 5 ms of work, and on a cluster at most about 1 MiB with their results. After
-/// four times that time, it returns the inputs that it has not begun. A shared object that is slow to read makes chunks longer.
+/// A *chunk* is one task with up to 65,536 inputs: about 5 ms of work, and on a cluster at most about 1 MiB of inputs and results. After
+/// four times that time, a chunk returns the inputs that it has not begun. A shared object that is slow to read makes chunks longer.
 ///
-/// For each CPU, four chunks are submitted, and 32 more can wait for an earlier one. Beyond two chunks for each CPU, the map stops
-/// reading at 128 MiB of inputs and results. Each second in which no chunk ends doubles the submitted chunks, up to 1,024, so that long
-/// calls count as demand. A dropped map discards their inputs.
+/// For each CPU, four chunks are submitted, and 32 finished chunks can wait for an earlier chunk. Beyond two chunks for each CPU, the map
+/// stops reading at 128 MiB of inputs and results. Each second in which no chunk ends doubles the number of submitted chunks, up to 1,024,
+/// so that long calls count as demand. A dropped map discards the inputs of its submitted chunks.
 ///
 /// If a chunk has crashed its worker, each of its inputs runs again in a task of its own. The attempts of the chunk count for
 /// `max_retries`. Each input has its own task if the function is `async`, or has `max_retries(0)`, `retry_exceptions`, `time_limit` or
@@ -222,7 +222,7 @@ pub struct Map<I: Iterator, O> {
     read: usize,
     /// Whether the inputs are a [`Feed`].
     is_fed: bool,
-    /// Inputs that chunks have not begun, by the position of the first. With `true`, their chunk has failed, and each runs alone.
+    /// Inputs that chunks have not begun, by the position of the first input. `true` means that their chunk has failed, so each runs alone.
     returned: BTreeMap<usize, (VecDeque<I::Item>, bool)>,
     running: Running,
     chunk_len: usize,
@@ -258,7 +258,7 @@ impl<I: Iterator, O> Map<I, O> {
     }
 
     /// Reads the inputs on a thread of their own. Use it for inputs that block, such as a channel: the map then returns its results
-    /// while it waits for the next input. A panic of the inputs continues in `next`.
+    /// while it waits for the next input. A panic of the input iterator is resumed in `next`.
     ///
     /// # Panics
     /// If the system cannot start a thread.
@@ -272,7 +272,7 @@ impl<I: Iterator, O> Map<I, O> {
     }
 }
 
-/// The encoded size of values that an embedded runtime keeps as they are. It is measured only if a map is far ahead.
+/// The size that `values` would have if encoded, for an embedded runtime, which does not encode them. `None` unless the map is far ahead.
 fn measured<T: Data>(values: &T, ahead: Ahead) -> Option<usize> {
     if !ahead.is_far() {
         return None;
@@ -295,7 +295,7 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         Some((start, inputs, is_retry))
     }
 
-    /// Inputs that are slow to read are large, or come from far away. So a chunk also ends after a time.
+    /// Reads the inputs of one chunk. Reading also stops after a time, since inputs that are slow to read are large or come from far away.
     fn read_inputs(&mut self) -> Option<(usize, Vec<I::Item>, bool)> {
         let deadline = coarse_time() + chunking::DURATION;
         let mut inputs = Vec::with_capacity(self.chunk_len);
@@ -329,7 +329,7 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
                 let bytes = measured(&inputs, self.ahead()).unwrap_or(0);
                 (bytes, Ok(Packed::live(inputs)), None)
             }
-            // The halves isolate the inputs that cannot be encoded.
+            // Splitting the chunk in halves isolates the inputs that cannot be encoded.
             Err(_) if len > 1 => {
                 let later = inputs.split_off(len / 2);
                 self.submit(start, inputs, is_retry);
@@ -364,7 +364,7 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         span: &Span,
     ) -> Result<(Vec<Result<O, TaskError>>, usize), TaskError> {
         let ChunkResult { values, errors, rest, setup, took } = ended.get()?;
-        // Otherwise the values would be cloned.
+        // Without this drop, `unpack` would have to clone the values.
         drop(ended);
         let sent_bytes = values.encoded_bytes();
         let values = values.unpack::<Vec<O>>()?;

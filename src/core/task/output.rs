@@ -39,7 +39,7 @@ pub trait Output: Send + Sync + Sized + 'static {
     /// Stores the results.
     ///
     /// # Errors
-    /// Why a value cannot be an object. All results are still empty then.
+    /// If a value cannot be stored as an object. All results are still empty then.
     fn fill(&self, engine: &Arc<Engine>, task: TaskId, value: Self::Value) -> Result<(), TaskError>;
     /// As [`Output::fill`], for an `async` task.
     fn fill_async<'a>(
@@ -80,7 +80,7 @@ pub trait Output: Send + Sync + Sized + 'static {
     fn is_over(&self) -> bool {
         false
     }
-    /// Registers the waker of the task, which is being polled. It is woken when [`Output::is_over`] changes.
+    /// Registers the waker of the task that is being polled. The task is woken when [`Output::is_over`] changes.
     fn wake_when_over(&self, _waker: &Waker) {}
     /// See [`Task::is_paused`](actinic_actors::runtime::task::Task::is_paused).
     fn is_paused(&self) -> bool {
@@ -94,7 +94,7 @@ pub trait Output: Send + Sync + Sized + 'static {
     fn refs<K, P: ArgSet>(cell: &Arc<TaskCell<K, P, Self>>) -> Self::Refs
     where
         TaskCell<K, P, Self>: Task;
-    /// References to an error. For a call with `num_returns`, there are this many.
+    /// References that hold `error`. For a call with `num_returns`, there are `num_returns` references.
     fn failed(error: TaskError, num_returns: Option<usize>) -> Self::Refs;
 }
 
@@ -125,7 +125,7 @@ impl<O: Output> AnyOutput for O {
     }
 
     fn as_stream(&self) -> Option<&dyn AnyStream> {
-        // The constant keeps other results from compiling this trait.
+        // The test of a constant keeps the compiler from generating `AnyStream` for outputs that are not streams.
         if O::IS_STREAM {
             Some(self)
         } else {
@@ -305,7 +305,7 @@ tuple_output!(Sextuple, "six": A 0, B 1, C 2, D 3, E 4, F 5);
 /// As many objects as `num_returns`, one for each element of a vector.
 pub struct Many<T> {
     objects: Vec<Arc<ObjectCell<T>>>,
-    /// The end of a task without results. The caller gets no reference to it, but it tells the owner whether the task has failed.
+    /// Marks the end of a task without results. The caller gets no reference to this object, but it tells the owner if the task has failed.
     end: Option<Arc<ObjectCell<()>>>,
 }
 

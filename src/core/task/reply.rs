@@ -8,7 +8,7 @@ use crate::task::task_cell::{AnyValue, Given};
 
 /// The answer to one call, to be sent later and from anywhere in this process.
 ///
-/// A synchronous method without a return type can take a `Reply<T>` as its last parameter. The caller does not pass it, and gets an
+/// A synchronous method without a return type can take a `Reply<T>` as its last parameter. The caller omits that argument, and gets an
 /// `ObjectRef<T>`. The actor runs its next call when the method returns.
 ///
 /// ```
@@ -44,14 +44,14 @@ use crate::task::task_cell::{AnyValue, Given};
 /// # Ok::<(), actinic::Error>(())
 /// ```
 ///
-/// The unanswered call keeps its actor alive, unless that is an entity. A drain waits for it.
+/// An unanswered call keeps its actor alive, unless the actor is an entity. A drain waits for the call.
 /// If a reply is dropped, for example with the state of its actor, the caller gets the error `ActorUnavailable`.
 ///
 /// The answer is not part of a checkpoint. With the overflow policy `Block` on a cluster, an unanswered call counts for the bound.
 pub struct Reply<T> {
     slot: SharedSlot,
     erase: fn(T) -> AnyValue,
-    /// It stands for a shared place of a `T`.
+    /// Gives `Reply<T>` the auto traits of a shared, locked `T`.
     value: PhantomData<Arc<Mutex<T>>>,
 }
 
@@ -91,8 +91,8 @@ impl<T> Reply<T> {
 
     /// Answers with a value.
     ///
-    /// If the method of this call panics afterwards, the caller gets the panic. An answer that another thread sends
-    /// after a kill arrives only in an embedded runtime.
+    /// If the method of this call panics afterwards, the caller gets the panic. If another thread sends the answer after the actor was
+    /// killed, the answer arrives only in an embedded runtime.
     pub fn send(self, value: T) {
         let value = (self.erase)(value);
         self.slot.give(Some(Ok(value)));

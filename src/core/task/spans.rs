@@ -11,7 +11,7 @@ use opentelemetry::{
 use super::task_cell::{Body, Given};
 use crate::telemetry::{has_context, restored};
 
-/// The context with the span of one attempt. The span ends with the last clone.
+/// The context with the span of one attempt. The span ends when the last clone of the context is dropped.
 fn context_of(head: &TaskHead, parent: &TraceContext) -> Context {
     let parent = restored(parent);
     let tracer = global::tracer("actinic");
@@ -24,7 +24,7 @@ fn context_of(head: &TaskHead, parent: &TraceContext) -> Context {
     parent.with_span(span.start_with_context(&tracer, &parent))
 }
 
-/// Marks the span as failed unless [`SpanOutcome::set`] is called: user code has panicked or was cancelled.
+/// Marks the span as failed if it is dropped without [`SpanOutcome::set`], which means that user code has panicked or was cancelled.
 struct SpanOutcome(Option<Context>);
 
 impl SpanOutcome {
@@ -57,7 +57,7 @@ pub(crate) fn around_body<V: 'static>(
     in_context(context, Box::new(body))
 }
 
-/// `None` if the context of this thread can stay.
+/// The context in which the body must run. `None` if the current context of this thread is already right.
 #[inline]
 fn context_of_body(head: &TaskHead, parent: Option<&TraceContext>) -> Option<Context> {
     if !has_context() {
@@ -66,7 +66,7 @@ fn context_of_body(head: &TaskHead, parent: Option<&TraceContext>) -> Option<Con
     if let Some(parent) = parent {
         return Some(context_of(head, parent));
     }
-    // A thread that waits inside a span can run a task that does not belong to it.
+    // A thread that waits inside a span can run an unrelated task, which must not inherit that span.
     let is_in_span = Context::map_current(Context::has_active_span);
     if is_in_span {
         Some(Context::new())

@@ -49,7 +49,7 @@ use crate::{
 /// The result of user code: a value or an error.
 pub type Given<V> = Result<V, Box<dyn std::error::Error + Send + Sync>>;
 
-/// The parameters or the return value of user code. A value without a size needs no allocation.
+/// The parameters or the return value of user code. A zero-sized value needs no allocation.
 pub(crate) type AnyValue = Box<dyn Any + Send>;
 
 /// The result of `async` user code.
@@ -122,7 +122,7 @@ impl<K, A: ArgSet, O: Output> TaskCell<K, A, O> {
 }
 
 impl<K, A: ArgSet, O: Output> Drop for TaskCell<K, A, O> {
-    /// May run on any thread. The arguments of a call that never ran, and closures among its options, are user code.
+    /// May run on any thread. Dropping the arguments of a call that never ran, or the closures among its options, runs user code.
     fn drop(&mut self) {
         if user_code::is_node_reader() {
             let results = std::mem::replace(&mut self.out, O::new(self.head.id, None));

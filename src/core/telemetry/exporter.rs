@@ -1,7 +1,7 @@
 //! Configures `opentelemetry-otlp` from the environment, and gives it an HTTP client.
 //!
-//! That crate encodes, compresses and retries. It ignores invalid variables, so they are checked here. Its own clients would add
-//! `reqwest`, `hyper` and a second library of ciphers.
+//! That crate encodes, compresses and retries. It ignores invalid variables, so they are checked here. Its own HTTP clients would add
+//! `reqwest`, `hyper` and a second crypto library.
 
 use std::{fmt::Display, fs, io, time::Duration};
 
@@ -33,7 +33,7 @@ pub(super) fn from_env() -> io::Result<Option<SpanExporter>> {
     });
     let protocol = match protocol {
         Ok(protocol) => protocol.unwrap_or(Protocol::HttpJson),
-        // A deployment often sets this variable for all its programs.
+        // This is only a warning, since a deployment often sets this variable for all its programs.
         Err(error) => {
             warn_once(&format!("{error}. Spans are sent as http/json"));
             Protocol::HttpJson
@@ -65,7 +65,7 @@ pub(super) fn from_env() -> io::Result<Option<SpanExporter>> {
     exporter.build().map(Some).map_err(io::Error::other)
 }
 
-/// Parses the variable for traces, or else the general one. An error names the variable.
+/// Parses the trace-specific variable with this suffix, or else the general variable. An error names the variable.
 fn setting<T, E: Display>(suffix: &str, parse: impl FnOnce(&str) -> Result<T, E>) -> io::Result<Option<T>> {
     for name in [format!("OTEL_EXPORTER_OTLP_TRACES_{suffix}"), format!("OTEL_EXPORTER_OTLP_{suffix}")] {
         if let Some(value) = variable(&name).filter(|value| !value.is_empty()) {
@@ -84,7 +84,7 @@ fn is_https(endpoint: &str) -> Result<bool, &'static str> {
     }
 }
 
-/// The error omits the text, which can contain a credential.
+/// The error omits the text of the headers, which can contain a credential.
 fn check_headers(headers: &str) -> Result<(), &'static str> {
     let mut pairs = headers.split(',').map(str::trim).filter(|pair| !pair.is_empty());
     if pairs.all(is_valid_header) {
@@ -139,7 +139,7 @@ impl HttpClient for CollectorClient {
         if !response.status().is_success() {
             warn(&format!("the OTLP collector has refused spans with the status {}", response.status()));
         }
-        // The status decides: a retry after a broken body would duplicate the spans.
+        // An unreadable body is ignored, and only the status counts: a retry would duplicate the spans.
         Ok(response.map(|mut body| body.read_to_vec().unwrap_or_default().into()))
     }
 }

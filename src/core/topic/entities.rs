@@ -45,7 +45,7 @@ pub(super) struct LiveTopic {
 }
 
 impl Drop for LiveTopic {
-    /// The waiting subscribers ask the next activation. A dropped reply would count as a failure.
+    /// Sends the waiting subscribers an empty batch, so that they ask the next activation. A dropped reply would count as a failure.
     fn drop(&mut self) {
         for reply in std::mem::take(&mut self.waiting).into_values() {
             reply.send(Batch::of((self.core.end(), Vec::new())));
@@ -128,7 +128,7 @@ impl LiveTopic {
     }
 }
 
-/// The messages are rows of the entity's log, so a publication writes only its own one and this small state.
+/// The messages are rows of the entity's log, so a publication writes only the row of its message and this small state.
 #[remote(durable, entity_name = "actinic.DurableTopic")]
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct StoredTopic {
@@ -148,7 +148,7 @@ impl StoredTopic {
         Self::default()
     }
 
-    /// The caller's acknowledgement up to `acked` may not be written yet, so it is not stored here.
+    /// Returns the subscriber's offset. `acked` is not stored here, since the caller's own write of that acknowledgement may be pending.
     fn subscribe(&mut self, name: String, acked: u64) -> u64 {
         if let Some(offset) = self.subscribers.get(&name) {
             return acked.max(*offset);
@@ -194,7 +194,7 @@ impl StoredTopic {
 
     fn publish(&mut self, message: Bytes, capacity: usize) -> Result<(), TaskError> {
         let Some((activation, call)) = Activation::current() else { return Ok(()) };
-        // A refused write would restart the topic, and fail the requests of its subscribers.
+        // The size is checked here, since a write that the storage refuses would restart the topic, and fail its subscribers' requests.
         let limit = activation.write_bytes_max();
         if message.len() > limit {
             let what = format!("a message has {} bytes, too many for this storage", message.len());

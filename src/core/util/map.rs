@@ -38,7 +38,7 @@ impl Progress {
 
 /// Calls `call` for each input and returns the results in the order of the inputs. At most 10,000 tasks run at the same time.
 ///
-/// `next` reads an input first, and more as long as no result is ready. If the inputs come slowly, it waits for them.
+/// `next` reads one input, and then more as long as no result is ready. If the inputs come slowly, `next` waits for them.
 ///
 /// Dropping the iterator cancels the tasks of the results that it has not returned.
 ///
@@ -92,7 +92,7 @@ impl<I: Iterator, R: Data, F: FnMut(I::Item) -> ObjectRef<R>> Iterator for Mappe
     type Item = Result<R, TaskError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        // The next input may be far away, such as the next line of a terminal. So at most one is read while a result is ready.
+        // Reading an input may block for long, as for a line from a terminal. So at most one input is read while a result is ready.
         while self.under_way.len() < WINDOW {
             let Some(input) = self.inputs.next() else { break };
             self.under_way.push((self.call)(input), ());

@@ -16,9 +16,9 @@ use crate::{
     object_ref::ObjectRef,
 };
 
-/// The maximum number of results that wait for the one of an earlier input.
+/// The maximum number of results that wait for the result of an earlier input.
 const EARLY_MAX: usize = 10_000;
-/// The interval at which actors without their resources are checked.
+/// The interval at which actors that wait for resources are checked.
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 
 /// Spreads inputs over several actors: each input goes to the next idle actor (Ray's `ActorPool`).
@@ -42,8 +42,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(10);
 /// # Ok::<(), actinic::Error>(())
 /// ```
 ///
-/// An actor that has died leaves the pool. One that [waits for resources](crate::ActorHandle::waits_for_resources) gets no call until it
-/// has them. Neither does one that waits for its restart on a cluster.
+/// An actor that has died leaves the pool. An actor that [waits for resources](crate::ActorHandle::waits_for_resources) gets no call until
+/// it has them. On a cluster, an actor that waits for its restart gets no call either.
 ///
 /// Actors without a demand can share workers. If an input can end its process, give each actor a demand, such as `num_cpus(1)`.
 pub struct ActorPool<H> {
@@ -51,7 +51,7 @@ pub struct ActorPool<H> {
 }
 
 impl<H: Handle> ActorPool<H> {
-    /// Creates a pool of these actors. If a handle has just arrived from another process, this waits for its status, for a second at most.
+    /// Creates a pool of these actors. For a handle just received from another process, waits up to a second for the actor's status.
     #[must_use]
     pub fn new(actors: Vec<H>) -> Self {
         wait_for_status(actors.iter().map(Handle::raw));
@@ -83,13 +83,14 @@ impl<H: Handle> ActorPool<H> {
     /// Calls an actor for each input and returns the results in the order of the inputs. There is at most one call for each actor
     /// at a time. If all actors have died, the remaining results are errors. `next` waits for an input while an actor is idle.
     ///
-    /// On a cluster, an actor that another process has just killed or stopped, or that stops itself, can get one more input, which fails.
+    /// On a cluster, an actor can get one more input after another process has killed or stopped it, or after it stops itself.
+    /// The call for that input fails.
     ///
-    /// If the iterator is dropped early, its actors count as idle while their calls still run. In a cancelled task, it
+    /// If the iterator is dropped early, its actors count as idle while their calls still run. In a cancelled task, the iterator
     /// continues with the remaining inputs: stop at the first error, or check `is_cancelled`.
     ///
-    /// A call with `max_task_retries` waits for the restart of its actor, and goes to no other one. On a cluster, only
-    /// the process that has created an actor skips it while it lacks resources. Elsewhere, one input waits for it.
+    /// A call with `max_task_retries` waits for the restart of its actor, and does not move to another actor. On a cluster, the pool skips
+    /// an actor that lacks resources only in the process that has created the actor. In other processes, one input waits for that actor.
     pub fn map<I, R, F>(&mut self, inputs: I, call: F) -> Results<'_, H, I::IntoIter, R, F>
     where
         I: IntoIterator,
@@ -118,7 +119,7 @@ pub struct Results<'a, H, I: Iterator, R, F> {
     is_ordered: bool,
     /// Each call with its number and its actor.
     under_way: Completions<R, (u64, H)>,
-    /// Results that are ready before those of earlier inputs.
+    /// Results that became ready before the results of earlier inputs.
     early: SortedMap<u64, ObjectRef<R>>,
     /// The actors that wait for resources, and the time of their next check.
     unplaced: Vec<H>,
@@ -154,7 +155,7 @@ where
     R: Data,
     F: Fn(&H, I::Item) -> ObjectRef<R>,
 {
-    /// Waits until a call ends, or an actor gets its resources. Returns whether an actor did.
+    /// Waits until a call ends, or an actor gets its resources. Returns `true` in the latter case.
     fn wait_for_unplaced(&mut self) -> bool {
         if self.unplaced.is_empty() {
             return false;
@@ -163,7 +164,7 @@ where
         if is_finished {
             return false;
         }
-        // One loan of the caller's CPU for the whole wait.
+        // `block_in_place` surrounds the loop, so that the caller's CPU is lent only once for the whole wait.
         crate::block_in_place(|| loop {
             if Instant::now() >= self.check_at {
                 let before = self.unplaced.len();
@@ -236,7 +237,7 @@ where
     }
 }
 
-/// Whether a call to the actor could wait for ever. A cancelled task does not wait for the resources.
+/// Whether a call to the actor could wait for ever. Always `false` in a cancelled task, which does not wait for resources.
 fn lacks_resources(actor: &impl Handle) -> bool {
     let is_unplaced = actor.raw().waits_for_resources() || actor.raw().is_restarting();
     is_unplaced && !crate::is_interrupted()

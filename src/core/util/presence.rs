@@ -18,7 +18,7 @@ pub(crate) struct Presence<T: Data + Default = ()> {
 }
 
 impl<T: Data + Default> Presence<T> {
-    /// It has no object if this thread has no runtime.
+    /// If this thread has no runtime, the presence has no object.
     pub(crate) fn new() -> Self {
         let put = context::with_thread(|thread| context::next_put(thread.engine()));
         let cell = put.ok().map(|(_, id)| ObjectCell::pending(id));

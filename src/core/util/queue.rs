@@ -27,7 +27,7 @@ use crate::{
     Handle,
 };
 
-/// The number of cancelled `put` calls that a queue remembers if they have added their item.
+/// The maximum length of `QueueState::unanswered`.
 const UNANSWERED_MAX: usize = 4_096;
 /// The number of attempts to complete a cancelled `put`.
 const CANCELS_MAX: usize = 4;
@@ -35,9 +35,9 @@ const CANCELS_MAX: usize = 4;
 /// An item in the queue's actor. Only the users of the queue know its type.
 #[derive(Clone, Serialize, Deserialize)]
 enum Item {
-    /// An object of the process that has put the item, or its copy in that of the queue.
+    /// An object of the process that has put the item, or a copy of that object in the queue's process.
     Object(ItemRef),
-    /// An encoded small value. It stays in the queue when that process ends.
+    /// An encoded small value. It stays in the queue even if the process that has put it ends.
     Value(Bytes),
 }
 
@@ -46,10 +46,10 @@ struct ItemRef(AnyRef);
 
 impl Item {
     fn of<T: Data>(value: T) -> Result<Self, TaskError> {
+        // `to_vec` fails for a value that contains references, so such a value becomes an object.
         if is_on_cluster()
-&& let Ok(Measured::Small(_)) = codec::encode_if_larger(&value, INLINE_BYTES_MAX)
-// A value with references is not encoded.
-&& let Ok(encoded) = codec::to_vec(&value)
+            && let Ok(Measured::Small(_)) = codec::encode_if_larger(&value, INLINE_BYTES_MAX)
+            && let Ok(encoded) = codec::to_vec(&value)
         {
             return Ok(Self::Value(encoded.into()));
         }
@@ -71,7 +71,7 @@ fn is_on_cluster() -> bool {
     context::with_thread(|thread| thread.engine().config.cluster.is_some()).unwrap_or(false)
 }
 
-/// The presence of a caller that waits in the queue's actor. An embedded runtime ends together with its callers.
+/// The presence of a caller that waits in the queue's actor. An embedded runtime needs none, since it ends together with its callers.
 fn caller() -> Presence {
     if is_on_cluster() {
         Presence::new()
@@ -103,12 +103,12 @@ impl<'de> Deserialize<'de> for ItemRef {
 /// An operation is carried out when its turn comes, and then woken. Woken operations continue in any order.
 #[derive(Default, Serialize, Deserialize)]
 struct QueueState {
-    /// Restored items can exceed it.
+    /// The maximum number of items. Restored items can exceed it.
     bound: usize,
     items: VecDeque<Item>,
     /// The latest `put` calls that have added their item, and were cancelled before their answer.
     unanswered: VecDeque<TaskId>,
-    /// An actor moves only while no operation waits.
+    /// Not serialized, since an actor moves only while no operation waits.
     #[serde(skip)]
     waiting: WaitingOperations,
 }
@@ -118,7 +118,7 @@ struct WaitingOperations {
     next_ticket: u64,
     gets: SortedMap<u64, oneshot::Sender<()>>,
     puts: SortedMap<u64, (Item, oneshot::Sender<()>)>,
-    /// The items of gets that are woken.
+    /// The items that are assigned to woken `get` operations.
     assigned: SortedMap<u64, Item>,
 }
 
@@ -253,7 +253,7 @@ impl QueueActor {
         has_room
     }
 
-    /// `caller` ends the wait when the process of the caller ends. Otherwise the next item would be lost.
+    /// `caller` becomes ready when the caller's process ends, which ends the wait. Otherwise the next item would be lost.
     async fn get(&self, timeout: Option<Duration>, caller: Option<ObjectRef<()>>) -> Option<Item> {
         let (ticket, woken) = self.enqueue(|waiting, number, wake| {
             waiting.gets.insert(number, wake);
@@ -268,7 +268,7 @@ impl QueueActor {
         let waited = pin!(wait_at_most(woken, timeout));
         match caller {
             None => waited.await,
-            // The caller first: if it has ended, the next item is for another one.
+            // `caller` is polled first: if the caller has ended, the next item must go to another caller.
             Some(caller) => {
                 if let Either::Left(_) = future::select(caller, waited).await {
                     return None;
@@ -301,7 +301,7 @@ async fn wait_at_most(woken: oneshot::Receiver<()>, timeout: Option<Duration>) {
     }
 }
 
-/// Makes a blocking operation with a timeout. A cancel does not reach the calls that follow it, so these get a timeout of zero.
+/// Runs a blocking operation. A cancel does not reach calls that are made after it, so such calls get a timeout of zero by default.
 fn wait_unless_cancelled<T: Data>(
     timeout: Option<Duration>,
     operation: impl FnOnce(Option<Duration>) -> ObjectRef<T>,
@@ -315,7 +315,7 @@ fn wait_unless_cancelled<T: Data>(
     if is_interrupted {
         Cancel::cancel(&call);
     }
-    // It may have taken an item that must be restored.
+    // Even a cancelled call is awaited, since it may have taken an item that must be restored.
     answer_of(&call)
 }
 
@@ -324,7 +324,7 @@ fn is_wait_interrupted<T: Data>(call: &ObjectRef<T>) -> bool {
     call.get().is_err() && !call.has_come()
 }
 
-/// As [`ObjectRef::get`], but also an interrupted task waits until the call has ended.
+/// As [`ObjectRef::get`], but waits until the call has ended even in an interrupted task.
 fn answer_of<T: Data>(call: &ObjectRef<T>) -> Result<T, TaskError> {
     wait::uninterrupted(|| call.get())
 }
@@ -379,15 +379,15 @@ impl<T: Data> Drop for Operation<'_, T> {
 /// # Cancels and failures
 ///
 /// Cancelling a task ends its waiting operation with `Cancelled`. After that, `get` and `put` do not wait: they fail with `Empty` or
-/// `Full`. A blocking `put` of a cancelled task succeeds if the queue has room. If it fails, its item is not in the queue.
+/// `Full`. A blocking `put` of a cancelled task succeeds if the queue has room. If the `put` fails, its item is not in the queue.
 ///
 /// On a cluster, the queue is an actor on any node, and is lost with its worker.
 ///
-/// An accepted item outlives the process that has put it, with the ready objects to which it refers.
+/// An accepted item outlives the process that has put it, and so do the ready objects to which the item refers.
 ///
 /// A cancelled producer can still put items while there is room, so check [`is_cancelled`](crate::is_cancelled) in its loop.
 ///
-/// Killing an actor ends the waiting operations of its methods, its constructor and `started` with `Cancelled`. Their `get` takes no item.
+/// Killing an actor ends the waiting operations of its methods, its constructor and `started` with `Cancelled`. Such a `get` takes no item.
 /// The same holds for a streaming function after the drop of its stream.
 /// The hook `stopping` also runs after a kill, and its waits are not ended: give them a timeout.
 #[derive(Clone, Serialize, Deserialize)]
@@ -402,7 +402,7 @@ impl<T: Data> Queue<T> {
     #[must_use]
     pub fn new(bound: usize) -> Self {
         let bound = if bound == 0 { usize::MAX } else { bound };
-        // A waiting operation is a running call. With a limit, such calls could keep the one that they wait for from starting.
+        // A waiting operation is a running call. Under a concurrency limit, waiting calls could block the very call that they wait for.
         let actor = QueueActor::options().max_concurrency(usize::MAX).remote(bound);
         Self { actor, of: PhantomData }
     }
@@ -418,7 +418,7 @@ impl<T: Data> Queue<T> {
     /// Adds an item. Waits for room, but at most `timeout`.
     ///
     /// # Errors
-    /// `Full`, or that the actor of the queue has ended.
+    /// `Full`, or an error if the actor of the queue has ended.
     pub fn put_timeout(&self, item: T, timeout: Duration) -> Result<(), QueueError> {
         self.put_for(item, Some(timeout))
     }
@@ -452,7 +452,7 @@ impl<T: Data> Queue<T> {
         }
     }
 
-    /// A further cancel of the caller can end this call, too, but only before it runs.
+    /// The call is retried, since a further cancel of the caller can end it, too. Such a cancel ends the call only before it runs.
     fn complete_put(&self, cancelled: TaskId, item: &Item) -> Result<bool, TaskError> {
         let attempt = || answer_of(&self.actor.complete_put(cancelled, item.clone()));
         for _ in 1..CANCELS_MAX {
@@ -476,7 +476,7 @@ impl<T: Data> Queue<T> {
     /// Removes the oldest item. Waits for one, but at most `timeout`.
     ///
     /// # Errors
-    /// `Empty`, or that the actor of the queue has ended.
+    /// `Empty`, or an error if the actor of the queue has ended.
     pub fn get_timeout(&self, timeout: Duration) -> Result<T, QueueError> {
         self.get_for(Some(timeout))
     }
@@ -486,7 +486,7 @@ impl<T: Data> Queue<T> {
         let item = wait_unless_cancelled(timeout, |timeout| self.actor.get(timeout, caller.object()))?;
         polling::on_attempt(item.is_some());
         let item = item.ok_or(QueueError::Empty)?;
-        // A kill does not interrupt a synchronous method.
+        // A kill does not interrupt a synchronous method. So the method of a killed actor can get an item, which it must give back.
         if let Some(call) = context::current_task().filter(|task| task.is_abandoned()) {
             answer_of(&self.actor.restore(Some(item)))?;
             return Err(call.head().cancelled_error().into());
@@ -501,9 +501,10 @@ impl<T: Data> Queue<T> {
     }
 
     /// Removes the oldest item, for `async` code. If the future is dropped, for example by a timeout, the item stays in the queue.
-    /// Other consumers may already have got newer ones then.
+    /// Other consumers may already have got newer items by then.
     ///
-    /// It always needs a call to the queue's actor, so a shorter timeout never gives an item. To poll, use [`Queue::get_timeout`] with zero.
+    /// This always calls the queue's actor, so a timeout shorter than that call never gives an item. To poll, use [`Queue::get_timeout`]
+    /// with a timeout of zero.
     ///
     /// # Errors
     /// If the actor of the queue has ended.
@@ -556,7 +557,7 @@ impl<T: Data> Queue<T> {
         Ok(decoded.map_err(|error| TaskErrorKind::codec("a queue's item", error.to_string()))?)
     }
 
-    /// The number of items, which may change at any time. Items that a dropped [`Queue::get_async`] has returned can exceed the bound.
+    /// The number of items, which may change at any time. It can exceed the bound if a dropped [`Queue::get_async`] has put its item back.
     ///
     /// # Errors
     /// If the actor of the queue has ended.

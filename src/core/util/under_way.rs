@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crate::{data::Data, object_ref::as_completed::Completions, object_ref::ObjectRef, runtime::Cancel};
 
-/// The results of calls, each with a value of the caller: in the order of the calls, or in the order in which they become ready.
+/// The results of calls, each paired with a value from the caller. They come in the order of the calls, or as they become ready.
 pub(super) enum UnderWay<R, W> {
     Ordered(VecDeque<(ObjectRef<R>, W)>),
     Unordered(Completions<R, W>),

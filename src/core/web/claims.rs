@@ -1,7 +1,7 @@
-//! Binds an idempotency key to its first request, before the handler runs: to its content, and on demand to its time and its response.
+//! Binds an idempotency key to the content of its first request, before the handler runs. Optionally also to its time and its response.
 //!
-//! The stored answers of single calls cannot do that: a request with another body would get those of the entities that it shares with
-//! the first request, and change the others.
+//! The stored answers of single calls cannot do that. A request with another body would get stored answers from the entities that the
+//! first request has also called, and would change the other entities.
 
 use actix_web::{dev::Payload, HttpMessage, HttpRequest};
 use futures::{future::LocalBoxFuture, stream, StreamExt};
@@ -20,12 +20,12 @@ use crate::{
     remote, TaskError,
 };
 
-/// Only so much of a body is compared. It is the default limit of `Json`.
+/// The number of leading bytes of a body that are compared. It is the default limit of `Json`.
 const BODY_BYTES_MAX: usize = 2 << 20;
-/// The keys share so many entities, each of which reads the storage for one request at a time.
+/// The number of `Claims` entities over which the keys are spread. Each entity reads the storage for one request at a time.
 const ENTITIES: u128 = 1_024;
 
-/// It stores no state. Each of its methods gives its first answer again, which expires with those of the request's calls.
+/// An entity without state. A repeated call gets the stored first answer, which expires with the answers of the request's other calls.
 #[remote(durable, entity_name = "actinic.Request")]
 #[derive(Serialize, Deserialize)]
 struct Claims {}
@@ -44,7 +44,7 @@ impl Claims {
         visit
     }
 
-    /// With `None`, it only reads. The response is erased with each of the `called` entities.
+    /// If `response` is `None`, this only reads the stored response. Erasing any of the `called` entities also erases the response.
     fn first_response(&self, response: Option<StoredResponse>, called: Vec<u64>) -> Option<StoredResponse> {
         if let Some((activation, call)) = Activation::current() {
             activation.with_effects(call, |effects| {
@@ -63,7 +63,7 @@ fn claims_of(key: u128) -> ClaimsHandle {
     with_key(&entity, HandleKey::Call(CallKey::new(key, Some(0))))
 }
 
-/// Stores `own` unless the key has a response, and returns the stored one.
+/// Stores `own` unless the key already has a response. Returns the response that is stored.
 pub(super) async fn first_response(
     key: u128,
     own: Option<StoredResponse>,
@@ -80,7 +80,7 @@ struct Visit {
     seed: u128,
 }
 
-/// A client that encodes its request again can choose another boundary of parts, or another order of fields.
+/// Hashes a body, ignoring the multipart boundary and the order of JSON fields. A client can change both when it encodes a request again.
 fn content_of(body: &[u8], boundary: Option<&str>) -> u128 {
     if let Ok(mut json) = serde_json::from_slice::<serde_json::Value>(body) {
         json.sort_all_objects();
@@ -98,12 +98,12 @@ fn boundary_of(request: &HttpRequest) -> Option<String> {
 }
 
 pub(super) enum Claimed {
-    /// The handler runs, with this body. With a script, its response is stored.
+    /// The handler runs with this body. If there is a script, the handler's response is stored.
     Open(Payload, Option<Script>),
     Answered(StoredResponse),
 }
 
-/// Its error is the reason why the handler must not run.
+/// An error is the reason why the handler must not run.
 pub(super) type Claim = LocalBoxFuture<'static, actix_web::Result<Claimed>>;
 
 fn check_content(first: u64, own: u64) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! The responses for the errors of the runtime. [`Error`] has their table.
+//! The responses for the errors of the runtime. The documentation of [`Error`] lists them.
 
 use actinic_actors::error::http::PublicError;
 use actix_web::{

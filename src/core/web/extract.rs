@@ -23,10 +23,10 @@ use crate::{
     Handle, Runtime,
 };
 
-/// How long a thread of the server keeps the handle of a named actor, and with it the actor.
+/// How long a thread of the server caches the handle of a named actor. The handle keeps the actor alive.
 const KEEP_FOR: Duration = Duration::from_secs(1);
 
-/// The runtime of [`Requests`](super::Requests), or else that of the thread.
+/// Extracts the runtime of [`Requests`](super::Requests), or else the runtime of the thread.
 impl FromRequest for Runtime {
     type Error = Error;
     type Future = Ready<Result<Self, Error>>;
@@ -106,7 +106,7 @@ pub struct Of<H>(pub H);
 /// An extractor like [`Of`] for a durable entity, with which a repeated request takes effect once.
 ///
 /// If the request has the header `Idempotency-Key`, each call through the handle is [idempotent](crate::Entity::idempotent). A client that
-/// repeats the request gets the first answers, also if the handler adds the time to an argument.
+/// repeats the request gets the first answers, even if the handler adds the time to an argument.
 ///
 /// ```rust,standalone_crate
 /// use actinic::{prelude::*, web::{self, Idempotent, Of, Requests}};
@@ -165,10 +165,10 @@ pub struct Of<H>(pub H);
 /// The extractor costs no further write, and suits a handler with one call. For other handlers, use
 /// [`Requests::first_responses`](super::Requests::first_responses).
 ///
-/// All clients of an entity share its keys, so they should be random. An empty key, or one of over 255 bytes, gives status 400.
+/// All clients of an entity share its idempotency keys, so keys should be random. A key that is empty or over 255 bytes gives status 400.
 /// A request without the header is an ordinary call, so refuse it in your handler if each client must send a key.
 ///
-/// Without [`Requests`](super::Requests), put this extractor before that of the body.
+/// Without [`Requests`](super::Requests), put this extractor before the extractor of the body.
 pub struct Idempotent<H>(pub H);
 
 macro_rules! deref_to_handle {

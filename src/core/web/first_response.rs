@@ -32,7 +32,7 @@ pub(super) struct StoredResponse {
     status: u16,
     headers: Vec<(String, Bytes)>,
     body: Bytes,
-    /// The text of its error, if [`hide_opaque_errors`](super::hide_opaque_errors) must recognise that again.
+    /// The text of the response's error, if [`hide_opaque_errors`](super::hide_opaque_errors) must recognise that error in a replay.
     opaque_error: Option<String>,
 }
 
@@ -53,7 +53,7 @@ impl StoredResponse {
     }
 }
 
-/// Whether a repetition must get this response. If not, it continues the work of the request.
+/// Whether a repetition must get this response. If not, the repetition continues the work of the request.
 fn is_final(response: &ServiceResponse, key: &RequestKey) -> bool {
     let status = response.status();
     if !status.is_client_error() && !status.is_server_error() {
@@ -75,7 +75,7 @@ fn fits(response: &ServiceResponse) -> bool {
         BodySize::Sized(bytes) => bytes,
         BodySize::Stream => return false,
     };
-    // An opaque error is stored besides the body that shows it.
+    // The text of an opaque error is stored twice: by itself, and within the body.
     let copies = if opaque_text(response).is_some() { 2 } else { 1 };
     body.saturating_mul(copies).saturating_add(headers as u64) <= BYTES_MAX
 }
@@ -91,7 +91,7 @@ fn opaque_text(response: &ServiceResponse) -> Option<String> {
     }
 }
 
-/// Returns the response for the client. That is another one if a concurrent repetition has stored its own first.
+/// Returns the response for the client. It differs from `response` if a concurrent repetition has stored its own response first.
 pub(super) async fn store(response: ServiceResponse, key: Arc<RequestKey>) -> ServiceResponse {
     if !is_final(&response, &key) {
         return response;

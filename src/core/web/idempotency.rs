@@ -66,7 +66,7 @@ pub(super) fn keys(
         Keys::new(Request::new(content, keeps_reads, KeyRules::default()), request, key.as_bytes())
     };
     if let Some(user) = user {
-        // No header contains a zero byte, so no key without a user equals this one.
+        // A header cannot contain a zero byte, so this key differs from every key without a user.
         let key_with_user = [key.as_bytes(), &[0], user(request).as_bytes()].concat();
         keys = Keys::new(keys.shared, request, &key_with_user);
     }
@@ -76,7 +76,8 @@ pub(super) fn keys(
 
 /// The hash of the request. It is set at the end of the body, unless another extractor has taken the body before.
 ///
-/// `has_credentials`: nothing else tells the users apart. Otherwise a renewed token must not count.
+/// With `has_credentials`, the hash covers the credentials, since nothing else tells the users apart. Without it, the user is known
+/// otherwise, and a renewed token must not change the hash.
 fn content_hash(request: &HttpRequest, payload: &mut Payload, has_credentials: bool) -> Arc<OnceLock<u64>> {
     let value = |name| request.headers().get(name).map(header::HeaderValue::as_bytes).unwrap_or_default();
     let credential = |name| if has_credentials { value(name) } else { &[] };
@@ -90,7 +91,7 @@ fn content_hash(request: &HttpRequest, payload: &mut Payload, has_credentials: b
     let mut hasher = Xxh3::new();
     hasher.update(&head.to_be_bytes());
     let content = Arc::new(OnceLock::new());
-    // From HTTP/2 on, a body needs no header.
+    // From HTTP/2 on, a request can have a body without a header that announces it.
     let is_unannounced =
         value(header::TRANSFER_ENCODING).is_empty() && request.version() <= actix_web::http::Version::HTTP_11;
     let has_no_body = match value(header::CONTENT_LENGTH) {

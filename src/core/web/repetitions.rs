@@ -26,7 +26,7 @@ use crate::entity::{
 
 #[derive(Default)]
 pub(super) struct Keyed {
-    /// Set if it applies to all calls.
+    /// Set if the key applies to all calls of the handler.
     key: Option<Arc<RequestKey>>,
     claim: Option<Claim>,
     /// Set if the response is to be stored.
@@ -34,7 +34,7 @@ pub(super) struct Keyed {
     storing: Option<LocalBoxFuture<'static, ServiceResponse>>,
 }
 
-/// Restores the thread after a poll of the handler, also one that panics.
+/// Restores the thread-local values after a poll of the handler, even if the poll panics.
 struct Entered<'a> {
     script: &'a mut Option<Script>,
     outer_script: Option<Script>,
@@ -51,7 +51,7 @@ impl Drop for Entered<'_> {
 }
 
 impl Keyed {
-    /// It precedes the extractors, since one of them can take the body.
+    /// Must run before the extractors, since one of them can take the body.
     #[cold]
     pub(super) fn new(request: &mut ServiceRequest, user: Option<UserOf>, mode: Mode) -> actix_web::Result<Box<Self>> {
         let (request, payload) = request.parts_mut();
@@ -99,7 +99,7 @@ impl Keyed {
         code()
     }
 
-    /// Takes the response of the handler if that must be stored.
+    /// Takes the response of the handler if it must be stored. Otherwise returns it.
     pub(super) fn begin_storing(&mut self, response: ServiceResponse) -> Option<ServiceResponse> {
         if self.script.is_none() {
             return Some(response);

@@ -80,19 +80,20 @@ const TIMERS_KEPT_MAX: usize = 256;
 /// - Each request is a caller of its own. So a call that waits for an argument delays no call of another request.
 /// - After its timeout a request gets status 504. Its handler is dropped, which cancels the tasks that it awaits with
 ///   [`json`](super::json) or [`cancel_on_drop`](crate::ObjectRef::cancel_on_drop). A client can set a shorter timeout by the header
-///   `Request-Timeout`, in seconds. A value that is no such number is ignored.
+///   `Request-Timeout`, in seconds. An invalid value is ignored.
 /// - A [drain](Runtime::drain) waits for the accepted requests. New ones get status 503 with `Retry-After`. An `EventSource` gets an
 ///   empty stream instead, so that it connects again.
 /// - The header `Idempotency-Key` needs [`Requests::first_responses`], [`Requests::idempotent`] or the extractor
 ///   [`Idempotent`](super::Idempotent). Without these, a repeated request takes effect again.
-/// - With the feature `opentelemetry`, a request runs in a server span if it has a `traceparent`, or `export_from_env` exports.
+/// - With the feature `opentelemetry`, a request runs in a server span if it has a `traceparent`, or if `export_from_env` has started an
+///   export.
 ///
 /// # Timeouts and other middleware
 ///
 /// At the timeout, a waiting [`json`](super::json) first returns `TimedOut`. If the handler then returns, other middleware sees an ordinary
 /// response. Otherwise the 504 is an `Err` of the service, to which `DefaultHeaders` and CORS middleware add no headers.
 ///
-/// A further `Requests` on a scope only adds its timeout, so the shorter one applies.
+/// A further `Requests` on a scope only adds its own timeout, so the shorter timeout applies.
 ///
 /// # The end of a request
 ///
@@ -149,7 +150,7 @@ impl Requests {
     /// body or query, a repetition gets status 422. A stored response has the header `Idempotent-Replayed: true`. `GET` is never stored.
     /// A request with a stored response costs two writes.
     ///
-    /// A stored response skips the middleware within this one. So wrap the check of a login, and `Compress`, around it.
+    /// A stored response skips all middleware inside of `Requests`. So wrap the login check and `Compress` around `Requests`.
     ///
     /// # Responses that are not stored
     ///
@@ -159,11 +160,11 @@ impl Requests {
     /// | an error with `Retry-After`, or with status 401, 403, 408 or 429 | it invites a repetition |
     /// | a stream, or over 60 KiB | it is too large, and gives a warning |
     ///
-    /// Until a response is stored, a repetition runs the handler again, as with [`Requests::idempotent`]. It then also sees the same
+    /// Until a response is stored, a repetition runs the handler again, as with [`Requests::idempotent`]. The handler then sees the same
     /// [`now`](crate::now), [`random`](crate::random) and [`new_id`](crate::new_id). The [id](crate::entity::call_id) of each call depends
-    /// on its arguments. Two repetitions at once both get the response that is stored first.
+    /// on its arguments. Two concurrent repetitions both get the response that is stored first.
     ///
-    /// Of an interrupted handler, only the calls to durable entities are stored. So call other services within a durable method.
+    /// If a handler is interrupted, only its calls to durable entities are stored. So call other services within a durable method.
     #[must_use]
     pub fn first_responses(self, user: fn(&HttpRequest) -> String) -> Self {
         Self { mode: Mode::FirstResponse, user: Some(user), ..self }
@@ -175,9 +176,9 @@ impl Requests {
     /// [`Requests::first_responses`], which also covers the other effects of a handler.
     ///
     /// The key is first stored with a hash of the query and of the body's first 2 MiB, which takes one write. If a repetition differs in
-    /// these, it gets status 422, and its handler does not run.
+    /// the query or that part of the body, it gets status 422, and its handler does not run.
     ///
-    /// Reads of up to 64 KiB give their first answers, too, except in a GET. If several calls can fail one by one, give each its own key.
+    /// Reads of up to 64 KiB give their first answers, too, except in a GET. If several calls can fail separately, give each its own key.
     ///
     /// | after a call has failed, the handler | a repetition of the request |
     /// |---|---|
@@ -194,7 +195,7 @@ impl Requests {
 
     /// Gives each user separate idempotency keys, also in [`Idempotent`](super::Idempotent). `user` names the user of a request.
     ///
-    /// Without it, two users with the same key and body can get the same answer.
+    /// Without this setting, two users with the same key and body can get the same answer.
     #[must_use]
     pub fn keys_per_user(self, user: fn(&HttpRequest) -> String) -> Self {
         Self { user: Some(user), ..self }
@@ -232,7 +233,8 @@ where
     }
 }
 
-/// Starts the calls of all requests that are ready together, with one wake-up of a worker. The executor runs this task after them.
+/// Starts the calls of all requests that are ready together, with one wake-up of a worker. The executor runs this task after
+/// those requests.
 async fn start_in_rounds() {
     struct Leave;
     impl Drop for Leave {
@@ -262,7 +264,7 @@ struct ServerThread<S> {
     latest_id: Cell<TaskId>,
     /// The number of requests without a response. Only this thread changes it.
     open: Arc<AtomicUsize>,
-    /// The timers of ended requests. Tokio moves a timer to a later time without a lock, which is cheaper than a new one.
+    /// The timers of ended requests, for reuse. Tokio moves a timer to a later time without a lock, which is cheaper than creating a timer.
     timers: RefCell<Vec<Pin<Box<Sleep>>>>,
 }
 
@@ -292,7 +294,7 @@ struct OpenRequest<S> {
     thread: Rc<ServerThread<S>>,
     /// Most requests end at their first poll, and need no timer.
     timer: Option<Pin<Box<Sleep>>>,
-    /// Set if it has an idempotency key.
+    /// Set if the request has an idempotency key.
     keyed: Option<Box<Keyed>>,
     #[cfg(feature = "opentelemetry")]
     span: Option<ServerSpan>,
@@ -344,7 +346,7 @@ impl<S> OpenRequest<S> {
         })
     }
 
-    /// Returns the timeout once that has passed since the first call. `requested` is that of the client.
+    /// Ready with the timeout once it has elapsed, counted from the first call of this method. `requested` is the client's timeout.
     #[inline(never)]
     fn poll_timeout(&mut self, requested: Option<Duration>, cx: &mut Context<'_>) -> Poll<Duration> {
         let timeouts = [self.thread.settings.timeout, requested];
@@ -375,7 +377,7 @@ fn requested_timeout(request: &ServiceRequest) -> Option<Duration> {
         let seconds = text.parse().ok()?;
         Duration::try_from_secs_f64(seconds).ok()
     }
-    // A request has few headers, so this is faster than the hash of the name.
+    // A request has few headers, so a linear search is faster than hashing the name.
     let has_header = request.headers().keys().any(|name| *name == TIMEOUT_HEADER);
     if has_header {
         parse(request)
@@ -409,7 +411,7 @@ where
     fn call(&self, request: ServiceRequest) -> Self::Future {
         let thread = &self.0;
         let engine = &self.0.settings.engine;
-        // Counted first: either the drain sees the request, or the request sees the drain.
+        // The request is counted before the check for a drain: either the drain sees the request, or the request sees the drain.
         thread.open.fetch_add(1, Ordering::SeqCst);
         let open = Some(OpenRequest {
             thread: thread.clone(),
@@ -445,7 +447,7 @@ enum Admission {
 pin_project_lite::pin_project! {
     /// The response to one request.
     pub struct RequestFuture<S: Service<ServiceRequest>> {
-        // The first poll starts the handler, so that both need one frame.
+        // The handler is started in the first poll, so that its start and that poll share one frame.
         unstarted: Option<ServiceRequest>,
         #[pin]
         handler: Option<S::Future>,
@@ -487,7 +489,7 @@ where
         if let Some(request) = this.unstarted.take() {
             if is_refused || answered.is_some() {
                 let response = match answered {
-                    // `into_response` would drop its error, which other middleware reads.
+                    // `into_response` would drop the response's error, which other middleware reads.
                     Some(response) => {
                         let (request, _) = request.into_parts();
                         ServiceResponse::new(request, response)
@@ -514,7 +516,7 @@ where
                     open.within_key(|| expire(handler, waited, cx))
                 }
             };
-            // The server may keep this future while it sends the body.
+            // The handler is dropped here, since the server may keep this future while it sends the body.
             this.handler.set(None);
             response = match handled.map(ServiceResponse::map_into_boxed_body) {
                 Ok(handled) if let Some(keyed) = &mut open.keyed => keyed.begin_storing(handled).map(Ok),
@@ -551,7 +553,8 @@ pub(super) fn expiry() -> Option<Duration> {
     EXPIRED.get()
 }
 
-/// Polls a handler for the last time. A response needs the request, which the handler owns, and other middleware skips an `Err`.
+/// Polls a handler for the last time, so that it can respond to the timeout. Only the handler can build a response, since it owns the
+/// request. The alternative is an `Err`, which other middleware skips.
 #[cold]
 fn expire<R>(
     handler: Pin<&mut impl Future<Output = Result<R, actix_web::Error>>>,

@@ -14,13 +14,13 @@ use opentelemetry_sdk::propagation::{BaggagePropagator, TraceContextPropagator};
 /// A longer header is ignored, since each call and message of the request would carry it.
 const HEADER_BYTES_MAX: usize = 8192;
 
-/// Ends when it is dropped, also if the handler has kept its context.
+/// The span ends when this value is dropped, even if the handler has kept the span's context.
 pub(super) struct ServerSpan(Context);
 
 impl ServerSpan {
-    /// `None` with neither an exporter nor a `traceparent`, or if outer middleware has started a span.
+    /// `None` if there is neither an exporter nor a `traceparent`, or if outer middleware has started a span.
     pub(super) fn start(request: &ServiceRequest) -> Option<Self> {
-        // A request has few headers, so this is faster than the hash of the name.
+        // A request has few headers, so a linear search is faster than hashing the name.
         let has_parent = || request.headers().keys().any(|name| name.as_str() == "traceparent");
         let is_traced = crate::telemetry::IS_EXPORTING.load(Ordering::Relaxed) || has_parent();
         if !is_traced || Context::map_current(Context::has_active_span) {

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Each wait for the client has a deadline.
-//! - `on_close` runs once, after `on_open`, however the session ends. A drain waits for it.
+//! - `on_close` runs once, after `on_open`, no matter how the session ends. A drain waits for it.
 
 mod connection;
 mod inbox;
@@ -96,8 +96,8 @@ type Texts = LocalBoxStream<'static, String>;
 /// }
 /// ```
 ///
-/// The callbacks run one after the other, so their calls to an actor keep that order. `on_close` runs once, however the session ends, unless
-/// the process is killed. A drain closes the socket, accepts the calls of its callbacks, and waits for `on_close`.
+/// The callbacks run one after the other, so their calls to an actor keep that order. `on_close` runs once, no matter how the session ends,
+/// unless the process is killed. A drain closes the socket, accepts the calls of its callbacks, and waits for `on_close`.
 #[must_use]
 pub struct Socket {
     on_open: Work,
@@ -144,8 +144,8 @@ impl Socket {
         Self { on_close: Box::new(|why| Box::pin(on_close(why))), ..self }
     }
 
-    /// The time that the client has to answer a ping, and to take a message: 30 seconds by default. It gets a ping after a silence of
-    /// half that time. The time in callbacks does not count as silence.
+    /// The time that the client has to answer a ping, and to take a message: 30 seconds by default. The client gets a ping after a silence
+    /// of half that time. The time in callbacks does not count as silence.
     pub fn patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }
@@ -190,7 +190,7 @@ impl Socket {
 }
 
 fn texts<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T, E>> + 'static) -> Texts {
-    // The items need not be `'static`, so no adapter may have their type.
+    // `poll_fn` replaces `map`: the items need not be `'static`, so their type must not appear in the type of an adapter.
     let mut values = Box::pin(values);
     let texts = futures::stream::poll_fn(move |cx| {
         let item = std::task::ready!(values.poll_next_unpin(cx));
@@ -203,8 +203,8 @@ fn texts<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T, E>> 
 
 /// Accepts a WebSocket that sends a stream of values, for a session that needs no cleanup. [`Socket`] has further callbacks, and an example.
 ///
-/// It sends each value as a JSON text, and each error as the body of an [`Error`]. It awaits `on_text` for each text of the client, which has
-/// at most 1 MiB. A client has 30 seconds to answer a ping, and to take a message.
+/// It sends each value as a JSON text, and each error as the body of an [`Error`]. It awaits `on_text` for each text of the client. A text
+/// has at most 1 MiB. A client has 30 seconds to answer a ping, and to take a message.
 ///
 /// The socket closes when the stream or the runtime ends, and the stream is dropped when the client leaves.
 /// A drain does not wait for the session.

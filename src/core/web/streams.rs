@@ -20,7 +20,7 @@ use serde::Serialize;
 use super::Error;
 use crate::{runtime::services::Services, topic::DurableTopic, Data, ObjectRefStream, Runtime, TaskError};
 
-/// The longest silence towards a client. A write shows whether it has left.
+/// The longest time without a write to a client. A write reveals whether the client has left.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// Turns a streaming task into a stream of its values, for [`events`] and [`websocket`](super::websocket).
@@ -30,7 +30,7 @@ pub fn values<T: Data>(stream: ObjectRefStream<T>) -> impl Stream<Item = Result<
     StreamExt::then(stream, IntoFuture::into_future)
 }
 
-/// Ends a stream when it has no value, and the runtime of this thread has ended.
+/// Ends a stream once the runtime of this thread has ended and no value is ready.
 pub(super) fn until_shutdown<S: Stream>(values: S) -> impl Stream<Item = S::Item> {
     let has_ended = context::with_thread(|thread| Services::of(thread.engine()).has_ended.subscribe());
     let mut shutdown = Box::pin(async move {
@@ -86,13 +86,13 @@ pub(super) fn text<T: Serialize>(item: Result<T, impl Into<Error>>) -> Result<St
 /// An error becomes an event of the type `failure`, with the body of an [`Error`]. The stream is dropped when the client leaves, or the
 /// runtime ends. In the latter case, the client gets a `failure`, too.
 ///
-/// An event of the type `end`, with the data `{}`, follows the last value, except during a drain. A browser connects again unless it closes there:
-/// `source.addEventListener("end", () => source.close())`.
+/// An event of the type `end`, with the data `{}`, follows the last value, except during a drain. A browser connects again unless it
+/// closes the source at that event: `source.addEventListener("end", () => source.close())`.
 pub fn events<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T, E>> + 'static) -> HttpResponse {
     numbered_events(None, values.map(|item| (None, item)))
 }
 
-/// Responds with the messages of a durable topic as [`events`], so that a client misses none when it connects again.
+/// Responds with the messages of a durable topic as [`events`], so that a client misses no message when it connects again.
 ///
 /// Each event has an id. A new client gets the messages from now on. A client that connects again continues after its `Last-Event-ID`, also at
 /// another replica. With that header, any client can request each stored message.
@@ -154,7 +154,7 @@ fn id_line(id: Option<u64>) -> String {
     id.map(|id| format!("id: {id}\n")).unwrap_or_default()
 }
 
-/// `first` is the id from which a client continues that has received no event.
+/// `first` is the id from which a client continues if it has received no event.
 fn numbered_events<T: Serialize, E: Into<Error>>(
     first: Option<u64>,
     values: impl Stream<Item = (Option<u64>, Result<T, E>)> + 'static,
@@ -165,9 +165,9 @@ fn numbered_events<T: Serialize, E: Into<Error>>(
         Ok(value) => format!("{}data: {}\n\n", id_line(id), value.replace(['\n', '\r'], " ")),
         Err(error) => format!("{}event: failure\ndata: {error}\n\n", id_line(id)),
     });
-    // Without a space, clients that only collect the lines with `data: ` skip it.
+    // `data:` has no space here, so that clients that only collect the lines starting with `data: ` skip this event.
     let end = stream::iter(["event: end\ndata:{}\n\n".to_owned()]);
-    // A drain ends subscriptions, and their clients must connect again.
+    // A drain omits the `end` event: it ends subscriptions, but their clients must connect again.
     let end = end.filter(|_| std::future::ready(!is_runtime_ending()));
     // `None` marks the proper end. A shutdown cuts the stream off before that mark.
     let marked = events.chain(end).map(Some).chain(stream::iter([None]));
@@ -181,7 +181,7 @@ fn numbered_events<T: Serialize, E: Into<Error>>(
         };
         Some((Bytes::from(event), events))
     });
-    // The first comment tells the client that its subscription stands.
+    // The first comment tells the client that its subscription is established.
     let greeting = Bytes::from(format!("{}:\n\n", id_line(first)));
     let body = stream::iter([greeting]).chain(kept_alive).map(Ok::<_, Infallible>);
     let mut response = HttpResponse::Ok();
@@ -189,7 +189,7 @@ fn numbered_events<T: Serialize, E: Into<Error>>(
     response.insert_header(header::ContentEncoding::Identity).streaming(body)
 }
 
-/// For an `EventSource`: an empty stream, after which it connects again. After a status other than 200, it would give up for good.
+/// An empty stream for an `EventSource`, which then connects again. After a status other than 200, an `EventSource` would give up for good.
 pub(super) fn reconnection(request: &HttpRequest) -> Option<HttpResponse> {
     if request.method() != Method::GET {
         return None;

@@ -42,7 +42,7 @@ pub(super) fn brief(mut error: String) -> String {
     error
 }
 
-/// Returns the size of the messages, unless they and a value of `value_bytes` exceed one write.
+/// Returns the size of the messages. Fails if they and a value of `value_bytes` together exceed the limit of one write.
 pub(super) fn check_size(value_bytes: usize, effects: &Effects) -> Result<usize, String> {
     let limit = match Activation::current() {
         Some((activation, _)) => activation.write_bytes_max() / 16 * 15,
@@ -59,7 +59,7 @@ pub(super) fn check_size(value_bytes: usize, effects: &Effects) -> Result<usize,
 /// The error of an attempt, or its encoded value.
 pub(super) type Attempted = Result<Result<Bytes, TaskError>, String>;
 
-/// Keeps the slot with this number.
+/// Keeps the slot with this number in the pass until this value is dropped.
 pub(super) struct Awaited(pub(super) Arc<Mutex<Pass>>, pub(super) usize);
 
 impl Drop for Awaited {
@@ -93,7 +93,7 @@ impl Awaited {
         hash(&[pass.run.seed.as_bytes(), pass.slots[number].step.as_bytes()])
     }
 
-    /// For a step that has ended without a value.
+    /// The idempotency key of a step that has ended without a value, if an attempt has run.
     pub(super) fn attempted_key(&self) -> Option<String> {
         let Self(pass, number) = self;
         let pass = pass.lock();
@@ -108,14 +108,14 @@ impl Awaited {
         }
     }
 
-    /// Its messages are stored with its value, and dropped after a failure.
+    /// Runs one attempt. The attempt's messages are stored with its value, or dropped if it fails.
     pub(super) async fn attempt(
         &self,
         policy: CallPolicy,
         is_idempotent: bool,
         mut code: Pin<&mut impl Future<Output = Attempted>>,
     ) {
-        // Another host may have ended the step, and may have undone it. The next pass finds that out.
+        // If this activation is outdated, another host may have ended the step, and even undone it. The next pass finds that out.
         if Activation::current().is_some_and(|(activation, _)| !activation.is_current()) {
             let Self(pass, number) = self;
             pass.lock().slot(*number).stage = Stage::Spent;
@@ -144,7 +144,7 @@ struct StepAttempt<'a> {
     has_panicked: bool,
     /// The number of lasting answers that its slot has.
     listed_answers: usize,
-    /// Set if it applies to all calls.
+    /// Set if the step's key applies to all calls of the attempt.
     key: Option<Arc<RequestKey>>,
 }
 
@@ -153,7 +153,7 @@ impl<'a> StepAttempt<'a> {
         let id = Some(CallId::new(step.key()));
         let effects = Effects { id, lasting_answers: Some(BTreeSet::new()), ..Effects::default() };
         let Awaited(pass, _) = step;
-        // The ids of calls must stay as they were when the run began.
+        // The rule follows the run's version, since the ids of calls must stay as they were when the run began.
         let names_arguments = pass.lock().run.version > 0;
         let rules = KeyRules { names_arguments, ..KeyRules::default() };
         let key = if is_idempotent { Some(RequestKey::of_step(step.key(), rules)) } else { None };
@@ -169,13 +169,13 @@ impl<'a> StepAttempt<'a> {
             && answers.len() > self.listed_answers
         {
             self.listed_answers = answers.len();
-            // The function can drop the attempt at any wait.
+            // The answers are copied to the slot at once, since the function can drop the attempt at any wait.
             pass.lock().slot(*number).answers.clone_from(answers);
         }
         polled.unwrap_or_else(|panic| Poll::Ready(Err(panic)))
     }
 
-    /// The error is the time limit that it has reached.
+    /// An `Err` in `ended` is the time limit that the attempt has reached.
     fn end(self, policy: CallPolicy, ended: Result<Attempted, Duration>) {
         let Awaited(pass, number) = self.step;
         let pass = &mut *pass.lock();
@@ -204,7 +204,7 @@ impl<'a> StepAttempt<'a> {
         };
         let bytes = error.len();
         if pass.cancel_watchers.is_some() && pass.is_cancelled(&pass.slots[number]) {
-            // The step now ends as cancelled, also if this was its last attempt.
+            // The step ends as cancelled, even if this was its last attempt.
             let failed = Entry::Failed { step, error, until_ms: 0, halted_in: None };
             pass.write(Some(failed), Order::None, bytes);
             return;
@@ -217,7 +217,7 @@ impl<'a> StepAttempt<'a> {
                 let failed = Entry::Failed { step, error, until_ms: after(pause), halted_in: None };
                 pass.write(Some(failed), warning, bytes);
             }
-            // An error would let the function undo its work because of a bug.
+            // A panic halts the run instead of failing the step. An error would let the function undo its work because of a bug.
             None if self.has_panicked => {
                 let halted = Entry::Failed { step, error, until_ms: 0, halted_in: Some(pass.epoch) };
                 pass.write(Some(halted), Order::None, bytes);
@@ -227,7 +227,7 @@ impl<'a> StepAttempt<'a> {
     }
 }
 
-/// The attempt has had its effect, so a value that cannot be stored causes no further one.
+/// The attempt has had its effect, so a value that cannot be stored fails the step without a further attempt.
 fn end_with_value(
     pass: &mut Pass,
     number: usize,

@@ -28,7 +28,7 @@ use crate::{
 /// The name of the one reminder of a run.
 const WAKE: &str = "wake";
 const SIGNALS_MAX: usize = 100_000;
-/// The size of the writes that share one flush. It leaves room beside the largest value that a storage allows.
+/// The total size of the writes that share one flush. It is small enough to fit beside the largest value that a storage allows.
 const FLUSH_BYTES_MAX: usize = 32 << 10;
 /// The usual size of a write without its values.
 const WRITE_BYTES: usize = 128;
@@ -50,7 +50,7 @@ fn limit(workflow: &str) -> Option<usize> {
     (definition.max_running)()
 }
 
-/// A run in memory. It is locked before its pass.
+/// A run in memory. Its lock is taken before the lock of its pass.
 pub(super) struct Live {
     pub(super) run: RunState,
     pub(super) pass: Option<Arc<Mutex<Pass>>>,
@@ -74,7 +74,7 @@ pub(super) struct Change<'a> {
     run: &'a mut RunState,
     pass: Option<&'a Mutex<Pass>>,
     entries: Vec<Entry>,
-    /// Set if the entries are not enough.
+    /// Set if storing the entries is not enough, because the run needs a snapshot or is deleted.
     write: Option<StateWrite>,
 }
 
@@ -175,7 +175,7 @@ impl Change<'_> {
         }
     }
 
-    /// Stores the next writes of the pass. Returns the number of all that have left it.
+    /// Stores the next writes of the pass. Returns the total number of writes that have been taken from the pass.
     pub(super) fn flush(&mut self) -> u64 {
         let Some(mut pass) = self.pass.map(Mutex::lock) else { return u64::MAX };
         let mut bytes = 0;
@@ -216,7 +216,7 @@ impl Change<'_> {
             };
         }
         let (workflow, _) = key();
-        // Parents of the same workflow could take all places while they wait for their children.
+        // A child of the same workflow is exempt from the limit, since parents could take all places while they wait for their children.
         let is_own_child =
             matches!(parent, Some(Watcher { run: (parent_workflow, _), .. }) if *parent_workflow == workflow);
         let is_limited = !is_own_child && limit(&workflow).is_some();
@@ -251,7 +251,7 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// A step of another run waits for this one, and starts it if it has an input.
+    /// A step of another run waits for this run. With an `input`, the step also starts this run.
     pub(super) fn follow(&mut self, input: Option<Bytes>, watcher: Watcher) {
         if let Some(input) = input {
             let must_retry = watcher.is_retried && matches!(self.run.phase, Phase::Failed(_));
@@ -279,7 +279,7 @@ impl Change<'_> {
     pub(super) fn cancel(&mut self) {
         if matches!(self.run.phase, Phase::NotStarted | Phase::Queued | Phase::Running) && !self.run.is_cancelled {
             self.input(Entry::Cancel);
-            // Its function may have to undo what the caller of `start` has done.
+            // A queued run is admitted at once, since its function may have to undo what the caller of `start` has done.
             if let Some(ticket) = self.run.ticket.clone() {
                 self.admit(ticket);
             }
@@ -299,7 +299,7 @@ impl Change<'_> {
             }
             Phase::Running => {
                 self.input(Entry::Retry);
-                // The current pass may be about to end as stuck.
+                // Another pass is requested, since the current pass may be about to end as stuck.
                 myself().tell().advance();
             }
             _ => {}
@@ -314,7 +314,7 @@ impl Change<'_> {
         }
         if !self.run.is_final() {
             self.input(Entry::AllowedChange(name));
-            // The current pass may be about to end as stuck.
+            // Another pass is requested, since the current pass may be about to end as stuck.
             myself().tell().advance();
         }
         Ok(())

@@ -36,7 +36,7 @@ pub struct StoppedRun {
 /// ```
 ///
 /// For each listed run, keep its steps under [`Steps::version`](super::Steps::version), wait for its end, or call
-/// [`Run::allow_change`](super::Run::allow_change). To undo it, [cancel](super::Run::cancel) it before the deploy.
+/// [`Run::allow_change`](super::Run::allow_change). To undo a run, [cancel](super::Run::cancel) it before the deploy.
 ///
 /// The check only reads the storage, attempts no step, and needs no [`Runtime`](crate::Runtime). So it lacks the real results of added
 /// steps. A run that it does not list can still stop, if such a result makes the function skip a stored step.

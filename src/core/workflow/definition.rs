@@ -24,7 +24,7 @@ pub struct ErrorText {
 }
 
 impl ErrorText {
-    /// The bounds of a step allow no other test than the name of the type.
+    /// Compares the name of the type, since the trait bounds of a step's error allow no other test.
     pub(super) fn is_opaque<E>() -> bool {
         matches!(std::any::type_name::<E>(), "anyhow::Error" | "eyre::Report")
     }

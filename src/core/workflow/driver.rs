@@ -1,4 +1,4 @@
-//! The shell of a [pass](super::pass): it stores the writes, and keeps the time.
+//! Drives a [pass](super::pass): stores its writes, and runs its timers.
 
 use std::{
     future::{poll_fn, Future},
@@ -29,7 +29,7 @@ use crate::{
     ObjectRef,
 };
 
-/// A pass is a call, and a move waits for calls. So after this time, it ends between two attempts.
+/// A pass is a call, and the move of an entity waits for running calls. So after this time, a pass ends between two attempts.
 const TURN: Duration = Duration::from_millis(250);
 
 enum Stop {
@@ -110,7 +110,7 @@ impl Driver {
                     }
                 }
             }
-            // Under the same lock, so that a later signal starts another pass.
+            // The pass is closed under the same lock as its last write, so that a later signal starts another pass.
             pass.is_closed = true;
             return Ok(Stop::Ended);
         }
@@ -161,7 +161,7 @@ impl Driver {
     }
 }
 
-/// The function has returned.
+/// Records the result that the function has returned.
 fn finish(pass: &mut Pass, result: Result<Bytes, ErrorText>) {
     let is_opaque = result.as_ref().is_err_and(|error| error.is_opaque || pass.has_opaque_error);
     let storable = match result {
@@ -177,7 +177,7 @@ fn finish(pass: &mut Pass, result: Result<Bytes, ErrorText>) {
     pass.record(Entry::Finished { phase, has_opaque_error: is_opaque, at_ms: Some(now_ms()) });
 }
 
-/// Runs a pass, and stores all its writes. `flush` stores the next ones, and gives the number of all that are stored.
+/// Runs a pass, and stores all its writes. `flush` stores the next writes, and returns the total number of stored writes.
 /// The error is the reason why the run is stuck.
 pub(super) async fn drive(
     pass: Arc<Mutex<Pass>>,
@@ -212,7 +212,7 @@ pub(super) async fn drive(
     }
 }
 
-/// After a failed write, the run loads its journal again. That interrupts the pass, so its message is sent again.
+/// After a failed write, the run loads its journal again. That interrupts the pass, so the message that started the pass is sent again.
 async fn restart(activation: &Activation, error: crate::TaskError) {
     activation.reload(&error.to_string());
     std::future::pending().await

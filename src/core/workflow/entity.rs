@@ -1,7 +1,7 @@
 //! The entity behind a run. Its events are the entries of the journal.
 //!
-//! A [pass](super::pass) is a message to itself, so it continues after a crash. All other methods run beside it, one at a time, and
-//! wait for no step. Only they change the state: a pass calls `flush`.
+//! A [pass](super::pass) is a message from the entity to itself, so it continues after a crash. All other methods run beside the pass, one
+//! at a time, and wait for no step. Only these methods change the state; a pass does so by calling `flush`.
 
 use std::{
     any::Any,
@@ -61,7 +61,7 @@ fn upcast(snapshot: Stored<'_>) -> Result<RunEntity, TaskError> {
 
 inventory::submit! { StateCheck(CLASS, replays) }
 
-/// Whether this build reads the input and the results of an open run. It attempts no step.
+/// Checks that this build can read the input and the results of an open run. The check attempts no step.
 fn replays(state: &dyn Any) -> Result<(), String> {
     let Some(RunEntity(live)) = state.downcast_ref() else { return Ok(()) };
     let run = std::mem::take(&mut live.lock().run);
@@ -87,7 +87,7 @@ impl RunEntity {
         RunState::default().into()
     }
 
-    /// Only a load calls it.
+    /// Called only while the entity is loaded, to replay a stored event.
     #[remote(event)]
     fn apply(&mut self, entries: Vec<Entry>) {
         for entry in entries {
@@ -100,7 +100,7 @@ impl RunEntity {
         let Some(pass) = self.0.lock().begin_pass(activation.epoch()) else { return };
         let driven = drive(pass, activation, || myself().flush()).await;
         self.0.lock().pass = None;
-        // A panic keeps the message for a mended build.
+        // A panic keeps the `advance` message stored, so that a mended build can run it.
         if let Err(reason) = driven {
             panic!("{reason}");
         }

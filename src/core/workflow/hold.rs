@@ -1,7 +1,7 @@
-//! `Hold`: keeps the order of a replay while steps are open that a changed function has *inserted* before stored ones.
+//! `Hold`: keeps the order of a replay while *inserted* steps are open. A changed function has put such steps before stored steps.
 //!
 //! An inserted step delays its branch. So the older outcomes of other branches wait until that branch has reached its stored steps.
-//! Branches with the same steps and no keys are *twins*. After their inserted steps, they continue in the order in which they have begun.
+//! *Twins* are branches with the same steps and no keys. After their inserted steps, twins continue in the order in which they have begun.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,18 +13,18 @@ use actinic_actors::entities::core::run::{has_effects, kind_and_name, Position, 
 
 #[derive(Clone)]
 struct Inserted {
-    /// The part of its key that the same step of a twin has, too.
+    /// The part of the step's key that it shares with the corresponding step of a twin.
     likeness: Arc<str>,
     site: Site,
     slot: usize,
-    /// Until then its branch had ended at its failure.
+    /// The number of steps that the run had begun at this step's latest retry. Until that retry, the step's failure had ended its branch.
     steps_at_retry: u64,
 }
 
-/// The inserted steps that have led to one, including itself.
+/// The chain of inserted steps that has led to an inserted step, including that step.
 type Path = Vec<Inserted>;
 
-/// Whether two paths part at steps that are alike, and the first has reached its step earlier.
+/// Whether two paths diverge at steps that are alike, and `one` has reached its step before `other`.
 fn is_earlier_twin(one: &Path, other: &Path) -> bool {
     let parting = one.iter().zip(other).find(|(one, other)| one.slot != other.slot);
     let Some((one, other)) = parting else { return false };
@@ -57,15 +57,15 @@ pub(super) struct Hold {
     until: Option<u64>,
     /// The number of steps that the run had begun before the hold.
     older_steps: u64,
-    /// Whether the stored steps behind the inserted ones are those of twins. Their inserted steps may still differ in name or key.
+    /// Whether the stored steps after the inserted steps belong to twins. The twins' inserted steps may still differ in name or key.
     has_twins_ahead: bool,
     /// The path of the inserted step that has ended last.
     current: Path,
-    /// Whether the last outcome was of a step that is not inserted, and newer than the hold. No older step can follow it.
+    /// Whether the last outcome was newer than the hold, and not from an inserted step. No older step can follow such an outcome.
     is_after_newer_outcome: bool,
     /// Whether the function has reached no step since the last outcome.
     has_branch_ended: bool,
-    /// Whether a twin has ended before its stored steps, so that the later ones would take them.
+    /// Whether a twin has ended before it reached its stored steps, so that later twins would take those steps.
     pub(super) has_lost_twin: bool,
 }
 
@@ -84,7 +84,7 @@ impl Hold {
         self.is_active() && !self.open.contains_key(&number)
     }
 
-    /// The function has reached a step. `until` is set for an inserted one. Returns the place up to which that one holds.
+    /// The function has reached a step. `until` is set for an inserted step. For such a step, returns the place up to which outcomes wait.
     pub(super) fn on_reach(
         &mut self,
         number: usize,
@@ -119,7 +119,7 @@ impl Hold {
         Some(until)
     }
 
-    /// The numbers of the stored steps that belong to other branches than the one that continues now.
+    /// The numbers of the stored steps that do not belong to the branch that continues now.
     pub(super) fn steps_of_others(&self) -> Range<u64> {
         if self.is_after_newer_outcome {
             return 0..self.older_steps;
@@ -132,7 +132,7 @@ impl Hold {
         self.open.remove(&number);
     }
 
-    /// Whether the function may get the outcome of this slot now, which has this place.
+    /// Whether the function may get the outcome of slot `number` now. `place` is the place of that outcome.
     pub(super) fn lets_pass(&self, place: u64, number: usize) -> bool {
         match self.open.get(&number) {
             Some(own) => !self.open.values().any(|other| is_earlier_twin(other, own)),

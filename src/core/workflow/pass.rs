@@ -4,13 +4,13 @@
 //!
 //! 1. The function reaches steps, and each gets a *slot* while the function waits for it.
 //! 2. When the function rests, the pass *releases* one outcome: the earliest in the journal. So a [replay](super::replay) sees the
-//!    order of the first time.
+//!    outcomes in their original order.
 //! 3. When no outcome is left, the pass *settles*: it begins the new steps, ends one wait, or starts attempts.
 //! 4. When only waits are left, the pass ends, and the function is dropped. A reminder or a message starts the next pass.
 //!
 //! Invariants:
-//! - The pass applies its entries to a copy of the run at once, and they are stored later, in their order.
-//! - An attempt starts only when its begin is stored. So no effect depends on an outcome that a crash can take back.
+//! - The pass applies its entries to a copy of the run at once. The entries are stored later, in their order.
+//! - An attempt starts only when its `Began` entry is stored. So no effect depends on an outcome that a crash can take back.
 
 mod obstacles;
 
@@ -31,38 +31,38 @@ use bytes::Bytes;
 use super::{rehearsal::Rehearsal, replay::Replay, warnings::SeenValues};
 use crate::entity::Effects;
 
-/// Each pass replays all steps.
+/// The maximum number of steps in a run. It is limited, since each pass replays all steps.
 pub(super) const STEPS_MAX: usize = 100_000;
 
 pub(super) enum Want {
     Attempt,
     Time,
-    /// With a check of a value, which gives the name of the wanted type if it does not fit.
+    /// Holds a check for the signal's value. If the value does not fit, the check returns the name of the wanted type.
     Signal(fn(&[u8]) -> Result<(), &'static str>),
-    /// The end of another run. With an input, the step starts that run, and passes a cancel on.
+    /// The end of another run. With an input, the step also starts that run, and forwards a cancel to it.
     Run(RunKey, Option<Bytes>),
 }
 
 #[derive(PartialEq, Eq)]
 pub(super) enum Stage {
     Waits,
-    /// Its attempt starts when so many writes are stored.
+    /// Its attempt starts once this number of writes is stored.
     Starts(u64),
     Runs,
-    /// Its attempt has failed. The next one needs a new pass, since only the function can make it.
+    /// Its attempt has failed. The next attempt needs a new pass, since only the function can create an attempt.
     Spent,
     Released(StepOutcome),
 }
 
 pub(super) struct Slot {
     pub(super) step: String,
-    /// The length of its key without the number.
+    /// The length of the step's key without its trailing number.
     pub(super) stem_len: usize,
     pub(super) position: Position,
     /// Whether the function has reached it because of a failed step.
     pub(super) follows_failure: bool,
     pub(super) want: Want,
-    /// The end of its wait, unless that is stored.
+    /// The time at which its wait ends. If the step is stored, the stored time applies instead.
     pub(super) until_ms: UnixMs,
     pub(super) is_shielded: bool,
     pub(super) stage: Stage,
@@ -82,7 +82,7 @@ pub(super) enum Order {
     Wake(UnixMs),
 }
 
-/// The writes of a pass. The entry and the order of each are stored together.
+/// The writes of a pass. The `Entry` and the `Order` of each write are stored together.
 #[derive(Default)]
 pub(super) struct Writes {
     pub(super) waiting: VecDeque<(Option<Entry>, Order, usize)>,
@@ -106,7 +106,7 @@ pub(super) struct Pass {
     pub(super) key: RunKey,
     pub(super) run: RunState,
     pub(super) slots: BTreeMap<usize, Slot>,
-    /// The slots with an outcome that is not released, by its place in the journal.
+    /// The slots with an unreleased outcome, ordered by the outcome's place in the journal.
     ended: BTreeSet<(u64, usize)>,
     pub(super) replay: Replay,
     pub(super) values: SeenValues,
@@ -118,17 +118,17 @@ pub(super) struct Pass {
     pub(super) has_opaque_error: bool,
     /// The version that this build declares for the workflow, or zero.
     pub(super) declared_version: u32,
-    /// Whether its steps really run. A copy for a decision warns of nothing.
+    /// Whether the steps of this pass really run. A pass that only serves a decision, such as a rehearsal, gives no warnings.
     pub(super) is_real: bool,
-    /// The attempts that wait for a cancel. `Some` once any has.
+    /// The attempts that wait for a cancel. `Some` once any attempt has waited.
     pub(super) cancel_watchers: Option<Vec<Waker>>,
     pub(super) writes: Writes,
     pub(super) epoch: u64,
-    /// Whether it starts no further attempt.
+    /// Whether the pass starts no further attempt.
     pub(super) is_yielding: bool,
-    /// Whether it acts on no further entry from outside.
+    /// Whether the pass acts on no further entry from outside.
     pub(super) is_closed: bool,
-    /// Whether its run was deleted. Its running attempts still send their messages.
+    /// Whether the run was deleted. The running attempts still send their messages.
     pub(super) is_orphan: bool,
     pub(super) waker: Waker,
     pub(super) rehearsal: Option<Rehearsal>,
@@ -192,7 +192,7 @@ impl Pass {
         self.waker.wake_by_ref();
     }
 
-    /// Lists the answers of an attempt without a value, since a later one needs them.
+    /// Records the stored answers of an attempt that has produced no value, since a later attempt needs them.
     pub(super) fn keep_answers(&mut self, step: &str, answers: BTreeSet<LastingAnswer>) {
         if self.run.steps.get(step).is_some_and(|stored| !answers.is_subset(&stored.answers)) {
             self.record(Entry::Called { step: step.to_owned(), answers });
@@ -226,7 +226,7 @@ impl Pass {
         }
     }
 
-    /// Gives the function the earliest outcome for which it waits. Returns the time to which its clock advances.
+    /// Gives the function the earliest outcome for which it waits. Returns the time to which the function's clock advances.
     pub(super) fn release(&mut self) -> Option<UnixMs> {
         self.replay.on_rest();
         let &(place, number) = self.ended.iter().find(|&&(place, number)| self.replay.hold.lets_pass(place, number))?;
@@ -238,7 +238,7 @@ impl Pass {
         if stored.is_added {
             self.replay.forget_rehearsals();
         }
-        // The code behind an added step has run before, and must see the same time again.
+        // The code after an added step has run before, and must see the same time again. So the clock does not advance.
         let is_added = is_in_hold || (stored.is_added && stored.position.is_some());
         self.slot(number).advance(Stage::Released(outcome));
         Some(if is_added { 0 } else { at_ms })
@@ -290,24 +290,24 @@ impl Pass {
         self.run.steps.get(&slot.step).is_some_and(|step| step.end.is_some())
     }
 
-    /// The loser of a race does not begin again while an inserted step delays the winner, or the race could end in another way.
+    /// The loser of a race does not begin again while an inserted step delays the winner. Otherwise the race could end differently.
     fn stays_dropped(&self, number: usize, slot: &Slot) -> bool {
         self.replay.hold.delays(number) && self.run.steps.get(&slot.step).is_some_and(StepState::was_dropped)
     }
 
     pub(super) fn is_cancelled(&self, slot: &Slot) -> bool {
-        // The run was past an inserted step before the cancel. The function must get there again to undo its work.
+        // A cancel spares an inserted step: the run had passed that point, and the function must get there again to undo its work.
         let makes_up = slot.position.holds_until.is_some() && matches!(slot.want, Want::Attempt);
         self.run.is_cancelled && !slot.is_shielded && !makes_up
     }
 
-    /// Whether the function has reached a new step with effects because of a failed one.
+    /// Whether the function has reached a new step with effects because another step has failed.
     pub(super) fn acts_on_failure(&self) -> bool {
         let is_new = |slot: &&Slot| has_effects(&slot.step) && !self.run.steps.contains_key(&slot.step);
         self.slots.values().filter(is_new).any(|slot| slot.follows_failure)
     }
 
-    /// The rehearsals have not found these stored steps.
+    /// `gone` has the stored steps that the rehearsals have not found.
     pub(super) fn on_rehearsed(&mut self, gone: BTreeSet<String>) {
         let unstored = self.slots.iter().filter(|(_, slot)| !self.run.steps.contains_key(&slot.step));
         let new_slots: Vec<usize> = unstored.map(|(number, _)| *number).collect();
@@ -359,7 +359,7 @@ impl Pass {
     /// The index and the name of the earliest signal for which a step waits, and the slot of that step. Runs user code.
     fn awaited_signal(&self, open: &[usize]) -> Option<(usize, String, usize)> {
         let mut waits = BTreeMap::new();
-        // In reverse, so that the first wait for a name stays.
+        // The slots are inserted in reverse, so that the first wait for a name overwrites the later waits.
         for &number in open.iter().rev() {
             let slot = &self.slots[&number];
             if let Want::Signal(fits) = slot.want {
@@ -389,7 +389,7 @@ impl Pass {
         true
     }
 
-    /// Another build may have sent the signal, and may return to take it.
+    /// A signal that does not fit is kept, since another build may have sent it, and may be deployed again to take it.
     fn warn_of_misfit(&self, name: &str, wanted: &str) {
         let (workflow, id) = &self.key;
         warn_once_for(&format!("{workflow} signal {name}"), || {
@@ -407,7 +407,7 @@ impl Pass {
                 self.slot(number).is_shielded = true;
                 return false;
             }
-            // Before a crash, its first attempt may have had an effect. The function needs the outcome to undo that.
+            // The step runs even after a cancel: its first attempt may have had an effect before a crash, which the function must undo.
             Want::Attempt if step.failures == 0 => return false,
             _ if self.is_cancelled(slot) => StepOutcome::Cancelled,
             Want::Time | Want::Signal(_) if step.until_ms <= now => StepOutcome::Empty,
@@ -428,7 +428,7 @@ impl Pass {
                 let (_, name) = kind_and_name(&slot.step);
                 halt = step.error.as_ref().map(|error| format!("step `{name}`: {error}"));
             } else if matches!(slot.want, Want::Run(..)) {
-                // Only a notice ends it.
+                // Only a notice ends the wait for another run.
             } else if step.until_ms > now {
                 next = next.min(step.until_ms);
             } else if slot.stage == Stage::Spent || (self.is_yielding && slot.stage == Stage::Waits) {

@@ -36,12 +36,12 @@ const POLLS_MAX: usize = 16;
 /// The result of a function, or why it is stuck.
 pub(super) type Returned = Result<Result<Bytes, ErrorText>, String>;
 
-/// The workflow of which code runs on this thread.
+/// The workflow that is running code on this thread.
 #[derive(Clone)]
 pub(super) struct Scope {
     task: Option<TaskId>,
     pub(super) pass: Arc<Mutex<Pass>>,
-    /// Within an attempt. It has a further clone for each run that the attempt awaits.
+    /// Set within an attempt. The `Arc` has one further clone for each run that the attempt awaits.
     pub(super) attempt: Option<Arc<()>>,
 }
 
@@ -54,7 +54,7 @@ fn current_task() -> Option<TaskId> {
 }
 
 impl Scope {
-    /// A blocked thread can run other tasks, which are outside of its scope.
+    /// The scope of the current task. A blocked thread can run other tasks, and these are outside of the scope.
     pub(super) fn current() -> Option<Self> {
         let scope = SCOPE.with_borrow(Clone::clone)?;
         if scope.task == current_task() {
@@ -132,7 +132,7 @@ impl Player {
         };
         let mut returned = player.poll(&cx);
         if returned.is_pending() {
-            // Their result can end a hold.
+            // The result of the rehearsals can end a hold.
             super::rehearsal::rehearse(&pass, None).now_or_never();
             returned = player.poll(&cx);
         }
@@ -175,7 +175,7 @@ impl Player {
 }
 
 impl Drop for Player {
-    /// It precedes the drop of the function, so the open steps stay open.
+    /// Closes the pass before the function is dropped, so that the open steps stay open.
     fn drop(&mut self) {
         self.pass.lock().is_closed = true;
     }

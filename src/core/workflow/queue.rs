@@ -17,7 +17,7 @@ pub(super) struct RunQueue {
     waiting: VecDeque<(String, String)>,
 }
 
-/// The limit is an argument, since another build can replay the events.
+/// The limit is an argument of each event, since a build with another limit can replay the events.
 #[remote]
 impl RunQueue {
     fn new(workflow: String) -> Self {

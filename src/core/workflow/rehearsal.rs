@@ -1,11 +1,11 @@
-//! Tells an added step from a renamed one, when a run meets a new step before some that it has stored.
+//! Distinguishes an added step from a renamed step, when a run meets a new step before some of its stored steps.
 //!
-//! The step was added if the function still has the stored ones. Only the code behind the new step shows that. So a *rehearsal* runs
+//! The step was added if the function still has the stored steps. Only the code after the new step shows that. So a *rehearsal* runs
 //! the function on a copy of the journal, with made-up outcomes for the new steps.
 //!
 //! Invariants:
 //! - A rehearsal attempts no step and stores nothing.
-//! - A stored step counts as present only if a rehearsal has reached it. So a doubt stops the run, and never repeats an effect.
+//! - A stored step counts as present only if a rehearsal has reached it. So in case of doubt the run stops, and no effect is repeated.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use super::{attempt::Awaited, pass::Pass, player::Player, StepError};
 use crate::Data;
 
-/// The most new steps of one rehearsal.
+/// The maximum number of new steps in one rehearsal.
 const STEPS_MAX: usize = 1_000;
 const REHEARSALS_MAX: usize = 256;
 /// The total time for the rehearsals of one check. Outside of steps, a function can wait for anything.
@@ -37,9 +37,9 @@ pub(super) struct Rehearsal {
     pub(super) acts_on_failure: bool,
 }
 
-/// Searches for the stored steps that a pass has not reached, and tells it which its function does not have.
+/// Searches for the stored steps that a pass has not reached, and tells the pass which of them the function lacks.
 ///
-/// `patience` is for futures other than steps. Without it, a rehearsal ends at such a future.
+/// `patience` limits the wait for futures other than steps. If it is `None`, a rehearsal ends at such a future.
 pub(super) async fn rehearse(real: &Mutex<Pass>, patience: Option<Duration>) {
     let to_rehearse = {
         let real = real.lock();
@@ -48,7 +48,7 @@ pub(super) async fn rehearse(real: &Mutex<Pass>, patience: Option<Duration>) {
     let Some(mut skipped) = to_rehearse else { return };
     let deadline = patience.map(|patience| tokio::time::Instant::now() + patience);
     let acts_on_failure = real.lock().acts_on_failure();
-    // Breadth first, so the lists with the fewest other choices than zero come first.
+    // The search is breadth first, so the lists with the fewest non-zero choices come first.
     let mut open = VecDeque::from([Vec::new()]);
     for _ in 0..REHEARSALS_MAX {
         if skipped.is_empty() {
@@ -79,7 +79,7 @@ pub(super) async fn rehearse(real: &Mutex<Pass>, patience: Option<Duration>) {
     real.lock().on_rehearsed(skipped);
 }
 
-/// Queues each list of choices that differs from a finished rehearsal in one choice after the given ones.
+/// Queues each list that differs from the choices of a finished rehearsal in exactly one choice after the `given` prefix.
 fn queue_alternatives(Choices { given, met }: &Choices, open: &mut VecDeque<Vec<usize>>) {
     for (at, count) in met.iter().enumerate().skip(given.len()) {
         for other in 1..*count {
@@ -111,7 +111,7 @@ async fn until_end(mut player: Player) {
     .await;
 }
 
-/// In a rehearsal: the made-up outcome of a step. Without one, the step gets its stored outcome, or ends the rehearsal.
+/// The made-up outcome of a step in a rehearsal. If this returns `None`, the step gets its stored outcome, or ends the rehearsal.
 pub(super) fn outcome<T: Data>(Awaited(pass, number): &Awaited, name: &str) -> Option<Result<T, StepError>> {
     let pass = &mut *pass.lock();
     let source = choose(pass, *number)?;
@@ -131,7 +131,7 @@ fn choose(pass: &mut Pass, number: usize) -> Option<Option<&mut Choices>> {
     let step = &pass.slots[&number].step;
     missing.remove(step);
     let is_as_stored = match pass.run.steps.get(step) {
-        // A retry can still lead an added step to the stored ones, unless the function acts on its failure.
+        // After a retry, a failed added step can still lead to the stored steps, unless the function acts on its failure.
         Some(stored) if stored.is_added && has_failed(stored) => *acts_on_failure || choices.next(2) == 0,
         Some(stored) if stored.end.is_some() => true,
         // A made-up outcome comes at once, so it would win a race that the step has lost.

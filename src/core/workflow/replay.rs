@@ -1,7 +1,7 @@
-//! `Replay`: finds the stored step that belongs to each step which the function reaches, and tells where the two do not fit.
+//! `Replay`: matches each step that the function reaches with a stored step, and reports where the two do not fit.
 //!
-//! Steps with one name are matched in their order. That is right as long as the function sees the outcomes in the order of the first
-//! time. A [hold](super::hold) keeps that order in a function with further steps.
+//! Steps with the same name are matched in their order. That is right as long as the function sees the outcomes in their original
+//! order. A [hold](super::hold) keeps that order if the function has gained further steps.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +30,7 @@ const AFTER_OTHER_DRAWS: &str =
 pub(super) struct Conflict {
     pub(super) name: String,
     pub(super) text: String,
-    /// If not, a correct change can cause it, too.
+    /// If `false`, a correct change of the function can cause this conflict, too.
     pub(super) is_certain: bool,
 }
 
@@ -38,25 +38,25 @@ pub(super) struct Conflict {
 #[derive(Default)]
 pub(super) struct Uses {
     pub(super) count: usize,
-    /// The lowest number that is not matched, less one.
+    /// All numbers from 1 to this number are matched, and the next number is not.
     matched: usize,
     /// The matched numbers above the lowest unmatched one.
     matched_ahead: BTreeSet<usize>,
     pub(super) first_site: Site,
-    /// How many of them the function awaits.
+    /// The number of steps with this stem that the function awaits.
     pub(super) open: usize,
-    /// The place of the outcome of the last one, if that was stored.
+    /// The place of the outcome of the last step with this stem, if that step was stored.
     last_place: Option<u64>,
-    /// The stored ones that were reached after another outcome than the first time: that first outcome, and their present site.
+    /// The stored steps that follow another outcome than originally: the place of the original outcome, and the step's present site.
     moved: BTreeMap<u64, Site>,
-    /// The present site of the last stored one that has moved, or is from another build.
+    /// The present site of the last stored step that has moved, or is from another build.
     uncertain_site: Option<Site>,
 }
 
 impl Uses {
-    /// `select!` polls its branches in a random order. So among steps that were reached together, the one from the same site is taken.
+    /// `select!` polls its branches in a random order. So among steps that were reached together, the step from the same site is taken.
     ///
-    /// It takes no step with a number in `steps_of_others`.
+    /// Steps with a number in `steps_of_others` are skipped.
     fn take_number(&mut self, stem: &str, site: Site, steps_of_others: Range<u64>, run: &RunState) -> usize {
         let stored = |number: usize| run.steps.get(&format!("{stem}{number}"));
         let position = |number: usize| stored(number).and_then(|step| step.position);
@@ -94,24 +94,24 @@ pub(super) struct Replay {
     /// The number of steps that the function has reached.
     pub(super) count: usize,
     pub(super) uses: BTreeMap<String, Uses>,
-    /// The stored steps that it has not reached.
+    /// The stored steps that the function has not reached.
     unreached: BTreeSet<String>,
-    /// Whether it has begun to wait for a signal that the run has never waited for.
+    /// Whether the function has begun to wait for a signal that the run has never waited for.
     has_new_signal: bool,
-    /// The place of the last outcome that it has got, apart from those during a hold.
+    /// The place of the last outcome that the function has got, apart from the outcomes during a hold.
     frontier: u64,
-    /// Whether the last outcome that it has got was a failure.
+    /// Whether the last outcome that the function has got was a failure.
     pub(super) follows_failure: bool,
     pub(super) hold: Hold,
-    /// Whether it has awaited two steps with one stem at once.
+    /// Whether the function has awaited two steps with the same stem at once.
     has_twins: bool,
     /// Whether an inserted step has failed, so that its branch may have ended before its stored steps.
     has_failed_insertion: bool,
-    /// How many more random values it had drawn at its last stored step than the first time.
+    /// How many more random values the function had drawn at its last stored step than it had originally.
     further_draws: u32,
     /// The stored steps that no [rehearsal](super::rehearsal) has reached. `None` before the rehearsals.
     gone: Option<BTreeSet<String>>,
-    /// After a twin has ended: the stored steps that the function must reach within the hold, or it has taken those of the twin.
+    /// After a twin has ended: the stored steps that the function must reach within the hold. Otherwise it has taken the twin's steps.
     expected_siblings: Vec<String>,
     pub(super) conflicts: Vec<Conflict>,
 }
@@ -227,7 +227,7 @@ impl Replay {
         self.conflicts.push(Conflict { name: name.to_owned(), text: format!("the step `{name}` {text}"), is_certain });
     }
 
-    /// Whether the function has yet to reach a stored step that followed its last outcome the first time.
+    /// Whether the function has yet to reach a stored step that originally followed the function's last outcome.
     fn has_overdue_step(&self, run: &RunState) -> bool {
         let is_overdue = |step: &String| run.steps[step].position.is_some_and(|first| first.after == self.frontier);
         let is_gone = |step: &String| self.gone.as_ref().is_some_and(|gone| gone.contains(step));
@@ -265,14 +265,14 @@ impl Replay {
         self.hold.on_release(number);
     }
 
-    /// The stored steps that the function must still reach: those with effects, and the taken signals if one may have a new name.
+    /// The stored steps that the function must still reach: steps with effects, and taken signals if a signal may have been renamed.
     pub(super) fn missing<'a>(&'a self, run: &'a RunState) -> impl Iterator<Item = &'a String> {
         self.unreached.iter().filter(|step| {
             let (kind, name) = kind_and_name(step);
             let stored = &run.steps[*step];
             let counts = match &stored.end {
                 Some((.., StepOutcome::Value(_))) if kind == "signal" => self.has_new_signal,
-                // It was cancelled before its first attempt.
+                // A step without failures was cancelled before its first attempt, so it has had no effect.
                 Some((.., StepOutcome::Cancelled)) if kind == "run" => stored.failures > 0,
                 _ => has_effects(step),
             };
@@ -293,7 +293,7 @@ impl Replay {
         }
     }
 
-    /// The rehearsals have not found these steps. Returns whether the new steps are inserted ones after all.
+    /// `gone` has the stored steps that the rehearsals have not found. Returns whether the new steps still count as inserted.
     pub(super) fn on_rehearsed(&mut self, gone: BTreeSet<String>, run: &RunState, new_slots: &[usize]) -> bool {
         self.gone = Some(gone);
         let are_inserted = self.has_overdue_step(run);
@@ -305,7 +305,7 @@ impl Replay {
         are_inserted
     }
 
-    /// An added step has its real outcome, which may lead past the stored steps that the rehearsals have found.
+    /// Called when an added step has its real outcome, which may bypass the stored steps that the rehearsals have found.
     pub(super) fn forget_rehearsals(&mut self) {
         self.gone = None;
     }

@@ -1,7 +1,7 @@
 //! Decides which failed steps a retry opens again.
 //!
-//! A failure stays if the function has acted on it, as with a refund. A replay in which the step is still open shows that: it does not
-//! reach the steps that have followed from the failure.
+//! A failure stays if the function has acted on it, as with a refund. A replay with the failed step reopened detects that case: the replay
+//! does not reach the steps that have followed from the failure.
 
 use std::task::Poll;
 
@@ -13,7 +13,7 @@ use super::player::{Player, Returned};
 const SINGLE_TRIES_MAX: usize = 1_000;
 
 struct Tried {
-    /// Whether the function does not reach a stored step with effects.
+    /// Whether the function fails to reach some stored step with effects.
     misses_steps: bool,
     returned: Poll<Returned>,
 }
@@ -34,7 +34,7 @@ fn try_retry(key: &RunKey, run: &RunState, steps: &[String]) -> Tried {
 pub(super) fn further_steps(key: &RunKey, run: &RunState) -> Result<Vec<String>, String> {
     let failed = run.steps.iter().filter(|(_, step)| matches!(step.end, Some((.., StepOutcome::Failed(_)))));
     let mut earlier: Vec<String> = failed.map(|(step, _)| step.clone()).collect();
-    // The steps before a cancel would not run anyway.
+    // A cancelled run reopens no earlier steps, since they would not run anyway.
     earlier.retain(|step| !run.failed.contains(step) && !run.is_cancelled);
 
     let are_unused = |steps: &[String]| !try_retry(key, run, steps).misses_steps;

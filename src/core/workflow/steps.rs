@@ -125,7 +125,7 @@ pub struct Steps {
     policy: CallPolicy,
     is_shielded: bool,
     is_idempotent: bool,
-    /// Its keys, as a part of the keys of its steps.
+    /// The keys from `keyed`. They become part of the key of each step.
     scope: String,
 }
 
@@ -157,7 +157,7 @@ impl Steps {
         Self { is_shielded: true, ..self.clone() }
     }
 
-    /// Returns steps in which each call to a durable entity takes effect once, however many attempts they need.
+    /// Returns steps in which each call to a durable entity takes effect once, no matter how many attempts a step needs.
     ///
     /// ```rust,standalone_crate
     /// use actinic::{
@@ -201,8 +201,8 @@ impl Steps {
     /// }
     /// ```
     ///
-    /// A later attempt gets the first answers of the calls that have succeeded, also a year later. That includes reads, so poll an entity in
-    /// an ordinary step. If an answer was too large to store, the later attempt gets an error that says that the call has taken effect.
+    /// A later attempt gets the first answers of the calls that have succeeded, even a year later. That includes reads, so poll an entity
+    /// in an ordinary step. If an answer was too large to store, the later attempt gets an error saying that the call has taken effect.
     ///
     /// A failed call runs again, unless its attempt has gone on with another change, such as a refund. So give a refund a step of its own.
     #[must_use]
@@ -212,7 +212,7 @@ impl Steps {
 
     /// Returns steps that a replay finds by `key` and their names, whatever their order is.
     ///
-    /// Use it in each parallel branch that has the same steps as another one, and in a loop that may change its order. Keys nest.
+    /// Use it in each parallel branch that has the same steps as another branch, and in a loop that may change its order. Keys nest.
     ///
     /// ```rust,standalone_crate
     /// use std::collections::HashMap;
@@ -258,7 +258,7 @@ impl Steps {
         Self { scope: scope_within(&self.scope, &key), ..self.clone() }
     }
 
-    /// The `version` that the workflow had when this run began, or last [started over](Steps::start_over). It is 1 if there was none.
+    /// The `version` that the workflow had when this run began, or last [started over](Steps::start_over). Without a `version`, it is 1.
     ///
     /// To change a workflow, raise its `version` to 2, and put the change under `if steps.version() >= 2`. Open runs then keep their steps.
     /// The [module](crate::workflow) describes what happens to them without that condition.
@@ -310,7 +310,7 @@ impl Steps {
     ///
     /// # Panics
     /// If the stored value does not fit `T`, the function no longer has a step that has run, or the last attempt has panicked.
-    /// The run then stays at its step with that error, and a mended build or [`Run::retry`] continues it.
+    /// The run then stays at its step with that error, and a mended build or [`Run::retry`] continues the run.
     pub async fn run<T: Data, E: Display, F: Future<Output = Result<T, E>>>(
         &self,
         name: &str,
@@ -381,7 +381,7 @@ impl Steps {
         self.pass.lock().run.steps.contains_key(&first_step)
     }
 
-    /// Continues after `duration`, also if the service restarts meanwhile.
+    /// Continues after `duration`, even if the service restarts meanwhile.
     ///
     /// # Errors
     /// If the run is cancelled, or has too many steps.
@@ -399,7 +399,8 @@ impl Steps {
 
     /// Waits for the next value of [`Run::signal`] with this name. Returns `None` after `timeout`.
     ///
-    /// It also takes a value that was sent before the wait. A value of another type is left, with a warning. [`Run`] has an example.
+    /// It also takes a value that was sent before the wait. A value of another type is not taken, and gives a warning.
+    /// [`Run`] has an example.
     ///
     /// # Errors
     /// If `T` has changed since the run has taken the value, the run is cancelled, or it has too many steps.
@@ -424,7 +425,7 @@ impl Steps {
         };
         let input = stored(&input).map_err(|error| StepError::new(NAME, error))?;
         let workflow = workflow.map_err(|error| StepError::new(NAME, error))?;
-        // The start checks that the input fits. Its future never runs.
+        // Calling `start` checks that the input fits. The returned future never runs.
         let started = (workflow.start)(self.clone(), &input).map_err(|error| StepError::new(NAME, error))?;
         drop(started);
         check_size(input.len(), &Effects::default()).map_err(|error| StepError::new(NAME, error))?;
@@ -490,11 +491,11 @@ impl Steps {
             Ok(value) => value.unwrap_or_default(),
             Err(error) => return Err(StepError { attempted_key: step.attempted_key(), ..error }),
         };
-        // An error would let the function undo a step that has succeeded.
+        // A value that does not fit panics, since an error would let the function undo a step that has succeeded.
         Ok(self.decode(name, &value).unwrap_or_else(|error| panic!("{error}")))
     }
 
-    /// The function gets this value.
+    /// Records that the function gets this value.
     pub(super) fn on_value<T: Data>(&self, value: &Bytes) {
         self.pass.lock().values.add::<T>(value);
     }
@@ -509,7 +510,7 @@ impl Steps {
     }
 }
 
-/// Each closure has a type of its own.
+/// Identifies a step's code by its type, since each closure has a type of its own.
 fn site_of<C>(_code: &C) -> Site {
     let code = BuildHasherDefault::<DefaultHasher>::new().hash_one(typeid::of::<C>());
     Site(trial_load::file_hash() as u32, code as u32)

@@ -1,4 +1,4 @@
-//! Warns of code in a workflow that a replay can get wrong, when it first runs. Each warning appears once in a process.
+//! Warns of workflow code that a replay can get wrong. The check happens when the code first runs. Each warning appears once in a process.
 
 use actinic_actors::{entities::core::run::Site, report::warn_once_for};
 use bytes::Bytes;
@@ -31,7 +31,7 @@ impl SeenValues {
         }
     }
 
-    /// The type of one that contains a `HashMap` or a `HashSet`. Each copy of those has an order of its own. Runs user code.
+    /// The type of a value that contains a `HashMap` or a `HashSet`. Each copy of such a value has a different order. Runs user code.
     fn find_unordered(&self) -> Option<&'static str> {
         const COPIES: usize = 16;
         for (type_name, copy, value) in &self.0 {
@@ -45,7 +45,7 @@ impl SeenValues {
     }
 }
 
-/// Whether this process meets this loop for the first time. Its check decodes values many times.
+/// Whether this process meets this loop for the first time. A loop is checked only once, since the check decodes values many times.
 fn is_first_loop(workflow: &str, name: &str) -> bool {
     static CHECKED: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
     let mut checked = CHECKED.lock();

@@ -37,7 +37,7 @@ pub struct NewSubmission {
 }
 
 impl NewSubmission {
-    /// A program with its arguments. A path is uploaded with its shared libraries; a name alone is looked up on the node.
+    /// A program with its arguments. A program given by a path is uploaded with its shared libraries; a bare name is looked up on the node.
     pub fn new(command: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
         let launch = Launch { command: command.into_iter().map(Into::into).collect(), ..Launch::default() };
         let request = SubmissionRequest { launch, retries: 3, ..SubmissionRequest::default() };
@@ -50,7 +50,7 @@ impl NewSubmission {
     }
 
     /// Leaves out the files and folders with this name or this path. Both can be patterns, such as `*.csv` or `data/**/*.bin`.
-    /// A path begins in the working folder or in the current one. If nothing matches, a warning says so.
+    /// A path is relative to the working folder or to the current folder. A pattern that matches nothing causes a warning.
     pub fn exclude(mut self, path: impl Into<PathBuf>) -> Self {
         self.excluded.push(path.into());
         self
@@ -68,7 +68,7 @@ impl NewSubmission {
         self
     }
 
-    /// Runs the driver on a node with this label. By default it runs on one with a replica of the control store.
+    /// Runs the driver on a node with this label. By default the driver runs on a node with a replica of the control store.
     pub fn label_selector(mut self, key: &str, condition: &str) -> Self {
         self.request.labels = self.request.labels.with(key, condition);
         self
@@ -84,7 +84,7 @@ impl NewSubmission {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SubmissionLog {
-    /// The offset of the first byte. It is beyond the requested one if the log has dropped its beginning.
+    /// The offset of the first byte. It exceeds the requested offset if the log has dropped its beginning.
     pub start: u64,
     /// Up to 1 MiB. It is empty at the end of the log.
     pub bytes: Vec<u8>,
@@ -124,7 +124,7 @@ impl State {
         self.submit_archive(new, &mut |to: &mut dyn Write| upload.write(to))
     }
 
-    /// Collects the files of a submission. One that runs in place gets the folder and the environment of this process instead.
+    /// Collects the files to upload. A submission that runs in place gets the folder and the environment of this process instead.
     fn prepare_upload(&self, new: &mut NewSubmission) -> io::Result<Upload> {
         let launch = &mut new.request.launch;
         let Some(program) = launch.command.first_mut() else {
@@ -168,7 +168,7 @@ impl State {
         self.request(&ToolRequest::Stop(number), None).map(drop)
     }
 
-    /// The output of a submission from this offset on: that of its program and its workers, in all attempts.
+    /// The output of a submission's program and workers in all attempts, from `offset` on.
     ///
     /// # Errors
     /// If no node answers.
@@ -195,7 +195,7 @@ impl State {
     /// `submission`, or its plural.
     ///
     /// # Errors
-    /// Those of that method.
+    /// The errors of the method that is called.
     #[deprecated(note = "use `cancel_task`, `kill_actor`, `stop_job`, `stop_node` or `stop_submission`")]
     pub fn kill(&self, kind: &str, id: &str) -> Result<()> {
         match kind.trim_end_matches('s') {

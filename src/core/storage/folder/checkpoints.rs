@@ -3,12 +3,12 @@
 //! The other crates of a program can choose such a version. If a connection resets the log while another one begins a checkpoint,
 //! that checkpoint marks frames as copied that it has not copied. The database then loses them.
 //!
-//! Only a writer resets the log, and the faulty code is in the checkpoint. So a checkpoint under SQLite's write lock is safe beside
-//! any writer: another host, another build, or an SQL client that adds an index.
+//! Only a writer resets the log, and the faulty code is in the checkpoint. So a checkpoint under SQLite's write lock is safe with any
+//! concurrent writer: another host, another build, or an SQL client that adds an index.
 //!
 //! Invariants:
 //! - With such a version, automatic checkpoints are off, since they run after the commit has released the write lock.
-//! - The only other checkpoint is that at the close of the last connection, for which SQLite locks the whole database.
+//! - The only other checkpoint runs when the last connection closes, and SQLite locks the whole database for it.
 
 use std::{
     fs,
@@ -17,7 +17,7 @@ use std::{
 
 use rusqlite::{Connection, TransactionBehavior};
 
-/// 3.51.3. The fix is also in 3.44.6 and 3.50.7, where the lock does no harm.
+/// 3.51.3. The fix is also in 3.44.6 and 3.50.7, which get the workaround all the same: it does no harm.
 const FIRST_FIXED_VERSION: i32 = 3_051_003;
 /// A checkpoint follows after 64 MiB of log.
 const LOG_PAGES_MAX: u64 = 16_384;
@@ -43,7 +43,7 @@ impl Checkpoints {
     pub(super) fn configure(&self, writer: &Connection) -> rusqlite::Result<()> {
         let pragmas = match self {
             Self::Automatic => format!("PRAGMA wal_autocheckpoint = {LOG_PAGES_MAX};"),
-            // A reset cuts the file back to the limit, so a larger file needs a checkpoint.
+            // A reset truncates the log file to this limit, so a larger file means that a checkpoint is due.
             Self::UnderWriteLock { .. } => {
                 format!("PRAGMA wal_autocheckpoint = 0; PRAGMA journal_size_limit = {LOG_BYTES_MAX};")
             }
@@ -51,13 +51,14 @@ impl Checkpoints {
         writer.execute_batch(&pragmas)
     }
 
-    /// Runs a checkpoint if one is due, and SQLite does not.
+    /// Runs a checkpoint if one is due, unless SQLite runs checkpoints automatically.
     pub(super) fn after_commit(&self, writer: &mut Connection) -> rusqlite::Result<()> {
         let Self::UnderWriteLock { database } = self else { return Ok(()) };
         if log_bytes(database) <= LOG_BYTES_MAX {
             return Ok(());
         }
-        // A connection in a transaction cannot run a checkpoint. The mode FULL would go on without the lock if that is busy.
+        // A connection in a transaction cannot run a checkpoint, so a second connection does. The checkpoint mode FULL is no
+        // alternative: if the write lock is busy, it continues without the lock.
         let checkpointer = super::connect(database)?;
         let write_lock = writer.transaction_with_behavior(TransactionBehavior::Immediate)?;
         checkpointer.pragma_update(None, "synchronous", "FULL")?;

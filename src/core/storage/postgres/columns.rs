@@ -1,6 +1,6 @@
 //! Creates the table of a class, and adds its new columns.
 //!
-//! `ALTER TABLE` needs the table alone, and later writes queue behind it while it waits. So it gives up at once, and is tried again.
+//! `ALTER TABLE` needs an exclusive lock, and later writes queue behind it while it waits. So it gives up quickly, and is tried again.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use crate::storage::{
     StorageError,
 };
 
-/// It is enough for the commits that are under way.
+/// Long enough for the running commits to finish.
 const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '50ms'";
 const PAUSE: Duration = Duration::from_millis(500);
 const WARN_AFTER: Duration = Duration::from_secs(2);
@@ -25,10 +25,10 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
 const ALONE: &str = "SELECT pg_advisory_xact_lock(hashtext('actinic schema'))";
 const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, NULL), NOT (attnotnull OR atthasdef)
     FROM pg_attribute WHERE attrelid = to_regclass(quote_ident($1)) AND attnum > 0 AND NOT attisdropped";
-/// A new table or column is empty, so each partition must fill it.
+/// Deletes the `TABLES_MARK` row of every partition. A new table or column is empty, so each partition must fill it.
 const FORGET_TABLES: &str = r"DELETE FROM actinic_rows
     WHERE (namespace, partition, key) IN (SELECT namespace, partition, '\x09'::bytea FROM actinic_partitions)";
-/// It leaves out the text of the query, which can contain values.
+/// Describes the oldest holder of a lock on the table. It omits the text of the holder's query, which can contain values.
 const OLDEST_HOLDER: &str = "SELECT format('the process %s of the user %s holds %s', pid, usename, mode)
     FROM pg_locks JOIN pg_stat_activity USING (pid)
     WHERE relation = to_regclass(quote_ident($1)) AND granted AND datname = current_database()
@@ -69,7 +69,7 @@ async fn attempt(database: Database, table: TableShape) -> Result<Attempted, Fai
     Ok(Attempted::Prepared(existing))
 }
 
-/// Returns the columns that the table had before. It blocks while another session uses the table.
+/// Returns the columns that the table had before. If columns must be added, this function blocks while another session uses the table.
 pub(super) fn prepare(
     executor: &Executor,
     database: &Database,

@@ -19,7 +19,7 @@ const COMMIT: &str = "changed AS (
     put AS (INSERT INTO actinic_rows
         SELECT $1, * FROM unnest($7, $8, $9) AS put(id, key, value) WHERE id = ANY(ARRAY(SELECT partition FROM changed))
         ON CONFLICT (namespace, partition, key) DO UPDATE SET value = excluded.value)";
-/// Behind a pooler, the server plans each commit anew, so one without deletes leaves this out.
+/// A commit without deletes omits this clause, since behind a pooler the server plans each commit anew.
 const DELETE: &str = ", deleted AS (DELETE FROM actinic_rows WHERE ctid = ANY(ARRAY(
         SELECT found.ctid FROM unnest($10, $11, $12) AS range(id, low, high), LATERAL (
             SELECT ctid FROM actinic_rows WHERE namespace = $1 AND partition = id AND key >= low AND key < high OFFSET 0) AS found
@@ -45,7 +45,7 @@ impl Column {
     }
 }
 
-/// The partitions of the deleted ranges with their starts and ends, or those of the puts with their keys and values.
+/// Three parallel columns: partitions, starts and ends for deleted ranges, or partitions, keys and values for puts.
 #[derive(Default)]
 struct Columns(Vec<i32>, [Column; 2]);
 

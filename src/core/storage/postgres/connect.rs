@@ -16,7 +16,7 @@ use super::{
 };
 use actinic_actors::{error::sentence, log};
 
-/// The default for a host before the last one. It leaves time for the others.
+/// The default timeout for each host except the last. It leaves time to try the remaining hosts.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) struct Hosts {

@@ -70,11 +70,11 @@ impl Database {
     }
 }
 
-/// Its drop closes it, since it may be stalled or within a transaction.
+/// A connection from the pool. Dropping it without `reuse` closes it, since it may be stalled or within a transaction.
 pub(super) struct Connection(Option<Object<Hosts>>);
 
 impl Connection {
-    /// Returns it to the pool.
+    /// Returns the connection to the pool.
     pub(super) fn reuse(mut self) {
         self.0 = None;
     }
@@ -96,7 +96,7 @@ impl Drop for Connection {
     }
 }
 
-/// Runs requests for threads that block, which may be within another executor.
+/// Runs requests on its own runtime while the calling thread blocks. That thread may belong to another executor.
 pub(super) struct Executor {
     /// The URL without secrets.
     name: String,

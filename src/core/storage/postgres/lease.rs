@@ -1,11 +1,11 @@
 //! `Lease`: the row by which a process holds a namespace, and notices that the database has lost writes.
 //!
-//! The row is in partition -1. Its key is the id of the cluster or embedded runtime, and that of the process. Its value is the time
-//! of its last write by the server's clock, and the *serial* of that write.
+//! The row is in partition -1. Its key is the id of the cluster or embedded runtime, followed by the id of the process. Its value is the
+//! time of its last write by the server's clock, and the *serial* of that write.
 //!
 //! Invariants:
 //! - Each write of the process raises the serial in its transaction. So an abandoned write has no effect after a later one.
-//! - If the row is missing, or its serial is lower than a confirmed one, all earlier claims of the process are revoked.
+//! - If the row is missing, or its serial is lower than the last confirmed serial, all earlier claims of the process are revoked.
 
 use std::{
     collections::BTreeMap,
@@ -27,10 +27,11 @@ use super::{
 use crate::storage::IN_USE;
 use actinic_actors::log;
 
-/// The time after its last write from which another runtime can take the namespace.
+/// How long a lease lasts after its last write. Afterwards another runtime can take the namespace.
 pub(super) const DURATION: Duration = Duration::from_secs(3);
 const RENEW_EVERY: Duration = Duration::from_millis(500);
-/// The age at which a process deletes the row of another one of its cluster. That one may only be waiting for the database.
+/// The age at which a process deletes the row of another process of its cluster. It is long, since that process may only be waiting for
+/// the database.
 const FORGET_AFTER: Duration = Duration::from_secs(86_400);
 
 /// The value of the row after a write.
@@ -40,7 +41,8 @@ const RELEASE: &str = "DELETE FROM actinic_rows WHERE namespace = $1 AND partiti
 const ONE_AT_A_TIME: &str = "SELECT 1 FROM pg_advisory_xact_lock(hashtext('actinic lease'), hashtext($1))";
 const EXPIRE: &str = "DELETE FROM actinic_rows WHERE namespace = $1 AND partition = -1 AND value < int8send(
     (extract(epoch FROM clock_timestamp()) * 1000)::int8 - CASE substr(key, 1, 16) WHEN $2 THEN $3 ELSE $4 END)";
-/// A runtime of release a10b2ba6 has no row, but an advisory lock. Those of a cluster share it.
+/// Finds other runtimes that hold the namespace. A runtime of release a10b2ba6 has an advisory lock instead of a row, and the processes
+/// of a cluster share that lock.
 const OTHERS: &str =
     "SELECT 1 FROM actinic_rows WHERE namespace = $1 AND partition = -1 AND substr(key, 1, 16) <> substr($2, 1, 16)
     UNION ALL SELECT 1 WHERE NOT CASE WHEN $4
@@ -69,7 +71,7 @@ struct Serials {
     confirmed: Option<(i64, Instant)>,
 }
 
-/// The right to write, which one request of a process has at a time.
+/// The right to write. Only one request of a process has it at a time.
 pub(super) struct Turn<'a> {
     lease: &'a Lease,
     serials: MutexGuard<'a, Serials>,
@@ -110,7 +112,7 @@ impl Lease {
         Turn { lease: self, serials: self.serials.lock().await }
     }
 
-    /// Takes the lease. It waits for that of a runtime that was killed.
+    /// Takes the lease. If a runtime was killed while it held the namespace, waits until its lease expires.
     pub(super) async fn acquire(self: Arc<Self>) -> Result<(), Failure> {
         let began = Instant::now();
         loop {
@@ -197,8 +199,8 @@ impl Turn<'_> {
         Ok(is_taken)
     }
 
-    /// Renews the lease in one statement with `changes`. These are common table expressions that must depend on the row of `lease`.
-    /// Their parameters begin at `$5`. Returns the partitions and epochs in the one named `changed`, or `None` if the lease is lost.
+    /// Renews the lease and runs `changes` in one statement. `changes` are common table expressions that must depend on the row of `lease`.
+    /// Their parameters begin at `$5`. Returns the partitions and epochs in the expression `changed`, or `None` if the lease is lost.
     pub(super) async fn write(
         &mut self,
         changes: &str,

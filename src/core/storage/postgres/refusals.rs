@@ -1,4 +1,4 @@
-//! Tells the errors that a user's constraints, triggers and locks cause from those of the server, and limits the wait for such a lock.
+//! Separates the errors caused by a user's constraints, triggers and locks from server errors. Also limits the wait for a user's lock.
 
 use std::time::{Duration, Instant};
 
@@ -12,11 +12,11 @@ const OF_ROWS: [&str; 4] = ["22", "23", "54", "P0"];
 /// The classes of SQLSTATE for the connection, a standby, resources, a shutdown or timeout, and the system.
 const OF_SERVER: [&str; 6] = ["08", "25", "53", "57", "58", "XX"];
 
-/// The refusal, if a statement that changes the table of a class has got this error.
+/// The refusal that `error` stands for, if any. `error` comes from a statement that changes the table of a class.
 pub(super) fn of(error: &Error) -> Option<Refusal> {
     let error = error.as_db_error()?;
     let class = error.code().code().get(..2)?;
-    // The server locks the tables of a statement before it runs that, so only this error has no context.
+    // The server locks a statement's tables before it runs the statement, so among lock errors only a locked table has no context.
     let has_context = error.where_().is_some();
     let cause = match error.code() {
         &SqlState::LOCK_NOT_AVAILABLE if !has_context => RefusalCause::LockedTable,
@@ -29,7 +29,7 @@ pub(super) fn of(error: &Error) -> Option<Refusal> {
     Some(Refusal { cause, message: error.message().to_owned() })
 }
 
-/// How long a commit waits for a lock. All writes of a host wait with it, so after one wait in vain, the next commits give up sooner.
+/// How long a commit waits for a lock. The wait delays all writes of the host, so after one failed wait, the next commits give up sooner.
 #[derive(Default)]
 pub(super) struct LockPatience {
     refused_at: Mutex<Option<Instant>>,

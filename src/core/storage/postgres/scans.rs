@@ -1,4 +1,4 @@
-//! `Scans`: the reads of a process. Those that wait for a connection share the next query, so latency does not limit their rate.
+//! `Scans`: the reads of a process. Reads that wait for a connection share the next query, so latency does not limit their rate.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ impl Scans {
     pub(super) async fn read(self: Arc<Self>, scans: Vec<Scan>) -> Result<Vec<Page>, Failure> {
         let (sender, pages) = oneshot::channel();
         self.waiting.lock().push((scans, sender));
-        // In a task of its own, since it serves other readers after the timeout of this one.
+        // `serve` gets its own task, since it must go on serving other readers if this reader times out.
         tokio::spawn(self.serve());
         let answer = pages.await?;
         Ok(answer?)

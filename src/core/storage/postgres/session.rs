@@ -1,7 +1,7 @@
-//! One connection to PostgreSQL, and the transactions of one statement on it.
+//! One connection to PostgreSQL, which runs single-statement transactions.
 //!
-//! Invariant: behind a pooler, no setting, lock or prepared statement outlasts a transaction, so it can share the server's sessions
-//! with other clients. A connection straight to a server keeps its settings and plans, since planning would dominate a small commit.
+//! Invariant: behind a pooler, no setting, lock or prepared statement outlasts a transaction, so the server's sessions can be shared
+//! with other clients. A direct connection to a server keeps its settings and plans, since planning would dominate a small commit.
 
 mod backend_key;
 
@@ -14,11 +14,11 @@ use tokio_postgres::{
     Client, Error, Row, Statement,
 };
 
-/// Without statistics, as for a new table, the planner would read all rows for each range.
+/// The `enable_*` settings force index scans. Without statistics, as for a new table, the planner would read all rows for each range.
 pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = '10s';
     SET LOCAL idle_in_transaction_session_timeout = '2s'; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;
     SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL jit = off";
-/// For a session that has the other settings.
+/// Replaces `BEGIN` in a session in which `ADOPT` has made the other settings the defaults.
 const BEGIN_ADOPTED: &str = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '2s'";
 /// Makes the settings of `BEGIN` the defaults of the session, if the peer has announced the id of the server's process. A pooler
 /// announces an id of its own.
@@ -27,7 +27,7 @@ const ADOPT: &str =
     ('statement_timeout', '10s'), ('enable_seqscan', 'off'), ('enable_bitmapscan', 'off'), ('enable_hashjoin', 'off'),
     ('enable_mergejoin', 'off'), ('jit', 'off'), ('plan_cache_mode', 'force_generic_plan')) AS setting(name, value)
     WHERE pg_backend_pid() = $1";
-/// The statement of a commit differs by the tables that it changes.
+/// The limit of prepared statements in a session. Each set of changed tables gives a commit another statement.
 const PREPARED_MAX: usize = 64;
 
 pub(super) type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
@@ -92,7 +92,7 @@ impl Session {
     }
 }
 
-/// `request` must be sent whole at its first poll. After its error, the `COMMIT` rolls back.
+/// `request` must be sent whole at its first poll. If it fails, the `COMMIT` rolls the transaction back.
 async fn within_transaction(
     client: &Client,
     begin: &str,

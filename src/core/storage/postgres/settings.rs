@@ -1,8 +1,8 @@
-//! The settings of a connection, from the sources of libpq in its order: the URL, the file of services, the variables, and the
-//! default files (PostgreSQL's manual, *Database Connection Control Functions*).
+//! The settings of a connection, from the same sources as in libpq and in the same order: the URL, the service file, the environment
+//! variables, and the default files (PostgreSQL's manual, *Database Connection Control Functions*).
 //!
-//! Kerberos, revocation lists, `require_auth`, `requirepeer` and a choice of TLS versions are missing: the URL refuses them, and a
-//! variable gives a warning.
+//! Kerberos, revocation lists, `require_auth`, `requirepeer` and a choice of TLS versions are not supported. In the URL they cause an
+//! error, and in a variable they cause a warning.
 
 use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
 
@@ -50,9 +50,9 @@ pub(super) fn variable(name: &str) -> Option<String> {
 }
 
 pub(super) struct Settings {
-    /// At least one, each with a single host.
+    /// At least one `Config`, each with a single host.
     pub(super) hosts: Vec<Config>,
-    /// The conditions on a server in SQL, the preferred one first.
+    /// The SQL conditions of which a server must meet one, in the order of preference.
     pub(super) roles: &'static [Option<&'static str>],
     pub(super) tls: TlsSettings,
     pub(super) pool_size: usize,
@@ -61,7 +61,7 @@ pub(super) struct Settings {
 /// Splits what follows the scheme of a URL into the login, which can be empty, and the rest.
 fn split_login(text: &str) -> (&str, &str) {
     let Some((login, rest)) = text.split_once('@') else { return ("", text) };
-    // A password can contain a question mark or a slash, and a query an at sign.
+    // A password can contain `?` or `/`, and a query can contain `@`.
     let is_in_query = login.split_once('?').is_some_and(|(place, query)| place.contains('/') && query.contains('='));
     if is_in_query {
         ("", text)
@@ -213,7 +213,7 @@ fn common(mut all: Parameters) -> Result<Config, Failure> {
     if let Some(count) = all.remove("keepalives_count") {
         all.insert("keepalives_retries".to_owned(), count);
     }
-    // The client's parser would read seconds.
+    // Parsed here as milliseconds, since the client's parser would take the value as seconds.
     let silence_ms = all.remove("tcp_user_timeout");
     all.retain(|name, value| !is_ignored(name, value));
     let mut quoted = String::new();
@@ -233,7 +233,7 @@ fn common(mut all: Parameters) -> Result<Config, Failure> {
     Ok(config)
 }
 
-/// Whether a setting is accepted, and not passed to the client.
+/// Whether a setting is accepted but not passed to the client.
 fn is_ignored(name: &str, value: &str) -> bool {
     match name {
         // Providers add `pgbouncer` to the URL of a pooler.
@@ -244,7 +244,7 @@ fn is_ignored(name: &str, value: &str) -> bool {
     }
 }
 
-/// The item of a list for the host with this index, unless it is empty. A single item applies to all hosts.
+/// The item of `list` for the host at `index`, or `None` if that item is empty. A single item applies to all hosts.
 fn item_for<'a>(list: &[&'a str], index: usize) -> Option<&'a str> {
     let item = list[index % list.len()];
     if item.is_empty() {

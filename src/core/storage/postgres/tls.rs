@@ -95,20 +95,21 @@ impl Connector {
     }
 }
 
-/// The class of SQLSTATE.
+/// The SQLSTATE class of authorization errors.
 const AUTHORIZATION_ERRORS: &str = "28";
 
-/// A server can offer TLS, and admit a user only without it. Its other refusals, as during its start, are no reason to give TLS up.
+/// Whether a connection without TLS may succeed. A server can offer TLS, yet admit a user only without it. Other refusals, such as
+/// those of a starting server, are no reason to give up TLS.
 pub(super) fn may_concern_tls(error: &tokio_postgres::Error) -> bool {
     error.code().is_none_or(|code| code.code().starts_with(AUTHORIZATION_ERRORS))
 }
 
 #[derive(Debug)]
 struct Verifier {
-    /// `None` accepts each server.
+    /// `None` accepts any server.
     trusted: Option<Vec<CertificateDer<'static>>>,
     checks_name: bool,
-    /// Whether anything relies on the certificate. If not, it can be one that the library cannot read.
+    /// Whether anything relies on the certificate. If nothing does, even a certificate that rustls cannot parse is accepted.
     needs_certificate: bool,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -136,7 +137,8 @@ impl ServerCertVerifier for Verifier {
         let parsed =
             ParsedCertificate::try_from(own).map_err(|error| Error::General(unreadable("the server", &error)))?;
         let mut roots = RootCertStore::empty();
-        // A self-signed certificate is often marked as an authority, which a chain does not allow at its end.
+        // A certificate that is itself trusted skips the chain check. A self-signed certificate is often marked as an authority, and
+        // the last certificate of a chain must not be one.
         if !trusted.iter().any(|root| root == own) {
             roots.add_parsable_certificates(trusted.iter().cloned());
             verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)?;

@@ -115,12 +115,12 @@ fn execute(function: &FunctionEntry, cell: Arc<dyn AnyCell>, engine: &Arc<Engine
             return;
         }
     }
-    // A child that runs beside its parent may be returned meanwhile, and its heir needs the call.
+    // A parent that runs beside this task may return the task's reference meanwhile. The heir of the reference then needs the call.
     let may_be_returned = head.call_hash().is_some() && head.grant().is_some();
     let keeps_args = may_retry(head, None) || may_be_returned;
     let params = match cell.params(keeps_args) {
         Some(Ok(params)) => params,
-        // Another attempt would have the same arguments.
+        // No retry, since another attempt would have the same arguments.
         Some(Err(error)) => {
             cell.end_without_retry(engine, error);
             return;
@@ -149,7 +149,7 @@ fn execute(function: &FunctionEntry, cell: Arc<dyn AnyCell>, engine: &Arc<Engine
         Ok(Ran::Pending(future)) => fly(&cell, engine, future),
         Err(panic) => {
             if !head.shares_args() {
-                // An injected panic comes before the code takes its arguments.
+                // The arguments may still be in their slot: an injected panic comes before the user's code takes them.
                 cell.release_args();
             }
             context::end_task();
@@ -226,7 +226,7 @@ impl Turn for Failed {
 
 fn settle(cell: Arc<dyn AnyCell>, engine: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
     match cell.fill_received(outcomes) {
-        // This thread receives messages of other processes, and the user's `retry_exceptions` may take long.
+        // A worker thread decides on the retry: this thread receives messages of other processes, and `retry_exceptions` may be slow.
         Err(error) if may_retry(cell.head(), None) => engine.run_queue.push_turn(Arc::new(Failed { cell, error })),
         filled => end(&cell, engine, filled),
     }
@@ -237,13 +237,13 @@ fn can_leave(task: &dyn Task) -> bool {
     if !is_local_stream {
         return true;
     }
-    // Only a lease can meet another demand than the default one.
+    // Even a local stream leaves if its demand is not the default, since only a lease can meet such a demand.
     task.head().options.as_ref().is_some_and(|options| !options.is_plain())
 }
 
 fn help(cell: Arc<dyn Task>, engine: &Arc<Engine>) -> bool {
     let head = cell.head();
-    // A stream would fill its queue before the caller gets the first item.
+    // A stream that ran on this thread would fill its queue before the caller could read the first item.
     if head.is_suspect() || cell.stream().is_some() {
         return false;
     }
@@ -252,9 +252,9 @@ fn help(cell: Arc<dyn Task>, engine: &Arc<Engine>) -> bool {
         return false;
     }
     let is_on_cluster = engine.config.cluster.is_some();
-    // A crash here would end the parent, and its retry would run this task again.
+    // If this task crashed here, it would end its parent too, and the parent's retry would run this task again.
     if is_on_cluster && (forbids_retries(head) || is_within_retry()) {
-        // A recursion without retries repeats nothing, and would need a process for each call that waits.
+        // Recursion without retries is an exception: it repeats nothing, and would otherwise need a process for each waiting call.
         let is_step = |task: &TaskHead| task.function() == head.function() && surroundings(task).runs_once;
         let is_recursion = is_step(head) && context::current_task().is_some_and(|parent| is_step(parent.head()));
         if !is_recursion {
@@ -266,7 +266,7 @@ fn help(cell: Arc<dyn Task>, engine: &Arc<Engine>) -> bool {
         return false;
     }
     let needs_no_grant = match &head.options {
-        // An embedded runtime starts a task without a demand at once.
+        // `needs_nothing` matters only on a cluster, since an embedded runtime starts such a task at once.
         Some(options) => options.is_plain() || (is_on_cluster && options.needs_nothing()),
         None => true,
     };
@@ -288,7 +288,7 @@ fn is_within_retry() -> bool {
     context::current_task().is_some_and(|parent| parent.head().attempts() > 0)
 }
 
-/// The children of a task or actor without a CPU need a lease. Otherwise they would exceed the node's CPUs and the share of their job.
+/// If a task or actor has no CPU, its children need a lease. Otherwise they would exceed the node's CPUs and the share of their job.
 fn needs_lease(core: &CoreWorker, child: &TaskHead) -> bool {
     if core.idle.hosts_actors() {
         return !matches!(context::cpu(), context::Cpu::Permit);
@@ -299,7 +299,7 @@ fn needs_lease(core: &CoreWorker, child: &TaskHead) -> bool {
     child.options.as_ref().is_none_or(|options| !options.needs_nothing())
 }
 
-/// Waits until the large arguments of a task that runs at its owner are on this machine. The recovery of a lost one can take any time.
+/// For a task that runs at its owner: waits until its large arguments are on this machine. Recovering a lost argument can take any time.
 /// Returns `false` if the task is cancelled meanwhile.
 fn fetch_arguments(task: Arc<dyn Task>, engine: &Arc<Engine>) -> bool {
     let mut fetches: Vec<Arc<dyn Object>> = Vec::new();
@@ -308,7 +308,7 @@ fn fetch_arguments(task: Arc<dyn Task>, engine: &Arc<Engine>) -> bool {
             fetches.push(remote.fetch());
         }
     });
-    // In the frame of the task, so that its cancel ends the wait. It finds other errors when it reads the arguments.
+    // The wait runs in the task's frame, so that a cancel of the task ends it. Other errors show when the task reads its arguments.
     context::begin_task(task.clone(), None);
     let _ = blocking::wait_all(engine, &fetches, None);
     context::end_task();

@@ -1,6 +1,6 @@
 //! The task that calls a function for several inputs.
 //!
-//! All functions share it, since the code of a task takes long to compile. Only its loop depends on their types.
+//! All functions share this task, since the code of a task takes long to compile. Only its loop depends on a function's types.
 
 use std::{
     any::{type_name, Any},
@@ -97,7 +97,7 @@ pub(super) type Errors = Vec<(usize, TaskError)>;
 pub struct ChunkResult {
     pub(super) values: Packed,
     pub(super) errors: Packed,
-    /// The inputs at the end that it has not begun.
+    /// The last inputs of the chunk, which it has not begun.
     pub(super) rest: Packed,
     pub(super) setup: Duration,
     pub(super) took: Duration,
@@ -111,7 +111,7 @@ pub struct RegisteredMap(pub fn() -> FunctionId, pub Option<ChunkRunner>);
 
 inventory::collect!(RegisteredMap);
 
-/// Has the runner of `F`. If a type of `F` is invalid, [`NoRunner`] applies instead, so that the function causes only one error.
+/// Provides the runner of `F`. If `F` uses an invalid type, [`NoRunner`] applies instead, so that the function causes only one error.
 pub struct RunnerOf<F>(std::marker::PhantomData<F>);
 
 impl<F: Function> RunnerOf<F> {
@@ -121,7 +121,7 @@ impl<F: Function> RunnerOf<F> {
 
 /// See [`RunnerOf`].
 pub trait NoRunner {
-    /// There is none.
+    /// The fallback has no runner.
     const RUNNER: Option<ChunkRunner> = None;
 }
 
@@ -145,7 +145,7 @@ pub(super) fn chunk(function: FunctionId, shared: Option<Packed>, inputs: Packed
 /// Calls `function` for each input, until the time of a chunk is over.
 ///
 /// # Errors
-/// If a value cannot be encoded or decoded. The error of a single input is that of its task, to which the task's options apply.
+/// If a value cannot be encoded or decoded. If the chunk has only one input, its error fails the task, so that the task's options apply.
 pub fn run_chunk<I: Data, O: Data>(inputs: Packed, function: fn(I) -> Given<O>) -> Given<ChunkResult> {
     run(inputs, Duration::ZERO, &function)
 }
@@ -153,7 +153,7 @@ pub fn run_chunk<I: Data, O: Data>(inputs: Packed, function: fn(I) -> Given<O>) 
 /// As [`run_chunk`]. Each call gets a clone of the shared argument, which a process reads once.
 ///
 /// # Errors
-/// As [`run_chunk`], or the error of that argument.
+/// As [`run_chunk`], or the error of the shared argument.
 pub fn run_chunk_with<S: Data, I: Data, O: Data>(
     shared: Packed,
     inputs: Packed,
@@ -179,7 +179,7 @@ fn run<I: Data, O: Data>(inputs: Packed, setup: Duration, function: &dyn Fn(I) -
     let deadline = coarse_time() + duration_max(setup);
     for (at, input) in inputs.by_ref().enumerate() {
         let outcome = if len == 1 {
-            // The error of a single input is that of the task.
+            // If the chunk has only one input, an error of that input fails the whole task.
             let value = function(input)?;
             Ok(Ok(value))
         } else {
@@ -220,7 +220,7 @@ fn without_unencodable<O: Data>(values: Vec<O>, errors: &mut Errors) -> Result<P
         while let Some(error) = earlier.next_if(|(at, _)| *at == kept.len() + errors.len()) {
             errors.push(error);
         }
-        // As a list, for which the code exists already.
+        // The value is encoded as a vector, since the code for that type is compiled anyway.
         let mut alone = vec![value];
         match Packed::encoded(&alone) {
             Ok(_) => kept.append(&mut alone),
@@ -241,7 +241,7 @@ fn reported(errors: Errors) -> Result<Packed, TaskError> {
     Packed::of(errors)
 }
 
-/// The error that a task of its own would have.
+/// The error that a failed input would have if it ran as a task of its own.
 fn error_of(failure: Result<UserError, Panic>) -> Given<TaskError> {
     let task = context::current_task().ok_or("a chunk runs outside of a task")?;
     let engine = context::with_thread(|thread| thread.engine().clone())?;

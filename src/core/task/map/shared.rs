@@ -1,4 +1,4 @@
-//! The shared arguments of maps that a worker has decoded. Its next chunks use them again.
+//! Caches the shared arguments of maps that a worker has decoded, for the worker's next chunks.
 
 use std::{any::Any, sync::Arc, time::Duration};
 
@@ -10,7 +10,7 @@ use actinic_actors::{
 use actinic_gcs::ObjectId;
 use parking_lot::Mutex;
 
-/// A worker does not learn of the end of a map. It drops a value when no chunk has used it between two checks at this interval.
+/// The interval between checks. A worker does not learn when a map ends, so it drops a value that no chunk has used between two checks.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) type AnyShared = Arc<dyn Any + Send + Sync>;
@@ -18,7 +18,7 @@ pub(super) type AnyShared = Arc<dyn Any + Send + Sync>;
 /// Each value, and whether a chunk has taken it since the last check.
 static DECODED: Mutex<SortedMap<ObjectId, (AnyShared, bool)>> = Mutex::new(SortedMap::new());
 
-/// The value of an object, which `read` gives. An embedded runtime decodes nothing, and keeps nothing.
+/// The value of `object`, from the cache or else from `read`. An embedded runtime decodes nothing, so it caches nothing.
 pub(super) fn value_of(
     object: ObjectId,
     read: &dyn Fn() -> Result<AnyShared, TaskError>,

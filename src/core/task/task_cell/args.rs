@@ -1,6 +1,6 @@
 //! The arguments within a call, and their untyped interface.
 //!
-//! Invariant: cloning, encoding and dropping arguments runs user code, so it happens without their lock.
+//! Invariant: cloning, encoding and dropping arguments runs user code, so it happens outside of the slot's lock.
 
 use std::{any::Any, borrow::Borrow, sync::Arc};
 
@@ -66,7 +66,7 @@ impl<A: ArgSet> ArgSlot<A> {
         args.into_owned()
     }
 
-    /// The slot keeps the arguments, too.
+    /// Returns the arguments in their shared form. The slot keeps them, too.
     fn share(&self) -> Option<A::Shared> {
         let mut held = self.0.lock();
         let args = match std::mem::replace(&mut *held, Held::Nothing) {
@@ -90,7 +90,7 @@ pub(crate) trait AnyArgs: Any + Send + Sync {
     /// `visit` runs under the lock.
     fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>));
     fn export(&self, exporter: &dyn TaskEncoder) -> Option<Result<Vec<WireArg>, TaskError>>;
-    /// The parameters. With `keeps`, they are clones, and the arguments remain.
+    /// The parameters. With `keeps`, they are clones, and the arguments stay in the slot.
     fn resolve(&self, keeps: bool) -> Option<Result<AnyValue, TaskError>>;
     fn clear(&self);
 }
@@ -146,7 +146,7 @@ impl dyn AnyArgs {
         all
     }
 
-    /// For a visitor that may end the task.
+    /// As `each`, but `visit` runs outside of the lock, so it may end the task.
     pub(crate) fn each_unlocked(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
         let mut all = SmallVec::<[_; 8]>::new();
         self.each(&mut |object| all.push(object));
@@ -176,7 +176,7 @@ pub(crate) enum Params<'a> {
 
 impl Params<'_> {
     /// # Errors
-    /// If a shutdown has emptied the slot. The call has its error then.
+    /// If a shutdown has emptied the slot. The shutdown has then already failed the call.
     #[inline]
     pub(crate) fn take<A: ArgSet>(self) -> Result<A::Params, TaskError> {
         match self {

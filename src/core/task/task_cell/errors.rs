@@ -22,7 +22,7 @@ pub(crate) fn failed(head: &TaskHead, engine: &Engine, error: UserError) -> Task
     error
 }
 
-/// The [`TaskError`] within an error of this crate, so that it counts as passed on. Otherwise `error`.
+/// Extracts the [`TaskError`] from an error of this crate, so that it counts as a propagated error. Returns any other error unchanged.
 fn unwrapped(error: UserError) -> UserError {
     #[cfg(feature = "topics")]
     if let Some(crate::error::families::TopicError::Failed(inner)) = error.downcast_ref() {
@@ -57,7 +57,7 @@ pub(crate) fn dropped_reply(head: &TaskHead) -> TaskError {
     TaskErrorKind::ActorUnavailable { actor, method: head.function().to_string(), reason }.into()
 }
 
-/// Replaces an error that is safe to retry, if an earlier attempt of the function may have had effects.
+/// If an earlier attempt of the function may have had effects, replaces an error that is safe to retry with an error that is not.
 pub(super) fn after_earlier_attempts(head: &TaskHead, error: TaskError) -> TaskError {
     if head.kind() != TaskKind::Function || head.attempts() == 0 || !error.is_safe_to_retry() {
         return error;

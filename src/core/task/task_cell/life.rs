@@ -57,7 +57,7 @@ pub(crate) fn imported_head(
 }
 
 impl dyn AnyCell {
-    /// Completes a new call of this process. Without `may_have_refs`, all its arguments are values.
+    /// Finishes setting up a new call of this process. If `may_have_refs` is false, all its arguments are values.
     #[inline]
     pub(crate) fn on_created(&self, may_have_refs: bool) {
         let trace = trace::current();
@@ -73,7 +73,7 @@ impl dyn AnyCell {
         Ok(())
     }
 
-    /// Completes a call from another process.
+    /// Finishes setting up a call from another process.
     pub(crate) fn on_imported(&self, run: &RunTask) {
         let head = self.head();
         let dependencies = if run.inputs.is_empty() { self.args().dependencies() } else { Some(run.inputs[..].into()) };
@@ -152,7 +152,7 @@ impl dyn AnyCell {
         }
     }
 
-    /// Stores the result of user code, which runs further user code. After an error, the results are still empty.
+    /// Stores the result of user code. Storing it runs further user code. After an error, the results are still empty.
     #[inline]
     pub(crate) fn fill(&self, engine: &Arc<Engine>, given: Given<AnyValue>) -> Result<(), TaskError> {
         let head = self.head();
@@ -182,7 +182,7 @@ impl dyn AnyCell {
             }
         });
         let until_over = poll_fn(|cx| {
-            // Otherwise the task would stay until its `await` returns, perhaps for ever.
+            // Once the stream is over, the task ends here. Otherwise it would stay until its `await` returns, perhaps for ever.
             if stream.poll_over(cx).is_ready() {
                 group::remove_of_interrupted(engine);
                 return Poll::Ready(Ok(()));
@@ -223,7 +223,7 @@ impl dyn AnyCell {
         self.output().close();
         head.finish();
         if head.shares_args() && !head.keeps_args() {
-            // They may contain references. Their objects would otherwise live as long as the result.
+            // The arguments may contain references, and the referenced objects would otherwise live as long as the result.
             self.args().clear();
         }
         if head.options.is_some() {
@@ -239,7 +239,7 @@ impl dyn AnyCell {
         self.on_error(&error);
         self.store_error(error);
         head.finish();
-        // Also that of an earlier attempt, if the call was to run again.
+        // This may also be the future of an earlier attempt, if the call was about to run again.
         if let Some(inflight) = head.take_future() {
             inflight.discard_after_shutdown();
         }
@@ -249,7 +249,7 @@ impl dyn AnyCell {
 
     /// See [`Task::fail_results`].
     pub(crate) fn store_error(&self, error: TaskError) {
-        // A stop is answered with this error, and the call of a timer may follow the end of its actor.
+        // `ActorDied` is expected for an essential call: it is the answer to a stop, and a timer's call may outlast its actor.
         let is_expected = self.head().is_essential() && matches!(error.kind(), TaskErrorKind::ActorDied { .. });
         if !is_expected && !self.head().is_kept_here() && context::engine_of(self.head()).is_some() {
             error.mark_unread();
@@ -262,7 +262,7 @@ impl dyn AnyCell {
         errors::panicked(self.head(), panic)
     }
 
-    /// See [`Task::export`]. `caller` is that of a method, if it is not the parent of the call.
+    /// See [`Task::export`]. `caller` is the caller of a method, if that caller is not the parent of the call.
     pub(crate) fn to_wire(
         &self,
         function: FunctionId,
@@ -313,7 +313,7 @@ pub(crate) fn let_go_of_future(head: &TaskHead) {
     }
 }
 
-/// Brings a cancel to the place where the call waits or runs. False if it has not ended, and has no future that would end it.
+/// Forwards a cancel to where the call waits or runs. Returns `false` if the call has not ended and has no future that would end it.
 pub(crate) fn pass_on_cancel(task: &Arc<dyn Task>) -> bool {
     let head = task.head();
     let cluster = context::engine_of(head).and_then(|engine| CoreWorker::of(&engine));
@@ -332,7 +332,7 @@ pub(crate) fn pass_on_cancel(task: &Arc<dyn Task>) -> bool {
     {
         cluster.host.end_task_if_stuck(task);
     }
-    // Without a check of `is_inflight`: the lock orders this after a new future, or before its first poll.
+    // `is_inflight` is not checked. The lock ensures that this cancel either finds a new future, or precedes its first poll.
     let inflight = head.future_or_default().lock().clone();
     let Some(inflight) = inflight else { return false };
     std::task::Wake::wake(inflight);

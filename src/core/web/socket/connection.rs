@@ -29,7 +29,7 @@ use crate::runtime::services::Services;
 
 /// The maximum size of a message from the client.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
-/// The time that a client has for a write once it has timed out, or the runtime has ended.
+/// The time that a write may take after the client has timed out, or after the runtime has ended.
 const LAST_WRITE: Duration = Duration::from_secs(1);
 
 struct Deadline {
@@ -64,7 +64,7 @@ pub(super) struct Connection {
     is_closing: Option<watch::Receiver<bool>>,
     /// Ends when the server has taken the last frame, or has dropped the connection.
     body_dropped: oneshot::Receiver<()>,
-    /// The local port, and the client.
+    /// The local port, and the address of the client.
     ends: Option<(u16, SocketAddr)>,
 }
 
@@ -97,7 +97,7 @@ impl Connection {
         Ok((response, Self { session, incoming, deadline, is_closing, body_dropped, ends }))
     }
 
-    /// Sends and receives after `on_open`, until one of both ends or `stop` is ready. Texts that have arrived by then are still handled.
+    /// Sends and receives after `on_open`, until either direction ends or `stop` is ready. Texts received by then are still handled.
     pub(super) async fn serve<F: Future<Output = ()>>(
         mut self,
         on_open: impl Future<Output = ()>,
@@ -144,7 +144,7 @@ impl Connection {
         }
     }
 
-    /// The loss of the connection is reported before the texts that have arrived with it.
+    /// The unhandled texts. The stream reports a lost connection before the texts that have arrived with the loss, so this reads past it.
     fn arrived_texts(&mut self, inbox: Inbox) -> VecDeque<String> {
         let is_refused = matches!(inbox.end(), Some(Closed::Invalid | Closed::Binary));
         let mut texts = inbox.into_texts();
@@ -176,7 +176,7 @@ impl Connection {
                     return why;
                 }
             }
-            // A drain ends subscriptions.
+            // The stream may have ended because of a drain, which ends subscriptions.
             let is_draining = self.is_closing.as_ref().is_some_and(|is_closing| *is_closing.borrow());
             if is_draining {
                 Closed::GoingAway
@@ -230,7 +230,7 @@ impl Connection {
     }
 }
 
-/// Fills the inbox. The end of the client's messages goes through it too, so that the texts before it are handled without a deadline.
+/// Fills the inbox. The end of the client's messages also goes through the inbox, so that earlier texts are handled without a deadline.
 async fn read(
     incoming: &mut AggregatedMessageStream,
     session: &mut Session,

@@ -1,6 +1,6 @@
 //! The texts of a client that have been read, and wait for `on_text`.
 //!
-//! A ping can be behind texts, so the connection reads on while a callback runs.
+//! A ping can arrive behind texts, so the connection continues to read while a callback runs.
 //!
 //! Invariants:
 //! - Texts leave in their order, and the end of the client's messages comes after them.
@@ -36,7 +36,7 @@ impl Inbox {
         let _ = self.0.subscribe().wait_for(condition).await;
     }
 
-    /// After the end, this waits for ever.
+    /// After the end of the client's messages, this waits for ever.
     pub(super) async fn wait_for_room(&self) {
         self.wait_for(|state| state.end.is_none() && state.texts.len() < TEXTS_MAX && state.bytes < BYTES_MAX).await;
     }

@@ -1,4 +1,4 @@
-//! The reasons for which a run stops in a changed build, instead of guessing.
+//! The reasons why a run stops in a changed build, where continuing would mean guessing.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ impl Pass {
         let old = self.replay.lost_steps(&self.run).next()?;
         let (old_kind, _) = kind_and_name(old);
         let may_replace = has_effects(step) || kind == old_kind;
-        // Another wait does no harm, and its real outcome may lead to the stored steps.
+        // A new wait of another kind does no harm, and its real outcome may lead to the stored steps.
         if !may_replace {
             return None;
         }
@@ -38,7 +38,7 @@ impl Pass {
 
     /// What keeps the run from ending or starting over.
     pub(in crate::workflow) fn obstacle_to_end(&self, is_error: bool) -> Option<String> {
-        // A retry continues at the failed step.
+        // Such an error is no obstacle, since a retry continues at the failed step.
         if is_error && !self.run.failed.is_empty() {
             return None;
         }
@@ -50,7 +50,7 @@ impl Pass {
         self.replay.conflicts.iter().filter(|conflict| !self.run.allowed_changes.contains(&conflict.name))
     }
 
-    /// A workflow without a version keeps running where its change may be a correct one.
+    /// A workflow without a version stops only at a certain conflict, since other conflicts may come from a correct change.
     fn stops_at(&self, conflict: &Conflict) -> bool {
         conflict.is_certain || self.declared_version > 0
     }
@@ -61,7 +61,7 @@ impl Pass {
         Some(conflict.text.clone())
     }
 
-    /// Removes the conflicts at which the run does not stop.
+    /// Warns of the first conflict, and clears the list. Call it only if the run stops at none of the conflicts.
     pub(in crate::workflow) fn warn_of_conflicts(&mut self) {
         let (workflow, _) = &self.key;
         if let Some(Conflict { text, .. }) = self.conflicts().next() {
@@ -70,7 +70,7 @@ impl Pass {
         self.replay.conflicts.clear();
     }
 
-    /// The names of the stored steps that stop the run. A function that `has_returned` reaches no further one.
+    /// The names of the stored steps that stop the run. If the function `has_returned`, it reaches no further step.
     pub(in crate::workflow) fn changed_steps(&self, has_returned: bool) -> Vec<String> {
         let lost: Vec<&String> = if has_returned {
             self.replay.missing(&self.run).collect()

@@ -1,6 +1,6 @@
 //! The id of the process that the peer has announced in `BackendKeyData`.
 //!
-//! tokio-postgres shows it only in a `CancelRequest`. So it writes one to a stream in memory, and nothing is cancelled.
+//! tokio-postgres exposes the id only in a `CancelRequest`. So this module writes such a request to memory, and nothing is cancelled.
 
 use std::{
     future::{ready, Ready},
