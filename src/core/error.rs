@@ -1,7 +1,7 @@
 //! Errors: [`TaskError`] says why a task or call has no value, and [`Error`] why any other operation has failed.
 //!
-//! If a task returns `Err` or panics, a [`TaskError`] takes the place of its result. It reaches each `get`, and each task that depends on
-//! that result. [`TaskError::downcast_ref`] returns your original error.
+//! If a task returns `Err` or panics, a [`TaskError`] takes the place of its result. The error reaches each `get`, and each task that
+//! depends on that result. [`TaskError::downcast_ref`] returns your original error.
 //!
 //! ```
 //! use actinic::{prelude::*, TaskErrorKind};
@@ -35,7 +35,7 @@
 //! ```
 //!
 //! `downcast_ref` needs a type that implements `std::error::Error`, which `String` does not. Between processes, the type also needs
-//! `Serialize` and `Deserialize`. Within an error of `anyhow` or `eyre`, it then needs [`register_error!`](crate::register_error).
+//! `Serialize` and `Deserialize`, and [`register_error!`](crate::register_error) if it is wrapped in an error of `anyhow` or `eyre`.
 //!
 //! | to learn whether | call |
 //! |---|---|

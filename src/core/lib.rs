@@ -88,8 +88,8 @@
 //! | `arrow` | Arrow record batches as objects |
 //! | `half` | tensors of `half::f16` and `half::bf16` |
 //!
-//! Each feature from `sqlite` to `simulation` enables `entities`. The crate `actinic-service` is this one with `entities`, and the crate
-//! `actinic` also has `cluster`. So a program moves between the three by one line of its manifest.
+//! Each feature from `sqlite` to `simulation` enables `entities`. The crate `actinic-service` is this crate with `entities`, and the crate
+//! `actinic` also has `cluster`. So a program switches between the three crates by changing one line of its manifest.
 //!
 //! Keep `panic = "unwind"`, the default of Cargo: the runtime catches the panics of tasks and actors, and reports them to their callers.
 #![deny(missing_docs)]
@@ -165,8 +165,8 @@ extern crate self as actinic;
 ///
 /// # Functions
 ///
-/// `f.remote(..)` starts a task, and returns a reference to its result at once. An option in the attribute applies to all calls, and one
-/// after `f.options()` to one call.
+/// `f.remote(..)` starts a task, and returns a reference to its result at once. An option in the attribute applies to all calls. An option
+/// after `f.options()` applies to one call.
 ///
 /// ```
 /// use actinic::prelude::*;
@@ -270,15 +270,15 @@ extern crate self as actinic;
 /// | option, besides those of a function | meaning |
 /// |---|---|
 /// | `backpressure = 2` | the task pauses when it is this many items ahead of its reader |
-/// | `repeatable = true` | a retry must yield the items again that the reader already has. Otherwise the stream ends with an error |
+/// | `repeatable = true` | a retry must reproduce the items that the reader already has. Otherwise the stream ends with an error |
 ///
 /// An item that is an `Err` is an ordinary value, and causes no retry. A method can stream, too, unless it belongs to an entity.
 ///
 /// # Actor classes
 ///
 /// Put the attribute on a struct or an enum `S`, and on its `impl` block. `fn new` is the constructor, and returns `Self` or
-/// `Result<Self, E>`. `S::remote(..)` takes its arguments, creates an actor, and returns an `SHandle`. That [`Handle`] has a method for
-/// each method of the block. The calls of one caller run in order.
+/// `Result<Self, E>`. `S::remote(..)` takes the constructor's arguments, creates an actor, and returns an `SHandle`. That [`Handle`] has a
+/// method for each method of the block. The calls of one caller run in order.
 ///
 /// ```
 /// use actinic::prelude::*;
@@ -397,7 +397,7 @@ extern crate self as actinic;
 ///
 /// # Hooks
 ///
-/// The runtime calls the methods that are marked `#[hook]`. They stand in the block with the constructor.
+/// The runtime calls the methods that are marked `#[hook]`. They belong in the `impl` block that has the constructor.
 ///
 /// ```
 /// use std::sync::mpsc::{channel, Sender};
@@ -443,13 +443,13 @@ extern crate self as actinic;
 /// |---|---|
 /// | `started(&mut self)` | before the first call, and again after each restart |
 /// | `stopping(&mut self)` | before the state is dropped, unless the actor has crashed or moved |
-/// | `on_child_death(&mut self, child: ActorId, exit: Exit)` | after the death of an actor that this one has created in its present process |
+/// | `on_child_death(&mut self, child: ActorId, exit: Exit)` | after the death of a child that the actor created in its current process |
 ///
 /// `handle.restart()` counts as a crash, but a supervisor's restart for a sibling does not. `ActorId` is in [`ids`], and `Exit` in
 /// [`supervision`]. [`Handle::current`] gives an actor its own handle, except in `stopping`.
 ///
-/// `new`, `started` and `stopping` can be `async`, except with the option `arbiter`. Each keeps a thread while it waits. In a simulation,
-/// they must not wait.
+/// `new`, `started` and `stopping` can be `async`, except with the option `arbiter`. Each occupies a thread while it waits. In a
+/// simulation, they must not wait.
 ///
 /// # Entities
 ///
@@ -489,7 +489,7 @@ extern crate self as actinic;
 /// | `idle_timeout = DURATION` | the entity leaves the memory after this time without calls. By default it stays |
 /// | `entity_name = "Page"` | the name of the class in the storage. The default is the name of the type, without its module |
 /// | `movable` | a move to another process carries the state, even if the type has `stopping`, `Drop` or skipped fields. It needs serde |
-/// | `max_concurrency`, `concurrency_group`, `max_pending_calls`, `arbiter` | as for an actor class. Its other options do not apply |
+/// | `max_concurrency`, `concurrency_group`, `max_pending_calls`, `arbiter` | as for an actor class. No other actor option applies |
 ///
 /// # Durable entities
 ///
@@ -537,7 +537,7 @@ extern crate self as actinic;
 /// | option on the type | meaning |
 /// |---|---|
 /// | `durable` | the state is in the storage |
-/// | `atomic` | a call that returns `Err` is undone, and such a message is set aside. Without this option, its changes are stored |
+/// | `atomic` | a call that returns `Err` is undone; a message is also set aside. Without this option, the call's changes are stored |
 /// | `idle_timeout = DURATION` | as for an entity, but the default is two minutes |
 /// | `version = 2` | the version of the stored state and events. The default is 1 |
 /// | `upcast = f`, `upcast_event = g` | functions that read the state and the events of an earlier version: see [`Stored`](entity::Stored) |
@@ -689,7 +689,7 @@ pub use actinic_macros::remote;
 /// Lets an [`ActorRef`] send a message to a plain Actix actor. Put it on each `impl Handler<M> for A`.
 ///
 /// The actors of [`spawn_actor`] and [`spawn_remote_actor`] need this attribute. The `Addr` of [`restartable`] and its relatives does not.
-/// The attribute catches a panic of the handler, so the sender gets its text. It also registers the handler for other processes.
+/// The attribute catches a panic of the handler, so the sender gets the panic's text. It also registers the handler for other processes.
 ///
 /// ```
 /// use actinic::{remote_message, spawn_actor, AskError, Runtime};
@@ -735,8 +735,8 @@ pub use actinic_macros::remote_message;
 #[cfg(feature = "simulation")]
 pub use actinic_macros::simulated_test as test;
 
-// The plumbing of macros, under its released paths. The comparison of APIs sets `api_listing`, so that it sees them.
-// They are hidden only from rustdoc, since rustc would print their whole paths in errors.
+// Items that the macros use, under their released paths. The API comparison sets `api_listing` in order to see these items.
+// They are hidden only from rustdoc, since rustc prints the whole path of a hidden item in errors.
 #[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
 pub use self::task::{arg, function, output, task_cell};
 
@@ -822,16 +822,16 @@ pub mod prelude {
 /// ```
 ///
 /// It is true in a task that is *interrupted*: the task was cancelled, its actor was killed or restarted, or its stream was dropped.
-/// The waits of that task fail with `Cancelled`. Unless its actor has ended, it can still wait for calls that it makes to clean up.
+/// The waits of that task fail with `Cancelled`. Unless its actor has ended, the task can still make calls to clean up, and wait for them.
 ///
-/// It is also true in a method on `&mut self` after its caller has left, as by a [timeout](ObjectRef::timeout), unless that method is
-/// durable. Such a method is not interrupted, so it can end where its state is in order.
+/// It is also true in a method on `&mut self` whose caller has stopped waiting, as after a [timeout](ObjectRef::timeout), unless the
+/// method is durable. Such a method is not interrupted, so it can return at a point where the actor's state is consistent.
 #[must_use]
 pub fn is_cancelled() -> bool {
     context::current_task().is_some_and(|task| wait::is_interrupted(&*task) || wait::has_lost_caller(&*task))
 }
 
-/// As [`is_cancelled`], but not for a caller that has left.
+/// As [`is_cancelled`], but `false` if the caller has merely stopped waiting.
 pub(crate) fn is_interrupted() -> bool {
     context::current_task().is_some_and(|task| wait::is_interrupted(&*task))
 }
@@ -907,18 +907,18 @@ pub fn is_replaying() -> bool {
 
 /// The indices of the GPUs that are assigned to the current task or actor, among those of its node.
 ///
-/// On a cluster, `CUDA_VISIBLE_DEVICES` hides all others from the process, so CUDA numbers these from 0. A job or task that sets
-/// this variable with `env_var` keeps its value.
+/// On a cluster, `CUDA_VISIBLE_DEVICES` hides all other GPUs from the process, so CUDA numbers the assigned GPUs from 0. If a job or task
+/// sets this variable with `env_var`, the runtime keeps that value.
 #[must_use]
 pub fn gpu_ids() -> Vec<u32> {
     context::current_gpus().to_vec()
 }
 
-/// Runs `f`, which waits for something that is no object: a channel, a lock, a request. The CPU of the current task is free for
-/// other tasks meanwhile. Outside of tasks, this only calls `f`.
+/// Runs `f`, which waits for something other than an object, such as a channel, a lock or a request. The CPU of the current task is free
+/// for other tasks meanwhile. Outside of tasks, this only calls `f`.
 ///
-/// A task that blocks in any other way keeps its CPU. So it must not wait for other tasks then: if all CPUs are taken, they cannot
-/// start. `get`, `wait` and `await` need no `block_in_place`.
+/// A task that blocks in any other way keeps its CPU. It must not wait for other tasks in that way: if all CPUs are taken, those tasks
+/// cannot start. `get`, `wait` and `await` need no `block_in_place`.
 ///
 /// ```
 /// use actinic::prelude::*;

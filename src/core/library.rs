@@ -26,7 +26,7 @@ pub mod codec {
 /// Checks a folder for results that must be local. It also [warns if the folder is temporary](warn_if_temporary).
 ///
 /// # Errors
-/// The reason, if the path is a URL. If an earlier release has created a local folder with that name, it only warns.
+/// The reason, if the path is a URL. If an earlier release has created a local folder named after the URL, this function only warns.
 pub fn check_local_folder(folder: &Path) -> Result<(), String> {
     warn_if_temporary(folder);
     let text = folder.to_string_lossy();
@@ -44,7 +44,7 @@ pub fn check_local_folder(folder: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// The task or call that computes an object. `None` if it belongs to another process, or if there is none any more.
+/// The task or call that computes an object. `None` if that task belongs to another process, or does not exist any more.
 #[must_use]
 pub fn call_of<T: Data>(object: &ObjectRef<T>) -> Option<Call> {
     object.as_object().producer().map(Call::of_task)

@@ -64,29 +64,29 @@
 //! | its reference and name are valid in | this process | all processes |
 //! | state, messages and results need | `Send` for messages and results | `Serialize` and `Deserialize` |
 //! | a message costs | as in Actix | a call of a class actor, and a switch to the arbiter's thread and back |
-//! | after `stop`, its messages to itself | are refused | run until the accepted ones have ended |
+//! | after `stop`, its messages to itself | are refused | run until the accepted messages have been handled |
 //! | `Supervised::restarting` | runs | runs on a copy of the first state, except after the loss of its process |
-//! | `ctx.notify` runs | usually after the waiting messages | before them |
+//! | `ctx.notify` runs | usually after the waiting messages | before the waiting messages |
 //! | without a reference | it lives while it has a timer or a stream, as in Actix | it ends |
 //!
 //! If a handler panics, the sender gets the text of the panic. The actor continues with a new state; its mailbox and the waiting messages
 //! remain.
 //!
-//! If the factory, `restarting` or `started` panics, each waiting `send` fails with `AskError::NotStarted`, which has the panic. So do
-//! further ones until the next attempt. Messages from `do_send`, `try_send` and recipients wait for a start that succeeds.
+//! If the factory, `restarting` or `started` panics, each waiting `send` fails with `AskError::NotStarted`, which describes the panic.
+//! Further sends fail likewise until the next attempt. Messages from `do_send`, `try_send` and recipients wait for a start that succeeds.
 //!
 //! Several of these actors share an arbiter, as in Actix. A handler that blocks its thread delays the others on this arbiter.
 //! [`SpawnOptions::own_thread`] gives an actor its own arbiter.
 //!
 //! ## Differences from Actix
 //!
-//! - These actors have their own Actix system, with its own registry. `System::current().stop()` ends all of them in its process, and
+//! - These actors have their own Actix system, with its own registry. `System::current().stop()` ends all such actors of the process, and
 //!   nothing else.
 //! - In the handler of a message from the mailbox, `ctx.handle()` names the future that reads this mailbox. Unlike in Actix, cancelling
 //!   that future can end the actor.
 //! - Actix runs a chain of `ctx.notify` without a pause, so no kill, restart or stop interrupts it. For a loop, use
 //!   `ctx.address().do_send`.
-//! - A `ResponseFuture` outlasts a restart. A kill drops it, unless its message came from an `Addr` or a `Recipient`.
+//! - A `ResponseFuture` outlasts a restart. A kill drops the future, unless its message came from an `Addr` or a `Recipient`.
 //! - A panic in an `AtomicResponse` restarts the actor, and reaches the caller as `Lost`.
 //! - After a panic, `stopping` and `stopped` do not run for these actors, unlike for those of [`restartable`].
 
@@ -167,7 +167,7 @@ pub struct Guarded<A, M> {
     hosting: Arc<Hosting<A>>,
     /// Set if the proxy waits for the handler.
     completion: Option<Handled>,
-    /// Set if a failed start withdraws the message.
+    /// Set if a failed start can withdraw the message.
     claim: Option<Claim>,
     trace: Option<Box<TraceContext>>,
     /// A clone of `Hosting::waiting`, unless the proxy counts the message.
@@ -197,7 +197,7 @@ where
             completion.on_taken();
         }
         let life = hosting.restarts();
-        // The failed start answers a withdrawn message.
+        // A withdrawn message gets its answer from the failed start.
         if is_withdrawn {
             completion = None;
         }
@@ -206,7 +206,7 @@ where
                 return None;
             }
             let response = within(trace.as_deref(), || faults::run_handler(actor, message, ctx))?;
-            // Futures are polled by this module, so that their panics are caught with their text. The `Option` lets a downcast move one out.
+            // This module polls the futures itself, to catch their panics with the text. The `Option` lets a downcast move the future out.
             let mut slot = Some(response);
             let any: &mut dyn Any = &mut slot;
             if let Some(future) = any.downcast_mut::<Option<ResponseFuture<M::Result>>>() {
@@ -284,7 +284,7 @@ type AnswerSender<M> = OneshotSender<std::result::Result<<M as Message>::Result,
 /// The receiver of an answer.
 enum Asker<M: Message> {
     Actix(AnswerSender<M>),
-    /// It gets the answer within the same poll, since the actor's own thread may end after that.
+    /// The proxy gets the answer within the same poll, since the actor's own thread may end after that poll.
     Proxy(Arc<Delivery>),
 }
 
@@ -367,8 +367,8 @@ where
             Reply::ActFuture(future) => {
                 ctx.spawn(Answering { future, answer: Some(answer) });
             }
-            // The other replies need no state. They are not part of the actor's context, so they complete even if the actor stops
-            // before.
+            // The other replies do not need the actor's state. They run outside of its context, so they complete even if the actor stops
+            // first.
             Reply::Future(mut future) => {
                 actix::spawn(async move {
                     let poll_caught = |cx: &mut TaskContext<'_>| match panics::catch(|| future.as_mut().poll(cx)) {
@@ -402,13 +402,13 @@ where
             && ctx.waiting()
         {
             handled.on_wait();
-            // The context polls no other future during a `ctx.wait`.
+            // The context polls no other future during a `ctx.wait`, so this future drops `handled` only after the wait.
             ctx.spawn(fut::ready(()).map(move |(), _, _| drop(handled)));
         }
     }
 }
 
-/// A response that needs the actor's state, within the actor's context.
+/// A response that needs the actor's state, and so runs within the actor's context.
 struct Answering<A: Actor, M: Message> {
     future: ResponseActFuture<A, M::Result>,
     answer: Option<Answer<A, M>>,

@@ -15,12 +15,12 @@
 //! # Ok::<(), actinic::Error>(())
 //! ```
 //!
-//! - Metrics with the same name and labels share their value. The first use of one looks it up, so keep it for a hot loop.
+//! - Metrics with the same name and labels share their value. The first use of a handle looks the value up, so reuse it in a hot loop.
 //! - Counters and histograms are summed for each node (label `node`), and outlive their worker. A worker that is killed loses the
 //!   last half second. A gauge belongs to its process (label `worker`).
 //! - Characters that Prometheus does not allow in a name become `_`. Reserved names get the prefix `user_`.
-//! - A process and a node keep 10,000 series. Further ones are not reported. Nor is a metric with the name of another type of metric,
-//!   or with that of a histogram and `_sum`, `_count` or `_bucket`.
+//! - A process and a node each keep 10,000 series, and do not report further series. A metric is also not reported if a metric of another
+//!   type has its name, or if its name is a histogram's name followed by `_sum`, `_count` or `_bucket`.
 
 use std::sync::{Arc, OnceLock};
 
@@ -39,7 +39,7 @@ const BUCKETS_MAX: usize = 64;
 struct Metric {
     series: Series,
     empty: Sample,
-    /// Registered by the first use, so that a metric to which labels are added leaves no series of its own.
+    /// Registered at the first use, so that a metric that is only the base for `with` leaves no series of its own.
     value: OnceLock<Arc<Mutex<Sample>>>,
 }
 
@@ -113,7 +113,7 @@ impl Counter {
         self.add(1.0);
     }
 
-    /// Adds an amount. One that is negative or not finite is ignored.
+    /// Adds an amount. A negative or non-finite amount is ignored.
     pub fn add(&self, amount: f64) {
         if amount >= 0.0 && amount.is_finite() {
             self.0.lock().value += amount;
@@ -142,7 +142,7 @@ impl Gauge {
 impl Histogram {
     /// Returns a handle to the histogram with this name. `help` says what is measured.
     ///
-    /// `bounds` are the upper bounds of up to 64 buckets, in any order. All uses of a name need the same ones.
+    /// `bounds` are the upper bounds of up to 64 buckets, in any order. All uses of a name need the same bounds.
     #[must_use]
     pub fn new(name: &str, help: &str, bounds: &[f64]) -> Self {
         let mut bounds: Vec<f64> = bounds.iter().copied().filter(|bound| bound.is_finite()).take(BUCKETS_MAX).collect();
@@ -152,7 +152,7 @@ impl Histogram {
         Self(Metric::new(MetricType::Histogram, name, help, buckets))
     }
 
-    /// Counts a value. One that is not finite is ignored.
+    /// Counts a value. A non-finite value is ignored.
     pub fn observe(&self, value: f64) {
         if value.is_finite() {
             let mut sample = self.0.lock();

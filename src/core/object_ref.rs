@@ -1,7 +1,7 @@
 //! `ObjectRef`: typed references to objects.
 //!
 //! An object exists as long as there is a reference to it: in variables, in other objects, in the state of actors, or in waiting
-//! tasks. A reference can be part of other values, and is sent with them.
+//! tasks. A reference can be part of another value, and is sent with that value.
 
 pub(crate) mod abandoned;
 pub(crate) mod as_completed;
@@ -73,8 +73,8 @@ pub trait TypedObject<T>: Object {
 /// }
 /// ```
 ///
-/// - The task runs whether or not you await its reference, and also if you drop it. [`cancel_on_drop`](Self::cancel_on_drop) and
-///   [`timeout`](Self::timeout) change that.
+/// - The task runs whether or not you await its reference, and even if you drop the reference. [`cancel_on_drop`](Self::cancel_on_drop)
+///   and [`timeout`](Self::timeout) change that.
 /// - A reference is cheap to clone. The value, an *object*, never changes, and is freed with its last reference.
 /// - A reference can be part of an argument, a result or the state of an actor. It cannot be written to a storage; store its value.
 ///
@@ -90,7 +90,7 @@ pub trait TypedObject<T>: Object {
 ///
 /// # Lost objects
 ///
-/// On a cluster, all copies of a large result can be lost with their nodes. The next read then computes it again.
+/// On a cluster, all copies of a large result can be lost with their nodes. The next read then computes the result again.
 /// [`TaskErrorKind`] lists the cases in which that is impossible.
 ///
 /// | lost | what runs again |
@@ -99,15 +99,15 @@ pub trait TypedObject<T>: Object {
 /// | an item of a streaming function | the function, up to the item with that number |
 /// | the result of a method with `max_task_retries` | the call, on the new state of its restarted actor |
 ///
-/// A call never runs again on a state that may contain its effect: after a checkpoint or a move, its lost result is an error.
+/// A call never runs again on a state that may contain its effect: after a checkpoint or a move, reading its lost result gives an error.
 pub struct ObjectRef<T> {
     held: Held<T>,
 }
 
-/// It has the size of one `Arc`, since a program can keep millions of references.
+/// This enum has the size of one `Arc`, since a program can keep millions of references.
 enum Held<T> {
     Plain(Arc<dyn TypedObject<T>>),
-    /// It was polled without a value. `None` only during the drop.
+    /// The reference was polled before its value was ready. `None` only during the drop.
     Polled(Option<Box<future::Polled<T>>>),
 }
 
@@ -189,7 +189,7 @@ impl<T: Data> ObjectRef<T> {
     /// Whether a value or an error is ready. For a reference that was part of a value from another process, the first check
     /// asks the owner, which takes a round trip.
     ///
-    /// In a task, sleep between the checks of a loop. Then other tasks can use its CPU.
+    /// In a task, sleep between the checks of a loop, so that other tasks can use the task's CPU.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         if self.has_come() {
@@ -226,8 +226,8 @@ impl<T: Data> ObjectRef<T> {
 
     /// Returns the value or the error if it is [ready](ObjectRef::is_ready), and otherwise `None`.
     ///
-    /// On a cluster, a ready value over 100 KiB can be on another machine. Then this waits until it is fetched, or computed again
-    /// after a loss. [`ObjectRef::get_timeout`] bounds that wait.
+    /// On a cluster, a ready value over 100 KiB can be on another machine. Then this method waits until the value is fetched, or computed
+    /// again after a loss. [`ObjectRef::get_timeout`] bounds that wait.
     #[must_use]
     pub fn try_get(&self) -> Option<Result<T, TaskError>> {
         if !self.is_ready() {
@@ -291,10 +291,10 @@ impl<T: Data> ObjectRef<T> {
         Arc::new(OwnedRef { object: self.as_object(), typed: Arc::new(self.clone()) })
     }
 
-    /// Converts from that form.
+    /// The inverse of `to_any`.
     ///
     /// # Errors
-    /// If it is not a reference, or has another type.
+    /// If `any` is not a reference to an object, or has another type.
     pub(crate) fn from_any(any: AnyRef) -> Result<Self, &'static str> {
         let typed = match any.downcast::<OwnedRef>() {
             Ok(shared) if shared.typed.is::<Untyped>() => {
@@ -336,7 +336,7 @@ impl<T: Data> std::hash::Hash for ObjectRef<T> {
     }
 }
 
-/// A new task id for an object without a task. It differs from those of other processes.
+/// A new task id for an object without a task. It differs from the ids of other processes.
 fn without_task() -> TaskId {
     static PROCESS: OnceLock<u64> = OnceLock::new();
     static NEXT: AtomicU64 = AtomicU64::new(0);
@@ -354,11 +354,11 @@ pub(crate) struct ObjectCell<T> {
     hash: AtomicU64,
 }
 
-/// The task of one of several results.
+/// The task that produces an object as one of its several results.
 #[derive(Clone)]
 enum Producer {
     Unfinished(Arc<dyn Task>),
-    /// The task refers to its objects, too. So they keep only its children.
+    /// Only the children of an ended task are kept. The task refers to its objects, so keeping the task would form a cycle.
     Ended(Option<Arc<Children>>),
 }
 
@@ -384,7 +384,7 @@ impl<T: Data> ObjectCell<T> {
         Arc::new(Self { id, slot: ResultSlot::filled(outcome), producer: Mutex::default(), hash: AtomicU64::new(0) })
     }
 
-    /// Makes it one of the results of a task.
+    /// Makes this object one of the results of a task.
     pub(crate) fn set_result_of(&self, task: Arc<dyn Task>) {
         if let Some(hash) = FingerprintHasher::of_result(task.head(), self.id.index) {
             self.hash.store(hash.get(), Ordering::Relaxed);

@@ -1,12 +1,12 @@
 //! The options of tasks and actors: resources, retries, restarts, names and placement.
 //!
-//! [`FunctionOptions`] lists those of a remote function, and [`ClassOptions`] those of an actor. Give an option in the attribute for all
-//! calls, as in `#[remote(max_retries = 5)]`, or in `options()` for one. Options that Ray also has keep their names.
+//! [`FunctionOptions`] lists the options of a remote function, and [`ClassOptions`] those of an actor. An option in the attribute, as in
+//! `#[remote(max_retries = 5)]`, applies to all calls. An option in `options()` applies to one call. Options from Ray keep their names.
 //!
 //! # Resources
 //!
-//! A task demands one CPU by default, and an actor nothing. Each starts when its whole demand is free. An actor keeps its resources for its
-//! life. A task lends its CPU to other tasks while it waits for a reference, but keeps its other resources.
+//! By default, a task demands one CPU, and an actor demands nothing. Each starts when its whole demand is free. An actor keeps its
+//! resources for its life. A task lends its CPU to other tasks while it waits for a reference, but keeps its other resources.
 //!
 //! ```
 //! use actinic::{prelude::*, TaskErrorKind};
@@ -24,9 +24,10 @@
 //! # Ok::<(), actinic::Error>(())
 //! ```
 //!
-//! In an embedded runtime, a demand beyond its resources fails at once. On a cluster, it prints a warning and waits for a suitable node.
+//! In an embedded runtime, a demand beyond the runtime's resources fails at once. On a cluster, such a demand causes a warning, and waits
+//! for a suitable node.
 //!
-//! Resources are counted. Only a node that was started with `--cgroup` also enforces CPUs and memory.
+//! Resources are normally only counted. Only a node that was started with `--cgroup` also enforces CPUs and memory.
 
 pub use actinic_gcs::spec::{LabelMatch, LabelSelector};
 
@@ -73,7 +74,7 @@ pub fn retry_limit(times: impl Into<i64>) -> u32 {
 }
 
 // The names of the parameters end with an underscore. A remote function is a constant, so a parameter with the same name would be a
-// pattern that refers to it.
+// pattern that matches this constant.
 
 /// The methods of a remote function's options.
 #[doc(hidden)]
@@ -89,7 +90,7 @@ macro_rules! __task_options {
             }
             /// The number of GPUs that the task needs while it runs: a fraction of one, or a whole number. See `actinic::gpu_ids`.
             ///
-            /// Within a placement group, the ids are still those of the node.
+            /// Within a placement group, the GPU ids are still the node's ids.
             pub fn num_gpus(mut self, units_: impl $crate::options::Units) -> Self {
                 self.options.set_resource("GPU", units_.units());
                 self
@@ -109,16 +110,16 @@ macro_rules! __task_options {
                 self.options.name = Some(name_.as_ref().into());
                 self
             }
-            /// How often the task may run again. The default is 3, and -1 means no limit. It runs again after the loss of its
-            /// worker. After an error of the function it does so only with `retry_exceptions`.
+            /// How often the task may run again. The default is 3, and -1 means no limit. The task runs again after the loss of its
+            /// worker. After an error of the function, it runs again only with `retry_exceptions`.
             ///
-            /// Each recovery of a lost result has this many retries of its own, and a `get` after `ObjectLost` tries
-            /// again. But for the objects that the task creates, all losses of their owner count together. That worker
-            /// also runs other tasks. If these crash often, return values instead of references, or set -1.
+            /// Each recovery of a lost result gets the full number of retries, and a `get` after `ObjectLost` tries again. But for
+            /// the objects that the task creates, all losses of the worker that owns them count against one limit. That worker
+            /// also runs other tasks. If those tasks crash often, return values instead of references, or set -1.
             ///
-            /// A child that demands one CPU or nothing can run in the process of its waiting parent. If it crashes there, the parent
-            /// runs again, with its children elsewhere. With 0 on either, they share no process, except in a recursion in which both
-            /// have it.
+            /// A child that demands one CPU or nothing can run in the process of its waiting parent. If the child crashes there, the
+            /// parent runs again, and its children run elsewhere. If the parent or the child has `max_retries = 0`, they do not share
+            /// a process, except in a recursion in which both have 0.
             pub fn max_retries(mut self, times_: impl Into<i64>) -> Self {
                 self.options.max_retries = Some($crate::__private::retry_limit(times_));
                 self
@@ -142,7 +143,7 @@ macro_rules! __task_options {
                 self.options.labels = ::std::mem::take(&mut self.options.labels).with(key_, text_);
                 self
             }
-            /// Labels that apply to the task if no node has its resources and meets `label_selector` or an earlier fallback (Ray's
+            /// Labels that apply if no node has the task's resources and matches `label_selector` or an earlier fallback (Ray's
             /// `fallback_strategy`). `&[]` allows any node. A busy node causes no fallback. This replaces the scheduling strategy,
             /// and a later strategy replaces the fallbacks.
             pub fn fallback(mut self, labels_: &[(&str, &str)]) -> Self {
@@ -181,8 +182,8 @@ macro_rules! __task_options {
                 self
             }
 
-            /// If an attempt runs longer, the result is `LimitExceeded`, and the task ends as by `Runtime::force_cancel`.
-            /// It is not retried. The time in the queue does not count.
+            /// If an attempt runs longer than this limit, the result is `LimitExceeded`, and the task ends as by `Runtime::force_cancel`.
+            /// The task is not retried. The time in the queue does not count.
             pub fn time_limit(mut self, limit_: ::std::time::Duration) -> Self {
                 $crate::__private::RunSettings::change(&mut self.options.labels, |settings_| {
                     settings_.time_limit = Some(limit_);
@@ -245,11 +246,11 @@ macro_rules! __actor_options {
             }
             /// The name by which the actor can be found.
             ///
-            /// The creation blocks until the control store has registered the name. On a cluster, `NameTaken` comes
+            /// The creation blocks until the control store has registered the name. On a cluster, `NameTaken` is reported only
             /// after about a second, since another process may be ending the actor with that name.
             ///
-            /// To reuse a name, wait for the result of `stop`. Otherwise the new actor waits up to ten seconds for the
-            /// calls of the stopped one. Then it gets `NameTaken` embedded, and can get the name on a cluster.
+            /// To reuse a name, wait for the result of `stop`. Otherwise the new actor waits up to ten seconds for the stopped
+            /// actor's calls. After that, it gets `NameTaken` in an embedded runtime; on a cluster, it may get the name.
             pub fn name(mut self, name_: impl Into<String>) -> Self {
                 self.creation.options.name = Some(name_.into());
                 self
@@ -261,7 +262,7 @@ macro_rules! __actor_options {
             }
             /// Returns the existing actor if there is one with this name.
             ///
-            /// A parent that restarts needs this for its named children, since the former ones may still run calls.
+            /// A parent that restarts needs this for its named children, since the children of its former life may still run calls.
             pub fn get_if_exists(mut self, share_: bool) -> Self {
                 self.creation.options.get_if_exists = share_;
                 self
@@ -269,16 +270,16 @@ macro_rules! __actor_options {
             /// How long the actor lives.
             ///
             /// On a cluster, the constructor of a detached actor takes values only, since references end with their
-            /// owner. Its checkpoint keeps no object or actor alive while its worker is lost.
+            /// owner. The actor's checkpoint keeps no object or other actor alive while the actor's worker is lost.
             pub fn lifetime(mut self, lifetime_: $crate::options::Lifetime) -> Self {
                 self.creation.options.lifetime = lifetime_;
                 self
             }
             /// The maximum number of restarts after a crash. The default is 0. -1 means no limit.
             ///
-            /// After a restart, `on_child_death` can report a child of the former life, so compare the ids. After the
-            /// loss of the worker, it reports none of those: replace or watch them in `started`. It never reports a
-            /// child that could not be created, as after `NameTaken`.
+            /// After a restart, `on_child_death` can report a child of the former life, so compare the ids. After the loss of
+            /// the worker, the hook reports no former child: replace or watch those children in `started`. The hook never reports
+            /// a child that could not be created, as after `NameTaken`.
             ///
             /// Each further restart in a row waits longer, from 1 ms up to 30 s. A failed constructor counts as a crash.
             pub fn max_restarts(mut self, times_: impl Into<i64>) -> Self {
@@ -307,8 +308,8 @@ macro_rules! __actor_options {
             /// On a cluster, the limit also applies to calls that are lost with the actor's worker.
             /// A method with `#[remote(max_task_retries = n)]` has its own limit instead.
             ///
-            /// A retried call waits for the restart, and so for the actor's resources. A call with a kept `Reply` is
-            /// retried after the loss of its worker, but not after another restart.
+            /// A retried call waits for the restart, and so for the actor's resources. A call whose `Reply` the actor has kept is
+            /// retried after the loss of the worker, but not after any other kind of restart.
             pub fn max_task_retries(mut self, times_: impl Into<i64>) -> Self {
                 self.creation.options.max_task_retries = $crate::__private::retry_limit(times_);
                 self
@@ -318,27 +319,27 @@ macro_rules! __actor_options {
                 self.creation.options.max_concurrency = Some(calls_);
                 self
             }
-            /// The maximum number of concurrent calls for the methods in a concurrency group. Set it for all groups of the class
-            /// or for none. Without it, these methods belong to the default group.
+            /// The maximum number of concurrent calls for the methods in a concurrency group. Set a limit for all groups of the class
+            /// or for none. Without a limit, these methods belong to the default group.
             pub fn concurrency_group(mut self, group_: &str, calls_: usize) -> Self {
                 self.creation.options.concurrency_groups.push((group_.to_owned(), calls_));
                 self
             }
             /// The maximum number of waiting calls, at least 1. Calls that run do not count.
             ///
-            /// A mailbox without a limit is reported at 50,000 calls.
+            /// Without a limit, the runtime reports a mailbox that reaches 50,000 calls.
             pub fn max_pending_calls(mut self, calls_: usize) -> Self {
                 self.creation.options.max_pending_calls = calls_;
                 self
             }
             /// What happens to a call if the mailbox is full: `OverflowPolicy::Fail` (the default), `DropOldest`, or `Block(longest_wait)`.
             ///
-            /// With `Block`, a method that fills its own actor's mailbox gets `Deadlock` if no call can start before it
-            /// ends.
+            /// With `Block`, a method that fills its own actor's mailbox gets `Deadlock` if no other call can start before that
+            /// method ends.
             ///
-            /// In `async` code on Tokio, that wait is a part of the call's `await`, and blocks no thread. But a thread that never
-            /// awaits must be slowed down, too. It blocks after 16 waiting calls with dropped results, or after 1,024 in one
-            /// `join_all`.
+            /// In `async` code on Tokio, the wait for room is part of the call's `await`, and blocks no thread. But a thread that never
+            /// awaits must be slowed down, too. Such a thread blocks after 16 waiting calls with dropped results, or after 1,024 calls
+            /// in one `join_all`.
             pub fn overflow(mut self, policy_: $crate::options::OverflowPolicy) -> Self {
                 self.creation.options.overflow = policy_;
                 self
@@ -358,7 +359,7 @@ macro_rules! __actor_options {
                 self.creation.options.labels = ::std::mem::take(&mut self.creation.options.labels).with(key_, text_);
                 self
             }
-            /// Labels that apply to the actor if no node has its resources and meets `label_selector` or an earlier fallback (Ray's
+            /// Labels that apply if no node has the actor's resources and matches `label_selector` or an earlier fallback (Ray's
             /// `fallback_strategy`). `&[]` allows any node. A busy node causes no fallback. This replaces the scheduling strategy,
             /// and a later strategy replaces the fallbacks.
             pub fn fallback(mut self, labels_: &[(&str, &str)]) -> Self {
@@ -388,8 +389,8 @@ macro_rules! __actor_options {
                 self
             }
 
-            /// Lets an actor without a resource demand share its process with others on a cluster. It starts faster and
-            /// needs less memory. But an abort ends all of them, and `kill` and `restart` cannot end a stuck method.
+            /// On a cluster, lets an actor without a resource demand share its process with other actors. The actor starts faster and
+            /// needs less memory. But an abort ends all actors of the process, and `kill` and `restart` cannot end a stuck method.
             pub fn share_process(mut self, shares_: bool) -> Self {
                 $crate::__private::RunSettings::change(&mut self.creation.options.labels, |settings_| {
                     settings_.shares_process = shares_;
@@ -401,15 +402,16 @@ macro_rules! __actor_options {
             /// references and handles.
             ///
             /// If a checkpoint cannot be stored, its call fails, and the previous checkpoint stays. Each later call on `&mut self` fails,
-            /// too, until one is stored. Their changes remain in memory until a restart. Changes by `stopping` are never saved.
+            /// too, until a checkpoint is stored. The changes of these calls remain in memory until a restart. Changes by `stopping`
+            /// are never saved.
             ///
-            /// On a cluster, a saved or logged call is answered when the managing node has that record, or the control
-            /// store for a detached actor. A state can have 512 MiB there. The timers of the constructor do not
-            /// survive the worker; set them in `started`.
+            /// On a cluster, a saved or logged call is answered once its record has reached the managing node, or the control
+            /// store if the actor is detached. A state can have 512 MiB on a cluster. Timers that the constructor has set do not
+            /// survive the loss of the worker; set them in `started`.
             ///
-            /// The objects that the actor has created are lost with its worker. A checkpoint restores those that were
-            /// ready, have at most 100 KiB and contain no references, for the actor and the arguments of its tasks.
-            /// Others give `OwnerDied`.
+            /// The objects that the actor has created are lost with its worker. A checkpoint restores an object if it was ready, has
+            /// at most 100 KiB and contains no references. The actor and the arguments of its tasks can use the restored object.
+            /// Other objects give `OwnerDied`.
             pub fn checkpoint_every(mut self, calls_: u64) -> Self
             where
                 for<'any> $class: $crate::__private::Serialize + $crate::__private::DeserializeOwned,
@@ -422,9 +424,9 @@ macro_rules! __actor_options {
             /// Methods must be deterministic. Their effects outside of the state are repeated, unless they check
             /// `actinic::is_replaying`.
             ///
-            /// A panic during the replay ends the actor. The hook `started` runs after the replay, so a checkpoint
-            /// follows the first call of each life. If the class also has fields that serde skips, one follows each
-            /// call. While checkpoints fail, the log continues up to 1 MiB, or to a call that it cannot take.
+            /// A panic during the replay ends the actor. The hook `started` runs after the replay, so a checkpoint follows the
+            /// first call of each life. If the class also has fields that serde skips, a checkpoint follows each call. While
+            /// checkpoints fail, the log continues up to 1 MiB, or up to a call that cannot be logged.
             pub fn replay_calls(mut self, replays_: bool) -> Self {
                 self.creation.options.replay_calls = replays_;
                 self
@@ -471,8 +473,8 @@ __task_options!(FunctionOptions);
 /// The options of an actor, which `Class::options()` sets before its start.
 ///
 /// Each class has a type of its own with these methods; this type only shows them. End with `remote(..)`, which takes the
-/// arguments of the constructor. If the actor cannot be created, the calls of its handle return the error. `try_remote(..)` returns it at
-/// once.
+/// arguments of the constructor. If the actor cannot be created, the calls of its handle return the error. `try_remote(..)` returns the
+/// error at once.
 ///
 /// ```
 /// # use actinic::prelude::*;

@@ -118,7 +118,7 @@ pub struct EnterGuard<'a> {
 #[cfg(feature = "dashboard")]
 type ServerSlot = std::sync::OnceLock<Box<dyn std::any::Any + Send + Sync>>;
 
-/// Ends the runtime when its last clone is dropped. Running tasks may still use its threads meanwhile.
+/// Ends the runtime when the last owning clone of `Runtime` is dropped. Running tasks may still use the runtime's threads meanwhile.
 struct Owner {
     running: Arc<RunningEngine>,
     #[cfg(feature = "dashboard")]
@@ -198,16 +198,16 @@ impl Runtime {
     /// The first of these applies:
     ///
     /// 1. The runtime of the current task.
-    /// 2. The one that this thread has started or [entered](Self::enter).
-    /// 3. The latest one that was started within the Tokio runtime of this thread.
-    /// 4. On Linux, the latest one of the thread from which this thread descends.
-    /// 5. The latest one of the process.
+    /// 2. The runtime that this thread has started or [entered](Self::enter).
+    /// 3. The latest runtime that was started within the Tokio runtime of this thread.
+    /// 4. On Linux, the latest runtime of the thread from which this thread descends.
+    /// 5. The latest runtime of the process.
     pub fn current() -> Result<Self, TaskError> {
         context::with_thread(|thread| Self { engine: thread.engine().clone(), _owner: None })
     }
 
-    /// Makes this the runtime of the current thread until the result is dropped. Tasks and actors that the thread creates belong to
-    /// it. Only a process with several runtimes needs this, for a thread that would [find](Self::current) another one.
+    /// Makes this the runtime of the current thread until the guard is dropped. Tasks and actors that the thread creates belong to this
+    /// runtime. Only a process with several runtimes needs this method, for a thread that would [find](Self::current) another runtime.
     ///
     /// # Examples
     /// ```
@@ -255,8 +255,8 @@ impl Runtime {
     /// ```
     ///
     /// # Errors
-    /// The error of a reference, as soon as any has one. `Deadlock` if the wait is part of a cycle. `Cancelled` if the waiting task is
-    /// [interrupted](crate::is_cancelled).
+    /// The error of a reference, as soon as any reference fails. `Deadlock` if the wait is part of a cycle. `Cancelled` if the waiting
+    /// task is [interrupted](crate::is_cancelled).
     ///
     /// # Panics
     /// If the value's `Clone` or `Deserialize` panics.
@@ -298,14 +298,14 @@ impl Runtime {
     /// # Errors
     /// As [`Runtime::get`], and `TimedOut`. The tasks continue then.
     pub fn get_timeout<G: Get>(&self, refs: G, timeout: Duration) -> Result<G::Value, TaskError> {
-        // The error of one reference has only the time that was left for it.
+        // Reports the whole timeout, since the error of one reference names only the time that was left for that reference.
         refs.get_until(blocking::deadline_after(timeout)).map_err(|error| match error.kind() {
             crate::TaskErrorKind::TimedOut { .. } => crate::TaskErrorKind::TimedOut { waited: timeout }.into(),
             _ => error,
         })
     }
 
-    /// Blocks until `count` of the references are ready, and returns those and the others. A reference with an error counts as ready.
+    /// Blocks until `count` of the references are ready. Returns the ready references and the others. A failed reference counts as ready.
     ///
     /// After `timeout`, it returns with fewer ready references; `None` means no limit. Both lists keep the order of `refs`, and the first
     /// has at most `count` references. This is Ray's `wait` (OSDI 2018, Table 1).
@@ -330,8 +330,8 @@ impl Runtime {
     /// `NoRuntime` if no runtime is running, `Cancelled` if the waiting task is [interrupted](crate::is_cancelled).
     ///
     /// # Costs and limits
-    /// A reference that occurs twice counts twice, while Ray refuses it. Borrowed references are cloned into the result. So in a
-    /// loop, pass the vector of the pending ones by value, or use [`Runtime::as_completed`].
+    /// A reference that occurs twice counts twice, whereas Ray refuses duplicates. Borrowed references are cloned into the result. So in
+    /// a loop, pass the vector of the pending references by value, or use [`Runtime::as_completed`].
     ///
     /// Unlike [`Runtime::get`], the caller runs no tasks. So a task that calls this method or `get_timeout` blocks a thread while
     /// it waits. Nesting with `get` or `await` is limited only by memory. Nesting with `wait` or `get_timeout` is limited by the
@@ -476,26 +476,27 @@ impl Runtime {
     /// | is a running function | is interrupted | `Cancelled`, at once |
     /// | is a running method | is interrupted | what it returns, since it may have changed its actor |
     ///
-    /// In *interrupted* code, waits fail with `Cancelled`, and [`is_cancelled`](crate::is_cancelled) is true. Check it in long loops.
+    /// In *interrupted* code, waits fail with `Cancelled`, and [`is_cancelled`](crate::is_cancelled) is true. Call it in long loops.
     /// `async` code ends at its next `await`.
     ///
     /// # What a cancel reaches
-    /// The *children* of a task are the tasks that it submits. Its calls to actors still run unless it waits for them, so use such calls to
-    /// clean up. A task that is submitted from `tokio::spawn` or another thread is not a child; cancel it through its own reference.
+    /// The *children* of a task are the tasks that it submits. Its calls to actors still run unless the task waits for them, so use such
+    /// calls to clean up. A task that is submitted from `tokio::spawn` or another thread is not a child; cancel it through its own
+    /// reference.
     ///
-    /// For a task that has ended, the result is `false` even if its children are cancelled. A cancelled task or call keeps under 1 KiB
-    /// until the argument or call that it waits for has ended.
+    /// For a task that has ended, this method returns `false` even if it cancels the task's children. A cancelled task or call keeps under
+    /// 1 KiB of memory until the argument or call that it waits for has ended.
     ///
-    /// After the loss of an owner, no cancel reaches a recovery that has begun, or its children. The cancel of a child
-    /// by another process is forgotten with that owner.
+    /// After the loss of an owner, a cancel does not reach a recovery that has begun, or the children of that recovery. If another process
+    /// has cancelled a child, that cancel is lost with the owner.
     pub fn cancel<C: Cancel>(&self, refs: C) -> bool {
         refs.cancel()
     }
 
     /// Cancels tasks that may be stuck. On a cluster, a function that still runs after half a second is killed with its worker.
     ///
-    /// The same holds for its children. Other tasks of that worker run again. In all else, this is [`Runtime::cancel`]. An embedded runtime
-    /// cannot stop code that neither waits nor checks [`is_cancelled`](crate::is_cancelled).
+    /// The same holds for its children. Other tasks of that worker run again. In all other respects, this is [`Runtime::cancel`]. An
+    /// embedded runtime cannot stop code that neither waits nor checks [`is_cancelled`](crate::is_cancelled).
     ///
     /// A running method gets the result `Cancelled`, but only `kill` or `restart` of its actor ends it by force.
     pub fn force_cancel<C: Cancel>(&self, refs: C) -> bool {
@@ -504,8 +505,8 @@ impl Runtime {
 
     /// Asks tasks to end early, and keeps what they return.
     ///
-    /// As [`Runtime::cancel`], but the result of a running function is its return value. Use it for the best value of a search so far, or
-    /// to wait until a task has cleaned up.
+    /// As [`Runtime::cancel`], but the result of a running function is its return value. Use it to get the best value that a search has
+    /// found so far, or to wait until a task has cleaned up.
     ///
     /// ```
     /// use std::sync::mpsc::{channel, Sender};
@@ -534,7 +535,7 @@ impl Runtime {
         refs.cancel_as(CancelMode::Interrupt)
     }
 
-    /// The dynamic task graph: all living tasks, and those of the whole run if
+    /// The dynamic task graph: all living tasks, or all tasks of the whole run if
     /// [`record_graph`](crate::RuntimeBuilder::record_graph) is set.
     #[must_use]
     pub fn graph(&self) -> TaskGraph {
@@ -548,7 +549,7 @@ impl Runtime {
         borrowed::explain(&object).unwrap_or_else(|| explain(&self.engine, &object))
     }
 
-    /// The namespace for names of this program's actors: that of [`RuntimeBuilder::namespace`](crate::RuntimeBuilder::namespace),
+    /// The namespace for the names of this program's actors: the value of [`RuntimeBuilder::namespace`](crate::RuntimeBuilder::namespace),
     /// or its default.
     #[must_use]
     pub fn namespace(&self) -> &str {
@@ -562,14 +563,14 @@ impl Runtime {
         RuntimeStats { lineage_bytes, ..self.engine.stats() }
     }
 
-    /// Statistics of the embedded object store. `None` before its first use, and on a cluster, where each node has a store:
-    /// `actinic status` shows them.
+    /// Statistics of the embedded object store. `None` before the store's first use, and on a cluster. There each node has its own store,
+    /// which `actinic status` shows.
     #[must_use]
     pub fn store_stats(&self) -> Option<StoreStats> {
         self.engine.store_if_open().map(|store| store.stats())
     }
 
-    /// The id of this process's node: that of the cluster, or of the embedded runtime.
+    /// The id of this process's node. An embedded runtime counts as a node of its own.
     #[must_use]
     pub fn node_id(&self) -> NodeId {
         match &self.engine.config.cluster {
@@ -578,7 +579,7 @@ impl Runtime {
         }
     }
 
-    /// The total resources of all living nodes, or of the embedded runtime. Empty if the node of the cluster does not answer.
+    /// The total resources of all living nodes, or of the embedded runtime. Empty if this process's node in the cluster does not answer.
     #[must_use]
     pub fn cluster_resources(&self) -> ResourceSet {
         match CoreWorker::of(&self.engine) {
@@ -587,7 +588,7 @@ impl Runtime {
         }
     }
 
-    /// The free resources, as far as this node knows them, without those of drained nodes.
+    /// The free resources, as far as this node knows them. Drained nodes are not counted.
     /// In an embedded runtime, the CPUs of ordinary tasks count as free.
     #[must_use]
     pub fn available_resources(&self) -> ResourceSet {
@@ -634,7 +635,7 @@ impl Runtime {
         sum
     }
 
-    /// The latest calls that could not be delivered, and the total number.
+    /// The latest calls that could not be delivered, and the total number of such calls.
     ///
     /// On a cluster, a call that fails in another process is not among the dead letters of its caller.
     #[must_use]
@@ -642,7 +643,7 @@ impl Runtime {
         self.engine.supervisor.dead_letters()
     }
 
-    /// The number of restarts of actors. On a cluster: of the actors that end with this job, as far as the control store knows them.
+    /// The number of restarts of actors. On a cluster, it counts the actors that end with this job, as far as the control store knows them.
     #[must_use]
     pub fn actor_restarts(&self) -> u64 {
         if self.engine.config.cluster.is_none() {
@@ -667,16 +668,16 @@ impl Runtime {
 
     /// Ends the runtime now, without running the work that waits. [`Runtime::drain`] finishes that work first.
     ///
-    /// Dropping the last clone ends the runtime in the same way. But it first waits up to ten seconds for the calls to durable entities,
-    /// detached actors and named actors of other jobs. Both report such calls that have not ended. The drop also reports the program's
-    /// other tasks and calls that have not started.
+    /// Dropping the last clone ends the runtime in the same way. But the drop first waits up to ten seconds for the calls to durable
+    /// entities, detached actors and named actors of other jobs. This method and the drop both report such calls if they have not ended.
+    /// The drop also reports the program's other tasks and calls that have not started.
     ///
     /// Running tasks and calls have two seconds to end, together with the tasks that they have submitted or wait for. After that
     /// their error is `WorkerLost` or `ActorUnavailable`, since they may have run in part. Tasks and calls that have not started
-    /// never run; their error is `NoRuntime` or `ActorDied`. [`TaskError::is_safe_to_retry`] distinguishes the two.
+    /// never run; their error is `NoRuntime` or `ActorDied`. [`TaskError::is_safe_to_retry`] distinguishes the two cases.
     /// So every `get` returns.
     ///
-    /// On a cluster, it does not wait for `stopping` hooks. Use [`Runtime::drain`] if they must complete.
+    /// On a cluster, a shutdown does not wait for `stopping` hooks. Use [`Runtime::drain`] if the hooks must complete.
     ///
     /// On a cluster, values over 100 KiB end with the job. Read them before the shutdown.
     pub fn shutdown(self) {
@@ -723,19 +724,20 @@ impl Runtime {
     ///    Plain Actix actors get half of the remaining time to become idle, since an `Addr` or a `Recipient` is never refused here.
     /// 3. Entities are passivated, and the calls of their hooks run.
     /// 4. Supervised actors, actors with the hook `stopping`, and plain Actix actors [stop](crate::ActorHandle::stop) one after the
-    ///    other: supervised ones in reverse order of the tree, and the others between them, the latest first. So a hook can still
-    ///    call the earlier ones. A parent stops just before its children, so a child's hook cannot call its parent.
-    ///    Actors of [`start`](crate::start), `create` and `restartable` without a supervisor stop together with all of their type. Those
-    ///    that still make calls after half of `timeout` stop then. Those that cannot stop in time are cut off, with their hooks.
+    ///    other. Supervised actors stop in reverse order of the tree. The others stop between them, the latest first. So a hook can still
+    ///    call the actors that were created earlier. A parent stops just before its children, so a child's hook cannot call its parent.
+    ///    Actors of [`start`](crate::start), `create` and `restartable` without a supervisor stop together with all actors of their type.
+    ///    If such an actor still makes calls after half of `timeout`, it stops at that time. If it cannot stop in time, it is cut off,
+    ///    with its hooks.
     ///    On a cluster, this step covers only the actors that the driver has created.
-    /// 5. Entities that these hooks have activated are passivated again. On a cluster, other jobs of the namespace take all of them over.
+    /// 5. Entities that these hooks have activated are passivated again. On a cluster, other jobs of the namespace take over all entities.
     ///
-    /// Actors without a handle end meanwhile, and calls from their `Drop` run. The others end with the runtime, when no call can
+    /// Actors without a handle end meanwhile, and calls from their `Drop` run. The remaining actors end with the runtime, when no call can
     /// run any more.
     ///
     /// On a cluster, values over 100 KiB end with the job. Read them before the drain.
     ///
-    /// On a cluster, a drain does not stop detached actors, and it reaches workers a moment after it begins.
+    /// On a cluster, a drain does not stop detached actors, and workers learn of the drain a moment after it begins.
     pub fn drain(self, timeout: Duration) -> bool {
         let has_ended_in_time = match running(&self.engine) {
             Some(running) => running.drain(timeout),
@@ -751,8 +753,8 @@ impl Runtime {
         is_drained
     }
 
-    /// As [`Runtime::drain`], for an `async` main. Its thread keeps running, so hooks and actors can still use timers and connections
-    /// of that thread. Once the future was polled, the drain continues even if it is dropped.
+    /// As [`Runtime::drain`], for an `async` main. The calling thread keeps running, so hooks and actors can still use timers and
+    /// connections of that thread. Once the future was polled, the drain continues even if the future is dropped.
     ///
     /// ```
     /// #[actix::main]

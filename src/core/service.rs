@@ -65,14 +65,14 @@
 //!
 //! # What replicas share
 //!
-//! Entities and topics are shared. Tasks, other actors and objects stay in their process, so a call to an entity cannot contain their
-//! references. The keys of all entities are spread over 128 *partitions*, and each partition belongs to one replica at a time.
+//! Entities and topics are shared. Tasks, other actors and objects stay in their process, so a call to an entity cannot contain references
+//! to them. The keys of all entities are spread over 128 *partitions*, and each partition belongs to one replica at a time.
 //!
 //! | event | result |
 //! |---|---|
 //! | a replica starts, or [drains](crate::Runtime::drain) | partitions move, and their calls wait for a moment |
 //! | a replica is killed, frozen or cut off from the storage | the others take its partitions after about two seconds. Durable calls continue there, and take effect once. Other states are lost |
-//! | a replica of a new build starts | all partitions move to that build, unless another one is [selected](Service::select) |
+//! | a replica of a new build starts | all partitions move to that build, unless another build is [selected](Service::select) |
 //!
 //! [`Stored`](crate::entity::Stored) explains how a new build can change a stored type.
 
@@ -97,7 +97,7 @@ use crate::{
 };
 use actinic_gcs::{JobId, NodeId};
 
-/// How long a change is repeated while replicas change the directory, too.
+/// How long a change of the directory is retried while it conflicts with changes by replicas.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
 
 /// Shows the replicas of a service, and selects the build that hosts its entities, as the command `actinic service` does.
@@ -112,7 +112,7 @@ enum Source {
 
 /// The replicas of a service and its selected build, from [`Service::status`].
 ///
-/// It shows what the replicas have last recorded. A killed replica stays listed until another one removes it.
+/// It shows what the replicas have last recorded. A killed replica stays listed until another replica removes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ServiceStatus {
@@ -134,7 +134,7 @@ pub struct ReplicaStatus {
     pub address: String,
     /// How many of the 128 partitions it hosts.
     pub partitions: usize,
-    /// Whether it hands its partitions over in order to end.
+    /// Whether it is handing over its partitions because it is about to end.
     pub is_leaving: bool,
 }
 
@@ -150,8 +150,8 @@ pub struct Selection {
 
 /// Identifies one run of a replica, of a job on a cluster, or of an embedded runtime.
 ///
-/// A killed process cannot clean up. So store its id with what it has registered, such as the sessions of its sockets. Remove those
-/// entries once it no longer [runs](ReplicaId::is_running).
+/// A killed process cannot clean up. So store the process's id with each entry that it registers, such as the sessions of its sockets.
+/// Remove those entries once the process no longer [runs](ReplicaId::is_running).
 ///
 /// # Examples
 /// ```
@@ -181,7 +181,7 @@ impl ReplicaId {
 
     /// Whether the runtime with this id is still a part of the current runtime's service.
     ///
-    /// A killed or frozen replica is removed after about two seconds. A frozen one returns with the same id. Among replicas, only the
+    /// A killed or frozen replica is removed after about two seconds. A frozen replica returns with the same id. Among replicas, only the
     /// answer `false` needs a read from the storage.
     ///
     /// # Errors
@@ -213,7 +213,7 @@ impl ReplicaId {
     }
 }
 
-/// Why a selection would have no effect, or another one than it says.
+/// Why a selection would have no effect, or a different effect from the requested one.
 fn objection(directory: &Directory, release: &str, percent: u8) -> Option<String> {
     let staying = || directory.members.iter().filter(|member| !member.is_leaving);
     let Some(chosen) = staying().find(|member| member.release == release) else {
@@ -314,7 +314,7 @@ impl Service {
         })
     }
 
-    /// Gives `percent` of the partitions to the replicas of `release`, and the rest to those of the newest other build.
+    /// Gives `percent` of the partitions to the replicas of `release`, and the rest to the replicas of the newest other build.
     ///
     /// | to | call |
     /// |---|---|
@@ -323,9 +323,9 @@ impl Service {
     /// | complete the release | `select("v2", 100)`, or [`Service::select_newest`] |
     /// | roll back | `select("v1", 100)` |
     ///
-    /// The entities move after this call has returned; [`ServiceStatus::is_settled`] shows when they have. The selection is stored, and
-    /// applies whenever a replica of `release` runs. So after a selection of `v2`, a later `v3` gets no entities until you select it, or
-    /// `v2` has ended.
+    /// The entities move after this call has returned; [`ServiceStatus::is_settled`] shows when they have moved. The selection is stored,
+    /// and applies whenever a replica of `release` runs. So after a selection of `v2`, a later `v3` gets no entities until you select `v3`,
+    /// or `v2` has ended.
     ///
     /// # Errors
     /// If no replica of `release` runs, `percent` exceeds 100, or the storage fails. Also if a build would get states of a later `version`
@@ -347,8 +347,8 @@ impl Service {
 
     /// Ends a selection, so that the newest build hosts all entities.
     ///
-    /// Among replicas, the newest build is the last one to appear. On a cluster, it is the one with the most entity classes, then with the
-    /// highest sum of their `version`s, then the one that is newest in the namespace.
+    /// Among replicas, the newest build is the last one to appear. On a cluster, it is the build with the most entity classes. A tie goes
+    /// to the highest sum of their `version`s, and then to the build that is newest in the namespace.
     ///
     /// # Errors
     /// If the storage or the control store cannot be written.

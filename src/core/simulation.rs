@@ -15,7 +15,8 @@
 //! opt-level = 1 # seeds run several times faster
 //! ```
 //!
-//! This test, a whole file in `tests/`, checks that each order is charged once. Without `idempotent`, a seed that loses an answer charges twice.
+//! This test, a whole file in `tests/`, checks that each order is charged once. Without `idempotent`, a run that loses an answer
+//! charges twice.
 //!
 //! ```rust,standalone_crate,test_harness
 //! use std::{collections::BTreeSet, sync::Mutex};
@@ -59,9 +60,9 @@
 //! }
 //! ```
 //!
-//! Your test stands for the clients of the service. So call entities only within [requests](Simulation::request), and join futures for
-//! several clients. The options of the attribute are the settings of a [`Plan`]. [`Simulation::start`] runs plain Actix actors and an `App` on each
-//! replica, and [`Simulation::provide`] replaces a dependency with a mock.
+//! Your test plays the role of the service's clients. So call entities only within [requests](Simulation::request), and join futures to
+//! model several clients. The options of the attribute are the settings of a [`Plan`]. [`Simulation::start`] runs plain Actix actors and an
+//! `App` on each replica, and [`Simulation::provide`] replaces a dependency with a mock.
 //!
 //! # Faults
 //!
@@ -80,7 +81,7 @@
 //! its panics, and its last warnings and stored changes. `ACTINIC_SIM_SEED=17 cargo test NAME` replays seed 17 with the whole trace.
 //!
 //! A run that hangs fails after two virtual years, or five million *steps* such as polls and messages. Its report lists the open requests,
-//! the blocked actors of [`start`](crate::start) and its relatives, and which calls wait for which.
+//! the blocked actors that [`start`](crate::start) or a related function has started, and which calls wait for which other calls.
 //!
 //! # What simulated code must avoid
 //!
@@ -96,8 +97,8 @@
 //! | a `select!` that chooses at random | `biased;` |
 //!
 //! A run that uses `web::block`, `spawn_blocking`, `spawn_actor` or `in_arbiter` gets a warning, or fails if it is strict. The simulation
-//! cannot see threads, arbiters and services that you start without Actinic. To find such code, it runs some seeds twice. If their traces
-//! differ, the test fails and shows the first difference.
+//! cannot see threads, arbiters and services that you start without Actinic. To find such code, the simulation runs some seeds twice. If
+//! the two traces differ, the test fails and shows the first difference.
 //!
 //! If a replica calls `tokio::spawn`, the run begins again, with one Tokio runtime for each replica. Tokio's timers are then late by up to
 //! 2 ms plus 5 %, and each tick of a timer costs about sixty times as much. With `actix::spawn` alone, timers are exact.
@@ -135,7 +136,7 @@ const MESSAGES_MAX: Duration = Duration::from_secs(600);
 
 /// The argument of a simulated test. It sends requests to the replicas of one run, and controls the faults.
 ///
-/// The test stands for the clients of the service, so it calls entities only within [`Simulation::request`] and [`Simulation::until_ok`].
+/// The test acts as the clients of the service, so it calls entities only within [`Simulation::request`] and [`Simulation::until_ok`].
 /// The [module](crate::simulation) has an example.
 #[derive(Clone)]
 pub struct Simulation(Rc<World>);
@@ -146,7 +147,7 @@ pub struct Simulation(Rc<World>);
 pub struct Crashed;
 
 impl Simulation {
-    /// Runs a future on a random replica, as the handler of a request. If none runs, it waits for one.
+    /// Runs a future on a random replica, as the handler of a request. If no replica is running, this method waits for one.
     ///
     /// The future can borrow from the test, so a crash must drop it. To test code that cleans up in `Drop`, use [`Program::request`].
     ///
@@ -192,8 +193,8 @@ impl Simulation {
 
     /// Ends the faults of this run, and waits until the service has recovered. Call it before the final assertions.
     ///
-    /// It waits until all replicas are back, and the stored messages have taken effect or have failed. It waits for no reminder, and at most
-    /// ten minutes for messages.
+    /// It waits until all replicas are back, and the stored messages have taken effect or have failed. It waits at most ten minutes for
+    /// the messages, and does not wait for reminders.
     pub async fn heal(&self) {
         self.0.faults.stop();
         while let Some(left) = self.0.time_until_calm() {
@@ -207,7 +208,7 @@ impl Simulation {
         }
     }
 
-    /// For the next `time`, the storage answers the commits, leases and takeovers of all replicas `delay` late.
+    /// For the duration `time`, the storage delays its answers to the commits, leases and takeovers of all replicas by `delay`.
     pub fn slow_storage(&self, delay: Duration, time: Duration) {
         let capped_millis = |time: Duration| u64::from(u32::try_from(time.as_millis()).unwrap_or(u32::MAX));
         faults::slow_down(&self.0, capped_millis(delay), capped_millis(time));
@@ -250,7 +251,7 @@ impl Simulation {
         self.0.shared.borrow_mut().insert(TypeId::of::<Arc<T>>(), Arc::new(value));
     }
 
-    /// A random number in `range` for the test, which the seed decides.
+    /// A random number in `range` for the test. The seed decides the number.
     ///
     /// # Panics
     /// If the range is empty.
@@ -265,7 +266,7 @@ impl Simulation {
         Duration::from_millis(self.0.now())
     }
 
-    /// The size of all keys and values in the storage. With a retention, it stops growing.
+    /// The size of all keys and values in the storage. A retention keeps this size from growing for ever.
     #[must_use]
     pub fn stored_bytes(&self) -> usize {
         self.0.database.borrow().size_bytes()

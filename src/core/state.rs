@@ -17,8 +17,10 @@
 //! # Ok::<(), actinic::Error>(())
 //! ```
 //!
-//! An answer is not one moment: each process reports when the request reaches it. So a task that is on its way to a worker can be
-//! missing, and one that has just ended can still be `RUNNING`. All methods block; in `async` code, call them in `spawn_blocking`.
+//! An answer is not a snapshot of one moment: each process reports when the request reaches it. So a task that is on its way to a worker
+//! can be missing, and a task that has just ended can still be `RUNNING`.
+//!
+//! All methods block; in `async` code, call them in `spawn_blocking`.
 
 mod explain;
 mod measured;
@@ -76,7 +78,7 @@ type Result<T> = std::result::Result<T, StateError>;
 
 /// Lists the tasks, actors, nodes and logs of a runtime or a cluster, and ends those that are stuck. Clones are cheap.
 ///
-/// [`Runtime::state`] returns one for the running program, and [`State::open`] one for a history.
+/// [`Runtime::state`] returns the `State` of the running program, and [`State::open`] that of a history.
 ///
 /// ```
 /// use actinic::{
@@ -227,8 +229,8 @@ kinds! {
 }
 
 impl State {
-    /// The history that a cluster or an embedded runtime has written. `folder` is its history folder, of which the newest history
-    /// is read, or one `history-ID` in it. The states of nodes, jobs and actors are those of the last start or end of a job.
+    /// Opens the history that a cluster or an embedded runtime has written. `folder` is either a history folder, whose newest history is
+    /// read, or one `history-ID` folder within it. Nodes, jobs and actors are shown as they were at the last start or end of a job.
     ///
     /// # Errors
     /// [`StateError::History`].
@@ -243,13 +245,13 @@ impl State {
     /// [`StateQuery`] describes the filters. For the next page, pass [`RowPage::next`] to [`StateQuery::after`].
     ///
     /// # Errors
-    /// If the query is invalid, or no node answers. A process or another node that does not answer is a warning in the page.
+    /// If the query is invalid, or no node answers. If only a process or some other node does not answer, the page has a warning instead.
     pub fn list<R: Listed>(&self, query: &StateQuery) -> Result<RowPage<R>> {
         Selection::<R>::new(query)?;
         R::list(self, &query.pinned())
     }
 
-    /// The lines of output that follow those in `known`: the last [`LogRow::line`] of each node.
+    /// The lines of output that follow the lines already seen. `known` has the last seen [`LogRow::line`] of each node.
     ///
     /// # Errors
     /// As [`State::list`].
@@ -266,7 +268,7 @@ impl State {
         self.snapshot_of(&Want::Actors, now_us())
     }
 
-    /// Cancels a task and the tasks that it has submitted, as [`Runtime::cancel`] does. `id` is the beginning of its id.
+    /// Cancels a task and the tasks that it has submitted, as [`Runtime::cancel`] does. `id` is a prefix of the task's id.
     ///
     /// # Errors
     /// If no unfinished task has such an id, or several have.
@@ -287,7 +289,7 @@ impl State {
         self.command(&want(task), || format!("task {task} has ended"))
     }
 
-    /// Ends an actor, whatever its restart policy. `id` is its name, or the beginning of its id.
+    /// Ends an actor, whatever its restart policy. `id` is the actor's name, or a prefix of its id.
     ///
     /// # Errors
     /// If no living actor has such an id, or several have.
@@ -324,7 +326,7 @@ impl State {
         })
     }
 
-    /// Ends a node of any machine, without a drain. `id` is the beginning of its id.
+    /// Ends a node of any machine, without a drain. `id` is a prefix of the node's id.
     ///
     /// # Errors
     /// If no living node has such an id, several have, or this is an embedded runtime.

@@ -9,7 +9,7 @@ use actinic_actors::{log_rate::LogRateLimit, report};
 
 use super::pace;
 
-/// Programs can have it in the filters of their logs.
+/// Programs may name this target in their log filters.
 const LOG_TARGET: &str = "actinic::entity::tenure";
 
 /// Reports a problem that no caller learns of, at most ten times in ten seconds.
@@ -22,7 +22,7 @@ pub(crate) fn warn(is_on_cluster: bool, text: impl FnOnce() -> String) {
     let Some(omitted) = LINES.on_event(Instant::now()) else { return };
     let text = report::as_one_line(&text());
     tracing::warn!(target: LOG_TARGET, omitted, "{text}");
-    // The events of a worker have no subscriber, but its error output appears at the driver.
+    // A worker has no `tracing` subscriber, but its error output appears at the driver.
     if is_on_cluster || !tracing::dispatcher::has_been_set() {
         eprintln!("actinic: {text}");
     }

@@ -34,7 +34,7 @@ pub enum AskError {
         /// File, line and column of the panic.
         location: String,
     },
-    /// The handler started but did not answer: the actor crashed or ended before, or dropped the answer.
+    /// The handler started but did not answer: the actor crashed or ended first, or dropped the answer.
     #[error("`{actor}` gave no answer to `{message}`, which may have run in part: {reason}")]
     Lost {
         /// The type of the actor.
@@ -60,7 +60,8 @@ pub enum AskError {
         /// The type of the message.
         message: &'static str,
     },
-    /// The message or its result cannot be encoded for an actor from a value, or the runtime has refused it.
+    /// The runtime has refused the message, or a `timeout` has expired. For an actor of `spawn_remote_actor`, this can also mean that
+    /// the message or its result cannot be encoded.
     #[error(transparent)]
     Task(TaskError),
     /// The factory, `restarting` or `started` has panicked. The message did not run. The actor restarts by its policy.
@@ -128,7 +129,7 @@ impl StorageError {
 #[error("line {line}: {cause}; nothing was imported")]
 #[non_exhaustive]
 pub struct ImportError {
-    /// The line of the fault, or the first line of its record. The first is 1.
+    /// The line of the fault, or the first line of the faulty record. Lines are numbered from 1.
     pub line: usize,
     /// What is wrong.
     pub cause: String,
@@ -141,7 +142,7 @@ actinic_actors::debug_as_sentence!(ImportError);
 #[derive(Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TopicError {
-    /// The subscriber was too slow, and has lost this many messages. It continues with the oldest one that is left.
+    /// The subscriber was too slow, and has lost the given number of messages. It continues with the oldest remaining message.
     #[error("the subscriber has lost {0} messages; read faster, or raise the capacity of the topic")]
     Lagged(u64),
     /// The topic has lost its host, or has removed the subscriber as dead. The subscription continues with the next message.
@@ -183,7 +184,7 @@ pub enum StateError {
         /// The cause.
         source: io::Error,
     },
-    /// Nothing has this id, or its subject has ended.
+    /// Nothing has this id, or the item with this id has ended.
     #[error("{0}")]
     NotFound(String),
     /// The id is too short, or the command is not possible.

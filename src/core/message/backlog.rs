@@ -9,7 +9,7 @@ const CHECK_EVERY: u32 = 64;
 
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// The messages since the mailbox was last empty.
+    /// The number of messages taken since the mailbox was last empty.
     taken: u32,
     since: Option<Instant>,
 }

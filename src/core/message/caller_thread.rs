@@ -1,4 +1,4 @@
-//! The hosts on this thread of the program. A drain that blocks the thread polls them itself.
+//! The actor hosts that run on the current thread of the program. A drain that blocks this thread polls these hosts itself.
 
 use std::{
     cell::RefCell,
@@ -14,11 +14,11 @@ use futures::FutureExt;
 use super::{keeper::KeptHost, lives::Lives};
 
 struct SharedHost {
-    /// `None` after its end.
+    /// `None` after the host has ended.
     host: Option<KeptHost>,
     /// The waker of the host's task in the executor.
     waker: Waker,
-    /// Its address is the key in `HOSTS`.
+    /// The address of this `Lives` is the key in `HOSTS`.
     lives: Arc<Lives>,
 }
 
@@ -61,7 +61,7 @@ pub(super) fn spawn(host: KeptHost) {
     }));
 }
 
-/// Lets an actor handle messages if it belongs to this thread, unless it is running.
+/// Lets an actor handle messages, if the actor belongs to this thread and is not already being polled.
 pub(super) fn poll_host(lives: &Lives) {
     let host = HOSTS.with_borrow(|hosts| hosts.get(&key_of(lives)).and_then(Weak::upgrade));
     let Some(host) = host else { return };

@@ -1,10 +1,10 @@
-//! The messages that a [proxy](super::proxy) has passed to a plain actor from a value.
+//! The messages that a [proxy](super::proxy) has passed to a plain actor *from a value*, which is an actor of `spawn_remote_actor`.
 //!
-//! They wait in the mailbox of the host, so the next life receives those that a crashed one has not taken.
+//! The messages wait in the mailbox of the host, so the next life of the actor receives those that a crashed life has not taken.
 //!
 //! Invariants:
 //! - A stop waits for such a message, unless the actor fails to start.
-//! - The sender of a message that no life takes learns that it did not run.
+//! - If no life takes a message, its sender learns that the message did not run.
 
 use std::{
     any::Any,
@@ -23,12 +23,12 @@ use super::{
 };
 use crate::Reply;
 
-/// Decides whether the handler gets the message of a `send`, or a failed start withdraws it.
+/// Decides whether the handler gets the message of a `send`, or a failed start withdraws the message.
 #[derive(Clone, Default)]
 pub(super) struct Claim(Arc<AtomicBool>);
 
 impl Claim {
-    /// Returns `true` once.
+    /// Returns `true` only to the first caller.
     pub(super) fn take(&self) -> bool {
         !self.0.swap(true, Ordering::AcqRel)
     }
@@ -66,7 +66,7 @@ impl Delivery {
         Arc::new(Self { codec, claim, events, reply, is_taken: AtomicBool::new(false), delayed: Mutex::default() })
     }
 
-    /// A life has crashed before it has taken the message. `failed_start` is the reason if it has not started.
+    /// A life has crashed before taking the message. If the crash happened during its start, `failed_start` has the reason.
     pub(super) fn on_crash(&self, failed_start: Option<&str>) {
         if let Some(reason) = failed_start
             && let Some(claim) = &self.claim
@@ -79,7 +79,7 @@ impl Delivery {
         let _ = self.events.send(HandlerEvent::Ended);
     }
 
-    /// Returns the reply once.
+    /// Returns the reply only to the first caller.
     pub(super) fn take_reply(&self) -> Option<Reply<Answer>> {
         self.on_taken();
         self.reply.lock().take()
@@ -105,7 +105,7 @@ impl Delivery {
         }
     }
 
-    /// Encodes the result of the handler, which runs user code, and answers with it.
+    /// Encodes the result of the handler, and sends it as the answer. The encoding runs user code.
     pub(super) fn answer(&self, answer: Result<impl Any, AskError>) {
         let Some(reply) = self.take_reply() else { return };
         match answer {
@@ -138,7 +138,7 @@ impl Drop for Delivery {
     }
 }
 
-/// Travels with a message. It is dropped when the handler and its `ctx.wait` have ended, or with the mailbox.
+/// Travels with a message. This guard is dropped when the handler and its `ctx.wait` have ended, or when the mailbox is dropped.
 pub(super) struct Handled(pub(super) Arc<Delivery>);
 
 impl Drop for Handled {

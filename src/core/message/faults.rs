@@ -23,14 +23,14 @@ pub(super) fn run_handler<A: Handler<M>, M: Message>(
     let response = actor.handle(message, ctx);
     faults.after();
     if faults.contains(Fault::DropAnswer) {
-        // A response future runs, too.
+        // Only the answer is lost, so a response future still runs.
         response.handle(ctx, None);
         return None;
     }
     Some(response)
 }
 
-/// Runs the handler of any message to `actor`. It meets faults here if it is surely from an `Addr`.
+/// Runs the handler of any message to `actor`. Faults are injected here only if the message certainly came from an `Addr`.
 pub(super) fn around_plain_handler(actor: &str, is_plain: impl FnOnce() -> bool, handle: &mut dyn FnMut()) {
     if !inject::is_active() || !is_plain() {
         handle();

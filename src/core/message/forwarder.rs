@@ -2,12 +2,13 @@
 //! Only the mailbox of an Actix actor can be a `Recipient`.
 //!
 //! Invariants:
-//! - It passes on all accepted messages in their order, also after the drop of its last recipient.
-//! - It pauses while the mailbox of its actor is full, so that its own mailbox fills.
-//! - It ends with its actor, and passes on nothing during a shutdown.
+//! - A forwarder passes on all accepted messages in their order, also after the drop of its last recipient.
+//! - It pauses while the mailbox of its target actor is full, so that its own mailbox fills.
+//! - It ends with its target actor, and passes on nothing during a shutdown.
 //!
-//! Recipients with the same closure share a forwarder, unless the closure has data. So they are equal. Without a recipient, a shared
-//! forwarder gives up its handle and stays for the weak ones. That of an entity ends instead, since an entity never does.
+//! Recipients with the same closure share a forwarder, and so compare equal, unless the closure captures data. When its last recipient is
+//! dropped, a shared forwarder gives up its actor handle, but stays for the weak recipients. The forwarder of an entity ends instead,
+//! since an entity never ends.
 
 use std::{
     any::{Any, TypeId},
@@ -43,9 +44,9 @@ use crate::{
     ActorHandle, Data, Handle, ObjectRef, WeakHandle,
 };
 
-/// The interval of the checks for room. An answer causes one, too.
+/// The interval of the checks for room in the target's mailbox. Each answer also triggers a check.
 const CHECK_EVERY: Duration = Duration::from_millis(5);
-/// After this pause one more message leaves, since those without an answer may wait for it.
+/// After a pause of this length, one more message is passed on, since the unanswered messages may be waiting for it.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 impl<A: ActorClass> ActorHandle<A> {
@@ -53,10 +54,10 @@ impl<A: ActorClass> ActorHandle<A> {
     /// call, and must not block. If that call fails, the sender gets `MailboxError::Closed`.
     ///
     /// The recipient counts as a handle, and closes when the actor ends. It passes on its messages in order, from a buffer of 16,
-    /// so a direct call can overtake them. While the mailbox is full, ten messages a second leave the buffer.
+    /// so a direct call can overtake them. While the actor's mailbox is full, ten messages per second leave the buffer.
     ///
-    /// If `call` captures nothing, its recipients for one actor are equal and share that buffer. A `WeakRecipient` of them then lasts as
-    /// long as the actor, or for an entity as long as one of them.
+    /// If `call` captures nothing, its recipients for one actor are equal and share that buffer. A `WeakRecipient` then lasts as long as
+    /// the actor. For an entity, it lasts as long as one of these recipients exists.
     ///
     /// # Errors
     /// If the actor could not be created, or no runtime is running.
@@ -86,7 +87,7 @@ impl<A: ActorClass> ActorHandle<A> {
     }
 }
 
-/// A recipient of the forwarder to `actor` with this function. Starts the forwarder unless it exists.
+/// A recipient whose forwarder passes messages to `actor` through `send`. Starts the forwarder, unless a shared one exists.
 pub(super) fn start<A, M, F, E, S>(actor: &ActorHandle<A>, send: S) -> crate::Result<Recipient<M>>
 where
     A: ActorClass,
@@ -141,7 +142,7 @@ where
         shared.insert(key, Box::new(Shared { address: address.downgrade(), holds }));
     }
     drop(shared);
-    // Unlike a weak address, it reaches a mailbox that has only messages left.
+    // Unlike a weak address, a weak recipient can reach a mailbox that has messages left but no address.
     let weak = address.clone().recipient::<Flush<M>>().downgrade();
     let flush: SendFlush = Arc::new(move |_guard, closes| {
         if let Some(forwarder) = weak.upgrade() {
@@ -153,17 +154,17 @@ where
     Ok(address.recipient())
 }
 
-/// Its guard is dropped once a forwarder has passed on all earlier messages.
+/// A message whose guard is dropped once the forwarder has passed on all earlier messages.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Flush<M> {
     _guard: Guard,
-    /// Whether the forwarder ends then.
+    /// Whether the forwarder ends when it handles this message.
     closes: bool,
     message: PhantomData<fn(M)>,
 }
 
-/// A shared forwarder has a new recipient, which counts as this handle.
+/// Tells a shared forwarder that it has a new recipient. The forwarder holds the handle `actor` on behalf of that recipient.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Hold<M> {
@@ -179,7 +180,7 @@ type SendFlush = Arc<dyn Fn(Guard, bool) + Send + Sync>;
 #[derive(Default)]
 pub(crate) struct Forwarders {
     all: Mutex<SortedMap<(ActorId, TaskId), SendFlush>>,
-    /// A [`Shared`] for each shared one. Locked while a recipient is made of it, and while it decides to end.
+    /// A [`Shared`] for each shared forwarder. Locked while a recipient is created from an entry, and while a forwarder decides to end.
     shared: Mutex<SortedMap<SharedKey, Box<dyn Any + Send>>>,
 }
 
@@ -188,7 +189,7 @@ struct Shared<A: ActorClass, M: Message + 'static> {
     holds: Weak<()>,
 }
 
-/// An actor, and the type of a closure without data.
+/// An actor, and the type of a closure that captures nothing.
 type SharedKey = (ActorId, TypeId);
 
 impl Forwarders {
@@ -199,7 +200,8 @@ impl Forwarders {
         wait_until(until, || Arc::strong_count(&flushed) == 1)
     }
 
-    /// Drops `guard` once the forwarders of an actor, or all of them, have passed on their messages. Those of one actor end then.
+    /// Drops `guard` once the forwarders of `actor` have passed on their messages; they then end. `None` flushes all forwarders, and
+    /// ends none.
     pub(crate) fn flush(&self, actor: Option<ActorId>, guard: Guard) {
         let first = actor.unwrap_or(ActorId(0));
         let last = actor.unwrap_or(ActorId(u128::MAX));
@@ -226,7 +228,7 @@ struct Forwarder<A: ActorClass, M: Message> {
     /// The guard of the [`Flush`] that follows the messages of the last recipient.
     last_flush: Option<Weak<()>>,
     answered: Arc<Notify>,
-    /// The wait for the end of the actor. In the context it would keep the forwarder alive.
+    /// Aborts the wait for the end of the actor. That wait runs outside of the context, where it would keep the forwarder alive.
     watch: AbortHandle,
 }
 
@@ -240,13 +242,13 @@ impl<A: ActorClass, M: Message> Drop for Forwarder<A, M> {
     }
 }
 
-// Actix needs it, and the handle of a class is never pinned.
+// Actix requires `Unpin`, and the handle of a class is never pinned.
 impl<A: ActorClass, M: Message> Unpin for Forwarder<A, M> {}
 
 impl<A: ActorClass, M: Message + 'static> Actor for Forwarder<A, M> {
     type Context = Context<Self>;
 
-    /// Actix stops an actor without addresses even if messages are waiting.
+    /// Delays the stop until the mailbox is flushed, since Actix stops an actor without addresses even if messages are waiting.
     fn stopping(&mut self, ctx: &mut Context<Self>) -> Running {
         let last_flush = self.last_flush.get_or_insert_with(|| {
             let guard = Arc::new(());
@@ -265,7 +267,7 @@ impl<A: ActorClass, M: Message + 'static> Actor for Forwarder<A, M> {
             return Running::Continue;
         }
         let mut shared = MessageSystem::of(&engine).forwarders.shared.lock();
-        // A recipient may have come, or come and gone, since Actix has looked.
+        // Since Actix checked for addresses, a recipient may have been created, and perhaps dropped again.
         if has_no_recipient && (ctx.connected() || Arc::strong_count(&self.holds) > 1) {
             return Running::Continue;
         }
@@ -340,7 +342,7 @@ impl<A: Actor, M: Message + 'static> MessageResponse<A, M> for Forwarded<M> {
     fn handle(self, _ctx: &mut A::Context, mut sender: Option<OneshotSender<M::Result>>) {
         actix::spawn(async move {
             let answer = match &mut sender {
-                // The drop of the future skips a message that has not begun.
+                // If the sender has left, the future is dropped. That skips the message unless its handling has begun.
                 Some(sender) => match future::select(self.0, pin!(sender.closed())).await {
                     Either::Left((answer, _)) => answer,
                     Either::Right(_) => return,

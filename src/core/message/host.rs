@@ -1,6 +1,6 @@
 //! Starts the host of a plain Actix actor under a runtime. `actinic-supervise` has the host itself.
 //!
-//! The next life begins when the [proxy](super::proxy) has restarted. The [keeper](super::keeper) passes that on, and the drains.
+//! The next life begins when the [proxy](super::proxy) has restarted. The [keeper](super::keeper) tells the host of restarts and drains.
 
 use std::{
     marker::PhantomData,
@@ -27,7 +27,7 @@ use crate::{
 /// The state that the host shares with references and messages.
 pub(super) struct Hosting<A> {
     actor: PhantomData<fn() -> A>,
-    /// Each waiting message from an `ActorRef` has a clone. Actix does not tell the length of a mailbox.
+    /// Counts the waiting messages from an `ActorRef`: each holds a clone. Actix does not report the length of a mailbox.
     pub(super) waiting: Arc<()>,
     pub(super) lives: Arc<Lives>,
     /// The actor's own thread, while the actor or one of its response futures needs it.
@@ -73,7 +73,7 @@ pub(super) struct Place {
     /// Whether the arbiter belongs to this actor alone.
     pub(super) own: bool,
     pub(super) mailbox: Option<usize>,
-    /// Whether the proxy passes the messages on. It then closes the host only at its own end.
+    /// Whether the proxy passes the messages on. Such a proxy closes the host only when the proxy itself ends.
     pub(super) is_from_value: bool,
 }
 
@@ -98,7 +98,7 @@ where
     let weak_thread = thread.as_ref().map(Arc::downgrade).unwrap_or_default();
     let hosting = Hosting::new(place.engine, &mailbox, weak_thread);
     let end = End::of(&hosting);
-    // As for a class, no hook runs on a crashed state. An `ActorRef` withdraws its own sends after a failed start.
+    // As for a class actor, no hook runs on a crashed state. An `ActorRef` withdraws its own sends after a failed start.
     let rules = Rules {
         after_stop: AfterStop::End,
         runs_hooks_after_panic: false,

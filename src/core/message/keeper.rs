@@ -1,4 +1,4 @@
-//! The runtime's side of a [`Host`]: `ProxyKeeper` gives it the decisions of the [proxy](super::proxy), and `KeptHost` polls it.
+//! The runtime's side of a [`Host`]: `ProxyKeeper` relays the decisions of the [proxy](super::proxy), and `KeptHost` polls the host.
 //!
 //! Invariant: during a drain, the timers of an idle actor have [pauses](super::pauses).
 
@@ -35,10 +35,10 @@ pub(super) enum Home {
     Runtime { thread: Option<Arc<OwnThread>>, is_from_value: bool },
 }
 
-/// Reports the end of a host, also if its arbiter is stopped.
+/// Reports the end of a host when dropped, and so also if the host's arbiter is stopped.
 pub(super) struct End {
     lives: Arc<Lives>,
-    /// A lookup by name and a weak reference need it.
+    /// Keeps the `Hosting` alive, which a lookup by name and a weak reference need.
     _hosting: Arc<dyn Send + Sync>,
 }
 
@@ -78,13 +78,13 @@ impl ProxyKeeper {
 }
 
 impl Keeper for ProxyKeeper {
-    /// [`KeptHost`] has registered the waker of its task.
+    /// The context is unused, since [`KeptHost`] has already registered the waker of its task.
     fn wanted(&self, _cx: &mut Context<'_>) -> Wanted {
         self.lives.wanted()
     }
 
     fn admission(&self, life: u32) -> Admission {
-        // The proxy is taken down at once. The change of its permit follows, and wakes the host.
+        // The proxy is marked as taken down at once. The permit changes only later, and that change wakes the host.
         let is_taken_down = self.held_proxy.borrow().as_ref().is_some_and(|proxy| self.lives.is_taken_down(&**proxy));
         if is_taken_down || !self.lives.is_permitted(life) {
             Admission::Over
@@ -114,7 +114,7 @@ impl Keeper for ProxyKeeper {
             context::with_gpus(gpus, || panics::catch(code))
         };
         let result = match &self.program {
-            // A drain refuses the calls of the program's threads, but not those of their actors.
+            // A drain refuses calls from the program's threads, but must accept calls from the actors on those threads.
             Some(engine) => continue_work(engine, run),
             None => run(),
         };
@@ -123,7 +123,7 @@ impl Keeper for ProxyKeeper {
     }
 
     fn take_messages(&self, take: &mut dyn FnMut()) {
-        // An actor from a value is closed after the end of its proxy, and then handles its own messages.
+        // An actor from a value is closed only after its proxy has ended, and must then handle its messages to itself without a proxy.
         let needs_proxy = !self.is_from_value || !self.lives.is_closing();
         let proxy = if needs_proxy { self.proxy.borrow().as_ref().and_then(Weak::upgrade) } else { None };
         self.held_proxy.replace(proxy);
@@ -132,7 +132,8 @@ impl Keeper for ProxyKeeper {
     }
 
     fn run_handler(&self, handle: &mut dyn FnMut()) {
-        // The message of an `ActorRef` or a proxy meets its faults in its own envelope, and looks like any other from here.
+        // A message from an `ActorRef` or a proxy gets its faults in its envelope. The envelope is not visible here, so the
+        // origin is inferred.
         let is_from_address = || !self.is_from_value && self.lives.waiting() == 0;
         faults::around_plain_handler(self.lives.type_name, is_from_address, handle);
     }
@@ -223,7 +224,7 @@ impl KeptHost {
         }
     }
 
-    /// The proxy restarts in real time. An actor that fails to start may never return, so it does not hold the clock.
+    /// Holds a paused test clock, since the proxy restarts in real time. A failed start releases the clock: the actor may never come back.
     fn hold_clock_during_restart(&mut self) {
         let runs_in_real_time = self.keeper.program.as_ref().is_some_and(|engine| !engine.threads.are_simulated);
         let needs_hold = runs_in_real_time && !self.host.has_life() && self.keeper.lives.start_failure().is_none();
@@ -241,7 +242,7 @@ impl Future for KeptHost {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
         this.keeper.lives.host.register(cx.waker());
-        // Read first, so that this poll sees all that has happened before the probe.
+        // The flag is read before the poll, so that the poll sees all that has happened before the probe.
         let is_probed = this.keeper.lives.is_probed.load(Ordering::SeqCst);
         let has_ended = this.poll_unless_paused(cx).is_ready();
         let lives = &this.keeper.lives;
@@ -250,7 +251,7 @@ impl Future for KeptHost {
             this.keeper.responses.begin_wait(this.thread.clone());
         }
         if has_ended {
-            // Otherwise the stop of the proxy could overtake the report of the crash.
+            // Fails the proxy directly, since its stop could otherwise overtake the report of the crash.
             if !this.keeper.is_from_value && lives.is_closing() && this.host.has_failed() {
                 lives.fail_proxy();
             }

@@ -28,17 +28,17 @@ use tokio::sync::{watch, Semaphore};
 use super::{delivery::Delivery, proxy::ActixActorHandle};
 use crate::runtime::simulator;
 
-/// The longest time that a spawn or a lookup waits for the end of the actor with its name.
+/// The longest time that a spawn or a lookup waits for the end of the actor that holds the requested name.
 const END_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Marks the reason of a crash in [`LifeStage::Starting`]. Other processes get only that text.
+/// Marks the reason of a crash in [`LifeStage::Starting`]. Other processes get only the text of the reason.
 pub(super) const IN_START: &str = actinic_actors::error::KnownCause::PanicInStart.mark();
 
 pub(super) fn located(panic: panics::Panic) -> Panic {
     Panic { message: panic.message, location: Some(panic.location) }
 }
 
-/// A crash that the proxy does not have yet.
+/// A crash that has not been reported to the proxy yet.
 struct Crash {
     life: u32,
     reason: String,
@@ -47,16 +47,16 @@ struct Crash {
 
 #[derive(Default)]
 struct State {
-    /// The number of lives of the proxy so far. The first life of the plain actor does not wait for the first of them.
+    /// The number of lives of the proxy so far. The first life of the plain actor does not wait for the proxy's first life.
     permits: u32,
     is_permitted: bool,
     must_end: bool,
     has_ended: bool,
-    /// Whether the host has a state of the actor.
+    /// Whether the host holds an instance of the actor.
     has_life: bool,
     /// Whether the permitted life has crashed before its first message.
     has_crashed_early: bool,
-    /// The messages of the proxy that no life may have taken.
+    /// The messages that the proxy has passed on, and that may not have been taken yet.
     passed: Vec<Weak<Delivery>>,
     /// See `Hosting::waiting`.
     waiting: Weak<()>,
@@ -64,7 +64,7 @@ struct State {
     failure: String,
     /// The thread of the host.
     thread: Option<ThreadId>,
-    /// Whether that thread belongs to the program. A drain or a shutdown may block it.
+    /// Whether the thread of the host belongs to the program. A drain or a shutdown may block such a thread.
     is_in_program: bool,
     /// See [`local_actors`](super::local_actors).
     stops_with_type: bool,
@@ -105,11 +105,11 @@ pub struct Lives {
     permitted: AtomicU32,
     /// Whether the runtime is being drained.
     is_draining: AtomicBool,
-    /// Set by a drain, or by a spawn that needs the name. The host clears it when it has no message, and has answered all.
+    /// Set by a drain, or by a spawn that needs the name. The host clears the flag once it has taken and answered all messages.
     pub(super) is_probed: AtomicBool,
     /// The number of messages that all lives have taken.
     pub(super) taken: AtomicU64,
-    /// The polls during a drain for which neither a timer, a socket nor a probe was the cause.
+    /// The number of polls during a drain that were not caused by a timer, a socket or a probe.
     pub(super) polls_with_work: AtomicU64,
     pub(super) host: AtomicWaker,
     /// Whether an address of the mailbox exists.
@@ -153,8 +153,8 @@ impl Lives {
         })
     }
 
-    /// The host is woken only if it has something to do, and before it can see that. While a wake-up from another thread is on its
-    /// way, the timers of the host cannot wake it, and a [paused clock](super::paused_clock) would pass them.
+    /// Changes the state. The host is woken only if it has something to do, and under the lock, before it can see the change. While a
+    /// wake-up from another thread is pending, timers cannot wake the host, and a [paused clock](super::paused_clock) would jump past them.
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
         let before = state.wanted();
@@ -167,7 +167,7 @@ impl Lives {
         }
     }
 
-    /// The proxy exists. The first life can begin, unless it `waits` for the constructor of the proxy.
+    /// Records the new proxy. The first life can begin at once; with `waits`, it begins only after the constructor of the proxy.
     pub(super) fn begin(&self, proxy: &Arc<dyn AnyActor>, handle: ActixActorHandle, waits: bool) {
         let mut handle = Some(handle);
         self.change(|state| {
@@ -219,7 +219,7 @@ impl Lives {
         self.state.lock().thread == Some(thread::current().id())
     }
 
-    /// Ends an actor of the thread that a drain blocks, with its hooks. It cannot wait for a timer or a socket.
+    /// Ends an actor of the thread that a drain blocks, and runs its hooks. The actor cannot wait for a timer or a socket there.
     pub(super) fn end_on_this_thread(&self) {
         self.close();
         super::caller_thread::poll_host(self);
@@ -229,7 +229,7 @@ impl Lives {
         }
     }
 
-    /// Whether the thread of the host is this one, or may be waiting for the end of the runtime.
+    /// Whether the host runs on the current thread of the program, or on a program thread that may be waiting for the runtime to end.
     pub(super) fn may_be_blocked(&self) -> bool {
         if !self.is_in_program() {
             return false;
@@ -277,7 +277,7 @@ impl Lives {
         self.change(|state| {
             // Under the lock, so that a permit for the next life cannot come between this check and the change.
             is_taken_down = proxy.is_taken_down();
-            // The drop of the proxy's state revokes a life. Before the first constructor, there is no such state.
+            // Normally the drop of the proxy's state revokes a life. Before the first constructor there is no such state, so revoke here.
             if is_taken_down && state.is_permitted && state.permits == 0 {
                 state.permits = 1;
                 state.is_permitted = false;
@@ -332,7 +332,7 @@ impl Lives {
         self.state.lock().has_ended
     }
 
-    /// The host has found no address. Returns `false` if there is a new one. Otherwise a lookup waits for the end of this poll.
+    /// The host has found no address. Returns `false` if a new address exists. Otherwise a lookup must wait for the end of this poll.
     pub(super) fn confirm_no_address(&self) -> bool {
         self.may_end.store(true, Ordering::SeqCst);
         !(self.has_address)()
@@ -366,7 +366,7 @@ impl Lives {
         self.may_end.store(false, Ordering::Release);
     }
 
-    /// A lookup has created an address. Returns whether that was in time to keep the actor.
+    /// A lookup has created an address. Returns whether the address came in time to keep the actor alive.
     pub(super) fn is_kept(&self) -> bool {
         self.wait_for_end_or(|| !self.may_end.load(Ordering::SeqCst));
         !self.has_ended()
@@ -390,7 +390,7 @@ impl Lives {
         self.has_ended() && self.proxy().is_none_or(|proxy| !proxy.is_held() || proxy.is_ending())
     }
 
-    /// Returns at once on the thread of the host.
+    /// Waits until the actor has ended or `continues` holds. Returns at once on the thread of the host.
     pub(super) fn wait_for_end_or(&self, continues: impl Fn() -> bool) {
         let is_decided = || continues() || self.has_ended_with_proxy();
         if !is_decided() && !self.is_on_this_thread() {
@@ -423,14 +423,14 @@ impl Lives {
         self.state.lock().has_life = has_life;
     }
 
-    /// Whether the host has dropped the state, and has ended if it must.
+    /// Whether the host has dropped the actor's state. A host that must end also needs to have ended.
     pub(super) fn is_life_over(&self) -> bool {
         let state = self.state.lock();
         state.has_ended || (!state.has_life && !state.must_end)
     }
 
     fn untaken(&self) -> Vec<Arc<Delivery>> {
-        // Upgraded without the lock, since the drop of a delivery answers it.
+        // The deliveries are upgraded outside of the lock, since dropping a delivery answers its message.
         let passed = self.state.lock().passed.clone();
         passed.iter().filter_map(Weak::upgrade).filter(|delivery| !delivery.is_taken()).collect()
     }
@@ -445,7 +445,7 @@ impl Lives {
         }
     }
 
-    /// The host has ended, and so does the proxy.
+    /// The host has ended. Stops the proxy, too.
     pub(super) fn on_ended(&self) {
         let mut state = self.state.lock();
         let proxy = if state.must_end { None } else { state.proxy.as_ref().and_then(Weak::upgrade) };
@@ -467,19 +467,20 @@ impl Lives {
         }
     }
 
-    /// A life has crashed. A worker thread reports it.
+    /// A life has crashed. A worker thread reports the crash to the proxy.
     pub(super) fn on_crash(self: &Arc<Self>, host::Crash { life, stage, panic }: host::Crash) {
         let when = if stage == LifeStage::Starting { IN_START } else { "" };
         let location = panic.location.unwrap_or_default();
         let reason = format!("`{}` panicked{when} at {location}: {}", self.type_name, panic.message);
-        // The answers to an `Addr` are unknown. A row of bad messages must not delay the good ones by a growing back-off.
+        // Answers to an `Addr` are not visible, so for an actor on a program thread, a crash in the first message counts as served.
+        // Otherwise a series of bad messages would delay the good ones by a growing back-off.
         let has_served = stage == LifeStage::HasServed || (stage == LifeStage::InFirstMessage && self.is_in_program());
         let failed_start = if stage == LifeStage::Starting { Some(reason.clone()) } else { None };
         let mut state = self.state.lock();
         state.failure.clone_from(&reason);
         state.has_crashed_early = matches!(stage, LifeStage::Starting | LifeStage::Started);
         drop(state);
-        // Both change under this lock, so a proxy that sees one of them sees the other.
+        // `failed_start` and `crash` both change under this lock, so a proxy that sees one change also sees the other.
         let mut crash = self.crash.lock();
         if failed_start.is_some() {
             self.failed_start.send_replace(Some((life, reason.clone())));
@@ -495,7 +496,7 @@ impl Lives {
         }
     }
 
-    /// No life follows the crashed one. Ends the proxy with that failure.
+    /// Ends the proxy with the latest failure, since no life follows the crashed life.
     pub(super) fn fail_proxy(&self) {
         if let Some(engine) = self.engine.upgrade()
             && let Some(proxy) = self.proxy()
@@ -505,7 +506,7 @@ impl Lives {
         }
     }
 
-    /// Ends the life of the proxy that has permitted the crashed one.
+    /// Reports a pending crash to the proxy. That ends the life of the proxy that permitted the crashed life.
     pub(super) fn report_crash(&self) {
         let mut crash = self.crash.lock();
         let Some(Crash { life, reason, has_served }) = crash.take() else { return };

@@ -2,9 +2,10 @@
 //!
 //! An actor of `start`, `create` or `restartable` without a supervisor is often one of thousands of sessions. It *stops with its type*:
 //!
-//! 1. Once a drain has begun, the threads of the program start no further one.
-//! 2. If the runtime is still busy after half of the time, those that have work are closed. Their clients could keep it busy for ever.
-//! 3. In the turn of the latest one, all of that type are closed together. Those that need over half of the remaining time are cut off.
+//! 1. Once a drain has begun, the threads of the program cannot start further such actors.
+//! 2. If the runtime is still busy after half of the time, the busy actors are closed, since their clients could keep them busy for ever.
+//! 3. When the drain reaches the latest actor of a type, all actors of that type are closed together. Those that need over half of the
+//!    remaining time are cut off.
 
 use std::{
     sync::{atomic::Ordering, Arc},
@@ -36,7 +37,7 @@ impl LocalActors {
         all
     }
 
-    /// Stops the plain actor of `proxy` after its accepted messages. Returns whether there is one.
+    /// Stops the plain actor of `proxy` after its accepted messages. Returns whether such an actor exists.
     pub(super) fn close(&self, proxy: ActorId) -> bool {
         let lives = self.0.lock().get(&proxy).cloned();
         let Some(lives) = lives else { return false };
@@ -44,7 +45,7 @@ impl LocalActors {
         true
     }
 
-    /// Stops all after their accepted messages. Returns whether they have ended.
+    /// Stops all actors after their accepted messages. Returns whether all have ended.
     #[cfg(feature = "simulation")]
     pub(super) fn close_all(&self) -> bool {
         let all = self.all();
@@ -54,7 +55,7 @@ impl LocalActors {
         all.iter().all(|lives| lives.has_ended())
     }
 
-    /// The type of each one that has work which a poll does not end. It polls those of this thread.
+    /// Polls the actors of this thread, and returns the type of each actor that still has work afterwards.
     #[cfg(feature = "simulation")]
     pub(super) fn busy_types(&self) -> Vec<&'static str> {
         let mut all = self.all();
@@ -73,7 +74,7 @@ impl LocalActors {
 
     /// Waits until these actors, the forwarders and all tasks are idle at the same time. Returns whether they are by `until`.
     pub(super) fn settle(&self, engine: &Engine, forwarders: &Forwarders, until: Option<Instant>) -> bool {
-        // A probe can continue a future of a context, which submits its next task.
+        // Submitted tasks count as progress, since a probe can resume a future of an actor, which then submits its next task.
         let progress = |all: &[Arc<Lives>]| {
             let submitted = if all.is_empty() { None } else { Some(engine.stats().tasks_submitted) };
             let taken: u64 = all.iter().map(|lives| lives.taken.load(Ordering::Acquire)).sum();
@@ -86,7 +87,7 @@ impl LocalActors {
             if !is_idle {
                 return false;
             }
-            // The second probe makes each actor take the messages that were sent after its first one.
+            // The second probe makes each actor take the messages that were sent after the first probe.
             probe(&self.all(), until) && progress(&self.all()) == before
         })
     }
@@ -109,7 +110,7 @@ impl LocalActors {
         }
     }
 
-    /// Step 3 of this module's list. Returns whether none was cut off.
+    /// Step 3 of this module's list. Returns whether all actors have stopped without being cut off.
     pub(super) fn stop_type(&self, type_name: &str, until: Option<Instant>) -> bool {
         let mut actors = self.stopping_with_type();
         actors.retain(|lives| lives.type_name == type_name);
@@ -130,7 +131,7 @@ impl LocalActors {
         false
     }
 
-    /// The type of an actor that is left to stop. Other actors may have started it during the drain.
+    /// The type of an actor that still has to be stopped. Other actors may have started such an actor during the drain.
     pub(super) fn type_left(&self) -> Option<&'static str> {
         self.stopping_with_type().iter().find(|lives| !lives.is_closing()).map(|lives| lives.type_name)
     }
@@ -142,7 +143,7 @@ fn probe(all: &[Arc<Lives>], until: Option<Instant>) -> bool {
         lives.probe();
         caller_thread::poll_host(lives);
     }
-    // The timers and sockets of this thread do not run before the drain has ended, so it cannot wait for its own actors.
+    // The timers and sockets of this thread do not run until the drain has ended, so the drain cannot wait for the actors of this thread.
     for lives in all.iter().filter(|lives| !lives.is_on_this_thread()) {
         let was_idle = wait_until(until, || !lives.is_probed.load(Ordering::SeqCst) || lives.has_ended());
         if !was_idle {

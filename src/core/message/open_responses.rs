@@ -30,7 +30,7 @@ thread_local! {
 pub(super) struct OpenResponses {
     count: Cell<usize>,
     all_ended: Notify,
-    /// Whether the wait for them has begun, and whether its time is over.
+    /// Whether the wait for the responses has begun, and whether that wait has timed out.
     is_awaited: Cell<bool>,
     is_overdue: Cell<bool>,
     lives: Arc<Lives>,
@@ -47,7 +47,7 @@ impl OpenResponses {
         })
     }
 
-    /// Counts the responses of this thread's handlers until the result is dropped.
+    /// Counts the responses of this thread's handlers until the returned guard is dropped.
     pub(super) fn enter(self: &Rc<Self>) -> impl Sized + use<> {
         struct Leave;
         impl Drop for Leave {
@@ -55,12 +55,12 @@ impl OpenResponses {
                 let _ = CURRENT.try_with(RefCell::take);
             }
         }
-        // A thread that is ending drops its actors, which can handle messages.
+        // `try_with`, since a thread that is ending drops its actors, and they can still handle messages then.
         let _ = CURRENT.try_with(|current| current.replace(Some(self.clone())));
         Leave
     }
 
-    /// Whether they no longer delay the end of the actor.
+    /// Whether all responses have ended or are overdue, so that they do not delay the end of the actor.
     pub(super) fn are_over(&self) -> bool {
         self.count.get() == 0 || self.is_overdue.get()
     }

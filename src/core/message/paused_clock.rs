@@ -1,7 +1,7 @@
-//! `ClockHold`: keeps the paused clock of a Tokio test from advancing while the threads of the runtime work for it.
+//! `ClockHold`: keeps the paused clock of a Tokio test from advancing while the threads of the runtime work for the test.
 //!
-//! A paused clock jumps to the next timer as soon as its thread is idle, so each timeout would expire. It waits while a task of
-//! `spawn_blocking` runs.
+//! A paused clock jumps to the next timer as soon as its thread is idle, so each timeout would expire. The clock stands still while a
+//! task of `spawn_blocking` runs, so the hold is such a task.
 
 use std::sync::mpsc;
 

@@ -1,4 +1,4 @@
-//! `Pauses`: delays the timers of a plain Actix actor during a drain. Its intervals could keep the runtime from ever being idle.
+//! `Pauses`: delays the timers of a plain Actix actor during a drain, since the actor's intervals could keep the runtime busy for ever.
 //!
 //! Actix polls all futures of a context together, so only the source of a wake-up distinguishes a timer from other work. Tokio wakes
 //! timers and sockets on the actor's own thread, outside of any task.
@@ -48,7 +48,7 @@ impl Pauses {
         Self { waker: Arc::new(waker), end: None }
     }
 
-    /// The waker for a poll of the context. `None` if that poll must wait; `cx` is woken at the end of the pause then.
+    /// The waker for a poll of the actor's context. `None` if the poll must wait; in that case `cx` is woken at the end of the pause.
     pub(super) fn waker_for_poll(&mut self, pause_ends: Option<Instant>, cx: &mut Context<'_>) -> Option<Waker> {
         let has_work = self.waker.has_work.swap(false, Ordering::SeqCst);
         self.end = None;

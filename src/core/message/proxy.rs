@@ -1,8 +1,8 @@
-//! `ActixActor`: the class actor that stands for a plain Actix actor. So the plain one has a name, a supervisor, watches and links, is
-//! listed like any other, and can be placed on any node.
+//! `ActixActor`: the class actor that stands for a plain Actix actor. Through this *proxy*, the plain actor has a name, a supervisor,
+//! watches and links, is listed like any other actor, and can be placed on any node.
 //!
-//! The plain actor has one [host](super::host) in its process, and each life of the proxy permits one life there. A value is a factory
-//! that decodes it. Messages to an actor from a value are calls of the proxy, which passes one at a time to the mailbox of the host.
+//! The plain actor has one [host](super::host) in its process, and each life of the proxy permits one life in that host. For an actor from
+//! a value, the factory decodes the value. Messages to such an actor are calls of the proxy, which passes them to the host one at a time.
 
 use std::{
     any::Any,
@@ -66,7 +66,7 @@ pub(super) type Answer = Result<Opaque, Unanswered>;
 #[derive(Clone, Serialize, Deserialize)]
 #[allow(unreachable_pub, missing_docs)]
 pub enum Source {
-    /// Its host runs in this process.
+    /// The host of the actor runs in this process.
     Here(Local<Lives>),
     /// Each life begins with this state.
     Value { actor: String, state: Opaque, own_thread: bool },
@@ -80,7 +80,7 @@ type Started = (Arc<dyn Any + Send + Sync>, Arc<Lives>);
 pub(crate) struct ValueHosts(Mutex<HashMap<ActorId, Started>>);
 
 impl ValueHosts {
-    /// The first life of `proxy` in this process starts the host, and its death ends it.
+    /// The first life of `proxy` in this process starts the host. The death of the proxy ends the host.
     fn find_or_start(
         engine: &Arc<Engine>,
         proxy: &Arc<dyn AnyActor>,
@@ -96,7 +96,7 @@ impl ValueHosts {
         let (_, lives) = &started;
         let lives = lives.clone();
         proxy.after_drop(Box::new(move || {
-            // Between two lives, the proxy has no state that could do this in its `Drop`.
+            // Done here, since between two lives the proxy has no state whose `Drop` could do it.
             if lives.proxy().is_some_and(|proxy| proxy.is_killed()) {
                 lives.killed.close();
             }
@@ -188,7 +188,7 @@ impl<A, M> NotPortable<MessageCodec> for &MessageProbe<(A, M)> {}
 impl<A: Actor<Context = Context<A>> + Supervised + DeserializeOwned> Portable<ActorCodec> for MessageProbe<(A,)> {
     fn codec(&self) -> Option<ActorCodec> {
         Some(ActorCodec(|state, place| {
-            // A state that cannot be decoded fails the constructor, and not the first life.
+            // Decoded once here, so that an invalid state fails the proxy's constructor rather than the first life.
             state.decode::<A>()?;
             let state = state.clone();
             let factory = move || state.decode::<A>().expect("invariant: the state was decoded before");
@@ -288,7 +288,7 @@ impl ActixActor {
         Ok(Self { lives, own, in_wait: Mutex::default(), has_follow_up: false })
     }
 
-    /// Internal: the type of the plain actor, and its link if it is from a factory.
+    /// Internal: the type of the plain actor, and its `Lives` if the actor is from a factory.
     #[doc(hidden)]
     #[remote(num_returns = 1)]
     fn __describe(&self) -> (String, Option<Local<Lives>>) {
@@ -308,7 +308,7 @@ impl ActixActor {
         self.pass_on(&type_name, &message, Some(Claim::default()), reply);
     }
 
-    /// Internal: keeps the proxy busy during a `ctx.wait`, so that a stop or a drain waits for it.
+    /// Internal: keeps the proxy busy during a `ctx.wait`, so that a stop or a drain waits until the `ctx.wait` has ended.
     #[doc(hidden)]
     fn __follow_up(&mut self) {
         self.has_follow_up = false;
@@ -337,9 +337,9 @@ impl ActixActor {
         self.lives.on_passed(&delivery);
         (codec.deliver)(&**address, message, Handled(delivery.clone()));
         self.lives.report_crash();
-        // The other messages stay in the mailbox of the proxy, where its bound and a cancel apply to them.
+        // During this wait, the other messages stay in the mailbox of the proxy, where they count against its bound and can be cancelled.
         while wait_for_handler(&self.lives, &events) {
-            // The answer leaves only when this method returns.
+            // The answer is sent only when this method returns, so a follow-up call waits for the `ctx.wait` instead.
             if !self.has_follow_up {
                 self.has_follow_up = submit_follow_up();
             }
@@ -361,7 +361,7 @@ impl ActixActor {
     }
 }
 
-/// Returns whether the current proxy has accepted the call. It does not after a stop.
+/// Returns whether the current proxy has accepted the follow-up call. After a stop, the proxy refuses it.
 fn submit_follow_up() -> bool {
     let Some(proxy) = ActixActorHandle::current() else { return false };
     let call = context::with_essential_calls(|| proxy.__follow_up());
@@ -370,7 +370,7 @@ fn submit_follow_up() -> bool {
     !is_refused
 }
 
-/// Returns `true` when the handler has begun a `ctx.wait`, and `false` when both have ended, or the life has.
+/// Returns `true` when the handler has begun a `ctx.wait`. Returns `false` when the handler and its wait have ended, or the life has ended.
 fn wait_for_handler(lives: &Lives, events: &Receiver<HandlerEvent>) -> bool {
     crate::block_in_place(|| loop {
         // A kill or a restart does not wait for a `ctx.wait`.
@@ -423,12 +423,12 @@ impl Drop for ActixActor {
             let error = TaskErrorKind::Failed { task: ASK.to_owned(), node, message, causes: Vec::new() };
             proxy.refuse_until_restart(ASK, &error.into());
         }
-        // Further attempts could delay the stop for ever.
+        // A proxy that is ending gives up after an early crash, since further attempts to start could delay the stop for ever.
         let gives_up = proxy.is_ending() && !proxy.ends_in_order() && lives.has_crashed_early();
         if gives_up {
             proxy.refuse_calls();
         }
-        // The end of the host answers its messages before the report of the death, which would say that they may have run.
+        // The host is ended here, so that it answers its messages first. The report of the death would say that they may have run.
         let is_last_life = proxy.is_killed() || proxy.ends_in_order() || proxy.phase() == ActorPhase::Dead;
         if is_last_life {
             lives.end();

@@ -30,7 +30,7 @@ use crate::{actor::Place as ActorPlace, ActorHandle, Handle, Local, ObjectRef, T
 
 /// The mailbox and the host of an actor from a factory.
 pub(super) struct Hosted<A: Actor> {
-    /// Shared by all clones of a reference, since Actix gives each clone of an address another place in a full mailbox.
+    /// Shared by all clones of a reference, since Actix gives each clone of an address an extra slot in a full mailbox.
     pub(super) address: Arc<Addr<A>>,
     pub(super) hosting: Arc<Hosting<A>>,
 }
@@ -47,7 +47,7 @@ impl<A: Actor> Hosted<A> {
         }
     }
 
-    /// Sends a message. If the actor fails to start before it has taken the message, the answer is that failure.
+    /// Sends a message. If the actor fails to start before taking the message, the answer is that failure.
     fn ask<M>(&self, message: M) -> impl Future<Output = Result<M::Result, AskError>> + Send + 'static + use<M, A>
     where
         M: Message<Result: Send> + Send + 'static,
@@ -84,8 +84,8 @@ impl<A: Actor> Hosted<A> {
 
 /// A reference to a plain Actix actor, with the methods of an `Addr`. It can be an argument or a result of a call.
 ///
-/// [`spawn_actor`](crate::spawn_actor) returns one for an actor *from a factory*, and [`spawn_remote_actor`](crate::spawn_remote_actor) for
-/// an actor *from a value*. The [module](crate::message) compares the two.
+/// [`spawn_actor`](crate::spawn_actor) returns a reference to an actor *from a factory*, and
+/// [`spawn_remote_actor`](crate::spawn_remote_actor) to an actor *from a value*. The [module](crate::message) compares the two kinds.
 ///
 /// ```
 /// use actinic::{remote_message, spawn_actor, AskError, Runtime};
@@ -133,7 +133,7 @@ pub struct ActorRef<A: Actor<Context = Context<A>>> {
     pub(super) proxy: ActixActorHandle,
     /// `None` for an actor from a value.
     pub(super) hosted: Option<Hosted<A>>,
-    /// Whether the proxy certainly has the method `__ask`. One that was found or received may run an older executable.
+    /// Whether the proxy certainly has the method `__ask`. A proxy that was found by name or received may run an older executable.
     pub(super) is_of_this_build: bool,
 }
 
@@ -147,7 +147,7 @@ pub(super) fn close(lives: &Lives, proxy: &ActorHandle<ActixActor>) -> ObjectRef
     exit
 }
 
-/// A task that blocks on `answer` lends its CPU meanwhile, as it does for an object.
+/// A task that blocks on `answer` lends its CPU to other tasks meanwhile, as it does while waiting for an object.
 async fn lending_cpu<F: Future>(answer: F) -> F::Output {
     let mut answer = pin!(answer);
     let mut awaited = context::PendingAwait::default();
@@ -169,7 +169,7 @@ fn gone<A, M>() -> AskError {
     AskError::Gone { actor: type_name::<A>(), message: type_name::<M>() }
 }
 
-/// The error of a message that its proxy has not answered.
+/// The error for a message that the proxy has not answered.
 fn ask_error<A, M>(error: TaskError) -> AskError {
     let actor = type_name::<A>();
     let message = type_name::<M>();
@@ -224,14 +224,14 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     }
 
     /// Sends a message now, and returns a future of its answer, which does not borrow the reference. If the mailbox is full, the
-    /// message is sent when the future is polled and there is room. An actor from a value accepts it at once.
+    /// message is sent when the future is polled and there is room. An actor from a value accepts the message at once.
     ///
     /// As in Actix, a message is skipped if its future is dropped before the actor handles it, for example because the client of a
     /// web service has disconnected. Use [`ActorRef::do_send`] for a message that must arrive.
     ///
     /// # Errors
-    /// If the handler panicked, the actor has ended, or it panics in its start. On a cluster, a reference to an actor from a value
-    /// that was found by name or received from another process waits for a start that succeeds.
+    /// If the handler panicked, the actor has ended, or the actor panics in its start. On a cluster, one kind of reference waits for a
+    /// successful start instead: a reference to an actor from a value, if it was found by name or received from another process.
     pub fn send<M>(&self, message: M) -> impl Future<Output = Result<M::Result, AskError>> + Send + 'static + use<M, A>
     where
         M: Message<Result: Send> + Send + 'static,
@@ -240,7 +240,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         self.request(message, true)
     }
 
-    /// As [`ActorRef::send`]. Unless the message `is_awaited`, an actor from a value keeps it through a failed start.
+    /// As [`ActorRef::send`]. If `is_awaited` is false, an actor from a value keeps the message through a failed start.
     fn request<M>(
         &self,
         message: M,
@@ -254,7 +254,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
             Some(hosted) if hosted.is_open() => Ok(Either::Left(hosted.ask(message))),
             Some(_) => Err(gone::<A, M>()),
             None => {
-                // A future that waited for room would keep its message just as long.
+                // The call ignores the mailbox's bound, since a future that waited for room would hold the message just as long.
                 let delivered = context::with_essential_calls(|| self.deliver(&message, is_awaited));
                 delivered.map(|(codec, answer)| Either::Right(Box::new((codec, answer.cancel_on_drop()))))
             }
@@ -272,7 +272,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         }
     }
 
-    /// Passes a message to the proxy. Returns it if the proxy has refused it at once.
+    /// Passes a message to the proxy. Returns the message if the proxy has refused it at once.
     fn offer<M: 'static>(&self, message: M) -> Result<(), (AskError, M)> {
         let answer = match self.deliver(&message, false) {
             Ok((_, answer)) => answer,
@@ -344,7 +344,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     /// `MailboxError::Closed`.
     ///
     /// For an actor from a value, the recipients of a process share a buffer of 16 messages. So a later `send` can overtake their
-    /// messages. While the mailbox is full, ten messages a second leave the buffer.
+    /// messages. While the actor's mailbox is full, ten messages per second leave the buffer.
     ///
     /// # Errors
     /// For an actor from a value: if no runtime is running.
@@ -365,11 +365,11 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     /// Ends the actor in order: it refuses further messages, answers the accepted ones, and runs `stopping` and `stopped`.
     /// The result is ready after that. The messages of an `Addr` or a `Recipient` are refused once the running handler has returned.
     ///
-    /// An actor from a value waits at most ten seconds for the futures that its handlers have returned. So does any actor for the
-    /// `ResponseFuture` or `ResponseActFuture` of a message from an `Addr` or a `Recipient`. It does not wait for their other asynchronous responses.
+    /// An actor from a value waits at most ten seconds for the futures that its handlers have returned. For a message from an `Addr` or a
+    /// `Recipient`, any actor waits equally long for a `ResponseFuture` or `ResponseActFuture`, but not for other asynchronous responses.
     ///
-    /// With `Running::Continue`, the actor can delay a stop by three seconds, and a kill or a restart not at all. If it
-    /// is in `ctx.wait` then, `stopped` does not run. Neither a stop nor a drain waits for the response future of a
+    /// With `Running::Continue`, the actor can delay a stop by three seconds, but cannot delay a kill or a restart. If the actor is in
+    /// `ctx.wait` when it is ended, `stopped` does not run. Neither a stop nor a drain waits for the response future of a
     /// `ctx.notify`, which may be an endless loop.
     pub fn stop(&self) -> ObjectRef<Exit> {
         match &self.hosted {
@@ -378,7 +378,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         }
     }
 
-    /// The handle of the class actor that stands for this one, for `watch`, `link`, `kill`, `restart` and `id`.
+    /// The handle of the class actor that stands for this plain actor, for `watch`, `link`, `kill`, `restart` and `id`.
     #[must_use]
     pub fn handle(&self) -> &ActorHandle<ActixActor> {
         &self.proxy
@@ -398,13 +398,13 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         WeakActorRef { proxy: self.proxy.downgrade(), hosted, is_of_this_build: self.is_of_this_build }
     }
 
-    /// The number of restarts of an actor from a factory. Zero for an actor from a value; the [state API](crate::state) has its restarts.
+    /// The number of restarts of an actor from a factory. Zero for an actor from a value, whose count is in the [state API](crate::state).
     #[must_use]
     pub fn restarts(&self) -> u32 {
         self.hosted.as_ref().map_or(0, |hosted| hosted.hosting.restarts())
     }
 
-    /// The address of the actor in Actix, for functions that exist only there. `None` for an actor from a value.
+    /// The Actix address of the actor, for functions that only `Addr` has. `None` for an actor from a value.
     ///
     /// If a handler panics on a message that was sent to this address, the caller gets `MailboxError::Closed`; the actor restarts as usual.
     #[must_use]
@@ -443,7 +443,7 @@ impl<A: Actor<Context = Context<A>>> Hash for ActorRef<A> {
     }
 }
 
-/// A reference within a value.
+/// The form in which a reference is serialized as part of a value.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
 enum EncodedRef<A: Actor<Context = Context<A>>> {
@@ -479,7 +479,7 @@ pub struct WeakActorRef<A: Actor<Context = Context<A>>> {
 }
 
 impl<A: Actor<Context = Context<A>>> WeakActorRef<A> {
-    /// A reference, if another one exists and the actor has not ended.
+    /// A strong reference, if another strong reference exists and the actor has not ended.
     #[must_use]
     pub fn upgrade(&self) -> Option<ActorRef<A>> {
         let hosted = match &self.hosted {
@@ -503,7 +503,7 @@ impl<A: Actor<Context = Context<A>>> Clone for WeakActorRef<A> {
 
 /// Adds `timeout` to the future of [`ActorRef::send`], as in Actix.
 pub trait SendTimeout<R>: Future<Output = Result<R, AskError>> + Send + Sized {
-    /// Fails with `TimedOut` after this time. A message that still waits is skipped then. It needs a Tokio or Actix runtime.
+    /// Fails with `TimedOut` after this time. A message that is still in the mailbox is then skipped. Needs a Tokio or Actix runtime.
     fn timeout(self, waited: Duration) -> impl Future<Output = Result<R, AskError>> + Send {
         async move {
             match tokio::time::timeout(waited, self).await {

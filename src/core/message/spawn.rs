@@ -30,7 +30,7 @@ use crate::{
     Runtime,
 };
 
-/// How often `get_if_exists` may find an actor that ends at this moment.
+/// The maximum number of attempts of `get_if_exists`. An attempt is repeated if it finds an actor that is just ending.
 const LOOKUPS_MAX: usize = 64;
 
 /// The options of a plain Actix actor, such as its name, its limit of restarts and its supervisor.
@@ -57,16 +57,16 @@ const LOOKUPS_MAX: usize = 64;
 /// }
 /// ```
 ///
-/// These are the options of [class actors](crate::options::ClassOptions), with a thread and a mailbox. Unlike for a class, there is no
-/// limit of restarts by default. Resources, placement, `max_pending_calls` and `overflow` are for [`spawn_remote_actor`], and `mailbox`
-/// is for all other starts.
+/// These are the options of [class actors](crate::options::ClassOptions), plus a thread and a mailbox. Unlike for a class, there is no
+/// limit of restarts by default. Resources, placement, `max_pending_calls` and `overflow` apply to [`spawn_remote_actor`], and `mailbox`
+/// applies to all other ways to start an actor.
 #[must_use]
 pub struct SpawnOptions {
     pub(super) creation: Creation<ActixActor>,
     pub(super) own_thread: bool,
     pub(super) mailbox: Option<usize>,
     pub(super) given: GivenRestarts,
-    /// Whether they start an actor of `supervise`.
+    /// Whether these options start an actor of `supervise`.
     pub(super) is_for_supervise: bool,
 }
 
@@ -118,7 +118,7 @@ impl SpawnOptions {
     }
 
     /// Gives the actor its own thread, so its handlers may block. The thread ends with the actor, and so do other Actix actors that
-    /// it has started there.
+    /// the actor has started there.
     pub fn own_thread(mut self) -> Self {
         self.own_thread = true;
         self
@@ -143,8 +143,8 @@ crate::__actor_options!([] SpawnOptions, ActixActor, [], given);
 /// Returns the reference to an actor of this process, if it has an address.
 type Lookup<A> = Box<dyn Fn() -> Option<Hosted<A>> + Send + Sync>;
 
-/// Starts a plain Actix actor on a thread of the runtime, so the caller needs no Actix system. `factory` creates its state, now and after
-/// each panic.
+/// Starts a plain Actix actor on a thread of the runtime, so the caller needs no Actix system. `factory` creates the actor's state, at the
+/// start and after each panic.
 ///
 /// Each handler needs [`#[remote_message]`](macro@crate::remote_message). [`ActorRef`] has an example.
 ///
@@ -181,7 +181,7 @@ where
     register(engine, &options, address, hosting)
 }
 
-/// Gives a host its proxy.
+/// Creates the proxy for a host, and registers the actor with the runtime.
 pub(super) fn register<A>(
     engine: Arc<Engine>,
     options: &SpawnOptions,
@@ -230,7 +230,7 @@ where
         if lives_to_stop.is_on_this_thread() {
             let exit = proxy.watch();
             lives_to_stop.end_on_this_thread();
-            // The actor itself may have begun the drain.
+            // The actor itself may have begun the drain, so that it cannot be polled here. Its proxy is stopped in any case.
             let cell = lives_to_stop.proxy()?;
             cell.stop();
             return Some(exit);
@@ -244,7 +244,7 @@ where
     let weak_engine = Arc::downgrade(&engine);
     MessageSystem::of(&engine).local_actors.0.lock().insert(id, lives.clone());
     proxy.after_death(move |exit| {
-        // Before its first life and between two, the proxy has no state that could do this in its `Drop`.
+        // Done here, since before its first life and between two lives, the proxy has no state whose `Drop` could do it.
         if exit == Exit::Killed || lives.proxy().is_some_and(|proxy| proxy.is_killed()) {
             lives.killed.close();
         }
@@ -292,12 +292,13 @@ fn find_or_create<A: Actor<Context = Context<A>>>(
     attempt()
 }
 
-/// The link of a proxy whose plain actor is from a factory of this process.
+/// The `Lives` of a proxy, if its plain actor is from a factory of this process.
 fn lives_of(engine: &Arc<Engine>, proxy: ActorId) -> Option<Arc<Lives>> {
     MessageSystem::of(engine).local_actors.0.lock().get(&proxy).cloned()
 }
 
-/// Starts a plain Actix actor on any node of the cluster, or in this process if it is embedded. Each life begins with a copy of `state`.
+/// Starts a plain Actix actor on any node of the cluster, or in this process if there is no cluster. Each life begins with a copy of
+/// `state`.
 ///
 /// Its reference can be passed to tasks and actors, and found by its name in any process. Its handlers need `#[remote_message]`.
 ///
@@ -337,15 +338,15 @@ fn lives_of(engine: &Arc<Engine>, proxy: ActorId) -> Option<Arc<Lives>> {
 /// ```
 ///
 /// The actor ends with its last reference, like a class actor, and so do the timers, streams and spawned futures of its context. A panic is
-/// a crash, as for [`spawn_actor`]. The hook `restarting` does not run after the loss of its process.
+/// a crash, as for [`spawn_actor`]. The hook `restarting` does not run after the loss of the actor's process.
 ///
-/// `ctx.address()` belongs to the actor's process. Its messages are lost with that process, and by a panic during a
-/// stop. `ctx.set_mailbox_capacity` bounds only that address; use `max_pending_calls`.
+/// `ctx.address()` belongs to the actor's process. Messages to that address are lost with the process, or if the actor panics during a
+/// stop. `ctx.set_mailbox_capacity` bounds only that address; to bound the messages of references, use `max_pending_calls`.
 ///
 /// The actor wakes for each message, and Actix then polls all futures of its context. So thousands of pending
 /// `ResponseActFuture`s make each message slow; use `ResponseFuture` for long waits.
 ///
-/// The actor cannot move from a drained node. Stop it, or end the node so that it restarts elsewhere.
+/// The actor cannot move from a drained node. Stop the actor, or end the node so that the actor restarts elsewhere.
 ///
 /// # Errors
 /// If no runtime is running, the state cannot be encoded, no handler has `#[remote_message]`, the name is taken, or an option is invalid.
@@ -402,7 +403,7 @@ fn reference_to<A: Actor<Context = Context<A>>>(proxy: ActixActorHandle) -> Resu
     Ok(ActorRef { proxy, hosted: Some(hosted), is_of_this_build: false })
 }
 
-/// A new address of an actor from a factory, if it comes in time to keep the actor.
+/// A new address of an actor from a factory, if the address comes in time to keep the actor alive.
 fn look_up<A: Actor>(lives: &Lives) -> Option<Hosted<A>> {
     let untyped = lives.lookup()?;
     let lookup = untyped.downcast_ref::<Lookup<A>>()?;
@@ -414,7 +415,7 @@ fn look_up<A: Actor>(lives: &Lives) -> Option<Hosted<A>> {
     }
 }
 
-/// The type of the plain actor of `proxy`, and its link if it is from a factory.
+/// The type of the plain actor of `proxy`, and its `Lives` if the actor is from a factory.
 fn describe(proxy: &ActixActorHandle) -> Result<(String, Option<crate::Local<Lives>>), crate::TaskError> {
     // A simulation cannot wait for an answer.
     if let Ok(engine) = context::with_thread(|thread| thread.engine().clone())
@@ -433,7 +434,7 @@ impl Runtime {
     /// [`SpawnOptions::name`] gives an actor a name, and [`ActorRef::address`] returns its `Addr`. [`spawn_remote_actor`] has an example.
     ///
     /// # Errors
-    /// If there is none, or it has another type.
+    /// If no actor has this name, or the actor has another type.
     pub fn get_actor_ref<A: Actor<Context = Context<A>>>(&self, name: &str) -> Result<ActorRef<A>> {
         let proxy = self.get_actor(name)?;
         reference_to(proxy).map_err(|error| match error {

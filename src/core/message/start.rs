@@ -27,8 +27,8 @@ use crate::{
 /// After a panic, `stopping` and `stopped` run, and each waiting `send` fails: see [`actinic_supervise::start`].
 ///
 /// Under a runtime, the state API lists the actor, a [drain](crate::Runtime::drain) lets it handle its messages and run its hooks, and it
-/// ends with the runtime. Without one, this is the function of that crate. The same holds for [`create`], [`restartable`] and
-/// [`supervise`].
+/// ends with the runtime. Without a runtime, this function is the same as `actinic_supervise::start`. Likewise for [`create`],
+/// [`restartable`] and [`supervise`].
 ///
 /// ```
 /// use actix::prelude::*;
@@ -49,7 +49,7 @@ use crate::{
 /// }
 /// ```
 ///
-/// During a drain, only actors and requests can start a further actor. For other code of the program, the actor is dropped without a
+/// During a drain, only actors and requests can start a further actor. If other code tries, the new actor is dropped without running a
 /// hook, and its address is closed. So a loop that accepts connections needs no change. [`supervise`] is never refused.
 ///
 /// # Panics
@@ -70,7 +70,7 @@ pub fn create<A: Actor<Context = Context<A>>>(create: impl FnOnce(&mut Context<A
 
 /// Starts an Actix actor that restarts after a panic, with a new state from `factory`. The address and the waiting messages remain.
 ///
-/// The [module](crate::message) has an example, [`actinic_supervise::restartable`] the rules, and [`start`] what a runtime adds.
+/// The [module](crate::message) has an example, [`actinic_supervise::restartable`] has the rules, and [`start`] says what a runtime adds.
 ///
 /// # Panics
 /// As [`start`].
@@ -82,7 +82,7 @@ pub fn restartable<A: Actor<Context = Context<A>>>(factory: impl FnMut(&mut Cont
 ///
 /// [`actinic_supervise::supervise`] has an example and the rules, and [`start`] says what a runtime adds.
 ///
-/// As in Actix, `ctx.stop()` and the end of a stream restart the actor with the same state. For an actor that must end then, use
+/// As in Actix, `ctx.stop()` and the end of a stream restart the actor with the same state. If the actor must end in these cases, use
 /// [`restartable`] or [`start`].
 ///
 /// # Errors
@@ -112,7 +112,7 @@ pub fn system_service<A: SystemService>(arbiter: &ArbiterHandle) -> Addr<A> {
     or_closed(SpawnOptions::new().in_arbiter(arbiter).supervise(new_service))
 }
 
-/// Actix hides the messages of an actor with one life from its host, which injects their faults.
+/// The plan for an actor with one life. Actix hides such an actor's messages from the host, so injecting faults needs an inbox.
 fn plan_single<A>(mailbox: Mailbox<A>, create: impl FnOnce(&mut Context<A>) -> A) -> Plan<A>
 where
     A: Actor<Context = Context<A>>,
@@ -124,7 +124,7 @@ where
     }
 }
 
-/// Without options, a start fails only if the runtime is drained or ends.
+/// The address of the started actor, or a closed address. Without options, a start fails only if the runtime is drained or ends.
 fn or_closed<A: Actor>(started: Result<Addr<A>>) -> Addr<A> {
     started.unwrap_or_else(|_| Mailbox::new(None).address())
 }
@@ -136,7 +136,7 @@ enum Registered<A: Actor> {
     Found(Addr<A>),
 }
 
-/// The starts on an arbiter of the program. [`Runtime::get_actor_ref`](crate::Runtime::get_actor_ref) finds an actor with a name.
+/// These methods start an actor on an arbiter of the program. [`Runtime::get_actor_ref`](crate::Runtime::get_actor_ref) finds it by name.
 impl SpawnOptions {
     /// [`start`] with these options.
     ///
@@ -190,7 +190,7 @@ impl SpawnOptions {
     }
 
     fn check_thread(&self) -> Result<()> {
-        // Tokio has no other way to ask for a `LocalSet`.
+        // Tokio has no other way to check for a `LocalSet`.
         let has_local_set = || panics::catch(|| tokio::task::spawn_local(async {})).is_ok();
         if !self.own_thread && (Arbiter::try_current().is_some() || has_local_set()) {
             return Ok(());
@@ -204,7 +204,7 @@ impl SpawnOptions {
         self.clone().restart_policy(RestartPolicy::Never)
     }
 
-    /// The host restarts after `ctx.stop()`, so the proxy needs a policy only for panics.
+    /// The host itself restarts the actor after `ctx.stop()`, so the proxy needs a restart policy only for panics.
     fn for_supervise(&self) -> (Self, Rules) {
         let rules = Rules::like_supervisor(self.given.policy, self.given.backoff);
         let mut options = Self { is_for_supervise: true, ..self.clone() };
@@ -214,7 +214,7 @@ impl SpawnOptions {
         (options, rules)
     }
 
-    /// The runtime of this thread. `None` if there is none, and no option needs one.
+    /// The runtime of this thread. `None` if there is no runtime, and no option needs one.
     fn engine(&self) -> Result<Option<Arc<Engine>>> {
         let options = &self.creation.options;
         match context::with_thread(|thread| thread.engine().clone()) {
@@ -245,7 +245,7 @@ impl SpawnOptions {
         let end = End::of(&hosting);
         let stops_with_type = !self.is_for_supervise && self.creation.options.supervisor.is_none();
         hosting.lives.set_in_program(stops_with_type);
-        // A drain either waits until the actor has its proxy, or refuses it.
+        // With this guard, a drain either waits until the actor has its proxy, or refuses the actor.
         let _work = if self.is_for_supervise {
             None
         } else {
@@ -287,7 +287,7 @@ impl SpawnOptions {
 
 /// Starts an actor on another arbiter of the program. [`SpawnOptions::in_arbiter`] returns it.
 ///
-/// Its closures run on that arbiter, so the actor itself need not be `Send`.
+/// The closures run on that arbiter, so the actor itself need not be `Send`.
 #[derive(Clone, Debug)]
 #[must_use = "options start no actor by themselves"]
 pub struct InArbiter {

@@ -12,12 +12,12 @@ use crate::runtime::{
 
 /// Stops the actor of `ctx` when a [drain](crate::Runtime::drain) begins, or the runtime ends. Call it at the beginning of `started`.
 ///
-/// The drain accepts the calls of the actor until it has ended, and waits up to half of its time for that. It cannot wait for an actor
-/// of the thread that it blocks.
+/// The drain accepts the calls of the actor until the actor has ended, and waits up to half of its timeout for that end. A drain cannot
+/// wait for an actor on the thread that the drain blocks.
 ///
-/// This is for a session with a client, above all for one that only Actix can start, such as one with a `WebsocketContext`. It does not
-/// suit an actor that restarts after `ctx.stop()`. Like a timer, it keeps an actor without an address alive. Without a runtime it has no
-/// effect.
+/// Use this for a session with a client, above all for a session that only Actix can start, such as one with a `WebsocketContext`. It
+/// does not suit an actor that restarts after `ctx.stop()`. Like a timer, it keeps the actor alive even if no address is left. Without a
+/// runtime it has no effect.
 ///
 /// ```
 /// use actix::prelude::*;
@@ -54,7 +54,7 @@ where
         let _ = is_closing.wait_for(|is_closing| *is_closing).await;
     };
     ctx.spawn(fut::wrap_future(drain_begins).map(|(), _: &mut A, ctx: &mut C| ctx.stop()));
-    // Actix drops the futures of a context after `stopped`.
+    // This future holds the watcher until the actor has ended: Actix drops the futures of a context after `stopped`.
     ctx.spawn(fut::wrap_future(async move {
         let _watcher = watcher;
         pending().await

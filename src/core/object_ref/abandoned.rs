@@ -1,4 +1,4 @@
-//! Notices that a caller has stopped awaiting a result, as at its own timeout. Other waits cost nothing for that.
+//! Detects that a caller has stopped awaiting a result, as after its own timeout. The detection costs other waits nothing.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(super) fn on_dropped_wait(object: &Arc<dyn Object>) {
     }
 }
 
-/// The result of a call. An object has one watch at most.
+/// Watches the result of a call. An object has at most one watch.
 pub(crate) struct ResultWatch(Arc<dyn Object>);
 
 impl ResultWatch {
@@ -30,7 +30,7 @@ impl ResultWatch {
         Self(object)
     }
 
-    /// The error of the call, once its caller has seen it.
+    /// The error of the call, once the caller has read that error.
     pub(crate) fn read_error(&self) -> Option<TaskError> {
         self.0.peek_error().filter(|error| !error.is_unread())
     }

@@ -61,7 +61,7 @@ impl Dependent for Completion {
     }
 }
 
-/// References, each with a value of the caller, in the order in which they become ready.
+/// References, each with an attached value `W`, in the order in which they become ready.
 pub(crate) struct Completions<T, W> {
     ready: Arc<Mutex<Ready>>,
     refs: Slab<(ObjectRef<T>, W, Option<Registration>)>,
@@ -113,7 +113,7 @@ impl<T: Data, W> Completions<T, W> {
         if let Some(index) = index {
             return self.hand_out(index);
         }
-        // The task is interrupted: it gets a reference that is not ready, and the `get` of that fails.
+        // The task is interrupted. It gets a reference that is not ready, so that its `get` on that reference fails.
         let (index, _) = self.refs.iter().next_back()?;
         let next = self.hand_out(index);
         self.ready.lock().indices.retain(|ready| *ready != index);
@@ -133,8 +133,8 @@ impl<T: Data, W> Completions<T, W> {
         let signal = Latch::after(1);
         ready.signal = Some(signal.clone());
         drop(ready);
-        // To list all references would make a loop over them quadratic. So the wait names only one, and is left out of the search for
-        // deadlocks.
+        // Listing all references in each wait would make a loop over them quadratic. So the wait names only one reference, and is left out
+        // of the search for deadlocks.
         let sample = || match self.refs.iter().next_back() {
             Some((_, (object, ..))) => vec![object.as_object()],
             None => Vec::new(),
@@ -187,7 +187,7 @@ impl<T, W> Completions<T, W> {
         })
     }
 
-    /// Removes all references. Returns the values of the caller.
+    /// Removes all references. Returns their attached values.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = W> + '_ {
         self.refs.drain().map(|(_, with, _)| with)
     }

@@ -1,7 +1,7 @@
 //! Objects of other processes.
 //!
 //! A [`BorrowedObject`] represents an object that another process owns. Its value is requested at the first wait or check, and then
-//! kept. A [`RemoteArg`] is an argument in the memory of some node. The reference within each keeps the object alive.
+//! kept. A [`RemoteArg`] is an argument in the memory of some node. Both types hold a reference that keeps the object alive.
 
 use std::{
     any::Any,
@@ -173,8 +173,8 @@ impl<T: Data> TypedObject<T> for BorrowedObject<T> {
     }
 }
 
-/// Copies an object of another process into one of the current actor's process, which also inherits the objects within it. The copy
-/// has no type: see [`retyped`]. `None` if the actor cannot outlive the object, or if the copy fails.
+/// Copies an object of another process into the current actor's process, which also inherits the objects nested in it. The copy has no
+/// type: see [`retyped`]. `None` if the actor cannot outlive the object, or if the copy fails.
 pub(crate) async fn take_over(reference: AnyRef) -> Option<AnyRef> {
     let borrowed = reference.downcast::<BorrowedRef>().ok()?;
     let core = borrowed.core().and_then(CoreWorker::from_port)?;
@@ -203,7 +203,7 @@ pub(crate) async fn take_over(reference: AnyRef) -> Option<AnyRef> {
     Some(ObjectRef::<()>::of(copy).to_any())
 }
 
-/// A typed reference to a copy of [`take_over`], within its process.
+/// A typed reference to a copy that [`take_over`] has made in this process.
 pub(crate) fn retyped<T: Data>(copy: &AnyRef) -> Option<ObjectRef<T>> {
     let OwnedRef { object, .. } = copy.downcast_ref::<OwnedRef>()?;
     let outcome = object.encoded()?;
@@ -233,7 +233,7 @@ pub(crate) fn request(object: &dyn Object) {
     }
 }
 
-/// Asks the owners of those `objects` that belong to other processes which are ready. This takes one round trip for all of them,
+/// For the `objects` that belong to other processes, asks the owners whether they are ready. This takes one round trip for all objects,
 /// and only at the first check. Later the owners send the values without a request.
 pub(crate) fn catch_up(objects: &[Arc<dyn Object>]) {
     let mut owners = SortedSet::new();
@@ -254,12 +254,12 @@ pub(crate) fn catch_up(objects: &[Arc<dyn Object>]) {
     }
 }
 
-/// Requests the owner of an object to cancel its task. Returns whether there was one.
+/// Asks the owner of an object to cancel the object's task. Returns whether the owner has cancelled a task.
 pub(crate) fn cancel(object: &dyn Object, mode: CancelMode) -> bool {
     let query = |id| if mode == CancelMode::Settle { Query::Cancel(id) } else { Query::CancelAs(id, mode) };
     let Some(answer) = ask(object, query) else { return false };
     let is_cancelled = matches!(answer, Some(QueryResult::Cancelled(true)));
-    // Without an answer the owner is lost, and a recovery would run the task.
+    // No answer means that the owner is lost. The task's lineage is cancelled then, too, since a recovery would run the task.
     let is_owner_lost = answer.is_none();
     if (is_cancelled || is_owner_lost)
         && let Some(borrowed) = object.borrowed()
@@ -270,7 +270,7 @@ pub(crate) fn cancel(object: &dyn Object, mode: CancelMode) -> bool {
     is_cancelled
 }
 
-/// Why an object of another process is not ready, as its owner explains it. `None` if it is ready, or belongs to this process.
+/// Why an object of another process is not ready, according to its owner. `None` if the object is ready, or belongs to this process.
 pub(crate) fn explain(object: &Arc<dyn Object>) -> Option<String> {
     let borrowed = object.borrowed()?;
     catch_up(std::slice::from_ref(object));
@@ -284,7 +284,7 @@ pub(crate) fn explain(object: &Arc<dyn Object>) -> Option<String> {
     }
 }
 
-/// Sends a query to the owner of an object that is not ready. `None` if there is no query to send, `Some(None)` if it has no answer.
+/// Sends a query to the owner of an object that is not ready. `None` if no query was sent, `Some(None)` if the owner has not answered.
 fn ask(object: &dyn Object, query: impl FnOnce(ObjectId) -> Query) -> Option<Option<QueryResult>> {
     let borrowed = object.borrowed()?;
     if object.is_ready() {

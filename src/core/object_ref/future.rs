@@ -47,7 +47,7 @@ fn lost() -> TaskError {
 }
 
 impl Wait {
-    /// Wakes the current task when `object` is ready. Returns `false` if it is ready already.
+    /// Arranges to wake the current task when `object` is ready. Returns `false` if the object is ready already.
     fn begin(&mut self, object: Arc<dyn Object>, cx: &Context<'_>) -> bool {
         if let Some((registration, waker)) = &self.waiting
             && waker.will_wake(cx.waker())
@@ -66,7 +66,7 @@ impl Wait {
         let is_first = !self.asked;
         self.asked = true;
         if is_first && context::cpu() != context::Cpu::None && !context::is_polled_with(cx.waker()) {
-            // The future may be dropped at once, as by `now_or_never`.
+            // Counts as a check for readiness, since the future may be dropped at once, as by `now_or_never`.
             polling::on_not_ready(&[object()], polling::WAIT_COST);
         }
         blocking::leave_to_others(&mut self.awaited, cx.waker(), is_first);

@@ -1,4 +1,4 @@
-//! `Opaque`: an encoded value within another one, for components that pass on values of any type.
+//! `Opaque`: an encoded value nested in another value, for components that pass on values of any type.
 
 use actinic_actors::data::codec::{self, Parts, RefIndex};
 use serde::{de, de::DeserializeOwned, ser, Deserialize, Deserializer, Serialize, Serializer};
@@ -10,13 +10,13 @@ use crate::{data::Bytes, error::TaskError, object_ref::codec_error};
 pub struct Opaque(pub(crate) Parts);
 
 impl Opaque {
-    /// Encodes a value, which runs user code.
+    /// Encodes a value. This runs user code.
     pub(crate) fn of<T: Serialize + 'static>(value: &T) -> Result<Self, TaskError> {
         let encoded = codec::encode(value).map_err(|error| codec_error::<T>(&error))?;
         Ok(Self(encoded.into()))
     }
 
-    /// Decodes the value, which runs user code.
+    /// Decodes the value. This runs user code.
     pub(crate) fn decode<T: DeserializeOwned + 'static>(&self) -> Result<T, TaskError> {
         codec::decode(&self.0).map_err(|error| codec_error::<T>(&error))
     }

@@ -1,4 +1,4 @@
-//! How a value becomes an object, and how it is read again. Only a value in memory needs its type; the other forms share their code.
+//! How a value becomes an object, and how it is read again. Only a value in memory needs its type; the other forms share non-generic code.
 
 use std::{convert::Infallible, sync::Arc, time::Instant};
 
@@ -46,7 +46,7 @@ fn store_error(message: impl Into<String>) -> TaskError {
 }
 
 impl Untyped<'_> {
-    /// An object on another node is first brought to this one.
+    /// The encoded value. An object on another node is first fetched to this node.
     fn parts(self, deadline: Option<Instant>) -> Result<Parts, TaskError> {
         match self {
             Self::InStore(object) => object.parts().map_err(|error| store_error(sentence(&error))),
@@ -69,7 +69,7 @@ impl Untyped<'_> {
     }
 }
 
-/// Reads a value: a clone of a value in memory, or a view of one in the store.
+/// Reads a value: a clone if the value is in memory, or a view if it is in the store.
 pub(super) fn read<T: Data>(outcome: &Outcome<T>, deadline: Option<Instant>) -> Result<T, TaskError> {
     match live(outcome) {
         Ok(value) => Ok(value.clone()),
@@ -96,7 +96,7 @@ pub(crate) fn codec_error<T>(error: &CodecError) -> TaskError {
 
 /// The wire form of the value in `slot`. `None` if the slot is empty.
 pub(crate) fn encoded<T: Data>(slot: &ResultSlot<T>) -> Option<Result<WireForm, TaskError>> {
-    /// Another process has requested the value. If its `Serialize` panics, that is the answer.
+    /// Encodes a value that another process has requested. If its `Serialize` panics, the panic becomes the error in the answer.
     fn guarded(value: &dyn Encodable) -> Result<WireForm, TaskError> {
         panics::catch(|| encode(value).map(WireForm::Inline))
             .unwrap_or_else(|panic| Err(TaskErrorKind::codec(value.name_of_type(), panic.message)))
@@ -108,13 +108,13 @@ pub(crate) fn encoded<T: Data>(slot: &ResultSlot<T>) -> Option<Result<WireForm, 
     }
 }
 
-/// The locator of the value in `slot`, if it is a large one in the memory of some node.
+/// The locator of the value in `slot`, if the value is large and in the memory of some node.
 pub(crate) fn remote<T>(slot: &ResultSlot<T>) -> Option<Arc<RemoteObject>> {
     let Some(Ok(Stored::Remote(remote))) = slot.outcome() else { return None };
     Some(remote.clone())
 }
 
-/// The encoded value in `slot`, which is on this machine.
+/// The encoded value in `slot`. The value must be on this machine.
 pub(crate) fn parts_here(slot: &ResultSlot<()>) -> Result<Parts, TaskError> {
     if let Some(outcome) = slot.outcome()
         && let Err(untyped) = live(outcome)
@@ -126,7 +126,7 @@ pub(crate) fn parts_here(slot: &ResultSlot<()>) -> Result<Parts, TaskError> {
 }
 
 fn count_object(size_bytes: usize) {
-    // A task that has run keeps its result, even if the runtime has ended.
+    // The error is ignored, since a task that has run keeps its result even if the runtime has ended.
     let _ = context::with_thread(|thread| {
         thread.counters.add(Count::Objects, 1);
         thread.counters.add(Count::ObjectBytes, size_bytes as u64);
@@ -169,7 +169,7 @@ pub(crate) fn seal<T: Data>(engine: &Arc<Engine>, id: ObjectId, mut value: T) ->
     }
     let large = take_if_large(engine, id, &mut value)?;
     let Some(encoded) = large else { return Ok(Stored::Live(value)) };
-    // The value may be a view of an object, which the store must be able to evict.
+    // Dropped first, since the value may be a view of an object that the store must be able to evict.
     drop(value);
     typed(store(engine, id, encoded))
 }
@@ -177,7 +177,7 @@ pub(crate) fn seal<T: Data>(engine: &Arc<Engine>, id: ObjectId, mut value: T) ->
 /// Creates an object of `value` if it is large. `None` if it is small or cannot be encoded.
 pub(crate) fn seal_if_large<T: Data>(engine: &Arc<Engine>, value: &T) -> Option<ObjectRef<T>> {
     fn store_if_large(engine: &Arc<Engine>, value: &dyn Encodable) -> Option<(ObjectId, Outcome<Infallible>)> {
-        // If the encoding fails or panics, the task gets the error when it is sent.
+        // A failure or a panic of the encoding is ignored here. The task gets that error later, when it is sent.
         let measured = panics::catch(|| codec::encode_if_larger(value, engine.config.inline_bytes_max));
         let Ok(Ok(Measured::Large(encoded))) = measured else { return None };
         let (_, id) = context::next_put(engine);
@@ -190,7 +190,7 @@ pub(crate) fn seal_if_large<T: Data>(engine: &Arc<Engine>, value: &T) -> Option<
     Some(ObjectRef::of(ObjectCell::filled(id, typed(large))))
 }
 
-/// Stores an encoded value in shared memory: that of the node in a cluster, otherwise that of this process.
+/// Stores an encoded value in shared memory: the node's memory on a cluster, otherwise the memory of this process.
 fn store(engine: &Arc<Engine>, id: ObjectId, encoded: Encoded) -> Outcome<Infallible> {
     count_object(encoded.size_bytes());
     let stored = if let Some(cluster) = CoreWorker::of(engine) {

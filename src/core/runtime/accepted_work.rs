@@ -36,9 +36,9 @@ impl Drop for AcceptedWork {
 }
 
 impl Runtime {
-    /// Makes a [drain](Runtime::drain) wait for work that is no task yet, such as a message that the program has taken from a broker.
+    /// Makes a [drain](Runtime::drain) wait for work that is not a task yet, such as a message that the program has taken from a broker.
     ///
-    /// Submit its tasks and calls within [`Runtime::continue_work`], so that the drain does not refuse them.
+    /// Submit the tasks and calls for that work within [`Runtime::continue_work`], so that the drain does not refuse them.
     ///
     /// ```
     /// # use actinic::prelude::*;
@@ -71,7 +71,8 @@ impl Runtime {
         !Services::of(&self.engine).accepted.are_zero()
     }
 
-    /// Runs `submit` in this runtime. A drain does not refuse its tasks and calls, so they must belong to [accepted work](Runtime::accept_work).
+    /// Runs `submit` in this runtime. A drain does not refuse the tasks and calls of `submit`, so they must belong to
+    /// [accepted work](Runtime::accept_work).
     pub fn continue_work<R>(&self, submit: impl FnOnce() -> R) -> R {
         continue_work(&self.engine, submit)
     }
@@ -80,7 +81,7 @@ impl Runtime {
 /// See [`Runtime::accept_work`].
 pub(crate) fn accept_work(engine: &Arc<Engine>) -> Result<AcceptedWork, TaskError> {
     let work = AcceptedWork(Services::of(engine).accepted.work.clone());
-    // Counted first: either the drain sees the work, or the work sees the drain.
+    // The work is counted before the check: either the drain sees the work, or the work sees the drain.
     work.0.fetch_add(1, Ordering::SeqCst);
     if engine.actors.port.is_draining() {
         let _entered = context::enter(engine);

@@ -22,7 +22,7 @@ pub struct CancelOnDrop<T: Data> {
 }
 
 impl<T: Data> ObjectRef<T> {
-    /// Returns a future of the value that [cancels](crate::Runtime::cancel) the task if it is dropped before the value is ready.
+    /// Returns a future of the value. Dropping the future before the value is ready [cancels](crate::Runtime::cancel) the task.
     ///
     /// Use it in a request handler, so that the work ends when the client leaves. A plain reference never cancels its task.
     ///
@@ -46,7 +46,7 @@ impl<T: Data> ObjectRef<T> {
         CancelOnDrop { value: self, timeout: None, timer: None }
     }
 
-    /// Returns a future of the value that cancels the task and fails with `TimedOut` after `timeout`.
+    /// Returns a future of the value. After `timeout`, the future cancels the task and fails with `TimedOut`.
     ///
     /// ```
     /// # use actinic::prelude::*;

@@ -1,4 +1,4 @@
-//! `DrainWatcher`: code of the program that ends when a drain begins: the reader of a topic, or an actor with `stop_at_drain`.
+//! `DrainWatcher`: stands for user code that ends when a drain begins, namely the reader of a topic or an actor with `stop_at_drain`.
 //!
 //! Such code often has a last call to make, as a socket actor does in `stopping`. The runtime does not know that code, but knows its
 //! Tokio task. So a drain accepts the calls of that task while its watcher exists, and waits until the watcher is dropped.
@@ -24,11 +24,11 @@ const READER_WAIT_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Watching {
     Reader,
-    /// With the name of its type.
+    /// An actor, with the name of its type.
     Actor(&'static str),
 }
 
-/// While it exists, a drain accepts the calls of a Tokio task.
+/// While this value exists, a drain accepts the calls of a Tokio task.
 struct Admission(Weak<Engine>, tokio::task::Id);
 
 impl Drop for Admission {
@@ -55,9 +55,9 @@ impl DrainWatchers {
         self.0.lock().iter().any(|(_, entry)| entry.watching != Watching::Reader)
     }
 
-    /// Waits up to half of the time, and then accepts no further call of the watchers. Returns whether all actors have stopped.
+    /// Waits up to half of the remaining time, and then refuses further calls of the watchers. Returns whether all actors have stopped.
     pub(super) fn wait(&self, until: Option<Instant>) -> bool {
-        // Those of the calling thread cannot run meanwhile.
+        // The watchers of the calling thread are not awaited, since they cannot run during this wait.
         let own_thread = thread::current().id();
         let readers_until = Instant::now() + READER_WAIT_MAX;
         wait_until(half_of(until), || {
@@ -90,7 +90,7 @@ pub(crate) struct DrainWatcher {
 }
 
 impl DrainWatcher {
-    /// `None` unless this thread polls a Tokio task of the program, and no drain has begun.
+    /// `None` if this thread is not polling a Tokio task of the program, or if a drain has begun.
     pub(crate) fn of_this_task(engine: &Arc<Engine>, watching: Watching) -> Option<Self> {
         let task = tokio::task::try_id()?;
         if context::current_task().is_some() {
@@ -101,14 +101,14 @@ impl DrainWatcher {
         let entry = Entry { watching, thread: thread::current().id(), admission };
         let key = Services::of(engine).drain_watchers.0.lock().insert(entry);
         let watcher = Self { engine: Arc::downgrade(engine), key };
-        // Entered first: either the drain sees the watcher, or the watcher sees the drain.
+        // The watcher is registered before this check: either the drain sees the watcher, or the watcher sees the drain.
         if engine.actors.port.is_draining() {
             return None;
         }
         Some(watcher)
     }
 
-    /// Drops it after the present poll of its task, if the executor has one thread.
+    /// Drops the watcher in a new task. If the executor has one thread, that happens after the current poll of the watcher's task.
     #[cfg(feature = "topics")]
     pub(crate) fn drop_after_poll(self) {
         if let Ok(executor) = tokio::runtime::Handle::try_current() {

@@ -66,18 +66,19 @@ use crate::{
 /// A group exists until [`Runtime::remove_placement_group`]; dropping this value does not remove it.
 /// [`Runtime::named_placement_group`] gives a group a name, and [`Runtime::detached_placement_group`] lets it outlive its job.
 ///
-/// Unless it is detached, a group also ends with the process that has created it, and if the function that has created it fails.
+/// Unless it is detached, a group also ends when the process that created it ends, or when the function that created it fails.
 /// A constructor or method that runs again replaces its earlier groups. So a retry finds their resources free.
 ///
-/// An actor loses its groups if it is killed or fails for good. It keeps those of a failed or cancelled method, and after a normal end:
-/// remove them in `stopping`, or in the `Drop` of a guard.
+/// An actor loses its groups if it is killed or fails for good. The groups remain if only a method fails or is cancelled, and after
+/// the actor ends normally: remove them in `stopping`, or in the `Drop` of a guard.
 ///
 /// # Use in other tasks
 ///
 /// This value can be an argument or a result. Each process of the cluster can use the group, wait for it and remove it.
 ///
-/// A child task in its parent's group does not wait for the CPUs of actors: each bundle runs one at a time on them. Nothing else is
-/// lent. So a captured child fails with `Infeasible` if it can never fit beside the actors above it, such as one that needs their GPU.
+/// A child task in its parent's group does not wait for the CPUs that actors hold: each bundle lends them to one such task at a time.
+/// No other resource is lent. So a captured child fails with `Infeasible` if it can never fit beside the actors among its ancestors,
+/// as when it needs their GPU.
 #[derive(Clone)]
 pub struct PlacementGroup {
     id: PlacementGroupId,
@@ -104,7 +105,7 @@ impl fmt::Debug for PlacementGroup {
     }
 }
 
-/// Like any task in a group, it starts once the group is placed, and fails if the group is removed.
+/// An empty task. Like any task in a group, it starts once the group is placed, and fails if the group is removed.
 #[remote]
 fn placement_group_ready() {}
 
@@ -122,7 +123,7 @@ impl PlacementGroup {
 
     /// The resources of each bundle.
     ///
-    /// The handle of a task's current group reads them from the control store. The list is empty if that fails.
+    /// A handle from `current_placement_group` reads the bundles from the control store. The list is empty if that read fails.
     #[must_use]
     pub fn bundles(&self) -> &[ResourceSet] {
         if let Some(known) = self.bundles.get() {
@@ -134,7 +135,7 @@ impl PlacementGroup {
 
     /// Returns an object that is ready when all bundles are reserved.
     ///
-    /// A handle that was looked up, or came from another process, runs an empty task without resources in the group for this.
+    /// If the handle was looked up or came from another process, this method runs an empty task without resources in the group.
     #[must_use]
     pub fn ready(&self) -> ObjectRef<()> {
         let ready =
@@ -157,16 +158,16 @@ impl PlacementGroup {
         }
     }
 
-    /// The strategy that places a task or actor in this group. `None` means the bundle that fits best, of those with room.
+    /// The strategy that places a task or actor in this group. `None` means the best-fitting bundle that has room.
     ///
-    /// It is valid in this cluster only. In another cluster, the task waits for ever.
+    /// The strategy is valid in this cluster only. In another cluster, the task waits for ever.
     #[must_use]
     pub fn strategy(&self, bundle: Option<u32>) -> SchedulingStrategy {
         SchedulingStrategy::PlacementGroup { group: self.id, bundle }
     }
 }
 
-/// Fills the result of [`PlacementGroup::ready`]. If it is dropped before, the result is an error: the runtime has ended.
+/// Fills the result of [`PlacementGroup::ready`]. If this value is dropped first, the result is an error: the runtime has ended.
 struct Placed(Arc<ObjectCell<()>>);
 
 impl Placed {
@@ -185,17 +186,17 @@ impl Drop for Placed {
 impl Runtime {
     /// Reserves `bundles` together, as `strategy` requires. They may have to wait for resources: see [`PlacementGroup::ready`].
     ///
-    /// A later group can be placed before an earlier one, so use groups as they become ready. The search for a tight fit
-    /// is limited, so it can miss one among many uneven bundles. A warning or the error then states that.
+    /// A later group can be placed before an earlier one, so use groups as they become ready. The search for a placement is limited,
+    /// so it can miss a tight fit of many uneven bundles. A warning or the error then says so.
     ///
-    /// The processes of one node can have 4,096 groups; the `ready` of a further one gives `Infeasible`. While
-    /// thousands wait, each placement takes about a millisecond of that node's time.
+    /// The processes of one node can have 4,096 groups; the `ready` of a further group gives `Infeasible`. While
+    /// thousands of groups wait, each placement takes about a millisecond of that node's time.
     ///
-    /// Work without a bundle index takes the bundle with the fewest kinds of resources that it does not need, and then the smallest. A
-    /// task chooses among the bundles of the node that serves it. An actor chooses among those of all nodes that answer within 10 s.
+    /// Work without a bundle index takes the bundle with the fewest unneeded kinds of resources, and among those the smallest. A task
+    /// chooses among the bundles of the node that serves it. An actor chooses among the bundles of all nodes that answer within 10 s.
     ///
     /// # Errors
-    /// If the request is invalid. For an embedded runtime also if its node can never satisfy it; a cluster waits for further nodes.
+    /// If the request is invalid. An embedded runtime also fails if it can never satisfy the request; a cluster waits for further nodes.
     pub fn placement_group(&self, bundles: Vec<ResourceSet>, strategy: PlacementStrategy) -> Result<PlacementGroup> {
         self.create_group(None, spec::Lifetime::Job(self.engine.config.job), bundles, strategy)
     }
@@ -303,12 +304,12 @@ impl GroupsOfTasks {
         own.map(|((_, group), _)| *group).collect()
     }
 
-    /// Forgets the groups that other processes have removed. One that is not ready may still be in creation.
+    /// Forgets the groups that other processes have removed. A group that is not ready is kept, since it may still be in creation.
     fn forget_ended(&self, cluster: &CoreWorker) {
         self.all.lock().retain(|(_, group), own| !own.ready.is_ready() || cluster.groups.owns_group(*group));
     }
 
-    /// Whether the groups of `task` are from another life than `life`. All of them are from the same one.
+    /// Whether the groups of `task` are from a life other than `life`. All groups of a task are from the same life.
     fn are_stale(&self, task: TaskId, life: u32) -> bool {
         let all = self.all.lock();
         let Some(((creator, _), group)) = all.range((task, PlacementGroupId(0))..).next() else { return false };
@@ -316,7 +317,7 @@ impl GroupsOfTasks {
     }
 }
 
-/// Removes the groups of a task that has failed. Its next attempt would wait for their resources.
+/// Removes the groups of a task that has failed. Otherwise its next attempt would wait for their resources.
 #[cold]
 pub(crate) fn remove_of_failed(engine: &Arc<Engine>, task: TaskId) {
     for group in Services::of(engine).groups.of(task) {
@@ -324,7 +325,7 @@ pub(crate) fn remove_of_failed(engine: &Arc<Engine>, task: TaskId) {
     }
 }
 
-/// Removes the groups of the current function, which the drop of its stream ends before it can remove them.
+/// Removes the groups of the current function. The drop of its stream ends the function before it can remove them itself.
 #[cold]
 pub(crate) fn remove_of_interrupted(engine: &Arc<Engine>) {
     if let Some(task) = context::current_task()
@@ -334,7 +335,7 @@ pub(crate) fn remove_of_interrupted(engine: &Arc<Engine>) {
     }
 }
 
-/// Enters a new group of the current task. A constructor or a call that runs again loses the groups of its last run.
+/// Records a new group of the current task. A constructor or a call that runs again loses the groups of its last run.
 fn enter(engine: &Arc<Engine>, group: PlacementGroupId, ready: &Arc<ObjectCell<()>>) -> TaskId {
     let Some(task) = context::current_task() else { return context::current_id(engine) };
     let groups = &Services::of(engine).groups;
@@ -384,18 +385,18 @@ fn created(
     if let Some(actor) = actor {
         remove_at_failure(engine, actor);
     }
-    // The cancel may have come before the group.
+    // The task may have been cancelled before the group was recorded.
     if let Some(task) = &context::current_task() {
         cancel_unplaced(task.head());
     }
     if context::is_cancelled() && ready.error().is_some() {
-        // The removal by the cancelling thread may have preceded the creation.
+        // Removes the group again, since the cancelling thread may have tried that before the group was created.
         remove(engine, id);
     }
     PlacementGroup { id, ready: OnceLock::from(ObjectRef::<()>::of(ready)), bundles: Arc::<[_]>::from(bundles).into() }
 }
 
-/// Removes the groups of a cancelled function that are not placed yet, so that it does not wait for them.
+/// Removes the unplaced groups of a cancelled function, so that the function does not wait for them.
 pub(crate) fn cancel_unplaced(task: &TaskHead) {
     if task.kind() != TaskKind::Function || !task.is_cancelled() {
         return;

@@ -24,17 +24,17 @@ pub trait Get {
     /// Waits for the values.
     ///
     /// # Errors
-    /// The error of a reference, as soon as any has one.
+    /// The error of a reference, as soon as any reference fails.
     fn get_until(self, deadline: Option<Instant>) -> Result<Self::Value, TaskError>;
 
-    /// Visits the object of each reference, or `None` if it has a value.
+    /// Visits the object of each reference, or `None` for a reference that already has a value.
     #[doc(hidden)]
     fn each_open(&self, _visit: Visit<'_>) {}
 }
 
 type Visit<'a> = &'a mut dyn FnMut(Option<Arc<dyn Object>>);
 
-/// Waits until all references are ready, or one has failed. A single one and a timeout are left to the reads that follow.
+/// Waits until all references are ready, or one has failed. The reads that follow wait for a single open reference, and report a timeout.
 fn wait_all(refs: &impl Get, deadline: Option<Instant>) -> Result<(), TaskError> {
     let mut open = Vec::new();
     refs.each_open(&mut |object| {
@@ -67,7 +67,7 @@ impl<T: Data> Get for &ObjectRef<T> {
     }
 }
 
-/// For closures over iterators of references, such as that of `filter`.
+/// For closures over iterators of references, such as the closure of `filter`.
 impl<T: Data> Get for &&ObjectRef<T> {
     type Value = T;
 
@@ -168,7 +168,7 @@ get_tuple!(A 0, B 1, C 2, D 3, E 4, F 5);
 
 /// A reference, several references or a stream, for [`Runtime::cancel`].
 pub trait Cancel {
-    /// Cancels their tasks. Returns whether there was a task to cancel.
+    /// Cancels the tasks of the references. Returns whether there was a task to cancel.
     fn cancel(self) -> bool;
 
     /// For [`Runtime::force_cancel`] and [`Runtime::interrupt`].
@@ -188,7 +188,7 @@ fn cancel_object(object: &Arc<dyn Object>, mode: CancelMode) -> bool {
         let is_cancelled = cancel::cancel_as(&task, mode);
         return is_cancelled && !had_result;
     }
-    // One of several results leaves its task at the first cancel.
+    // An object that is one of several results loses its link to the task at the first cancel, so a forced cancel uses the task's id.
     if mode == CancelMode::Force && object.error().is_some() {
         let _ = context::with_thread(|thread| {
             if let Some(core) = CoreWorker::of(thread.engine()) {

@@ -1,4 +1,4 @@
-//! The state of one runtime that belongs to this crate: entities, watches, and what a drain needs.
+//! The part of a runtime's state that belongs to this crate: entities, watches, and what a drain needs.
 
 use std::{
     any::{Any, TypeId},
@@ -35,7 +35,7 @@ use crate::{
     runtime::{accepted_work::AcceptedCounts, drain_watchers::DrainWatchers, group::GroupsOfTasks},
 };
 
-/// Stops an actor, and returns its watch. `None` if it has no handle left, so that it ends by itself.
+/// Stops an actor, and returns its watch. `None` if the actor has no handle left, and so ends by itself.
 pub(crate) type Stopper = Arc<dyn Fn() -> Option<ObjectRef<Exit>> + Send + Sync>;
 
 /// How a drain stops an actor.
@@ -52,9 +52,9 @@ pub(crate) fn half_of(until: Option<Instant>) -> Option<Instant> {
 }
 
 struct Stop {
-    /// The number of the actor's creation.
+    /// The position of the actor in the order of creation.
     number: u64,
-    /// The actor that has created it.
+    /// The actor that has created this actor.
     parent: Option<ActorId>,
     is_supervised: bool,
     by: StopBy,
@@ -62,7 +62,8 @@ struct Stop {
     life: Weak<()>,
 }
 
-/// Renumbers the actors so that each one stops just before those that it has created. On a cluster, these end with their parent, too.
+/// Renumbers the actors so that each parent stops just before the actors that it has created. On a cluster, those actors also end
+/// with their parent.
 fn number_by_families(stops: &mut SortedMap<ActorId, Stop>) {
     let mut children: SortedMap<Option<ActorId>, SortedMap<u64, ActorId>> = SortedMap::new();
     for (id, stop) in &*stops {
@@ -86,7 +87,8 @@ impl Stop {
     fn run(&self, stopper: &Stopper, until: Option<Instant>) -> bool {
         match stopper() {
             Some(exit) => exit.get_until(until).is_ok(),
-            // An actor that was stopped before may have had the last handle. The hook of this one can still call the next ones.
+            // An actor that stopped earlier may have held the last handle. Wait anyway, since this actor's hook can still
+            // call the next actors.
             None => wait_until(until, || self.life.strong_count() == 0),
         }
     }
@@ -97,7 +99,7 @@ pub(crate) trait Entities: Any + Send + Sync {
     fn begin_drain(&self, engine: &Arc<Engine>, until: Option<Instant>);
     /// Returns whether messages are under way, or entities are left that the step must passivate.
     fn on_drain_step(&self, step: DrainStep) -> bool;
-    /// Whether a call has no answer, including those that wait for their arguments.
+    /// Whether any call is unanswered, including calls that wait for their arguments.
     fn has_calls(&self) -> bool;
     /// Passivates the entities, and waits for the calls of their hooks. Returns whether that is done by `until`.
     fn passivate(&self, engine: &Engine, until: Option<Instant>) -> bool;
@@ -113,25 +115,25 @@ pub(crate) trait Entities: Any + Send + Sync {
 pub(crate) trait Messages: Any + Send + Sync {
     /// Refuses further messages from the threads of the program.
     fn begin_drain(&self);
-    /// Waits until the present messages of recipients have become calls. Returns whether they have by `until`.
+    /// Waits until the present messages of recipients have become calls. Returns whether that has happened by `until`.
     fn wait_for_recipients(&self, until: Option<Instant>) -> bool;
     /// Drops `guard` when the present messages of the recipients of `actor` have become calls.
     fn flush(&self, actor: Option<ActorId>, guard: Arc<dyn Send + Sync>);
     /// Waits until the plain actors, the recipients and all tasks are idle at the same time, but not after `until`.
     fn settle(&self, engine: &Engine, until: Option<Instant>);
-    /// Waits up to half of the time for an idle runtime. Then it closes the sessions that keep it busy.
+    /// Waits up to half of the time for an idle runtime. Then closes the sessions that keep the runtime busy.
     fn close_restless(&self, engine: &Engine, until: Option<Instant>);
-    /// Stops the actors that stop with this type. Returns whether none was cut off.
+    /// Stops the actors that stop with this type. Returns whether all have stopped without being cut off.
     fn stop_type(&self, type_name: &str, until: Option<Instant>) -> bool;
-    /// A type with actors that are left to stop.
+    /// A type that has actors which still have to be stopped.
     fn type_left(&self) -> Option<&'static str>;
-    /// Stops the plain actor of `proxy` after its accepted messages. Returns whether there is one.
+    /// Stops the plain actor of `proxy` after its accepted messages. Returns whether such an actor exists.
     fn close(&self, proxy: ActorId) -> bool;
     /// The number of messages from an `ActorRef` that wait for the plain actor of `proxy`.
     fn waiting(&self, proxy: ActorId) -> usize;
 }
 
-/// Each value is an `Arc` of its dependency, so that this can be a trait object.
+/// Each value wraps an `Arc` of its dependency, so that the dependency can be a trait object.
 pub(crate) type Dependencies = SortedMap<TypeId, Arc<dyn Any + Send + Sync>>;
 
 pub(crate) struct Services {
@@ -151,13 +153,13 @@ pub(crate) struct Services {
     /// The actors that a drain stops one by one.
     stoppers: Mutex<SortedMap<ActorId, Stop>>,
     next_stopper: AtomicU64,
-    /// Calls that wait for events without end. A drain cancels them.
+    /// Calls that wait for events indefinitely. A drain cancels them.
     pub(crate) polls: Mutex<Slab<Weak<dyn Task>>>,
     pub(crate) accepted: AcceptedCounts,
     /// Whether a drain has gone on without an actor that has not stopped in time.
     pub(super) has_cut_off: AtomicBool,
     pub(crate) drain_watchers: DrainWatchers,
-    /// Held while a name of an in-process actor is checked and taken on a cluster.
+    /// On a cluster, held while the name of an in-process actor is checked and taken.
     pub(crate) local_names: Mutex<()>,
     /// Whether a drain has begun, or the runtime has ended.
     pub(crate) is_closing: watch::Sender<bool>,
@@ -201,7 +203,7 @@ impl Services {
         }
     }
 
-    /// A drain stops this actor in its turn. Returns the callback for its death.
+    /// Registers an actor, so that a drain stops it in its turn. Returns the callback for the actor's death.
     pub(crate) fn stop_in_order(
         engine: &Arc<Engine>,
         actor: ActorId,
@@ -235,7 +237,7 @@ impl Services {
         }
     }
 
-    /// Ends the sources of new work, and waits for what they have accepted.
+    /// Ends the sources of new work, and waits for the work that they have accepted.
     fn end_requests(&self, engine: &Arc<Engine>, until: Option<Instant>) -> bool {
         self.is_closing.send_replace(true);
         if let Some(messages) = self.messages.get() {
@@ -292,7 +294,8 @@ impl Services {
         }
     }
 
-    /// The stops of supervised actors in reverse order of the tree. The others take their places by the time of their creation.
+    /// The order of the stops: supervised actors in reverse order of the tree, with the other actors placed between them by
+    /// their time of creation.
     fn stop_order(&self, engine: &Engine) -> Vec<Stop> {
         let mut stops = std::mem::take(&mut *self.stoppers.lock());
         number_by_families(&mut stops);

@@ -1,4 +1,4 @@
-//! `Simulator`: the seam at which the simulation on this thread, if there is one, replaces the machine.
+//! `Simulator`: the interface through which a simulation on this thread, if there is one, replaces the real machine.
 
 #[cfg(feature = "entities")]
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(crate) trait Simulator {
     fn random_bits(&self) -> u64;
     #[cfg(feature = "entities")]
     fn start(&self, engine: &Arc<Engine>, bell: Arc<Bell>, component: Box<dyn Component>);
-    /// Runs the rest of the simulation until `holds`, which is checked again after `recheck`. Returns `false` if the caller cannot wait.
+    /// Runs the rest of the simulation until `holds` is true, checking again after `recheck`. Returns `false` if the caller cannot wait.
     fn block(&self, recheck: Option<Duration>, holds: &mut dyn FnMut() -> bool) -> bool;
     /// The program uses something that the simulation does not control.
     fn on_escape(&self, what: &str);
@@ -46,7 +46,7 @@ pub(crate) fn on_escape(what: &str) {
     }
 }
 
-/// Blocks a callback until `holds`.
+/// Blocks a callback until `holds` returns `true`.
 pub(crate) fn wait_until(mut holds: impl FnMut() -> bool) {
     match simulator() {
         Some(simulator) => {

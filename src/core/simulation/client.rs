@@ -7,11 +7,11 @@ use tokio::time::sleep;
 use super::{faults, world::World, Crashed, RETRY};
 
 const ATTEMPTS_MAX: u32 = 1_000;
-/// After so many steps of an absence, the replicas [doze](World::is_dozing). Days of a frequent timer would take minutes.
+/// After this many steps of a client's absence, the replicas [doze](World::is_dozing). Simulating days of a frequent timer takes minutes.
 const STEPS_BEFORE_DOZE: u64 = 5_000;
 /// After this many steps, the absence of a client ends early.
 const ABSENCE_STEPS_MAX: u64 = 30_000;
-/// The longest time between two counts of those steps.
+/// The longest virtual time between two checks of the step count during an absence.
 const PIECE_MAX: Duration = Duration::from_secs(3_600);
 
 pub(super) async fn until_ok<T, E: fmt::Display>(
@@ -38,7 +38,7 @@ pub(super) async fn until_ok<T, E: fmt::Display>(
     panic!("a request has failed {ATTEMPTS_MAX} times: {error}")
 }
 
-/// Lets the replicas doze while it exists.
+/// Lets the replicas doze while this value exists.
 struct Doze<'a>(&'a World);
 
 impl<'a> Doze<'a> {

@@ -1,4 +1,4 @@
-//! The storage of a run: rows in memory, behind the faults of each replica.
+//! The storage of a run: rows in memory. Each replica's access to them is subject to that replica's faults.
 
 use std::{collections::BTreeMap, ops::Range, rc::Rc};
 
@@ -70,7 +70,7 @@ impl Database {
     }
 }
 
-/// The connection of a replica with this number, or of an operator.
+/// The connection of the replica with this number, or with `None` of an operator.
 struct Connection(Option<u32>);
 
 fn error(message: &str) -> StorageError {
@@ -84,7 +84,7 @@ fn open(_location: Location<'_>) -> Result<Box<dyn Storage>, StorageError> {
 }
 
 impl Connection {
-    /// `tempts`: a fault can begin just before or after the request.
+    /// If `tempts` is set, a fault can begin just before or after the request.
     fn request<T>(&self, tempts: bool, request: impl FnOnce(&World) -> T) -> Result<T, StorageError> {
         let world = World::current().ok_or_else(|| error("no simulation runs on this thread"))?;
         let Some(number) = self.0 else { return Ok(request(&world)) };

@@ -8,7 +8,7 @@ use super::world::World;
 
 #[derive(Default)]
 pub(super) struct Doubts {
-    /// Parts of the messages of the panics that the test has declared.
+    /// The message fragments of the panics that the test has declared as expected.
     expected: RefCell<Vec<String>>,
     first: RefCell<Option<String>>,
 }
@@ -32,7 +32,7 @@ impl Doubts {
     }
 }
 
-/// Tokio asks the thread that calls `spawn_blocking` for the name of a new thread.
+/// Detects `spawn_blocking`: Tokio calls this function on the spawning thread, to get the name for a new blocking thread.
 pub(super) fn on_blocking_thread() -> String {
     if let Some(world) = World::current() {
         world.doubts.add_escape("`spawn_blocking` or `web::block`");
@@ -51,7 +51,7 @@ pub(super) fn on_panic(Panic { message, location, .. }: &Panic) {
         return;
     }
     world.doubts.add(format!("code has panicked at {location}: {message}"));
-    // The message may differ between two runs, as the order of a `HashMap` does.
+    // The trace leaves out the message, which may differ between two runs, as by the order of a `HashMap`.
     if world.trace.try_borrow_mut().is_ok() {
         world.note(format!("PANIC at {location}"));
     }

@@ -66,7 +66,7 @@ const KINDS: [Kind; 15] = {
     ]
 };
 
-/// The ends of the present faults of one replica.
+/// The times at which the current faults of one replica end.
 #[derive(Default)]
 pub(super) struct Troubles {
     pub(super) paused_until: Cell<Time>,
@@ -80,7 +80,7 @@ pub(super) struct Troubles {
 
 pub(super) struct Faults {
     kinds: Vec<Kind>,
-    /// One of so many opportunities has a fault.
+    /// On average, one in `rarity` opportunities has a fault.
     rarity: u64,
     left: Cell<u32>,
     pub(super) script: Script,
@@ -91,7 +91,7 @@ pub(super) struct Faults {
     pub(super) clock_offset: Cell<i64>,
     processes: Cell<u32>,
     release: Cell<u32>,
-    /// The delay of each answer of the storage, and when that ends.
+    /// The delay of each answer of the storage, and the time at which the slowness ends.
     slowness: Cell<(Time, Time)>,
 }
 
@@ -158,13 +158,13 @@ impl Faults {
     }
 }
 
-/// One of `choices`, which the seed decides.
+/// Picks one of `choices`. The seed decides which.
 fn pick<T: Copy>(world: &World, choices: &[T]) -> T {
     let index = world.random(0..choices.len() as u64);
     choices[index as usize]
 }
 
-/// Returns the fault of an opportunity, if it has one. `choose` lets the seed decide its kind, and whether it hits another replica.
+/// Returns the fault for an opportunity, if any. `choose` lets the seed decide the fault's kind, and whether it hits another replica.
 fn next_strike(
     world: &World,
     suits: impl Fn(Kind) -> bool,
@@ -182,7 +182,7 @@ fn next_strike(
     Some(strike)
 }
 
-/// An opportunity for a fault, mostly of this replica.
+/// An opportunity for a fault, which usually hits this replica.
 pub(super) fn tempt(world: &Rc<World>, process: &Rc<Process>) {
     let Faults { kinds, rarity, .. } = &world.faults;
     if !process.is_alive() {
@@ -204,21 +204,22 @@ pub(super) fn tempt(world: &Rc<World>, process: &Rc<Process>) {
     }
 }
 
-/// An opportunity after a poll of a handler, a plain actor or a spawned future. Only tests that ask for the newer checks have it.
+/// An opportunity for a fault after a poll of a handler, a plain actor or a spawned future. It exists only in tests that are strict
+/// or start a program.
 pub(super) fn tempt_after_poll(world: &Rc<World>, process: &Rc<Process>) {
     let is_wanted = world.settings.is_strict || !world.programs.borrow().is_empty();
     if !is_wanted {
         return;
     }
     let has_used_mock = world.faults.has_used_mock.take();
-    // With such a seed, a frequent timer gets all faults of the run.
+    // Only every third seed strikes at any poll, since a frequent timer then attracts all faults of the run.
     let strikes_any_poll = world.settings.seed % 3 == 2;
     if has_used_mock || strikes_any_poll {
         tempt(world, process);
     }
 }
 
-/// A client has fewer opportunities than a replica, so more of them have a fault.
+/// A client has fewer opportunities than a replica, so a larger share of the client's opportunities has a fault.
 fn tempt_client(world: &World, kind: Kind) -> Option<Strike> {
     let Faults { kinds_of_clients, rarity, .. } = &world.faults;
     let choose = || {
@@ -232,7 +233,7 @@ fn tempt_client(world: &World, kind: Kind) -> Option<Strike> {
     next_strike(world, |given| given == kind, choose)
 }
 
-/// An opportunity before a request, or before its repetition.
+/// An opportunity for a fault before a request or its repetition.
 pub(super) fn absence_of_client(world: &World) -> Option<Time> {
     let strike = tempt_client(world, Kind::ClientIsAway)?;
     let hours = world.with_seed(strike.seed, || {
@@ -243,7 +244,7 @@ pub(super) fn absence_of_client(world: &World) -> Option<Time> {
     Some(hours * HOUR)
 }
 
-/// An opportunity after a request.
+/// An opportunity for a fault after a request.
 pub(super) fn loses_answer_to_client(world: &World) -> bool {
     let is_lost = tempt_client(world, Kind::ClientRepeats).is_some();
     if is_lost {
@@ -261,7 +262,7 @@ fn step_clock(world: &World) {
     world.disturb(0);
 }
 
-/// The duration of a fault. Most are shorter than a lease, or a little longer. Some outlast the patience with a storage.
+/// The duration of a fault. Most are shorter than a lease, or a little longer. Some last longer than a replica waits for its storage.
 fn duration(world: &World) -> Time {
     match world.random(0..8) {
         0 => world.random(4_000..15_000),
@@ -282,7 +283,7 @@ fn crash(world: &Rc<World>, victim: &Rc<Process>, silence: Time) {
     let what = if silence > 0 { "loses its machine" } else { "crashes" };
     world.note(format!("FAULT: replica {} {what}", victim.number));
     victim.kill(world, silence);
-    // A drain has its own replacement.
+    // A replica that is draining gets its replacement from the drain.
     if is_replaced {
         world.disturb(back_after);
         world.at(world.now() + back_after, Process::start);
@@ -364,7 +365,7 @@ fn inject(world: &Rc<World>, victim: &Rc<Process>, kind: Kind) {
     }
 }
 
-/// Replaces a replica by one of the other release, which may be a rollback. After `time`, an operator selects one of the two.
+/// Replaces a replica with a replica of the other release, which may be a rollback. After `time`, an operator selects one of the releases.
 fn deploy(world: &Rc<World>, victim: &Rc<Process>, time: Time) {
     let other_release = if world.faults.release.get() == 1 { 2 } else { 1 };
     world.faults.release.set(other_release);

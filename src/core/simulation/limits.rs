@@ -1,15 +1,15 @@
-//! `Limits`: counts the steps of a run, and tells when it must be given up.
+//! `Limits`: counts the steps of a run, and decides when the run must be given up.
 
 use std::cell::Cell;
 
 use super::world::{Time, TIME_MAX};
 
 const STEPS_MAX: u64 = 5_000_000;
-/// For a strict test with an open request.
+/// This limit applies to a strict test with an open request.
 const STEPS_WITHOUT_PROGRESS_MAX: u64 = 100_000;
-/// A tick, and the wait for it.
+/// One step for the tick, and one for the wait for it.
 const STEPS_PER_TICK: u64 = 2;
-/// So many idle ticks count as one step.
+/// The number of idle ticks that count as one step.
 const TICKS_PER_STEP: u64 = 3;
 
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(super) struct Limits {
     steps: Cell<u64>,
     /// The [ticks](super::tokio_tasks) that have found no task.
     idle_ticks: Cell<u64>,
-    /// The work at the last progress.
+    /// The value of `work` at the last progress.
     progress_at: Cell<u64>,
 }
 
@@ -27,7 +27,7 @@ impl Limits {
         Self { is_strict, ..Self::default() }
     }
 
-    /// A measure of the real time that the run has taken, which is the same in its replay.
+    /// A measure of the real time that the run has taken. Unlike that time, it is the same in a replay.
     pub(super) fn steps(&self) -> u64 {
         self.steps.get()
     }

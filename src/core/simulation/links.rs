@@ -20,7 +20,7 @@ pub(super) struct Links {
 
 struct End {
     peer: u32,
-    /// When its latest event arrives.
+    /// When the latest event for this end arrives.
     busy_until: Time,
 }
 
@@ -53,7 +53,7 @@ fn passable_from(world: &World, replicas: [u32; 2]) -> Time {
     processes.map(|process| process.troubles.cut_until.get()).fold(world.now(), Time::max)
 }
 
-/// Reports an event to an end after its earlier ones.
+/// Reports an event to an end, after the earlier events for that end.
 fn carry(world: &World, to: (LinkId, u32), from: Time, event: LinkEvent) {
     let mut links = world.links.borrow_mut();
     let Some(end) = links.ends.get_mut(&to) else { return };

@@ -47,18 +47,18 @@ const LATE: Time = 200;
 enum Life {
     Serves,
     Drains,
-    /// Nothing of it runs, or reaches the storage or a link.
+    /// No code of the replica runs, and it reaches neither the storage nor a link.
     Killed,
-    /// Its blocked turns return.
+    /// The replica's blocked turns may return.
     Closed,
 }
 
 struct Part {
-    /// `None` during a step, and after its end.
+    /// `None` during a step, and after the component has ended.
     component: Option<Box<dyn Component>>,
     bell: Arc<Bell>,
     step: Option<EventKey>,
-    /// A ring has no effect before this time.
+    /// A ring of the bell has no effect before this time.
     not_before: Time,
     /// The time of a routine step that was left out.
     routine: Option<Time>,
@@ -75,15 +75,15 @@ pub(super) struct Process {
     tokio_tasks: Option<TokioTasks>,
     life: Cell<Life>,
     pub(super) troubles: Troubles,
-    /// How often it is on the stack of the thread.
+    /// How many times this process is currently entered on the stack of the thread.
     depth: Cell<usize>,
     /// When each open request has begun.
     requests: RefCell<Vec<Time>>,
-    /// For its requests and futures: it has ended, or its pause has.
+    /// Wakes the requests and futures of this process when the process or its pause has ended.
     pub(super) changed: Notify,
 }
 
-/// Counts while it exists.
+/// Adds one to a counter while this value exists.
 struct Counted<'a>(&'a Cell<usize>);
 
 impl<'a> Counted<'a> {
@@ -208,7 +208,7 @@ impl Process {
         self.plan(world, index, world.now());
     }
 
-    /// Plans a step, unless an earlier one is planned.
+    /// Plans a step of a component, unless an earlier step is already planned.
     fn plan(&self, world: &World, index: usize, time: Time) {
         let number = self.number;
         let part = &mut self.parts.borrow_mut()[index];
@@ -257,7 +257,7 @@ impl Process {
             bell.serve(None);
             return;
         }
-        // A step that has called the storage ends with its answer.
+        // A step that has called the storage ends when the storage's answer arrives.
         let ended = self.troubles.answers_at.get();
         // A late answer lengthens leases, so the removal of a silent replica takes longer.
         if ended > now + LATE {
@@ -278,7 +278,7 @@ impl Process {
             part.routine = if is_routine_skipped { routine } else { None };
             part.step.take()
         };
-        // If the bell has rung during this step, the next one follows at its end.
+        // If the bell has rung during this step, the next step follows as soon as this step ends.
         let mut rung = None;
         if let Some(step) = rung_step {
             world.cancel(step);
@@ -295,7 +295,7 @@ impl Process {
 
     // --- the end ---------------------------------------------------------------------------------------------------
 
-    /// Ends it at once. The other ends of its links notice that after `silence`.
+    /// Ends the process at once. The other ends of its links notice that after `silence`.
     pub(super) fn kill(self: &Rc<Self>, world: &Rc<World>, silence: Time) {
         if !self.is_alive() {
             return;
@@ -329,7 +329,7 @@ impl Process {
             world.at(world.now() + DRAIN_TICK, move |world| self.free(world));
             return;
         }
-        // That drops the futures of its methods. A strict test sees no `Drop` before its verdict.
+        // This drops the futures of the process's methods. A strict test postpones it, so that no `Drop` runs before the verdict.
         if !world.settings.is_strict {
             self.within(world, || {
                 self.running.end_simulated();
@@ -340,7 +340,7 @@ impl Process {
         world.ended.borrow_mut().push(self);
     }
 
-    /// Ends it in order, as `Runtime::drain` does. Then `then` follows.
+    /// Ends the process in order, as `Runtime::drain` does, and calls `then` afterwards.
     pub(super) fn drain(self: &Rc<Self>, world: &Rc<World>, then: impl FnOnce(&Rc<World>) + 'static) {
         self.life.set(Life::Drains);
         self.running.begin_simulated_drain();

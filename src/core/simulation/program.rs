@@ -19,7 +19,7 @@ pub(super) type Launch = Rc<dyn Fn(&Rc<World>, &Rc<Process>)>;
 
 /// The replicas of a run with the start-up code of [`Simulation::start`], which has an example.
 ///
-/// Each of its requests gets the value `S` that the start-up code has returned on the replica of that request.
+/// Each request gets the value `S` that the start-up code has returned on the replica that serves the request.
 pub struct Program<S> {
     sim: Simulation,
     /// By the number of the replica. A future of that replica owns each value.
@@ -33,11 +33,11 @@ impl<S> Clone for Program<S> {
 }
 
 impl Simulation {
-    /// Runs the beginning of your `main` on each replica, and again on each one that replaces another.
+    /// Runs the beginning of your `main` on each replica, including replicas that replace others later.
     ///
-    /// `start` can start plain Actix actors, spawn futures, and build an `App` with `actix_web::test::init_service`. Within it,
-    /// `Runtime::current()` is the runtime of the replica. Its result goes to the [requests](Program::request) of that replica.
-    /// If it panics, the test fails.
+    /// `start` can start plain Actix actors, spawn futures, and build an `App` with `actix_web::test::init_service`. Within `start`,
+    /// `Runtime::current()` is the runtime of the replica. The result of `start` goes to the [requests](Program::request) of that replica.
+    /// If `start` panics, the test fails.
     ///
     /// ```
     /// use actinic::simulation::{Plan, Simulation};
@@ -143,10 +143,10 @@ fn fail_start(replica: u32, reason: &str) {
 }
 
 impl<S: 'static> Program<S> {
-    /// Runs a handler on a random replica that has finished its start-up code, and passes it the result of that code.
+    /// Runs a handler on a random replica that has finished its start-up code, and passes the result of that code to the handler.
     ///
     /// A request can last as long as a connection: give a session actor one end of `tokio::io::duplex`, and play the client on the other.
-    /// After a crash, the future is dropped only at the end of the run, unlike that of [`Simulation::request`].
+    /// After a crash, the future is dropped only at the end of the run, unlike the future of [`Simulation::request`].
     ///
     /// # Errors
     /// If that replica ends first.

@@ -1,4 +1,4 @@
-//! `Plan`: runs a test with many seeds, and reports the first that fails or does not repeat.
+//! `Plan`: runs a test with many seeds, and reports the first seed that fails or does not repeat.
 
 use std::{fmt, future::Future, io::Write, panic::AssertUnwindSafe, rc::Rc};
 
@@ -17,15 +17,15 @@ use super::{
 const SEED_VARIABLE: &str = "ACTINIC_SIM_SEED";
 /// Replaces the number of seeds.
 const SEEDS_VARIABLE: &str = "ACTINIC_SIM_SEEDS";
-/// The first seeds run twice, and so does one of this many later ones.
+/// The first `REPEATED_FIRST` seeds run twice. Of the later seeds, one in `REPEATED` runs twice.
 const REPEATED: u64 = 32;
 const REPEATED_FIRST: u64 = 3;
-/// The lines of the trace in a report, unless the seed is replayed.
+/// The number of trace lines in a report. A replayed seed shows all lines.
 const LINES_MAX: usize = 60;
 const REPLICAS_MAX: u32 = 128;
 const STACK_BYTES: usize = 16 << 20;
 
-/// The result of a test: `()`, or a `Result` of it.
+/// The result of a test: `()` or `Result<(), E>`.
 pub trait Verdict {
     #[doc(hidden)]
     fn error(self) -> Option<String>;
@@ -53,7 +53,7 @@ pub struct Failure {
     pub message: String,
     /// Whether a second run was the same.
     pub repeats: bool,
-    /// One line for each fault, panic, warning, note and stored change. It is from the run of this seed with the fewest faults.
+    /// One line for each fault, panic, warning, note and stored change. The trace is from this seed's failing run with the fewest faults.
     pub trace: Vec<String>,
 }
 
@@ -155,7 +155,7 @@ impl Default for Plan {
 }
 
 impl Plan {
-    /// The number of runs, 100 by default. The variable `ACTINIC_SIM_SEEDS` replaces it, and `ACTINIC_SIM_SEED` replays one.
+    /// The number of runs, 100 by default. The variable `ACTINIC_SIM_SEEDS` replaces this number, and `ACTINIC_SIM_SEED` replays one run.
     ///
     /// # Panics
     /// If it is zero.
@@ -173,9 +173,10 @@ impl Plan {
         Self { replicas, ..self }
     }
 
-    /// Fails a run in which code has panicked, even if a retry has made up for it, or has used what cannot be simulated.
+    /// Fails a run in which code has panicked, even if a retry has made up for the panic. Also fails a run that has used something that
+    /// cannot be simulated.
     ///
-    /// By default such a run passes, and the first one is named in a warning. [`Simulation::expect_panics`] declares panics.
+    /// By default such a run passes, and a warning names the first such run. [`Simulation::expect_panics`] declares intended panics.
     ///
     /// A strict run also fails if a request is open, and 100,000 steps pass without a stored change, an answer or a
     /// [note](super::note).
@@ -189,8 +190,8 @@ impl Plan {
     /// - A client of `until_ok` repeats an answered request.
     /// - The wall clock steps forward or back by up to an hour.
     ///
-    /// During a long absence, frequent timers of plain actors and spawned futures rest, and catch up at the next request. If an open request or an
-    /// entity keeps the replicas busy, the client returns early.
+    /// During a long absence of a client, frequent timers of plain actors and spawned futures are suspended. They catch up at the next
+    /// request. If an open request or an entity keeps the replicas busy, the client returns early.
     pub fn ordinary_days(self, has_ordinary_days: bool) -> Self {
         Self { has_ordinary_days, ..self }
     }
@@ -280,7 +281,7 @@ impl Plan {
         (settings, outcome)
     }
 
-    /// Each run has a new thread, so that no thread-local value passes to the next.
+    /// Each run has a new thread, so that no thread-local value passes to the next run.
     fn run_once<F>(self, settings: Settings, test: &(impl Fn(Simulation) -> F + Sync)) -> Outcome
     where
         F: Future<Output: Verdict> + 'static,
@@ -354,7 +355,7 @@ fn not_repeated(seed: u64, first: Outcome, second: &Outcome) -> Failure {
     Failure { seed, message, repeats: false, trace: first.trace.lines() }
 }
 
-/// The test harness hides what a passing test prints with `eprintln!`.
+/// Writes to `stderr` directly, since the test harness hides what a passing test prints with `eprintln!`.
 fn warn_of(doubts: &[(u64, String)]) {
     let Some((seed, doubt)) = doubts.first() else { return };
     let thread = std::thread::current();

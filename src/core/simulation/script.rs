@@ -7,7 +7,7 @@ use std::{
 
 use super::faults::Kind;
 
-/// The place of a fault in a run. It counts from the last answer, since the retries after an earlier fault add opportunities.
+/// The place of a fault in a run. Opportunities are counted from the last answer, since retries after an earlier fault add opportunities.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Moment {
     answers: u32,
@@ -19,14 +19,14 @@ pub(super) struct Moment {
 pub(super) struct Strike {
     pub(super) moment: Moment,
     pub(super) kind: Kind,
-    /// Whether it hits a random replica, and not the one with the opportunity.
+    /// Whether the fault hits a random replica, rather than the replica with the opportunity.
     pub(super) hits_other: bool,
-    /// Decides its victim and its length.
+    /// Decides the fault's victim and duration.
     pub(super) seed: u64,
 }
 
 impl Moment {
-    /// Whether no answer lies between the two.
+    /// Whether no answer lies between the two moments.
     pub(super) fn is_in_request_of(self, other: Self) -> bool {
         self.answers == other.answers
     }
@@ -49,7 +49,7 @@ impl Script {
         Self { now: Cell::default(), given: given.map(|given| RefCell::new(given.into())), struck: RefCell::default() }
     }
 
-    /// A client of the test has its answer.
+    /// A client of the test has received its answer.
     pub(super) fn on_answer(&self) {
         self.now.set(Moment { answers: self.now.get().answers + 1, opportunity: 0 });
     }

@@ -1,7 +1,7 @@
 //! Finds the fewest faults with which a seed still fails.
 //!
-//! The search runs the seed with subsets of its faults, and begins again with each subset that fails alike. A run without one fault has
-//! another history from there on, so a later fault is tried at several opportunities near the place of the missing one.
+//! The search runs the seed with subsets of its faults, and begins again from each subset that fails in the same way. Leaving out a fault
+//! changes the run from there on, so a later fault is tried at several opportunities near the place of the missing fault.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::{
     script::{Moment, Strike},
 };
 
-/// The steps of all runs of a search. It is no time, so a replay finds the same run.
+/// The limit for the steps of all runs of a search. The limit is in steps rather than time, so that a replay finds the same run.
 const STEPS_MAX: u64 = 2_000_000;
 /// The numbers of opportunities by which the faults of a subset move.
 const SHIFTS: [i64; 13] = [0, -1, 1, -2, 2, -3, 3, -4, 4, -5, 5, -6, 6];
@@ -21,7 +21,8 @@ fn kind_of(outcome: &Outcome) -> Option<String> {
     Some(message.chars().take_while(|char| *char != '\n').filter(|char| !char.is_ascii_digit()).collect())
 }
 
-/// The strikes that have a bit in `set`. A strike after a missing one of its request takes that place, moved by `shift` opportunities.
+/// The strikes that have a bit in `set`. With a `shift`, a strike that follows a missing strike of the same request takes the place of
+/// the missing strike, moved by `shift` opportunities.
 fn script_of(strikes: &[Strike], set: u32, shift: Option<i64>) -> Vec<Strike> {
     let mut script = Vec::new();
     let mut gap: Option<Moment> = None;
@@ -43,7 +44,7 @@ fn script_of(strikes: &[Strike], set: u32, shift: Option<i64>) -> Vec<Strike> {
     script
 }
 
-/// First those without one fault, which are few and often fail. Then all others, the smallest first.
+/// The scripts to try. Those that omit a single fault come first, since they are few and often fail. All others follow, smallest first.
 fn smaller_scripts(strikes: &[Strike]) -> Vec<Vec<Strike>> {
     // A run has at most ten faults.
     let all = (1_u32 << strikes.len()) - 1;

@@ -1,7 +1,7 @@
 //! `Spawned`: the local futures of one replica, which include its plain Actix actors.
 //!
-//! A crash does not drop them, since Actix runs the hooks of a dropped actor. They are never polled again, and are dropped after the
-//! verdict.
+//! A crash does not drop these futures, since Actix runs the hooks of a dropped actor. They are never polled again, and are dropped after
+//! the verdict.
 
 use std::{
     any::Any,
@@ -36,7 +36,7 @@ impl Spawned {
         result
     }
 
-    /// Polls those that are ready. `cx` is woken when further ones are.
+    /// Polls the futures that are ready. `cx` is woken when further futures become ready.
     pub(super) fn poll(&self, cx: &mut Context<'_>) {
         if let Some(set) = &mut *self.set.borrow_mut() {
             let _: Poll<()> = Pin::new(set).poll(cx);

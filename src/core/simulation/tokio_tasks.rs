@@ -1,8 +1,8 @@
-//! The tasks of `tokio::spawn`, which only a Tokio runtime of their own lets end with their replica.
+//! The tasks of `tokio::spawn`. They can end with their replica only if that replica has its own Tokio runtime.
 //!
-//! Such a runtime has its own clock, and does not tell its next timer. So it *ticks*: it fires its due timers at intervals that grow
-//! while its replica runs no code. That costs time, and timers are late. A run therefore begins with one runtime for all, and begins
-//! again with one for each replica when [`SpawnWatch`] sees a task of the program.
+//! Such a runtime has its own clock, and does not report when its next timer is due. So it *ticks*: it fires its due timers at intervals
+//! that grow while its replica runs no code. That costs time, and timers are late. A run therefore begins with one runtime for all
+//! replicas. If [`SpawnWatch`] sees a task of the program, the run begins again with one runtime for each replica.
 
 use std::{
     cell::{Cell, RefCell},
@@ -20,13 +20,14 @@ use tokio::{
 
 use super::world::{self, Time};
 
-/// The interval of ticks is this part of the time without code. So it is also the part of its delay by which a timer can be late.
+/// The tick interval is the time since the replica last ran code, divided by this number. So a timer is late by at most its delay
+/// divided by this number.
 const SLACK: Time = 20;
 
 /// Notices that code has spawned a task on the runtime that all replicas share.
 pub(super) struct SpawnWatch {
     shared: Handle,
-    /// Its tasks and the spawns of Actinic, at the last look.
+    /// The numbers of the runtime's living tasks and of Actinic's own spawns, at the last check.
     seen: Cell<(usize, usize)>,
 }
 
@@ -35,7 +36,7 @@ impl SpawnWatch {
         Self { shared, seen: Cell::default() }
     }
 
-    /// Whether the program has spawned one since the last call. No task may have run meanwhile.
+    /// Whether the program has spawned a task since the last call. The result is valid only if no task has run meanwhile.
     pub(super) fn has_new_task(&self) -> bool {
         let alive = self.shared.metrics().num_alive_tasks();
         let own = own_tasks::spawned();
@@ -49,7 +50,7 @@ impl SpawnWatch {
 pub(super) struct TokioTasks {
     runtime: RefCell<Option<Runtime>>,
     handle: Handle,
-    /// Whether the last turn has run a task, which may have woken further ones.
+    /// Whether the last turn has run a task, which may have woken further tasks.
     is_busy: Cell<bool>,
     /// When the replica has last run code that can set a timer.
     active_at: Cell<Time>,
@@ -57,7 +58,7 @@ pub(super) struct TokioTasks {
 }
 
 impl TokioTasks {
-    /// `now` is the time of the run, and `clock` what Tokio reads then.
+    /// `now` is the time of the run, and `clock` is what Tokio's clock reads at that time.
     pub(super) fn new(now: Time, clock: Instant) -> Self {
         let runtime = loop {
             let runtime = world::tokio_runtime(|builder| builder.event_interval(1).global_queue_interval(1));
@@ -80,12 +81,12 @@ impl TokioTasks {
         &self.handle
     }
 
-    /// Advances its clock to that of the run. No timer fires before the next turn.
+    /// Advances the clock of this runtime to the clock of the run. No timer fires before the next turn.
     pub(super) fn set_clock(&self, clock: Instant) {
         let _entered = self.handle.enter();
         let behind = clock - Instant::now();
         if behind > Duration::ZERO {
-            // Its first poll sets the clock.
+            // The first poll of `advance` sets the clock.
             tokio::time::advance(behind).now_or_never();
         }
     }
@@ -104,11 +105,11 @@ impl TokioTasks {
         is_due || self.is_busy.get() || self.handle.metrics().global_queue_depth() > 0
     }
 
-    /// Fires the due timers, and polls the tasks that are ready. Returns whether there was one.
+    /// Fires the due timers, and polls the tasks that are ready. Returns whether any task has run.
     pub(super) fn run_turn(&self, now: Time) -> bool {
         let runtime = self.runtime.borrow();
         let Some(runtime) = &*runtime else { return false };
-        // Timers fire after each task, so at the latest after the first marker.
+        // Timers fire after each task, so at the latest after the first marker task. The second pass runs the tasks that they have woken.
         let has_run = runtime.block_on(async {
             let has_run_first = run_ready_tasks().await;
             let has_run_second = run_ready_tasks().await;

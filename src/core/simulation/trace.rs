@@ -1,4 +1,4 @@
-//! `Trace`: the faults, warnings and commits of a run. Two runs of one seed must have the same.
+//! `Trace`: the faults, warnings and commits of a run. Two runs of one seed must have the same trace.
 
 use actinic_actors::entities::core::directory::Directory;
 
@@ -17,7 +17,7 @@ enum What {
 
 /// The key of a row, and how often each byte occurs in its value. `None` for an answer, which is not compared.
 fn summary((key, value): &Row) -> Option<(Vec<u8>, [u32; 256])> {
-    // An answer begins with a hash of its arguments, and its second row has one of its request.
+    // An answer begins with a hash of its arguments, and its second row has a hash of its request.
     if key.starts_with(crate::entity::record::rows::ANSWER) {
         return None;
     }
@@ -102,7 +102,7 @@ impl Trace {
     pub(super) fn note(&mut self, time: Time, replica: Option<u32>, text: String) {
         let what = What::Text(text);
         let latest = self.entries.iter().rfind(|entry| entry.replica == replica);
-        // An outage repeats its warning.
+        // Repetitions are left out, since an outage repeats its warning.
         let is_repetition = latest.is_some_and(|latest| latest.what == what);
         if !is_repetition {
             self.add(time, replica, what);
@@ -113,7 +113,7 @@ impl Trace {
         self.add(time, replica, What::Rows(batch.partition, batch.puts.clone()));
     }
 
-    /// What follows the verdict is no part of the run.
+    /// Ignores further entries, since what follows the verdict is not part of the run.
     pub(super) fn close(&mut self) {
         self.is_closed = true;
     }
@@ -127,7 +127,7 @@ impl Trace {
         line.unwrap_or("(its end)".to_owned())
     }
 
-    /// Shows where two runs part.
+    /// Shows where two runs diverge.
     pub(super) fn difference(&self, other: &Self) -> String {
         let same = self.entries.iter().zip(&other.entries).take_while(|(one, other)| one == other).count();
         let one = self.first_line_from(same);

@@ -1,10 +1,10 @@
-//! `World`: the scheduler of one run. It decides what runs next, and advances the time when nothing can.
+//! `World`: the scheduler of one run. It decides what runs next, and advances the time when nothing can run.
 //!
-//! Three kinds of work share the thread: its own events, the turns of the replicas' engines, and the futures of a paused tokio runtime.
-//! A turn that blocks, as for a lease, runs the scheduler within itself.
+//! Three kinds of work share the thread: the scheduler's own events, the turns of the replicas' engines, and the futures of a paused Tokio
+//! runtime. A turn that blocks, as when it waits for a lease, runs the scheduler within itself.
 //!
-//! While the service is *calm*, the routine steps of components are left out, and the time of leases stands still. So a month passes
-//! with the cost of its reminders.
+//! While the service is *calm*, the routine steps of components are left out, and the time of leases stands still. So simulating a month
+//! costs only as much as the reminders of that month.
 
 use std::{
     any::{Any, TypeId},
@@ -52,10 +52,10 @@ pub(super) type Event = Box<dyn FnOnce(&Rc<World>)>;
 
 /// The time without a disturbance after which the service is calm. It covers the removal of a silent replica.
 const CALM_AFTER: Time = 2_500;
-/// Within the range of tokio's timers.
+/// The longest virtual time of a run. It is within the range of Tokio's timers.
 pub(super) const TIME_MAX: Time = 2 * 365 * DAY;
 const DAY: Time = 86_400_000;
-/// The clock of a run begins so far ahead of the real one, at which a later Tokio runtime begins.
+/// How far the clock of a run begins ahead of the real clock. A Tokio runtime that is created later begins at the real time.
 const HEAD_START: Duration = Duration::from_secs(86_400);
 /// The first of January 2030.
 const WALL_START: Time = 1_893_456_000_000;
@@ -89,9 +89,9 @@ pub(super) struct Settings {
     pub(super) has_ordinary_days: bool,
     /// See [`tokio_tasks`](super::tokio_tasks).
     pub(super) has_runtime_per_replica: bool,
-    /// If set, they replace the faults of the seed.
+    /// If set, these strikes replace the faults of the seed.
     pub(super) strikes: Option<Vec<Strike>>,
-    /// Whether its panics are not printed, since an earlier run of the seed has printed its own.
+    /// Whether the panics of this run are not printed, since an earlier run of the seed has already printed its panics.
     pub(super) is_quiet: bool,
 }
 
@@ -115,7 +115,7 @@ pub(super) struct World {
     pub(super) programs: RefCell<Vec<Launch>>,
     /// The thread of the replicas' control stores.
     pub(super) control: Arbiter,
-    /// The process of which code runs.
+    /// The process whose code is running.
     pub(super) current: RefCell<Option<Rc<Process>>>,
     pub(super) database: RefCell<Database>,
     pub(super) links: RefCell<Links>,
@@ -134,7 +134,7 @@ struct Executor {
     wall_start: Time,
     /// `Some` while tokio runs.
     idle: RefCell<Option<Idle>>,
-    /// Whether a Tokio runtime polls its tasks. It cannot run the scheduler within one.
+    /// Whether a Tokio runtime is polling its tasks. The scheduler cannot run within such a task.
     is_polling: Cell<bool>,
 }
 
@@ -158,7 +158,7 @@ pub(super) fn system() -> SystemRunner {
 }
 
 impl World {
-    /// Makes it the world of this thread, which has entered the runtime of `system`.
+    /// Creates the world of this thread. The thread must have entered the runtime of `system`.
     pub(super) fn begin(settings: Settings, system: Rc<SystemRunner>) -> Rc<Self> {
         let mut random = fastrand::Rng::with_seed(settings.seed);
         let wall_start = WALL_START + random.u64(..DAY);
@@ -249,7 +249,7 @@ impl World {
         (self.clock() - self.executor.began).as_millis() as u64
     }
 
-    /// Makes `next` the process of which code runs, and returns the former one.
+    /// Makes `next` the process whose code is running, and returns the former process.
     pub(super) fn switch_to(&self, next: Option<Rc<Process>>) -> Option<Rc<Process>> {
         if let Some(process) = &next {
             process.set_clock(self);
@@ -266,7 +266,7 @@ impl World {
         former
     }
 
-    /// A client of the test has its answer. The random numbers begin anew, so that an earlier fault changes fewer later ones.
+    /// A client of the test has received its answer. The generator is seeded anew, so that an earlier fault changes fewer later numbers.
     pub(super) fn on_answer(&self) {
         self.faults.script.on_answer();
         self.random.replace(self.seeds.borrow_mut().fork());
@@ -288,7 +288,7 @@ impl World {
         self.random(0..count) == 0
     }
 
-    /// The time of a packet or a request to the storage.
+    /// The latency of a packet or of a request to the storage.
     pub(super) fn latency(&self) -> Time {
         let latency_max = if self.one_in(30) { 30 } else { 3 };
         self.random(0..latency_max)
@@ -327,12 +327,12 @@ impl World {
         self.processes.borrow().iter().any(|process| process.has_requests())
     }
 
-    /// Whether the timers of plain actors and spawned futures wait for the next request. They then catch up.
+    /// Whether the timers of plain actors and spawned futures are suspended until the next request. They catch up then.
     pub(super) fn is_dozing(&self) -> bool {
         self.dozes.get() > 0 && !self.has_open_request()
     }
 
-    /// Must precede a change that can end a doze.
+    /// Wakes the futures of dozing replicas. Must be called before a change that can end a doze.
     pub(super) fn end_doze(&self) {
         if self.is_dozing() {
             for process in self.processes() {
@@ -358,7 +358,7 @@ impl World {
         drop(event);
     }
 
-    /// The service is not calm for at least this time.
+    /// Keeps the service from being calm for at least `time`.
     pub(super) fn disturb(&self, time: Time) {
         let now = self.now();
         let mut unrest = self.unrest.get();
@@ -394,7 +394,7 @@ impl World {
         events.pop_first().map(|(_, event)| event)
     }
 
-    /// Finds the turn with this index among those of all processes. Returns its process, and its index there.
+    /// Finds the turn with this index among the turns of all processes. Returns its process, and its index within that process.
     fn find_turn(&self, mut index: usize, now: Time) -> Option<(Rc<Process>, usize)> {
         for process in self.processes.borrow().iter() {
             let turns = process.work_len(self, now);
@@ -412,7 +412,7 @@ impl World {
         event.min(tick.unwrap_or(TIME_MAX)).min(TIME_MAX)
     }
 
-    /// Ends a run that is beyond its limits.
+    /// Counts a step, and ends the run if it has exceeded its limits.
     pub(super) fn count_step(self: &Rc<Self>) {
         self.limits.on_step();
         let Some(reason) = self.limits.find_excess(self.now(), || self.has_open_request()) else { return };
@@ -453,7 +453,7 @@ impl World {
         self.executor.system.block_on(async { f() })
     }
 
-    /// Runs `f`, which polls tasks. They cannot block.
+    /// Runs `f`, which polls Tokio tasks. These tasks cannot block.
     pub(super) fn without_blocking<R>(&self, f: impl FnOnce() -> R) -> R {
         self.executor.is_polling.set(true);
         let result = f();
@@ -461,12 +461,12 @@ impl World {
         result
     }
 
-    /// Polls the futures until they rest. Unless that has made work ready, the time advances to the next timer or event.
+    /// Polls the futures until all are idle. Unless that has made work ready, the time advances to the next timer or event.
     fn run_tokio(&self) {
         let Executor { system, began, idle, .. } = &self.executor;
         let until = self.next_event();
         if self.needs_runtime_per_replica.get() {
-            // A task of the program may never rest, and only the end of the replicas matters.
+            // The tasks are not awaited: a task of the program may never be idle, and only the end of the replicas matters in this run.
             let wait = Duration::from_millis(until.saturating_sub(self.now()));
             system.block_on(tokio::time::advance(wait));
             return;

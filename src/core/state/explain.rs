@@ -4,7 +4,7 @@ use super::{
     not_found, ActorRow, ActorState, EntityRow, NodeRow, PlacementGroupRow, Result, State, StateQuery, TaskRow,
 };
 
-/// The number of subjects of each kind that are explained, if an id is short.
+/// The maximum number of matches of each kind that are explained. A short id can match many.
 const SUBJECTS_MAX: usize = 5;
 
 fn about_task(task: &TaskRow) -> String {

@@ -107,7 +107,7 @@ impl StateSnapshot {
 }
 
 impl State {
-    /// A snapshot with the metrics of machines. An embedded runtime has no node process that would add them.
+    /// A snapshot with the metrics of machines. For an embedded runtime they are added here, since it has no node process to add them.
     pub(crate) fn measured(&self, want: &Want) -> Result<StateSnapshot> {
         let mut all = self.snapshot_of(want, now_us())?;
         if let StateSource::Embedded(engine) = &self.0
@@ -121,7 +121,7 @@ impl State {
 
     pub(super) fn machines(&self, query: &StateQuery) -> Result<RowPage<MachineRow>> {
         let mut all = self.measured(&Want::Usage)?;
-        // A load needs two readings.
+        // The CPU load is computed from two readings.
         let lacks_load = all.machines().iter().any(|row| row.millicpus.is_some() && row.millicpus_used.is_none());
         if lacks_load {
             super::blocking(|| std::thread::sleep(machine::LOAD_TIME_MIN));

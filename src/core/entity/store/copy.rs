@@ -1,4 +1,4 @@
-//! Writes to the namespace of a stopped service, and copies one to another storage.
+//! Writes to the namespace of a stopped service, and copies a namespace to another storage.
 
 use actinic_actors::sorted::SortedMap;
 
@@ -20,8 +20,8 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// Claims the partitions until each has at least its epoch in `used`, the latest one in the rows that will be written. The numbers of
-    /// messages derive from the epoch, and a receiver ignores a number that is not new.
+    /// Claims the partitions repeatedly, until the epoch of each is at least its entry in `used`. That entry is the partition's latest
+    /// epoch in the rows that will be written. Message numbers derive from the epoch, and a receiver ignores a number that is not new.
     pub(super) fn claim(store: &'a Store, used: &[u64]) -> Result<Self> {
         let url = store.stopped_url()?;
         let partitions = Vec::from_iter(0..PARTITIONS);
@@ -53,7 +53,7 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    /// Replaces all rows, and returns their number. Runtimes refuse the namespace until that is complete.
+    /// Replaces all rows, and returns the number of new rows. Runtimes refuse the namespace until the replacement is complete.
     pub(super) fn fill(&self, rows: impl Iterator<Item = Result<(u16, Row)>>) -> Result<u64> {
         let clear = |partition| (partition, Change::Delete(all_keys()));
         self.write([clear(0), (0, Change::Put(FORMAT_MARK.to_vec(), INCOMPLETE.to_vec()))])?;
@@ -86,13 +86,13 @@ impl<'a> Target<'a> {
 }
 
 impl Store {
-    /// As [`Store::open_stopped`], but it creates the storage, and accepts one that is incomplete.
+    /// As [`Store::open_stopped`], but creates a missing storage, and accepts an incomplete namespace.
     pub(super) fn open_target(url: &StorageUrl, namespace: &str) -> Result<Self> {
         let storage = url.open_namespace(None, namespace, Role::Embedded)?;
         Ok(Self { storage: storage.into(), stopped: Some(url.clone()) })
     }
 
-    /// Whether it has no data, or only that of an interrupted [`Target::fill`].
+    /// Whether the namespace has no data, or only the rows of an interrupted [`Target::fill`].
     pub(super) fn is_vacant(&self) -> Result<bool> {
         let mark_row = self.rows(0..1, FORMAT_MARK.to_vec()..successor(FORMAT_MARK)).next().transpose()?;
         if let Some((_, (_, mark))) = mark_row

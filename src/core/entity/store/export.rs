@@ -1,4 +1,4 @@
-//! Writes rows as lines of JSON. An export is *whole*, with a first and a last line of its own, or has only some entities.
+//! Writes rows as lines of JSON. An export has either only some entities, or is *whole*: a namespace between a header and an end line.
 
 use std::{
     io::{BufWriter, Write},
@@ -19,7 +19,7 @@ use crate::{
 /// The version of the records.
 pub(super) const FORMAT: u32 = 1;
 
-/// A hash of the rows of a namespace, by which an import recognises that they have not changed.
+/// A hash of the rows of a namespace. An import uses it to check that the rows have not changed since the export.
 #[derive(Default)]
 struct Digest(Xxh3);
 
@@ -56,7 +56,7 @@ fn is_mark(row: &Result<(u16, Row)>) -> bool {
     key == FORMAT_MARK || key == rows::TABLES_MARK
 }
 
-/// The record that begins with the row `first`. If that is a snapshot, it takes the events of its entity from `rest`.
+/// The record that begins with the row `first`. If `first` is a snapshot, the events of its entity are taken from `rest`.
 fn read_record(
     first: Result<(u16, Row)>,
     rest: &mut Peekable<impl Iterator<Item = Result<(u16, Row)>>>,

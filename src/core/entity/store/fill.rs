@@ -1,9 +1,9 @@
 //! Computes the rows of the tables from the stored states.
 //!
-//! A host marks each partition that it claims with its epoch and a hash of its tables. If the mark of the epoch before is missing or
-//! differs, something else has written the states, such as an older build or an import. The host then *fills* the tables anew.
+//! A host marks each partition that it claims with the new epoch and a hash of the table definitions. If the previous epoch's mark is
+//! missing or differs, something else has written the states, such as an older build or an import. The host then *fills* the tables anew.
 //!
-//! Invariant: neither a refused row nor a lock keeps a partition from its entities.
+//! Invariant: neither a refused row nor a locked table prevents the entities of a partition from running.
 
 use std::sync::Arc;
 
@@ -99,7 +99,7 @@ impl Fill<'_> {
         let claim_of = |partition: u16| claim(partition, self.epochs[&partition]);
         let store = Store::reading(self.storage.clone());
         let mut entities = store.entity_rows(class.name, stale.to_vec()).peekable();
-        // The build that has hosted these partitions may have added a column since this one has started.
+        // The previous host of these partitions may run another build, which may have added a column since this process started.
         if entities.peek().is_some() {
             self.storage.prepare_table(&table.shape)?;
         }

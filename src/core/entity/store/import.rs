@@ -46,7 +46,7 @@ fn fault(line: usize, cause: impl Into<String>) -> ImportError {
 
 /// Decodes UTF-8, or UTF-16 as PowerShell writes it.
 fn text_of(bytes: Vec<u8>) -> Result<String, ImportError> {
-    // Without a byte order mark, the zero byte of the first letter tells the order.
+    // Without a byte order mark, the position of the first character's zero byte shows the byte order.
     let decode_unit = match bytes[..] {
         [0xFF, 0xFE, ..] | [1..=255, 0, ..] => u16::from_le_bytes,
         [0xFE, 0xFF, ..] | [0, 1..=255, ..] => u16::from_be_bytes,
@@ -133,7 +133,7 @@ impl Input {
                 let all_fields = Fields::of(json)?;
                 let record = Record::of_line(all_fields)?;
                 let (first_key, _) = &record.rows[0];
-                // Messages and receipts are valid only together with all the others.
+                // Messages and receipts are valid only as a complete set, so they need a whole export.
                 if !self.is_whole && !TABLES_OF_ENTITIES.iter().any(|table| first_key.starts_with(table)) {
                     return Err(NOT_WHOLE.to_owned());
                 }
@@ -174,7 +174,7 @@ impl Input {
 impl Store {
     /// Writes the records of an export into a namespace of a stopped service, to repair or to restore it.
     ///
-    /// An export has one JSON object a line. The records of a class or an entity replace those with the same key. A
+    /// An export has one JSON object per line. The records of a class or an entity replace the stored records with the same key. A
     /// [whole export](Store::export) replaces the namespace, which must be empty, or unchanged since that export.
     ///
     /// # Examples
@@ -212,12 +212,12 @@ impl Store {
     /// # Ok::<(), actinic::Error>(())
     /// ```
     ///
-    /// An import holds its whole input in memory. It does not check a state against its class, so a runtime may fail to load a wrong one.
-    /// If an import is interrupted, run it again.
+    /// An import holds its whole input in memory. It does not check a state against its class, so a runtime may later fail to load a
+    /// wrong state. If an import is interrupted, run it again.
     ///
     /// # Errors
-    /// [`Error::Import`] for a fault in the input, which changes nothing. Other errors if a runtime uses the namespace, it has changed
-    /// since a whole export, or the storage fails.
+    /// [`Error::Import`] for a fault in the input; nothing is written then. Other errors if a runtime uses the namespace, the namespace has
+    /// changed since a whole export, or the storage fails.
     pub fn import(url: &str, namespace: &str, mut input: impl Read) -> Result<Imported> {
         let mut bytes = Vec::new();
         input.read_to_end(&mut bytes)?;

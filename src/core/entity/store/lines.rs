@@ -1,6 +1,6 @@
-//! The records of an export: rows as one line of JSON, and back. `docs/reference/export.md` describes them.
+//! The records of an export: converts rows to a line of JSON, and back. `docs/reference/export.md` describes the records.
 //!
-//! Invariant: rows get a readable record only if that reads back as the same bytes. Otherwise each gets a record of the kind `row`.
+//! Invariant: rows get a readable record only if it parses back to the same bytes. Otherwise each row gets a record of the kind `row`.
 
 use actinic_actors::entities::{
     core::ledger::{reminders, Addressee, LedgerCore},
@@ -75,7 +75,7 @@ impl Record {
         let number = rows::number_of(key)?;
         let mut entries = head("message", &to);
         entries.push(("id", Json::Text(format!("{}-{number}", self.partition))));
-        // The tick of a reminder has the address and the name of that reminder before its number.
+        // In the key of a reminder's tick, the address and the name of the reminder precede the message number.
         let tick = key.get(OUTBOX.len()..key.len() - size_of::<u64>())?;
         if let Some((_, name)) = Address::split(tick)
             && !tick.is_empty()
@@ -89,7 +89,7 @@ impl Record {
     }
 
     /// # Errors
-    /// The cause, if the line is no valid record.
+    /// The cause, if the line is not a valid record.
     pub(super) fn of_line(mut line: Fields<'_>) -> Result<Self, String> {
         let kind = line.kind()?;
         if kind == "row" {

@@ -1,7 +1,7 @@
-//! Lets a process that has only the storage change a running service, as `actinic store erase` does.
+//! Changes a running service from a process that has access only to the storage, as `actinic store erase` does.
 //!
-//! That process writes an *order* into the [inbox](crate::storage::inbox). The host of partition 0 carries it out, and replaces it by its
-//! outcome. The process then deletes the row. After a move or a crash, the next host may carry an order out again.
+//! The process writes an *order* into the [inbox](crate::storage::inbox). The host of partition 0 carries the order out, and replaces it
+//! with the outcome. The process then deletes the row. After a move or a crash, the next host may carry an order out again.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ use crate::{
     Error, TaskError,
 };
 
-/// The time between two reads of the waiting process.
+/// The time between two reads of the inbox while a process waits for the outcome.
 const PAUSE: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -34,7 +34,7 @@ pub(crate) enum Order {
     },
 }
 
-/// Whether the order has found its object.
+/// Whether the order has found its target. A successful erasure always reports `true`.
 pub(crate) type Found = Result<bool, TaskError>;
 
 #[derive(Serialize, Deserialize)]
@@ -43,7 +43,7 @@ pub(crate) enum InboxRow {
     Done(Found),
 }
 
-/// Waits until a host has carried out the order. Returns whether that has found its object.
+/// Stores the order, and waits until a host has carried it out. Returns whether the order has found its target.
 pub(super) fn give(storage: &dyn Storage, order: Order) -> Result<bool, Error> {
     let hint = "this storage takes no requests for a running service; use `erase`, `retry_message` or `drop_message` within that \
                 service, or change a stopped service with `Store::open_stopped`";

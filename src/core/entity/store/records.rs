@@ -17,11 +17,11 @@ use crate::entity::record::{
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct StoredEntity {
-    /// The name of its class: that of the type, or its `entity_name`.
+    /// The name of its class: the name of the type, or the option `entity_name`.
     pub class: String,
     /// Its key.
     pub key: Value,
-    /// The readable form of that key, if it differs, as for a `Uuid`.
+    /// The readable form of the key, if that form differs from `key`, as for a `Uuid`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_text: Option<String>,
     /// The version of the class that has stored `state`.
@@ -54,7 +54,7 @@ pub struct StoredMessage {
     pub class: String,
     /// The key of its receiver.
     pub key: Value,
-    /// The readable form of that key, if it differs, as for a `Uuid`.
+    /// The readable form of the key, if that form differs from `key`, as for a `Uuid`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_text: Option<String>,
     /// Its call. `None` if it sets or cancels a reminder.
@@ -76,7 +76,7 @@ pub struct StoredReminder {
     pub class: String,
     /// The key of its entity.
     pub key: Value,
-    /// The readable form of that key, if it differs, as for a `Uuid`.
+    /// The readable form of the key, if that form differs from `key`, as for a `Uuid`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_text: Option<String>,
     /// Its name.
@@ -157,7 +157,7 @@ impl StoredReminder {
     }
 }
 
-/// The readable form of a key, unless `key` has it.
+/// The readable form of a key, or `None` if the JSON value `key` already shows the same text.
 fn other_text(address: &Address, key: &Value) -> Option<String> {
     let text = address.key_text();
     if text == key_text::unquoted(key.clone()) {

@@ -23,15 +23,15 @@ fn delete_failures(number: u64) -> Change {
 }
 
 impl Store {
-    /// Deletes the state, the reminders and the publications of an entity. Returns `false` if it has none. Messages stay, so one
-    /// that waits for the entity activates it anew; [`Store::erase`] removes those, too.
+    /// Deletes the state, the reminders and the publications of an entity. Returns `false` if it has none. Messages stay, so a waiting
+    /// message activates the entity anew; [`Store::erase`] also removes the messages.
     ///
     /// # Errors
     /// If this store is not from [`Store::open_stopped`], or the storage fails.
     pub fn delete(&self, entity: &StoredAddress) -> Result<bool> {
         self.stopped_url()?;
         let mut changes = Vec::new();
-        // The ticks of its reminders.
+        // Deletes the pending ticks of the entity's reminders.
         for row in self.rows(entity.partitions(), entity.keys_in(OUTBOX)) {
             let (_, (key, _)) = row?;
             if let Some(number) = rows::number_of(&key) {
@@ -83,7 +83,8 @@ impl Store {
                 changes.extend(erasures.map(|change| (partition, change)));
             }
         }
-        // A receipt does not name its entity, and no caller of a stopped service needs its answer.
+        // A receipt does not name its entity, so all receipts of the partition lose their answers.
+        // No caller of a stopped service needs an answer.
         for row in self.rows(entity.partitions(), rows::starting_with(RECEIPT)) {
             let (_, (key, value)) = row?;
             if let Some((floor, answer)) = Floor::from_bytes(&value)
@@ -95,8 +96,8 @@ impl Store {
         Target::claim(self, &[])?.write(changes)
     }
 
-    /// Sends a message again that was set aside, as [`retry_message`](crate::entity::retry_message) does. A stopped service sends it at
-    /// its next start. Returns `false` if no message with this id is set aside.
+    /// Retries a message that was set aside, as [`retry_message`](crate::entity::retry_message) does. A stopped service sends the message
+    /// at its next start. Returns `false` if no message with this id is set aside.
     ///
     /// # Errors
     /// As [`Store::erase`], and if the id is invalid.

@@ -28,14 +28,14 @@ pub struct StoredRun {
     pub workflow: String,
     /// Its id.
     pub id: String,
-    /// The version of its workflow at which it has begun, if that has declared one.
+    /// The version that the workflow had when the run began, if the workflow declared a version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
     /// `QUEUED`, `RUNNING`, `DONE`, `FAILED` or `CANCELLED`. `NOT_STARTED` if it has only signals or a cancel.
     pub status: &'static str,
     /// The name of its latest step.
     pub step: String,
-    /// Why it has failed, tries a step again, or cannot continue.
+    /// Why the run has failed, is retrying a step, or cannot continue.
     pub error: Option<String>,
     /// When it has started, in milliseconds since 1970.
     pub started_ms: Option<u64>,
@@ -139,7 +139,7 @@ impl Store {
         self.examine_runs(run_of)
     }
 
-    /// Applies `examine` to each run. Code of the program that it runs can call no entity.
+    /// Applies `examine` to each run. User code that `examine` runs cannot call an entity.
     pub(crate) fn examine_runs<T>(
         &self,
         examine: fn(RunKey, RunState) -> T,

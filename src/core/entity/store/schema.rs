@@ -35,7 +35,7 @@ fn read(storage: &dyn Storage, url: &StorageUrl) -> Result<Schema, StorageError>
     from_stored(&schema).map_err(|error| StorageError::new(url, error))
 }
 
-/// `epoch` is that of partition 0.
+/// Adds the classes and the executable of this build to the stored schema. `epoch` is the epoch of partition 0.
 pub(crate) fn record(storage: &dyn Storage, url: &StorageUrl, epoch: u64) -> Result<(), StorageError> {
     let mut schema = read(storage, url)?;
     let is_new_executable = match trial_load::executable() {
@@ -55,7 +55,7 @@ pub(crate) fn record(storage: &dyn Storage, url: &StorageUrl, epoch: u64) -> Res
     Ok(())
 }
 
-/// It only reads. `is_rolling`: another job runs, and replaces its events by snapshots when its entities move.
+/// Only reads. `is_rolling` means that another job is running, which replaces events with snapshots when its entities move.
 pub(crate) fn check(storage: &Arc<dyn Storage>, url: &StorageUrl, is_rolling: bool) -> Result<(), StorageError> {
     let schema = read(&**storage, url)?;
     let classes = own_classes();
@@ -65,7 +65,7 @@ pub(crate) fn check(storage: &Arc<dyn Storage>, url: &StorageUrl, is_rolling: bo
         let Some(rows) = rows else { continue };
         let error = StorageError::new(url, format!("it has {rows} of `{}`, but {}", conflict.class, conflict.text));
         let keeps_events = class::named(&conflict.class).is_some_and(|class| class.settings().keeps_events);
-        // A refusal must not keep a service from its rollback.
+        // A rollback to a known schema only gets a warning, since a refusal would block the rollback.
         let is_rollback = schema.knows(&classes);
         let will_be_replaced = is_rolling && rows == EVENTS && !keeps_events;
         if !is_rollback && !will_be_replaced {

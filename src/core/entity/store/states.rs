@@ -17,7 +17,7 @@ use crate::{
 impl Store {
     /// Lists the key and the current state of each stored entity of the class `A`. [`Store`] has an example.
     ///
-    /// It replays their events, but activates no entity, and runs no constructor and no hook.
+    /// The scan replays the events, but activates no entity, and runs no constructor and no hook.
     ///
     /// Each state includes the calls that were answered before the scan. Different entities are read at different moments.
     /// An entity that does not load gives an error, and the scan continues.
@@ -69,7 +69,7 @@ impl Store {
         Ok(entities)
     }
 
-    /// A new snapshot can replace the events between two pages. So they count only if the snapshot is the same afterwards.
+    /// All rows of an entity. A new snapshot can replace the events between two page reads, so the read repeats if the snapshot changed.
     fn whole_entity(&self, partition: u16, snapshot: &[u8]) -> Result<Vec<Row>, StorageError> {
         let keys = rows::starting_with(rows::owner_of(snapshot));
         loop {

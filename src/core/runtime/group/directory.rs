@@ -1,7 +1,8 @@
 //! Finds placement groups in the control store, by name or by id.
 //!
-//! A name is a key-value with a *claim*: the ids of a group and of the node that places it. The claim is void once the group has ended,
-//! which all but detached ones do with that node. So no end of a group has to free its name. Each new claim deletes some void ones.
+//! A name is a key-value pair whose value is a *claim*: the ids of a group and of the node that places it. The claim is void once the group
+//! has ended, and a group ends with that node unless it is detached. So a group that ends need not free its name. Each new claim deletes
+//! some void claims.
 //!
 //! The key is `LENGTH/NAMESPACE/NAME`, with the length of the namespace in bytes. The value has the ids of the group and of the node
 //! that places it, each as 16 big-endian bytes.
@@ -31,9 +32,9 @@ use crate::{
 };
 
 const NAMESPACE: &str = "_actinic_groups";
-/// The claims that each new one examines. With two, about half of all claims are void in the long run.
+/// The number of existing claims that each new claim examines. With two, about half of all claims are void in the long run.
 const SWEPT: usize = 2;
-/// The timeout for the row of a new group, which its creator writes in the background.
+/// How long a reader waits for the row of a new group. The group's creator writes that row in the background.
 const ROW_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Runtime {
@@ -62,7 +63,7 @@ impl Runtime {
         bundles: Vec<ResourceSet>,
         strategy: PlacementStrategy,
     ) -> Result<PlacementGroup> {
-        // Only with its name, since no later job could find it otherwise.
+        // The group is detached only once it has its name, since no later job could find it otherwise.
         let group = self.create_named(name, Lifetime::Detached, bundles, strategy)?;
         super::detach(&self.engine, group.id);
         Ok(group)
@@ -76,7 +77,7 @@ impl Runtime {
         strategy: PlacementStrategy,
     ) -> Result<PlacementGroup> {
         let key = self.group_key(name)?;
-        // The group comes first, so that its node ends it if this process dies after the claim.
+        // The group is created before the claim, so that its node ends the group if this process dies after the claim.
         let group = self.create_group(Some(name.into()), lifetime, bundles, strategy)?;
         let claimed = briefly_blocked(&self.engine, || claim(&self.engine.gcs, &key, group.id, self.node_id()));
         let error = match claimed {
@@ -147,10 +148,10 @@ pub(super) fn check_not_removed(group: PlacementGroupId) -> Result<(), TaskError
     }
 }
 
-/// Gives a name to a group. Returns `false` if another group has it.
+/// Gives a name to a group. Returns `false` if another group has the name.
 fn claim(gcs: &GcsPort, key: &str, group: PlacementGroupId, home: NodeId) -> Result<bool, GcsError> {
     let keys = gcs.kv_keys(NAMESPACE, "")?;
-    // The id is a hash, so each key has the same chance.
+    // The group's id is a hash, so each key has the same chance of being swept.
     let first_swept = group.0 as usize % keys.len().max(1);
     for other in keys.iter().cycle().skip(first_swept).take(SWEPT) {
         replace_void(gcs, other, None)?;
@@ -161,7 +162,7 @@ fn claim(gcs: &GcsPort, key: &str, group: PlacementGroupId, home: NodeId) -> Res
     replace_void(gcs, key.as_bytes(), Some(ids.as_flattened()))
 }
 
-/// Replaces a void or missing claim. Returns `false` if it is valid.
+/// Replaces a void or missing claim. Returns `false` if the existing claim is valid.
 fn replace_void(gcs: &GcsPort, key: &[u8], new: Option<&[u8]>) -> Result<bool, GcsError> {
     loop {
         let old = gcs.kv_get(NAMESPACE, key.to_vec())?;

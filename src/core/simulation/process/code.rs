@@ -15,7 +15,7 @@ use crate::simulation::{
     Crashed,
 };
 
-/// Lists a request as open while it exists.
+/// Lists a request as open while this value exists.
 struct OpenRequest<'a> {
     process: &'a Process,
     world: &'a World,
@@ -43,7 +43,7 @@ impl Drop for OpenRequest<'_> {
 }
 
 impl Process {
-    /// Runs `f` as a thread of its engine.
+    /// Runs `f` as a thread of this replica's engine.
     pub(super) fn within<R>(self: &Rc<Self>, world: &World, f: impl FnOnce() -> R) -> R {
         self.entered(world, || self.seat.within(f))
     }
@@ -63,7 +63,7 @@ impl Process {
         f()
     }
 
-    /// Runs code that has an arbiter in production.
+    /// Runs code that would run on an arbiter in production.
     pub(in crate::simulation) fn on_arbiter<R>(self: &Rc<Self>, world: &World, f: impl FnOnce() -> R) -> R {
         let result = self.within(world, || self.spawned.collect(f));
         self.on_activity(world);
@@ -76,14 +76,14 @@ impl Process {
         }
     }
 
-    /// Its code is about to run.
+    /// Advances the replica's Tokio clock, since its code is about to run.
     pub(in crate::simulation) fn set_clock(&self, world: &World) {
         if let Some(tasks) = &self.tokio_tasks {
             tasks.set_clock(world.clock());
         }
     }
 
-    /// When its Tokio runtime must next fire its timers, if it has one.
+    /// When the replica's own Tokio runtime, if there is one, must next fire its timers.
     pub(in crate::simulation) fn next_tick(&self, world: &World) -> Option<Time> {
         let tasks = self.tokio_tasks.as_ref()?;
         if !self.is_alive() || world.is_dozing() {
@@ -92,7 +92,7 @@ impl Process {
         Some(tasks.next_tick().max(self.troubles.paused_until.get()))
     }
 
-    /// The number of turns that it can run: those of its engine, and then one for its Tokio tasks.
+    /// The number of turns that the replica can run: the turns of its engine, and then one for its Tokio tasks.
     pub(in crate::simulation) fn work_len(&self, world: &World, now: Time) -> usize {
         if !self.runs(now) {
             return 0;
@@ -171,7 +171,7 @@ impl Process {
         self.on_arbiter(world, || drop(actix_rt::spawn(program)));
     }
 
-    /// Polls its local futures while it runs.
+    /// Polls the replica's local futures while the replica runs.
     pub(super) async fn drive_futures(self: Rc<Self>) {
         let mut changed = pin!(self.changed.notified());
         poll_fn(|cx| {
@@ -192,7 +192,7 @@ impl Process {
         .await;
     }
 
-    /// After the verdict.
+    /// Drops the replica's futures. Called after the verdict.
     pub(in crate::simulation) fn drop_futures(self: &Rc<Self>, world: &World) {
         self.within(world, || {
             if world.settings.is_strict {

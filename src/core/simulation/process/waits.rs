@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Process {
-    /// One line for its open requests, and one for each kind of call and of plain actor that has not answered.
+    /// One line for the replica's open requests, and one line for each kind of call and each type of plain actor that has not answered.
     pub(in crate::simulation) fn describe_waits(self: &Rc<Self>, world: &World) -> Vec<String> {
         if !self.is_alive() {
             return Vec::new();
@@ -42,7 +42,7 @@ impl Process {
         let tasks = task_registry::snapshot(self.runtime.engine.tag);
         let open: Vec<_> =
             tasks.iter().map(|task| task.head()).filter(|call| call.state() != TaskState::Done).collect();
-        // A call of an entity has two tasks with one name: that of its caller, and that of its host.
+        // A call of an entity has two tasks with the same name: the caller's task and the host's task.
         let mut waits: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
         for call in &open {
             let waits_of_call = waits.entry(*call.function()).or_default();

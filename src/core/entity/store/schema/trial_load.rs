@@ -1,6 +1,6 @@
-//! Before a new executable takes entities, it decodes what is stored. So the check covers each type, however it is nested or parsed.
+//! A new executable decodes the stored rows before it hosts entities. This check covers each type, however it is nested or parsed.
 //!
-//! Invariant: rows that no build can read, and those of a later `version`, keep no service from its start.
+//! Invariant: a service still starts if it has rows that no build can read, or rows of a later `version`.
 
 use std::{
     any::Any,
@@ -23,25 +23,25 @@ use crate::entity::{
     warning::warn,
 };
 
-/// The variable with the time for the check. Zero skips it.
+/// The environment variable with the time limit of the check. Zero skips the check.
 const SECONDS_VARIABLE: &str = "ACTINIC_CHECK_SECONDS";
 const SECONDS_DEFAULT: u32 = 20;
 
-/// The check for the states of a built-in class that contain values of the program, with the name of that class.
+/// The name of a built-in class whose states contain values of the program, and the check for those states.
 pub(crate) struct StateCheck(pub(crate) &'static str, pub(crate) fn(&dyn Any) -> Result<(), String>);
 
 inventory::collect!(StateCheck);
 
-/// The outer error is that of the storage.
+/// The results of trial loads. The outer error comes from the storage.
 type Loads<'a> = Box<dyn Iterator<Item = crate::Result<Result<(), String>>> + 'a>;
 
 fn classes() -> impl Iterator<Item = &'static EntityType> {
     class::of_program().filter(|class| class.is_durable())
 }
 
-/// Tells executables apart. Zero if this one cannot be read.
+/// A hash that tells executables apart. Zero if the running executable cannot be read.
 pub(crate) fn file_hash() -> u64 {
-    /// It contains the linker's hash of the whole file, and the sizes of its segments.
+    /// The head of the file contains the linker's hash of the whole file, and the sizes of the segments.
     const HEAD_BYTES: u64 = 64 << 10;
     static OF_FILE: LazyLock<std::io::Result<u64>> = LazyLock::new(|| {
         let file = match std::fs::File::open("/proc/self/exe") {
@@ -59,7 +59,7 @@ pub(crate) fn file_hash() -> u64 {
     *OF_FILE.as_ref().unwrap_or(&0)
 }
 
-/// Tells builds apart. `None` if this one has no durable class.
+/// A hash that tells builds apart. `None` if this build has no durable class.
 pub(super) fn executable() -> Option<u64> {
     let seed = file_hash();
     classes()
@@ -71,7 +71,7 @@ fn is_damaged(value: &[u8]) -> bool {
     from_stored::<IgnoredAny>(value).is_err()
 }
 
-/// Skips a method that is gone, which the comparison of the schemas covers, and a call of another version, which `upcast_event` reads.
+/// Skips a call of a removed method, since the schema comparison covers it. Skips a call of another version, since `upcast_event` reads it.
 fn load_call(class: &EntityType, version: u32, method: &str, arguments: &[u8]) -> Result<(), String> {
     let Some(found) = class.method(method) else { return Ok(()) };
     if version != class.version() {
