@@ -1,7 +1,7 @@
 //! Evolution strategies (Salimans et al., 2017) with one shared table of noise and a tree of actors.
 //!
 //! A perturbation of the policy is a slice of the table, which all actors read in place. Each actor tries some perturbations, and
-//! adds the results of its children to its own. So the driver gets one gradient, from any number of actors.
+//! adds its children's gradients to its own. So the driver gets one gradient, however many actors there are.
 //!
 //! `cargo run --release -p actinic-rl --example es`
 
@@ -11,7 +11,7 @@ use actinic_train::nn::{normal, Activation, Adam};
 
 const NOISE_LEN: usize = 100_000;
 const DEVIATION: f32 = 0.1;
-/// The perturbations of one actor in a generation. Each is tried with both signs.
+/// The number of perturbations that one actor tries in a generation. Each is tried with both signs.
 const PAIRS: usize = 4;
 
 #[remote]

@@ -37,7 +37,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
 
     for update in 1..=500 {
-        // The first two rollouts make an update. Their actors start again at once.
+        // The first two rollouts that finish are used for the update. Their actors start again at once.
         let calls: Vec<_> = running.iter().map(|(call, _)| call.clone()).collect();
         let (ready, _) = rt.wait(&calls, 2, None)?;
         let (finished, others): (Vec<_>, Vec<_>) = running.into_iter().partition(|(call, _)| ready.contains(call));

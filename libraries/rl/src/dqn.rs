@@ -4,7 +4,7 @@
 //! the driver learns from a sample of the replay buffer, while the next sample is drawn. So the ratio of learned to collected
 //! transitions does not depend on the speed of the machines.
 //!
-//! The buffer is not part of a checkpoint. After a resume, or a loss of the replay actor, it fills again.
+//! The buffer is not part of a checkpoint. After a resume, or a loss of the replay actor, the buffer fills again.
 //!
 //! [`Dqn`] is the whole algorithm. [`Collector`], [`ReplayBuffer`] and [`Learner`] are its parts without any actor, for a loop of your own.
 
@@ -48,18 +48,18 @@ pub struct DqnSettings {
     pub minibatch: usize,
     /// The gradient steps between two copies of the network to the target network.
     pub target_every: usize,
-    /// The gradient steps in which ε falls from 1 to 0.05.
+    /// The number of gradient steps over which ε falls from 1 to 0.05.
     pub exploration_updates: usize,
     /// The learning rate of Adam.
     pub learning_rate: f32,
     /// The discount factor γ, up to 1.
     pub discount: f32,
-    /// The factor of rewards. Choose it so that discounted returns are about 1 to 10.
+    /// The factor by which rewards are multiplied. Choose it so that discounted returns are about 1 to 10.
     pub reward_scale: f32,
 }
 
 impl DqnSettings {
-    /// Settings that solve the environment, if it is CartPole, Acrobot or MountainCar. For others, they are a start.
+    /// Settings that solve CartPole, Acrobot and MountainCar. For other environments, they are a starting point.
     #[must_use]
     pub fn for_env(env: &str) -> Self {
         Self {
@@ -122,7 +122,7 @@ impl DqnCollector {
         Self { settings, replay, collector: None }
     }
 
-    /// Returns the returns of the episodes that have ended.
+    /// Sends new transitions to the replay actor. The result holds the return of each episode that has ended.
     fn collect(&mut self, policy: Policy, epsilon: f32, seed: u64) -> Result<Vec<f32>> {
         let create = || Collector::new(&self.settings, seed);
         let (transitions, returns) =
@@ -137,7 +137,7 @@ impl DqnCollector {
 
 /// Learns a policy for discrete actions by deep Q-learning. Pass it to [`Training::run`](crate::Training::run).
 ///
-/// Its collectors and its replay actor end when it is dropped. A lost one restarts.
+/// Dropping it ends its collectors and its replay actor. A lost actor restarts.
 ///
 /// # Examples
 ///

@@ -6,18 +6,18 @@
 //! | `Pendulum-v1` | cos, sin, angular velocity | torque, −2 to 2 | 200 | Gymnasium |
 //! | `Acrobot-v1` | cos and sin of two angles, two angular velocities | torque: 0, 1, 2 for −1, 0, 1 | 500 | Sutton, 1996 |
 //! | `MountainCar-v0` | position, velocity | 0 left, 1 none, 2 right | 200 | Moore, 1990 |
-//! | `Crane-v0` | position and velocity of trolley and load | acceleration, −1 to 1 | 100 | a rope of 32 masses; a step takes real time |
+//! | `Crane-v0` | position and velocity of trolley and load | acceleration, −1 to 1 | 100 | a rope of 32 masses, costly to simulate |
 //! | `gymnasium:ID` | | | | any environment of Gymnasium, with the feature `gymnasium` |
 //!
-//! The first four follow Gymnasium step by step, in `f32`; the tests compare them with its trajectories. Their random start states have the
-//! same distribution, but other values.
+//! The first four follow Gymnasium step by step, in `f32`; the tests compare them with Gymnasium's trajectories. Their random start states
+//! have the same distribution as in Gymnasium, but different values.
 //!
 //! A name can end with settings as JSON: `gymnasium:Hopper-v5{"healthy_reward":0.5}`. [`with_settings`](crate::with_settings) writes such a
 //! name.
 //!
 //! An environment is found by its name, so every process of a cluster can create it. The algorithms step it through [`Envs`].
-//! A simulator with settings, errors, images or shapes that are known only at run time implements [`BatchEnv`]. A simple one
-//! implements [`Env`], and [`VectorEnv`] makes a `BatchEnv` of it:
+//! A simulator with settings, errors, images or shapes that are known only at run time implements [`BatchEnv`]. A simple simulator
+//! implements [`Env`], and [`VectorEnv`] turns it into a `BatchEnv`:
 //!
 //! ```
 //! use actinic_rl::{env::{ActionSpace, Env, EnvSpec, VectorEnv}, register_env, Rng};
@@ -74,7 +74,7 @@ use crate::{Error, Result};
 /// The actions of an environment. An action is a slice of `f32`.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ActionSpace {
-    /// One number: the index of one of this many choices.
+    /// One number: the index of a choice. The field is the number of choices.
     Discrete(usize),
     /// Several numbers, each from `-limit` to `limit`.
     Continuous {
@@ -118,7 +118,7 @@ pub trait Env: Default + Send + Sync + 'static {
     fn reset(&mut self, rng: &mut Rng);
     /// Applies an action. Returns the reward, and whether the state is terminal.
     fn step(&mut self, action: &[f32], rng: &mut Rng) -> (f32, bool);
-    /// Writes the observation. Its numbers are zero before that.
+    /// Writes the observation into `observation`, which the caller has filled with zeros.
     fn observe(&self, observation: &mut [f32]);
 }
 
@@ -126,7 +126,7 @@ pub trait Env: Default + Send + Sync + 'static {
 trait Batch: Send + Sync {
     fn reset(&mut self, index: usize, rng: &mut Rng, observations: &mut [f32]);
     fn step(&mut self, actions: &[f32], rng: &mut Rng, results: StepResults<'_>);
-    /// Returns false if the state cannot be set, or has another length.
+    /// Returns false if the state cannot be set, or has the wrong length.
     fn set_state(&mut self, _index: usize, _state: &[f32], _observations: &mut [f32]) -> bool {
         false
     }

@@ -1,9 +1,9 @@
 //! Evolution strategies (Salimans et al., 2017), with the tree of aggregating actors of the Ray paper (section 5.3.1).
 //!
 //! A generation tries pairs of opposite perturbations of the policy. A perturbation is a slice of one table of noise in the object
-//! store, so its offset identifies it. The actors form a tree. Each one plays its share of the episodes, passes the rest to its
+//! store, so its offset identifies it. The actors form a tree. Each actor plays its share of the episodes, passes the rest to its
 //! children, and merges their results. The driver ranks the returns, and the tree then sums the weighted perturbations the same way.
-//! So the driver exchanges two messages in a generation, with any number of actors.
+//! So the driver makes two calls in a generation, however many actors there are.
 
 use actinic::prelude::*;
 use actinic_train::nn::{normal, Activation, Adam};
@@ -17,7 +17,7 @@ use crate::{
     Algorithm, Iteration, Policy, Result,
 };
 
-/// The numbers in the table of noise, beyond the length of one perturbation.
+/// The table of noise has this length plus the length of one perturbation.
 const NOISE_LEN: usize = 1 << 20;
 
 /// The environment, sizes and rates of [`Es`]. Start from [`EsSettings::for_env`], and change single fields.
@@ -25,7 +25,7 @@ const NOISE_LEN: usize = 1 << 20;
 pub struct EsSettings {
     /// The name of the environment.
     pub env: String,
-    /// The seed. With the same settings, a training has the same result embedded and on a cluster, also if nodes are lost.
+    /// The seed. With the same settings, a training has the same result embedded and on a cluster, even if nodes are lost.
     pub seed: u64,
     /// The number of actors.
     pub actors: usize,
@@ -44,8 +44,8 @@ pub struct EsSettings {
 }
 
 impl EsSettings {
-    /// Settings that solve CartPole, Acrobot, MountainCar and Crane. For others, they are a start. On Pendulum, many seeds end in a
-    /// local optimum.
+    /// Settings that solve CartPole, Acrobot, MountainCar and Crane. For other environments, they are a starting point. On Pendulum, many
+    /// seeds end in a local optimum.
     #[must_use]
     pub fn for_env(env: &str) -> Self {
         let env = env.to_owned();
@@ -69,14 +69,14 @@ impl EsSettings {
     }
 }
 
-/// The perturbation at `offset` in the table. Both of its signs play episodes from the same `seed`.
+/// The perturbation at `offset` in the table. It is tried with both signs, on episodes from the same `seed`.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Pair {
     offset: usize,
     seed: u64,
 }
 
-/// The mean returns with both signs, and the number of steps.
+/// The mean returns of the positive and the negative perturbation, and the total number of steps.
 type Fitness = ([f32; 2], u64);
 
 #[remote(max_restarts = -1, max_task_retries = 2)]
@@ -135,7 +135,7 @@ impl EsNode {
         Ok(sum)
     }
 
-    /// Divides the work evenly among the actors of this subtree. Returns the own share, which is the first, and the children's calls.
+    /// Divides the work evenly among the actors of this subtree. Returns this actor's share, which is the first, and the children's calls.
     #[local]
     fn delegate<'a, T: Clone, R>(&self, work: &'a [T], call: impl Fn(&EsNodeHandle, Vec<T>) -> R) -> (&'a [T], Vec<R>) {
         let actors = 1 + self.children.iter().map(|(_, actors)| actors).sum::<usize>();
@@ -179,7 +179,7 @@ pub fn centered_ranks(values: &[f32]) -> Vec<f32> {
     ranks
 }
 
-/// All that evolution strategies have learned.
+/// The state that evolution strategies have learned, for a checkpoint.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct EsState {
     policy: Policy,
@@ -190,7 +190,7 @@ pub struct EsState {
 
 /// Learns a policy by evolution strategies. Pass it to [`Training::run`](crate::Training::run).
 ///
-/// Its actors end when it is dropped. The work of a lost one runs again, with the same result.
+/// Dropping it ends its actors. The work of a lost actor runs again, with the same result.
 ///
 /// # Examples
 ///
@@ -214,7 +214,7 @@ pub struct Es {
 }
 
 impl Es {
-    /// Creates the table of noise and the actors on the runtime of this thread. On a cluster, they are spread over the nodes.
+    /// Creates the table of noise and the actors on the runtime of this thread. On a cluster, the actors are spread over the nodes.
     ///
     /// # Errors
     /// If a setting is invalid.
@@ -226,7 +226,7 @@ impl Es {
         let policy = Policy::new(&settings.env, &settings.hidden, Activation::Tanh, &mut rng)?;
         let noise: Tensor<f32> = (0..NOISE_LEN + policy.parameters.len()).map(|_| normal(&mut rng)).collect();
         let noise = actinic::put(noise)?;
-        // As in a heap: the children of actor `i` begin at `i * fan_out + 1`. The driver owns all, so a lost one restarts alone.
+        // As in a heap, the children of actor `i` begin at `i * fan_out + 1`. The driver owns all actors, so only a lost actor restarts.
         let mut nodes: Vec<Option<(EsNodeHandle, usize)>> = vec![None; actors];
         for node in (0..actors).rev() {
             let first_child = node.saturating_mul(fan_out).saturating_add(1);
@@ -254,7 +254,7 @@ impl Algorithm for Es {
         let fitness = with_retries(|| self.root.evaluate(policy.clone(), pairs.clone()))?;
         let returns: Vec<f32> = fitness.iter().flat_map(|(returns, _)| *returns).collect();
         let ranks = centered_ranks(&returns);
-        // The optimiser descends, so a better positive sign gets a negative weight.
+        // The optimiser descends the gradient, so a pair gets a negative weight if its positive perturbation ranks higher.
         let weights: Vec<_> =
             pairs.iter().zip(ranks.chunks(2)).map(|(pair, rank)| (pair.offset, rank[1] - rank[0])).collect();
         let gradient = with_retries(|| self.root.combine(policy.parameters.len(), weights.clone()))?;

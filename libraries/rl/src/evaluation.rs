@@ -1,6 +1,6 @@
 //! Episodes of a deterministic policy, and the actor that plays them for a training.
 //!
-//! Episodes count in *rounds* of one from each instance. Otherwise short episodes would count more often.
+//! Episodes are counted in *rounds*, with one episode from each instance. Otherwise short episodes would be over-represented.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ use crate::{
     Error, Policy, Result,
 };
 
-/// The instances of an evaluator.
+/// The maximum number of environment instances in an evaluator.
 const INSTANCES_MAX: usize = 4;
 const ROUND_STEPS_MAX: u32 = 10_000_000;
 
@@ -21,11 +21,11 @@ const ROUND_STEPS_MAX: u32 = 10_000_000;
 pub(crate) struct Score {
     sum: f64,
     episodes: usize,
-    /// The steps of the episodes that count.
+    /// The steps of the counted episodes.
     pub(crate) episode_steps: u64,
     /// The steps of all instances.
     pub(crate) simulated_steps: u64,
-    /// Whether an episode has not ended, and counts with its rewards so far.
+    /// Whether an episode was cut off before its end. Such an episode counts with its rewards so far.
     pub(crate) is_cut: bool,
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn play(
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Evaluation {
     pub(crate) episodes_max: usize,
-    /// A further round begins if it is expected to end within these steps, or if the mean so far reaches the target.
+    /// Another round begins if the evaluation is expected to stay within this number of steps, or if the mean so far reaches the target.
     pub(crate) steps_max: u64,
     pub(crate) target_return: f32,
     pub(crate) seed: u64,
@@ -130,7 +130,7 @@ impl PolicyEvaluator {
     }
 }
 
-/// The actor that evaluates for one training. It starts with the first evaluation, and keeps its instances.
+/// The actor that evaluates for one training. It starts with the first evaluation, and keeps its instances between evaluations.
 #[derive(Default)]
 pub(crate) struct Evaluator(Option<PolicyEvaluatorHandle>);
 

@@ -12,7 +12,7 @@ pub(crate) fn file_error(path: &Path, reason: impl fmt::Display) -> Error {
     Error::File { path: path.to_owned(), reason: reason.to_string() }
 }
 
-/// Replaces a file at once, so that a crash leaves the old content or the new one.
+/// Replaces a file atomically, so that a crash leaves the old content or the new content.
 pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<()> {
     let write = || {
         let folder = path.parent().unwrap_or(path);

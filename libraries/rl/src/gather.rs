@@ -1,9 +1,9 @@
 //! `Gather`: keeps calls running on actors, and takes some of their results in each round.
 //!
 //! The *age* of a result is the number of rounds that have ended since its call began.
-//! - No result is older than `age_max`, unless it is returned as stale.
-//! - Calls run ahead by half of `age_max`, so only those of a slow actor become stale. Further actors wait for their turn.
-//! - A stale call delays no other one.
+//! - A result that is older than `age_max` is *stale*, and is returned apart from the fresh results.
+//! - Calls start up to half of `age_max` rounds ahead, so only the calls of a slow actor become stale. Surplus actors wait for their turn.
+//! - A stale call does not delay other calls.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use actinic::{prelude::*, TaskErrorKind};
 
 use crate::Error;
 
-/// How often a call may be lost in a row before that is an error.
+/// The number of consecutive losses of a call at which the loss becomes an error.
 const LOSSES_MAX: usize = 8;
 
 struct Call<H, T> {
@@ -22,7 +22,7 @@ struct Call<H, T> {
 
 pub(crate) struct Gather<H, T> {
     idle: VecDeque<H>,
-    /// The oldest one is first.
+    /// The oldest call is first.
     running: Vec<Call<H, T>>,
     round: u64,
     age_max: u32,
@@ -84,7 +84,7 @@ impl<H, T: Data> Gather<H, T> {
         self.round - round <= u64::from(self.age_max)
     }
 
-    /// Starts calls until `wanted` fresh ones run, or no actor is idle.
+    /// Starts calls until `wanted` fresh calls are running, or no actor is idle.
     fn start(&mut self, wanted: usize, call: &mut impl FnMut(&H) -> ObjectRef<T>) {
         let fresh = self.running.iter().filter(|running| self.is_fresh(running.round)).count();
         let to_start = wanted.saturating_sub(fresh).min(self.idle.len());
@@ -93,7 +93,7 @@ impl<H, T: Data> Gather<H, T> {
         }
     }
 
-    /// Removes the oldest call; without a fixed order, the oldest one that has ended.
+    /// Removes the oldest call if `is_ordered` is set. Otherwise waits until a call has ended, and removes the oldest ended call.
     fn next(&mut self) -> Result<Call<H, T>, TaskError> {
         loop {
             if let Some(at) = self.running.iter().position(|call| self.is_ordered || call.result.is_ready()) {
@@ -105,14 +105,14 @@ impl<H, T: Data> Gather<H, T> {
     }
 }
 
-/// Whether a call has failed only because a process was lost, also one that it has called.
+/// Whether a call has failed only because a process was lost. The loss may also have hit a nested call.
 pub(crate) fn is_loss(error: &TaskError) -> bool {
     use TaskErrorKind::{ActorUnavailable, ObjectLost, OwnerDied};
     matches!(error.origin().kind(), ActorUnavailable { .. } | ObjectLost { .. } | OwnerDied { .. })
         || matches!(error.downcast_ref(), Some(Error::Task(inner)) if is_loss(inner))
 }
 
-/// Calls again if a process was lost. The call must have no effects.
+/// Repeats the call if a process was lost. The call must have no side effects.
 pub(crate) fn with_retries<T: Data>(call: impl Fn() -> ObjectRef<T>) -> Result<T, TaskError> {
     for _ in 1..LOSSES_MAX {
         match call().get() {

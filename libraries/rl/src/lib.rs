@@ -1,8 +1,8 @@
 //! Reinforcement learning on Actinic: simulation and training in one program.
 //!
-//! An *environment* simulates a task, and rewards each action. An [`Algorithm`] plays it in many actors, and learns a [`Policy`]: a
-//! network that chooses an action for each observation. The sum of an episode's rewards is its *return*. Build with `--release`,
-//! since learning is slow without optimisation.
+//! An *environment* simulates a task, and rewards each action. An [`Algorithm`] plays the environment in many actors, and learns a
+//! [`Policy`]: a network that chooses an action for each observation. The sum of an episode's rewards is its *return*.
+//! Build with `--release`, since learning is slow without optimisation.
 //!
 //! | module | contents |
 //! |---|---|
@@ -98,7 +98,7 @@ pub enum Error {
     Task(#[from] actinic::TaskError),
 }
 
-/// Prints the sentence, since `main` prints a returned error with `Debug`.
+/// Prints the `Display` message, since `main` prints a returned error with `Debug`.
 impl std::fmt::Debug for Error {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Display::fmt(self, f)
@@ -131,7 +131,7 @@ fn check_fractions(fractions: &[(&str, f32)]) -> Result<()> {
     }
 }
 
-/// The message of an error, followed by those of its causes, such as the traceback of a Python exception.
+/// The message of an error, followed by the messages of its causes, such as the traceback of a Python exception.
 fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let chain = std::iter::successors(Some(error), |error| error.source());
     chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")

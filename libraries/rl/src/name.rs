@@ -15,7 +15,7 @@ use crate::{Error, Failure, Result};
 /// ```
 ///
 /// # Errors
-/// If the settings are no struct or map, or the name has settings already.
+/// If the settings are not a struct or a map, or the name has settings already.
 pub fn with_settings(name: &str, settings: &impl Serialize) -> Result<String> {
     let invalid = |reason: &str| Error::Invalid(format!("cannot add settings to `{name}`: {reason}"));
     let json = serde_json::to_string(settings).map_err(|error| invalid(&error.to_string()))?;

@@ -1,14 +1,14 @@
 //! Networks for PPO: the built-in ones, and your own.
 //!
 //! [`PpoOptions::network`](crate::ppo::PpoOptions::network) takes a name with [settings](crate::with_settings). PPO creates the
-//! network twice: for the policy, and with one output for the value function.
+//! network twice: once for the policy, and once, with a single output, for the value function.
 //!
 //! | name | settings, with their defaults |
 //! |---|---|
 //! | `mlp` | `{"hidden": [64, 64], "activation": "Tanh"}`; the other activation is `Relu` |
 //! | `conv` | `{"layers": [[16, 8, 4], [32, 4, 2]], "hidden": [256], "channels_first": false}`; see [`Conv`] |
 //!
-//! For another one, implement [`Network`], and call `register_network!(NetworkKind::of::<Yours>("yours"))`.
+//! For a network of your own, implement [`Network`], and call `register_network!(NetworkKind::of::<Yours>("yours"))`.
 
 mod conv;
 
@@ -104,14 +104,14 @@ pub trait Network: Send + Sync + 'static {
     /// The outputs: `[batch, outputs]` in row-major order.
     ///
     /// # Errors
-    /// Those of a tensor library.
+    /// If the tensor library in use fails.
     fn outputs(&self, parameters: &[f32], features: ArrayView2<'_, f32>) -> Result<Vec<f32>, Failure>;
 
-    /// Computes the outputs, and passes them to `loss` once. It replaces each output by the slope of the loss. Returns the gradient of
-    /// the loss by the parameters.
+    /// Computes the outputs, and passes them to `loss` once. `loss` replaces each output with the slope of the loss at that output.
+    /// Returns the gradient of the loss with respect to the parameters.
     ///
     /// # Errors
-    /// Those of a tensor library.
+    /// If the tensor library in use fails.
     fn gradient(
         &self,
         parameters: &[f32],
@@ -147,10 +147,10 @@ impl NetworkRequest {
         self.outputs
     }
 
-    /// The settings. A name without any has those of `{}`.
+    /// The settings in the name. A name without settings is read as if it ended with `{}`.
     ///
     /// # Errors
-    /// If they are no JSON, or do not fit `T`.
+    /// If the settings are not valid JSON, or do not fit `T`.
     pub fn settings<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         name::settings(&self.name)
     }
@@ -185,7 +185,7 @@ macro_rules! register_network {
 
 static BUILT_IN: [NetworkKind; 2] = [NetworkKind::of::<Mlp>("mlp"), NetworkKind::of::<Conv>("conv")];
 
-/// The product of the lengths, or `usize::MAX`.
+/// The product of the lengths, saturating at `usize::MAX`.
 pub(crate) fn size(shape: &[usize]) -> usize {
     shape.iter().fold(1, |size, len| size.saturating_mul(*len))
 }
@@ -316,7 +316,7 @@ impl Default for MlpSettings {
     }
 }
 
-/// The widths of the input, the hidden layers and the output. A perceptron shows them only in its stored form.
+/// The widths of the input, the hidden layers and the output. `Mlp` exposes them only in its serialised form.
 pub(crate) fn widths(mlp: &Mlp) -> Vec<usize> {
     let widths = serde_json::to_value(mlp).and_then(|mut stored| serde_json::from_value(stored["widths"].take()));
     widths.expect("invariant: the stored form of a perceptron has its widths")

@@ -15,12 +15,13 @@ use crate::{
     Error, Result,
 };
 
-/// A feature from measured observations has at most this magnitude.
+/// The largest magnitude of a feature, if features are scaled by measured means and deviations.
 const FEATURE_MAX: f32 = 10.0;
 
 /// A network that chooses an action for each observation of one environment.
 ///
-/// A [`Training`](crate::Training) returns a learned one. It is deterministic, and acts without a runtime. A clone shares the parameters.
+/// A [`Training`](crate::Training) returns a learned policy. A policy is deterministic, and acts without a runtime. A clone shares the
+/// parameters.
 ///
 /// # Examples
 ///
@@ -39,12 +40,12 @@ const FEATURE_MAX: f32 = 10.0;
 ///
 /// # From outputs to actions
 ///
-/// For discrete actions, the largest output is chosen. For continuous ones, the outputs −1 and 1 are the bounds of the action. If a
-/// bound is infinite, the output is the action.
+/// For discrete actions, the largest output is chosen. For continuous actions, the outputs −1 and 1 map to the bounds of the action.
+/// If a bound is infinite, the output is the action.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Policy {
     env: String,
-    /// The values of an observation that become the features −1 and 1.
+    /// For each number of an observation, the two values that become the features −1 and 1.
     ranges: Vec<(f32, f32)>,
     actions: ActionSpace,
     network: Mlp,
@@ -58,7 +59,7 @@ pub struct Policy {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Extension {
     feature_max: Option<f32>,
-    /// The bounds of each number of an action. Empty if all have the limit of the [`ActionSpace`].
+    /// The bounds of each number of an action. Empty if all numbers are bounded by the limit of the [`ActionSpace`].
     bounds: Vec<(f32, f32)>,
     /// Replaces the perceptron.
     network: Option<NamedNetwork>,
@@ -70,7 +71,7 @@ impl Extension {
     }
 }
 
-/// Simulators also write infinity as the largest number.
+/// A huge bound counts as infinite, since some simulators write infinity as the largest finite number.
 fn is_bounded((low, high): (f32, f32)) -> bool {
     low.abs() < 1e30 && high.abs() < 1e30
 }
@@ -79,7 +80,7 @@ fn first_ranges(spaces: &Spaces) -> Vec<(f32, f32)> {
     (0..spaces.width()).map(|at| first_range(spaces, at)).collect()
 }
 
-/// The values of the number `at` of an observation that become the features −1 and 1, until observations are measured.
+/// For the number at index `at` of an observation, the two values that become the features −1 and 1 until observations are measured.
 fn first_range(spaces: &Spaces, at: usize) -> (f32, f32) {
     if spaces.has_bytes {
         return (-255.0, 255.0);
@@ -90,13 +91,13 @@ fn first_range(spaces: &Spaces, at: usize) -> (f32, f32) {
         return (-1.0, 1.0);
     }
     if low == 0.0 || high == 0.0 {
-        // Such numbers are often sparse. Many features of −1 would saturate the first layer.
+        // Numbers with a bound of 0 are often sparse, so 0 maps to the feature 0. Many features of −1 would saturate the first layer.
         return (low - high, high - low);
     }
     (low, high)
 }
 
-/// Makes the outputs of the actions that a mask forbids the lowest.
+/// Sets the output of each action that a mask forbids to negative infinity.
 pub(crate) fn apply_masks(outputs: &mut [f32], masks: &[bool]) {
     for (output, is_allowed) in outputs.iter_mut().zip(masks) {
         if !is_allowed {
@@ -159,7 +160,7 @@ impl Policy {
         &self.env
     }
 
-    /// The actions of its environment. If their bounds differ, the limit is the largest one.
+    /// The actions of its environment. If the numbers of an action have different bounds, the limit is the largest magnitude of a bound.
     #[must_use]
     pub fn actions(&self) -> ActionSpace {
         self.actions
@@ -177,7 +178,7 @@ impl Policy {
         &self.network
     }
 
-    /// The network that it uses.
+    /// The network that the policy uses.
     pub(crate) fn function(&self) -> &dyn Network {
         match &self.extension.network {
             Some(named) => named,
@@ -193,10 +194,10 @@ impl Policy {
         }
     }
 
-    /// From now on, a feature is the distance from its mean, in standard deviations.
+    /// Makes each feature the distance of its observed number from the given mean, in standard deviations.
     pub(crate) fn standardize(&mut self, means_and_deviations: impl Iterator<Item = (f64, f64)>) {
         for (range, (mean, deviation)) in self.ranges.iter_mut().zip(means_and_deviations) {
-            // The ends must differ in `f32`, also for a constant.
+            // The ends of the range must differ in `f32`, even if the observed number is constant.
             let deviation = deviation.max(1e-6 * mean.abs().max(1.0));
             *range = ((mean - deviation) as f32, (mean + deviation) as f32);
         }
@@ -207,7 +208,7 @@ impl Policy {
     /// row-major order.
     ///
     /// # Panics
-    /// If the observations have another width.
+    /// If the observations have the wrong width.
     #[must_use]
     pub fn features(&self, observations: ArrayView2<'_, f32>) -> Array2<f32> {
         assert_eq!(observations.ncols(), self.ranges.len(), "the width of an observation of {}", self.env);
@@ -257,7 +258,7 @@ impl Policy {
         }
     }
 
-    /// Converts continuous actions from the units of outputs to those of the environment. Discrete ones stay as they are.
+    /// Converts continuous actions from the units of the outputs to the units of the environment. Discrete actions stay as they are.
     pub(crate) fn bound(&self, mut actions: Vec<f32>) -> Vec<f32> {
         let ActionSpace::Continuous { limit, .. } = self.actions else { return actions };
         if self.extension.bounds.is_empty() {
@@ -275,7 +276,7 @@ impl Policy {
     /// The actions for observations `[batch, width]`: `[batch, width of an action]` in row-major order.
     ///
     /// # Panics
-    /// If the observations have another width, or a named network fails.
+    /// If the observations have the wrong width, or a named network fails.
     #[must_use]
     pub fn act(&self, observations: ArrayView2<'_, f32>) -> Vec<f32> {
         let features = self.features(observations);
@@ -283,10 +284,10 @@ impl Policy {
         self.choose(outputs)
     }
 
-    /// The actions for the current observations of all instances, among those that their masks allow.
+    /// The actions for the current observations of all instances. Only actions that the masks allow are chosen.
     ///
     /// # Errors
-    /// If the instances have other spaces, or the network fails.
+    /// If the spaces of the instances do not fit the policy, or the network fails.
     pub fn act_in(&self, envs: &Envs) -> Result<Vec<f32>> {
         let outputs = self.outputs_in(envs)?;
         Ok(self.choose(outputs))
@@ -311,7 +312,7 @@ impl Policy {
     /// ```
     ///
     /// # Errors
-    /// If it has another length or a NaN, or the network fails.
+    /// If the observation has the wrong length or contains a NaN, or the network fails.
     pub fn act_once(&self, observation: &[f32]) -> Result<Vec<f32>> {
         self.act_on(observation, None)
     }
@@ -330,7 +331,7 @@ impl Policy {
     /// ```
     ///
     /// # Errors
-    /// As [`Self::act_once`], and if the mask has another length or allows no action.
+    /// As [`Self::act_once`], and if the mask has the wrong length or allows no action.
     pub fn act_masked(&self, observation: &[f32], mask: &[bool]) -> Result<Vec<f32>> {
         if self.actions != ActionSpace::Discrete(mask.len()) || !mask.contains(&true) {
             return Err(Error::Invalid(format!("the mask allows none of the actions {:?}", self.actions)));
@@ -361,8 +362,8 @@ impl Policy {
         self.evaluate_in(&mut envs)
     }
 
-    /// Plays the current episode of each instance to its end; call [`Envs::reset`] before the next evaluation. Returns their mean
-    /// return, and the number of their steps.
+    /// Plays the current episode of each instance to its end. Returns the mean return of these episodes, and the number of their steps.
+    /// Call [`Envs::reset`] before the next evaluation.
     ///
     /// # Errors
     /// If the environment or the network fails, or an episode has more than ten million steps.

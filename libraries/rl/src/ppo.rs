@@ -1,21 +1,21 @@
 //! Proximal policy optimisation (Schulman et al., 2017), in the asynchronous form of the Ray paper (section 5.3.2).
 //!
-//! Simulation actors collect rollouts while the driver learns. It takes those that are ready first, with `wait`, and starts further
-//! ones with the current model. So a slow or lost actor delays no update. A rollout carries the probabilities of its actions, so the
-//! clipped objective also covers one from an earlier model; [`PpoOptions::age_max`] bounds its age.
+//! Simulation actors collect rollouts while the driver learns. The driver uses `wait` to take the rollouts that are ready first, and starts
+//! new rollouts with the current model. So a slow or lost actor does not delay an update. A rollout carries the probabilities of its
+//! actions, so the clipped objective also covers a rollout from an earlier model. [`PpoOptions::age_max`] bounds a rollout's age.
 //!
 //! [`Ppo`] is the whole algorithm. [`Sampler`] and [`Learner`] are its parts without any actor, for a loop of your own.
 //!
 //! # Metrics
 //!
-//! | name | of the last update |
+//! | name | value in the last update |
 //! |---|---|
 //! | `policy_loss`, `value_loss`, `entropy` | means over its last epoch |
-//! | `kl` | the estimated divergence of the policy from that of the rollouts, in the same epoch |
+//! | `kl` | the estimated divergence of the policy from the policy that made the rollouts, in the same epoch |
 //! | `clip_fraction` | the share of samples with a clipped ratio of probabilities, in the same epoch |
 //! | `explained_variance` | the share of the returns' variance that the value function predicts |
-//! | `learning_rate`, `epochs` | after the schedule, and after [`PpoOptions::kl_max`] |
-//! | `rollout_age`, `dropped_rollouts` | the age of its oldest rollout, and the number that were too old; only from [`Ppo`] |
+//! | `learning_rate`, `epochs` | the rate with its schedule applied, and the epochs that ran within [`PpoOptions::kl_max`] |
+//! | `rollout_age`, `dropped_rollouts` | the age of the oldest rollout used, and the number of rollouts dropped as too old; only [`Ppo`] |
 
 mod learner;
 mod model;
@@ -42,7 +42,7 @@ use crate::{check_positive, env::with_instances, gather::Gather, Algorithm, Iter
 pub struct PpoSettings {
     /// The name of the environment.
     pub env: String,
-    /// The seed of the first parameters and of all sampling. Timing also affects the result, unless it is
+    /// The seed of the first parameters and of all sampling. Timing also affects the result, unless the training is
     /// [repeatable](PpoOptions::repeatable).
     pub seed: u64,
     /// The number of simulation actors. [`PpoOptions::age_max`] limits how many simulate at a time.
@@ -53,7 +53,7 @@ pub struct PpoSettings {
     pub horizon: usize,
     /// The rollouts in one update.
     pub rollouts: usize,
-    /// The widths of the hidden layers, of the policy and of the value function.
+    /// The widths of the hidden layers, for both the policy and the value function.
     pub hidden: Vec<usize>,
     /// The passes over the samples of an update.
     pub epochs: usize,
@@ -67,15 +67,15 @@ pub struct PpoSettings {
     pub lambda: f32,
     /// ε of the clipped objective.
     pub clip: f32,
-    /// A fixed factor of rewards, in place of their [normalisation](PpoOptions::normalize_rewards). Choose it so that discounted returns
-    /// are about 1 to 10.
+    /// A fixed factor by which rewards are multiplied, in place of their [normalisation](PpoOptions::normalize_rewards). Choose it so that
+    /// discounted returns are about 1 to 10.
     pub reward_scale: f32,
 }
 
 const REWARD_SCALE: f32 = 0.1;
 
 impl PpoSettings {
-    /// Settings that solve the environment, if it is CartPole, Pendulum, Acrobot or Crane. For others, they are a start.
+    /// Settings that solve CartPole, Pendulum, Acrobot and Crane. For other environments, they are a starting point.
     #[must_use]
     pub fn for_env(env: &str) -> Self {
         let settings = Self {
@@ -125,7 +125,7 @@ impl PpoSettings {
     }
 }
 
-/// A restart begins new episodes. The seed comes with each call, so they do not repeat earlier ones.
+/// A restart begins new episodes. Each call brings a new seed, so these episodes do not repeat earlier episodes.
 #[remote(max_restarts = -1, max_task_retries = 2)]
 struct PpoSimulator {
     settings: PpoSettings,
@@ -146,7 +146,7 @@ impl PpoSimulator {
 
 /// Learns a policy by proximal policy optimisation. Pass it to [`Training::run`](crate::Training::run).
 ///
-/// Its simulation actors end when it is dropped. A lost one restarts, and its lost rollouts are skipped.
+/// Dropping it ends its simulation actors. A lost actor restarts, and its lost rollouts are skipped.
 ///
 /// # Examples
 ///

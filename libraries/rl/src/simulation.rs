@@ -12,11 +12,11 @@ use crate::{check_positive, env::VectorEnv, Result};
 pub enum Schedule {
     /// In rounds of one rollout for each CPU, with a barrier between them, as in an MPI program.
     BulkSynchronous,
-    /// Each one as soon as a CPU is free.
+    /// Each rollout starts as soon as a CPU is free.
     Asynchronous,
 }
 
-/// Steps `instances` instances with random actions. Returns the number of steps of all.
+/// Steps `instances` instances with random actions. Returns their total number of steps.
 #[remote]
 fn random_rollout(env: String, instances: usize, steps: u64, seed: u64) -> Result<u64> {
     let mut envs = VectorEnv::new(&env, instances, seed)?;
@@ -30,8 +30,8 @@ fn random_rollout(env: String, instances: usize, steps: u64, seed: u64) -> Resul
     Ok(steps * instances as u64)
 }
 
-/// Runs `rounds` rollouts for each CPU of the runtime, and returns the steps for each second. A rollout has 10 to 1,000 steps, as in
-/// the paper, in each of `instances` instances. Both schedules get the same lengths.
+/// Runs `rounds` rollouts for each CPU of the runtime, and returns the steps per second. A rollout has 10 to 1,000 steps, as in
+/// the paper, in each of `instances` instances. Both schedules get rollouts of the same lengths.
 ///
 /// # Errors
 /// If the environment is unknown, a count is zero, or a task fails.

@@ -23,13 +23,13 @@ use crate::{
     Error, Policy, Result,
 };
 
-/// Version 1 has the fields of the state by position, and version 2 by name. Version 3 adds fields at the ends of its structs. One
-/// reader serves all.
+/// Version 1 stores the fields of the state by position, and version 2 by name. Version 3 adds fields at the ends of the structs. One
+/// reader handles all versions.
 const FORMAT: FormatVersion = FormatVersion(3);
 const CHECKPOINT_FILE: &str = "checkpoint.msgpack";
 /// A training takes this many steps for each step of its evaluations.
 const STEPS_PER_EVALUATION_STEP: u64 = 4;
-/// An evaluation cuts no shorter episode. Atari games are truncated after 27,000 steps.
+/// An evaluation never cuts an episode before this number of steps. Atari games are truncated after 27,000 steps.
 const CUT_AFTER_MIN: u64 = 30_000;
 
 /// Measurements of an algorithm, such as its losses, by their names.
@@ -99,13 +99,13 @@ pub struct Iteration {
 pub trait Algorithm {
     /// Its name, for plots and checkpoints.
     const NAME: &'static str;
-    /// All that it has learned.
+    /// Everything that the algorithm has learned.
     type State: Data;
 
     /// Samples and learns once.
     ///
     /// # Errors
-    /// If an actor fails. The loss of a worker or a node is no error.
+    /// If an actor fails. The loss of a worker or a node is not an error.
     fn iterate(&mut self) -> Result<Iteration>;
     /// The current policy.
     fn policy(&self) -> &Policy;
@@ -122,13 +122,13 @@ pub trait Algorithm {
 /// One point of a learning curve: the result of one evaluation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Point {
-    /// The steps in environments so far, without those of evaluations.
+    /// The steps in environments so far, excluding the steps of evaluations.
     pub steps: u64,
-    /// The time of the training so far, with its evaluations.
+    /// The time of the training so far, including its evaluations.
     pub seconds: f64,
     /// The mean return of the deterministic policy in new episodes.
     pub mean_return: f32,
-    /// The mean return of the episodes with exploration since the last point. `None` if none has ended.
+    /// The mean return of the training episodes, with exploration, since the last point. `None` if no such episode has ended.
     pub training_return: Option<f32>,
 }
 
@@ -182,9 +182,9 @@ impl Curve {
 pub struct Outcome {
     /// Whether the target was reached.
     pub is_solved: bool,
-    /// The policy of the best evaluation. [`Algorithm::policy`] has the last one.
+    /// The policy of the best evaluation. [`Algorithm::policy`] has the latest policy.
     pub policy: Policy,
-    /// The learning curve, with the part before a resume.
+    /// The learning curve, including the points from before a resume.
     pub curve: Curve,
 }
 
@@ -195,7 +195,7 @@ struct Checkpoint {
     curve: Curve,
     /// The encoded state of the algorithm.
     state: Bytes,
-    /// Without it, `policy` is that of the last point.
+    /// In a checkpoint without a ledger, `policy` is the policy of the last point.
     #[serde(default)]
     ledger: Option<Ledger>,
 }
@@ -206,12 +206,12 @@ struct Ledger {
     best_return: Option<f32>,
     /// The steps of the evaluations that have missed the target.
     evaluation_steps: u64,
-    /// The steps and the metrics of each point that has any.
+    /// The steps and the metrics of each point that has metrics.
     metrics: Vec<(u64, Metrics)>,
 }
 
 impl Ledger {
-    /// The steps that evaluations may take after `steps` steps of the training. `None` if they have taken more than their share.
+    /// The steps that evaluations may still take after `steps` steps of the training. `None` if evaluations have exceeded their share.
     fn credit(&self, steps: u64) -> Option<u64> {
         (steps / STEPS_PER_EVALUATION_STEP).checked_sub(self.evaluation_steps)
     }
@@ -282,29 +282,30 @@ struct Record {
 /// # Evaluations
 ///
 /// Evaluations take a fifth of all simulated steps. One actor plays them, in rounds of one episode in each of its four instances. An
-/// evaluation has as many rounds as fit its share, and at least one; after a longer one, the next one comes later. It goes on to all
-/// `episodes` while its mean reaches the target. An evaluation that ends at or above the target does not count towards the share.
+/// evaluation has as many rounds as fit into that share, and at least one. If it exceeds the share, the next evaluation comes later.
+/// While its mean reaches the target, an evaluation continues until it has played all `episodes`. An evaluation that ends at or above
+/// the target does not count towards the share.
 ///
 /// An episode that has not ended after 30,000 steps, or after a sixteenth of the training's steps if that is more, counts with its
-/// rewards so far. A warning says so.
+/// rewards so far. The training then prints a warning.
 #[derive(Clone, Debug)]
 pub struct Training {
     /// The training ends when evaluations have this mean return.
     pub target_return: f32,
     /// The number of evaluations in a row that must reach the target.
     pub streak: usize,
-    /// It also ends with the first evaluation after this number of steps.
+    /// The training also ends with the first evaluation after this number of steps.
     pub steps_max: u64,
-    /// The steps between two evaluations, at least.
+    /// The minimum number of steps between two evaluations.
     pub evaluate_every: u64,
-    /// The number of episodes in an evaluation that reaches the target. Others may have fewer.
+    /// The number of episodes in an evaluation that reaches the target. Other evaluations may have fewer episodes.
     pub episodes: usize,
     /// The folder for `checkpoint.msgpack`, `curve.csv`, `curve.svg`, `metrics.csv`, and the best policy as `policy.safetensors`.
-    /// If it has a checkpoint, the training resumes from it.
+    /// If the folder has a checkpoint, the training resumes from that checkpoint.
     ///
     /// A resumed training keeps the normalisation of its checkpoint, and warns if the options differ. Running episodes are not saved.
     pub folder: Option<PathBuf>,
-    /// The time between two checkpoints, at least. They are written after an evaluation, and at the end.
+    /// The minimum time between two checkpoints. A checkpoint is written after an evaluation, and at the end.
     pub checkpoint_every: Duration,
 }
 
@@ -477,7 +478,7 @@ impl Training {
             state: state.into(),
             ledger: Some(ledger.clone()),
         };
-        // The checkpoint is last, so that the other files of a finished training are complete.
+        // The checkpoint is written last, so that the other files of a finished training are complete.
         replace(&folder.join("curve.csv"), curve.csv().as_bytes())?;
         replace(&folder.join("curve.svg"), svg.as_bytes())?;
         if !ledger.metrics.is_empty() {

@@ -58,7 +58,7 @@ impl Dataset {
         Ok(Self { features, labels: labels.into() })
     }
 
-    /// 1,797 handwritten digits of 8 × 8 pixels from 0 to 1.
+    /// 1,797 handwritten digits of 8 × 8 pixels, with values from 0 to 1.
     #[must_use]
     pub fn digits() -> Self {
         let mut csv = String::new();
@@ -120,7 +120,7 @@ impl Dataset {
         self.labels().iter().max().map_or(0, |label| usize::from(*label) + 1)
     }
 
-    /// Copies these samples.
+    /// Copies the samples with the given indices.
     ///
     /// # Panics
     /// If a sample does not exist.
@@ -132,7 +132,7 @@ impl Dataset {
         Self { features: features.expect("invariant: all rows have one width"), labels }
     }
 
-    /// Separates the last `held_out` samples. Returns the others, and these.
+    /// Splits off the last `held_out` samples. Returns the remaining samples, and then the held-out samples.
     #[must_use]
     pub fn split(&self, held_out: usize) -> (Self, Self) {
         let border = self.len().saturating_sub(held_out);

@@ -28,7 +28,7 @@ impl EventFile {
     /// Creates a new file in `folder`, and the folder if it is missing. TensorBoard joins the files of one folder.
     ///
     /// # Errors
-    /// That of the system.
+    /// If the folder or the file cannot be created or written.
     pub fn create(folder: impl AsRef<Path>) -> io::Result<Self> {
         fs::create_dir_all(&folder)?;
         // TensorBoard reads the files in the order of their names.
@@ -44,7 +44,7 @@ impl EventFile {
     /// Adds one point to each named curve. TensorBoard keeps 32 bits of a value, and steps up to `i64::MAX`.
     ///
     /// # Errors
-    /// That of the system.
+    /// If the file cannot be written.
     pub fn scalars(&mut self, step: u64, values: impl IntoIterator<Item = (impl AsRef<str>, f64)>) -> io::Result<()> {
         let mut summary = Vec::new();
         for (name, value) in values {
@@ -59,7 +59,7 @@ impl EventFile {
     /// Marks a start at `step`. TensorBoard then drops the points that an earlier attempt has written from that step on.
     ///
     /// # Errors
-    /// That of the system.
+    /// If the file cannot be written.
     pub fn start_at(&mut self, step: u64) -> io::Result<()> {
         self.write(step, &field(SESSION_LOG, &STATUS_START))
     }
@@ -76,7 +76,7 @@ impl EventFile {
     }
 }
 
-// The keys of protobuf fields: the number, and in three bits the wire type.
+// The keys of protobuf fields: the field number, then the wire type in the lowest three bits.
 const WALL_TIME: u8 = (1 << 3) | 1;
 const STEP: u8 = 2 << 3;
 const FILE_VERSION: u8 = (3 << 3) | 2;

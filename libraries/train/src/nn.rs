@@ -26,7 +26,7 @@ impl Activation {
         }
     }
 
-    /// Turns the gradient of the function's results into that of its arguments.
+    /// Turns the gradient with respect to the function's results into the gradient with respect to its arguments.
     fn differentiate(self, results: &Array2<f32>, gradient: &mut Array2<f32>) {
         match self {
             Self::Tanh => gradient.zip_mut_with(results, |slope, y| *slope *= 1.0 - y * y),
@@ -35,7 +35,7 @@ impl Activation {
     }
 }
 
-/// Lambert's continued fraction with seven terms. Unlike `f32::tanh`, the compiler vectorises it.
+/// Lambert's continued fraction with seven terms. The compiler vectorises this function, but not `f32::tanh`.
 fn tanh(x: f32) -> f32 {
     let x = x.clamp(-4.97, 4.97);
     let square = x * x;
@@ -148,10 +148,10 @@ impl Mlp {
         parameters
     }
 
-    /// Runs the network on `input`, `[batch, inputs]` in any memory order. Further numbers behind the parameters are ignored.
+    /// Runs the network on `input`, `[batch, inputs]` in any memory order. Extra numbers at the end of `parameters` are ignored.
     ///
     /// # Panics
-    /// If the input has another width, or parameters are missing.
+    /// If the input has the wrong width, or parameters are missing.
     #[must_use]
     pub fn forward(&self, parameters: &[f32], input: ArrayView2<'_, f32>) -> Forward {
         let mut results: Vec<Array2<f32>> = Vec::with_capacity(self.widths.len() - 1);
@@ -170,7 +170,8 @@ impl Mlp {
         Forward(results)
     }
 
-    /// Backpropagation. From `slopes`, the gradient of a loss by the output, writes its gradient by the parameters to `gradient`.
+    /// Backpropagation. `slopes` is the gradient of a loss with respect to the output. Writes the gradient with respect to the parameters
+    /// to `gradient`.
     ///
     /// # Panics
     /// If the arguments do not belong to one call of [`Self::forward`].
@@ -254,7 +255,7 @@ impl Momentum {
     }
 }
 
-/// Rounds tiny numbers to zero. A decaying moment would become subnormal, and such arithmetic is slow.
+/// Rounds tiny numbers to zero. Otherwise a decaying moment would become subnormal, and subnormal arithmetic is slow.
 fn flush(value: f32) -> f32 {
     if value.abs() < 1e-30 {
         0.0

@@ -1,4 +1,4 @@
-//! `PythonLoop`: runs a Python program as each rank, and answers the object `worker` of `python/actinic.py`.
+//! `PythonLoop`: runs a Python program as each rank, and answers the requests of the object `worker` in `python/actinic.py`.
 
 #[cfg_attr(not(feature = "arrow"), path = "python/no_datasets.rs")]
 mod datasets;
@@ -16,8 +16,8 @@ use crate::{Checkpoint, Failure, TrainLoop, Worker};
 /// A training loop in Python: a [script](Python::script), or a function. It needs the feature `python`.
 ///
 /// Each rank gets the variables that `torchrun` sets: `RANK`, `WORLD_SIZE`, `MASTER_ADDR`, `MASTER_PORT`, and those that begin with
-/// `LOCAL_`, `GROUP_`, `ROLE_` and `TORCHELASTIC_`. If each rank of a node has a GPU of its own, that is `cuda:LOCAL_RANK`. Otherwise a rank sees only
-/// its own GPUs. `from actinic import worker` gives the [`Worker`]:
+/// `LOCAL_`, `GROUP_`, `ROLE_` and `TORCHELASTIC_`. If each rank of a node has a GPU of its own, that GPU is `cuda:LOCAL_RANK`. Otherwise a
+/// rank sees only its own GPUs. `from actinic import worker` gives the [`Worker`]:
 ///
 /// | Python | effect |
 /// |---|---|
@@ -26,18 +26,18 @@ use crate::{Checkpoint, Failure, TrainLoop, Worker};
 /// | `worker.save(step, metrics, state)` | the same, with a checkpoint of rank 0's state |
 /// | `worker.restore(default=None)` | the state of the checkpoint from which this group starts, with its tensors on the CPU |
 /// | `worker.allreduce(value, op="sum")` | combines a number, an array or a tensor; also `"mean"`, `"min"`, `"max"`, `"product"` |
-/// | `worker.epoch(name, batch, seed=0, skip=0)` | the batches of a dataset, as by `Worker::epoch`, without the first `skip`; it has a `len` |
-/// | `batch.rows`, `batch.weight` | a `pyarrow.Table`, and its part of the step's rows |
+/// | `worker.epoch(name, batch, seed=0, skip=0)` | a dataset's batches, as by `Worker::epoch`, except the first `skip`; supports `len` |
+/// | `batch.rows`, `batch.weight` | a `pyarrow.Table`, and the batch's fraction of the step's rows |
 /// | `batch.numpy(columns, dtype="float32")` | these columns as a matrix, in this order, or one column as a vector; null is NaN. An integer type must hold each value, and floats that round integers give a warning |
 ///
 /// Pass a dataset with `PythonLoop::dataset`. Under `DistributedDataParallel`, multiply the loss of a batch by
 /// `batch.weight * worker.size`.
 ///
-/// [`Checkpoint::state`](crate::Checkpoint::state) gives the state as [`Bytes`], up to 4 GiB. They are from `torch.save` if the program has
-/// imported PyTorch, and otherwise from `pickle`. Loading them can run code, so resume only from folders that you trust. A finished run
-/// also leaves these bytes in its folder, as `last-state.pt` or `last-state.pkl`. In Python, `actinic.load(path)` gives the state in the
-/// file or the bytes of any checkpoint, such as `winner-3.state` in the folder of a search. To load the bytes of `Checkpoint::state`
-/// yourself, use `pickle.loads(state)` or `torch.load(io.BytesIO(state))`.
+/// [`Checkpoint::state`](crate::Checkpoint::state) gives the state as [`Bytes`], up to 4 GiB. The bytes come from `torch.save` if the
+/// program has imported PyTorch, and otherwise from `pickle`. Loading them can run code, so resume only from folders that you trust.
+/// A finished run also leaves these bytes in its folder, as `last-state.pt` or `last-state.pkl`. In Python, `actinic.load(path)` reads
+/// the state from any checkpoint, given as a file or as bytes, such as `winner-3.state` in the folder of a search. To load the bytes of
+/// `Checkpoint::state` yourself, use `pickle.loads(state)` or `torch.load(io.BytesIO(state))`.
 ///
 /// # Without the trainer
 ///
@@ -51,7 +51,7 @@ use crate::{Checkpoint, Failure, TrainLoop, Worker};
 ///
 /// # The end of a run
 ///
-/// The output is the result of rank 0's function. An exception ends the run. If a process ends otherwise, a new group continues.
+/// The output is the result of rank 0's function. An exception ends the run. If a process dies without an exception, a new group continues.
 ///
 /// ```
 /// use actinic::prelude::*;
@@ -148,7 +148,7 @@ fn answer(worker: &mut Worker, reader: &mut Reader<'_>, question: Value) -> Resu
     }
 }
 
-/// Whether an exception is of a class with which `torch.distributed` or a socket reports the end of a peer.
+/// Whether the exception has a class that `torch.distributed` or a socket raises when a peer has ended.
 fn may_come_from_a_peer(error: &Error) -> bool {
     let Error::Exception { class, .. } = error else { return false };
     ["RuntimeError", "Dist", "Connection", "BrokenPipe"].iter().any(|prefix| class.starts_with(prefix))
@@ -185,7 +185,7 @@ impl TrainLoop for PythonLoop {
             Err(error @ Error::Ended { .. }) => lose_worker(&error.to_string()),
             Err(error) => error,
         };
-        // If the exception only repeats a refusal, the refusal's type shows the trainer whether a worker was lost.
+        // If the exception only repeats a refusal, return the refusal: its type shows the trainer whether a worker was lost.
         if let Error::Exception { message, .. } = &error
             && let Some(refusal) = refusal
             && *message == refusal.to_string()

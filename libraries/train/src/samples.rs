@@ -1,8 +1,8 @@
 //! `Samples`: the rows of a table, stored once for all epochs, ranks and trials.
 //!
-//! An actor, the [spool], keeps them in small *chunks* on the disk of the node that has created them. A training does not survive the loss
-//! of its program's node anyway, so the loss of any other node costs no row. Each rank computes the same [order] of an epoch, and fetches
-//! the chunks of its own rows.
+//! An actor, the [spool], keeps the rows in small *chunks* on the disk of the node that has created the samples. So the loss of another
+//! node loses no rows, and a training does not survive the loss of its program's node anyway. Each rank computes the same [order] of an
+//! epoch, and fetches the chunks of its own rows.
 
 mod epoch;
 mod order;
@@ -16,15 +16,15 @@ pub use self::epoch::{Epoch, SampleBatch};
 use self::spool::{Spool, SpoolHandle};
 
 /// The rows that a training reads in each epoch. `Dataset::samples` of `actinic-data` creates them, and
-/// [`Worker::epoch`](crate::Worker::epoch) reads them. It needs the feature `arrow`.
+/// [`Worker::epoch`](crate::Worker::epoch) reads them. This type needs the feature `arrow`.
 ///
-/// It is a small handle, so it can be a field of a loop, or an argument of each trial of a search. The rows are in a file without a name
-/// in the temporary folder (`TMPDIR`) of the creating program's node, until the last clone is dropped. A rank keeps up to 128 MiB of
-/// them in memory, or 128 rows if those are larger.
+/// It is a small handle, so it can be a field of a loop, or an argument of each trial of a search. Until the last clone is dropped, the
+/// rows stay in an unnamed file in the temporary folder (`TMPDIR`) of the creating program's node. A rank keeps up to 128 MiB of rows
+/// in memory, or 128 rows if that is more.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Samples {
     spool: SpoolHandle,
-    /// A table without rows that has the columns.
+    /// An empty table that holds the schema.
     columns: RecordBatch,
     rows: u64,
     bytes: u64,
@@ -63,7 +63,7 @@ impl SampleWriter {
         Ok(Self { spool: Spool::options().scheduling_strategy(here).remote(), samples: None })
     }
 
-    /// Adds rows. All batches need the same columns. If a type differs, earlier rows are cast to that of the last batch.
+    /// Adds rows. All batches need the same columns. If a column's type differs, earlier rows are cast to its type in the last batch.
     ///
     /// # Errors
     /// If the file cannot be written.

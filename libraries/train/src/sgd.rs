@@ -1,8 +1,8 @@
 //! Data-parallel SGD for a classifier: Figure 13 of the Ray paper.
 //!
 //! Each worker of a [`Trainer`] has a replica of the model. In an epoch, all workers shuffle the samples with the same seed, and take
-//! different batches. The [`Strategy`] decides how their gradients meet. The driver takes no part in a step, and gets a checkpoint
-//! after each epoch.
+//! different batches. The [`Strategy`] decides how their gradients are combined. The driver takes no part in a step, and gets a
+//! checkpoint after each epoch.
 
 mod replica;
 mod scaling;
@@ -29,7 +29,7 @@ use crate::{
 pub enum Strategy {
     /// The workers sum their gradients with an allreduce, and each updates its replica, as Horovod and PyTorch's DDP do.
     AllReduce,
-    /// Each shard has a part of the parameters, and updates it when it has the gradients of all workers.
+    /// Each shard has a part of the parameters, and updates that part once the gradients of all workers have arrived.
     ParameterServer {
         /// The number of shards.
         shards: usize,
@@ -103,7 +103,7 @@ pub enum SgdError {
     /// A worker or a shard has failed, or the data cannot be read.
     #[error(transparent)]
     Task(#[from] TaskError),
-    /// The trainer has failed, as after too many lost workers.
+    /// The trainer has failed, for example after too many lost workers.
     #[error(transparent)]
     Trainer(TrainError),
 }
@@ -125,12 +125,12 @@ pub struct Trained {
     pub parameters: Tensor<f32>,
     /// The mean cross-entropy of each epoch.
     pub losses: Vec<f32>,
-    /// The samples of all workers for each second, without the start of the workers.
+    /// The samples per second of all workers together, excluding the time for starting the workers.
     pub samples_per_second: f64,
 }
 
 impl Trained {
-    /// The part of the samples that is classified correctly, from 0 to 1.
+    /// The fraction of the samples that is classified correctly, from 0 to 1.
     #[must_use]
     pub fn accuracy(&self, data: &Dataset) -> f64 {
         accuracy(&self.network, self.parameters.as_slice(), data)
@@ -143,7 +143,7 @@ impl Trained {
     }
 }
 
-/// The part of the samples that a network classifies correctly, from 0 to 1.
+/// The fraction of the samples that a network classifies correctly, from 0 to 1.
 #[must_use]
 pub fn accuracy(network: &Mlp, parameters: &[f32], data: &Dataset) -> f64 {
     let forward = network.forward(parameters, data.features());
@@ -202,8 +202,8 @@ impl Sgd {
     /// Trains a network with ReLU and momentum, on the runtime of this thread. On a cluster, the workers are spread over the nodes.
     /// After a lost worker or a drained node, new workers continue from the last epoch.
     ///
-    /// If features are far larger or smaller than 1, it standardises them. The trained network still takes them as they are. If the
-    /// last epoch is no better than guessing, it prints a warning.
+    /// If features are far larger or smaller than 1, the training standardises them. The trained network still takes unscaled features.
+    /// If the last epoch is no better than guessing, the training prints a warning.
     ///
     /// # Errors
     /// [`SgdError`].
@@ -211,8 +211,8 @@ impl Sgd {
         self.train_with(data, None, |_| ControlFlow::Continue(()))
     }
 
-    /// As [`Sgd::train`], from the parameters `start` instead of random ones. `progress` gets the metric `loss` after each epoch, and
-    /// `Break` returns the model of that epoch.
+    /// As [`Sgd::train`], but starts from the parameters `start` instead of random parameters. `progress` gets the metric `loss` after each
+    /// epoch. If it returns `Break`, the training ends with the model of that epoch.
     ///
     /// # Errors
     /// [`SgdError`].

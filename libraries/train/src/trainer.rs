@@ -1,12 +1,12 @@
-//! The trainer: runs a user's loop on a group of workers, and forms a new group when that one breaks.
+//! The trainer: runs a user's loop on a group of workers, and forms a new group when the current group breaks.
 //!
 //! Each rank is an actor. Rank 0 sends its reports through an inbox to the caller, which keeps the last checkpoint.
 //!
 //! Invariants:
 //!
-//! - At most one group of a run exists. Its actors and its placement group end with it, also if the caller panics or is cancelled.
-//! - When `Worker::save` returns on rank 0, the caller has the checkpoint, and so has the folder.
-//! - A rank with a failed collective operation saves and returns nothing, since its tensors have unspecified values.
+//! - At most one group of a run exists. Its actors and its placement group end with it, even if the caller panics or is cancelled.
+//! - When `Worker::save` returns on rank 0, both the caller and the folder have the checkpoint.
+//! - After a failed collective operation, a rank neither saves nor returns a result, since its tensors have unspecified values.
 
 mod checkpoint;
 mod core;
@@ -42,11 +42,11 @@ pub trait TrainLoop: Data {
     /// The result of rank 0, such as the [`Weights`](crate::Weights) of the model.
     type Output: Data;
 
-    /// Set it if the ranks also communicate without their [`Worker`], as through NCCL. The error of one rank can then follow from the
-    /// loss of another. So the trainer first interrupts all ranks, and forms a new group if one of them was lost.
+    /// Set it if the ranks also communicate without their [`Worker`], for example through NCCL. The error of one rank can then follow from
+    /// the loss of another rank. So after an error, the trainer first interrupts all ranks, and forms a new group if a rank was lost.
     const HAS_OWN_CONNECTIONS: bool = false;
 
-    /// The name and the content of a further file that a finished run leaves in its folder.
+    /// The name and the content of an extra file that a finished run leaves in its folder.
     #[doc(hidden)]
     #[must_use]
     fn exported_state(_checkpoint: &Checkpoint) -> Option<(&'static str, Bytes)> {
@@ -72,8 +72,8 @@ pub trait Registered: TrainLoop {
 
 /// Runs a [`TrainLoop`] on a group of workers, each with a number, its *rank*.
 ///
-/// After the loss of a worker, it forms a new group, which continues from the last checkpoint. It leaves a drained node at the next
-/// checkpoint if the other nodes have room. A group that has shrunk grows at a checkpoint, too.
+/// After the loss of a worker, the trainer forms a new group, which continues from the last checkpoint. A group leaves a drained node at
+/// the next checkpoint if the other nodes have room. A group that has shrunk also grows again at a checkpoint.
 ///
 /// ```
 /// use actinic::{collective::ReduceOp, prelude::*};
@@ -116,7 +116,7 @@ pub trait Registered: TrainLoop {
 /// | more than [`max_failures`](Self::max_failures) groups are lost without progress | the run ends with an error |
 /// | a node is drained, or a small group can grow | a new group at the next [`Worker::save`], if there is room |
 /// | the loop fails or panics | the run ends with that error |
-/// | a rank waits for a hung one, or the cluster stays too small | an error after the [`timeout`](Self::timeout) |
+/// | a rank waits for a hung rank, or the cluster stays too small | an error after the [`timeout`](Self::timeout) |
 /// | the caller is lost | the run ends; with a [`folder`](Self::folder), the next run resumes |
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[must_use]
@@ -137,7 +137,7 @@ pub struct Trainer {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Report {
-    /// The loop's own count, such as its epoch. The steps after a checkpoint can come again from a new group.
+    /// The loop's own count, such as its epoch. A new group can report the steps after the last checkpoint again.
     pub step: u64,
     /// The values by their names.
     pub metrics: BTreeMap<String, f64>,
@@ -157,7 +157,8 @@ pub struct Finished<O> {
     pub checkpoint: Option<Checkpoint>,
     /// The number of groups after the first.
     pub restarts: u32,
-    /// If a metric was NaN or infinite at the last checkpoint: the last one before that. A folder has it as `finite-checkpoint.bin`.
+    /// If a metric was NaN or infinite at the last checkpoint, this is the latest checkpoint with finite metrics. A folder has it as
+    /// `finite-checkpoint.bin`.
     #[serde(default)]
     pub finite_checkpoint: Option<Checkpoint>,
 }
@@ -177,7 +178,7 @@ pub enum TrainError {
         /// Its error.
         source: TaskError,
     },
-    /// A rank has returned, but another one makes a further collective call.
+    /// A rank has returned, but another rank makes one more collective call.
     #[error(
         "rank {ended} has returned while rank {waiting} waits for it; all ranks must make the same collective calls"
     )]
@@ -190,7 +191,7 @@ pub enum TrainError {
     /// Too many groups were lost without progress.
     #[error("the training has lost {groups} groups in a row (see `Trainer::max_failures`); the last because {reason}")]
     Lost {
-        /// Their number.
+        /// The number of lost groups.
         groups: u32,
         /// The cause of the last loss.
         reason: String,
@@ -239,7 +240,7 @@ impl fmt::Debug for TrainError {
     }
 }
 
-/// Fails if the current task is interrupted. A wait for a call that was made after the interruption would not fail by itself.
+/// Fails if the current task is interrupted. The check is needed since a wait does not fail if its call was made after the interruption.
 fn check_cancel() -> Result<(), TaskError> {
     if actinic::is_cancelled() {
         return Err(TaskErrorKind::Cancelled { task: "training".to_owned() }.into());
@@ -248,8 +249,8 @@ fn check_cancel() -> Result<(), TaskError> {
 }
 
 impl Trainer {
-    /// Creates a trainer with 1 to 4,096 workers. By default they reserve nothing, and are spread over the nodes. The ranks of a node are
-    /// consecutive.
+    /// Creates a trainer with 1 to 4,096 workers. By default they reserve nothing, and are spread over the nodes. The workers on one node
+    /// get consecutive ranks.
     pub fn new(workers: usize) -> Self {
         Self {
             workers,
@@ -278,7 +279,7 @@ impl Trainer {
         self.resource(resources::GPU, units)
     }
 
-    /// A resource of each worker. A group reserves all or nothing, on few nodes, so several runs never block each other with a half.
+    /// A resource of each worker. A group reserves all or nothing, on few nodes, so runs never block each other with partial reservations.
     pub fn resource(self, name: &str, units: impl Into<f64>) -> Self {
         Self { demand: self.demand.with(name, units.into()), ..self }
     }
@@ -288,17 +289,17 @@ impl Trainer {
         Self { failures_max: groups, ..self }
     }
 
-    /// How long a rank waits for the others, and a cluster that is too small for a further node. The default is five minutes. The
-    /// wait for resources that are in use has no limit.
+    /// How long a rank waits for the other ranks, and how long a run waits for another node if the cluster is too small. The default is
+    /// five minutes. The wait for resources that are in use has no limit.
     ///
-    /// On Linux, it also bounds the time in which all ranks hang: they do not call their [`Worker`], do not compute or wait for a
-    /// processor, and no task of theirs runs. With the default, that gives only a warning.
+    /// On Linux, the timeout also bounds the time in which all ranks hang: they do not call their [`Worker`], do not compute or wait for a
+    /// processor, and none of their tasks runs. If you do not set a timeout, such a hang causes only a warning.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, has_own_timeout: true, ..self }
     }
 
-    /// Writes the last checkpoint and TensorBoard's event files to this folder on the caller's machine. A new run resumes from it.
-    /// A URL is refused.
+    /// Writes the last checkpoint and TensorBoard's event files to this folder on the caller's machine. A new run resumes from the
+    /// checkpoint in the folder. A URL is refused.
     ///
     /// # Examples
     ///
@@ -346,7 +347,7 @@ impl Trainer {
         self.folder.is_some()
     }
 
-    /// Starts from this checkpoint, unless the folder has one.
+    /// Starts from this checkpoint, unless the folder has a checkpoint.
     pub fn resume_from(self, checkpoint: Checkpoint) -> Self {
         Self { start: Some(checkpoint), ..self }
     }

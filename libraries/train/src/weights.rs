@@ -14,8 +14,9 @@ use crate::files;
 
 /// Named tensors of any element types, as in PyTorch's `state_dict`. It can be an argument, a result or a part of a checkpoint.
 ///
-/// A Python actor gets and gives it as `{"tensors": {name: array}}`. Python reads a saved file with `safetensors.torch.load_file`.
-/// Tensors of `f16` and `bf16` need the feature `half`. Those of other types, such as `bool`, are kept and saved, but cannot be read.
+/// A Python actor receives and returns it as `{"tensors": {name: array}}`. Python reads a saved file with `safetensors.torch.load_file`.
+/// Tensors of `f16` and `bf16` need the feature `half`. Tensors of unsupported types, such as `bool`, are kept and saved, but cannot be
+/// read.
 ///
 /// ```
 /// use actinic::Tensor;
@@ -48,7 +49,7 @@ struct Entry {
     bytes: Bytes,
 }
 
-/// The encoded form of a [`Tensor`], so that Python gets and gives arrays.
+/// The encoded form of a [`Tensor`], so that Python receives and returns entries as arrays.
 #[derive(Serialize, Deserialize)]
 struct EncodedEntry(EncodedDtype, Vec<usize>, Bytes);
 
@@ -102,7 +103,7 @@ pub enum WeightsError {
         /// The error of the system, or a [`WeightsError::Format`] with the kind `InvalidData`.
         source: io::Error,
     },
-    /// The bytes are no complete safetensors, or the weights do not fit that format.
+    /// The bytes are not a complete safetensors file, or the weights do not fit that format.
     #[error("{0}")]
     Format(String),
     /// There is no tensor with this name.
@@ -153,7 +154,7 @@ impl Weights {
         self.tensors.keys().map(String::as_str)
     }
 
-    /// Whether there is such a tensor with elements of type `T`.
+    /// Whether there is a tensor with this name and with elements of type `T`.
     #[must_use]
     pub fn has<T: Element>(&self, name: &str) -> bool {
         self.tensors.get(name).is_some_and(|entry| entry.dtype == dtype_of::<T>())
@@ -211,7 +212,7 @@ impl Weights {
     /// Reads the content of a safetensors file. The tensors are views of `bytes`.
     ///
     /// # Errors
-    /// If the bytes are cut, or have another format.
+    /// If the bytes are truncated, or have another format.
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Result<Self, WeightsError> {
         let bytes: Bytes = bytes.into();
         let refuse = |error: SafeTensorError| WeightsError::Format(explain(&bytes, &error));
@@ -244,7 +245,7 @@ impl Weights {
     /// Reads a whole safetensors file into memory.
     ///
     /// # Errors
-    /// If the file cannot be read, is cut, or has another format.
+    /// If the file cannot be read, is truncated, or has another format.
     pub fn load(path: impl AsRef<Path>) -> Result<Self, WeightsError> {
         let path = path.as_ref();
         let cannot_load = |source| WeightsError::File { action: "load", path: path.to_owned(), source };
@@ -253,7 +254,7 @@ impl Weights {
     }
 }
 
-/// Why `bytes` are no safetensors, and what to do.
+/// Explains why `bytes` are not a safetensors file, and what to do.
 fn explain(bytes: &[u8], error: &SafeTensorError) -> String {
     let has_header = bytes.get(size_of::<u64>()) == Some(&b'{');
     let cause = match error {

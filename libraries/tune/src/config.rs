@@ -14,7 +14,7 @@ pub enum Value {
     Int(i64),
     /// A real number.
     Float(f64),
-    /// A text. A list is its text in JSON, such as `[64,32]`: see [`Config::list`].
+    /// A text. A list is stored as its JSON text, such as `[64,32]`: see [`Config::list`].
     Text(String),
 }
 
@@ -54,11 +54,11 @@ impl fmt::Display for Value {
     }
 }
 
-/// The hyperparameters of one trial, by name. A conditional one is missing unless its condition holds.
+/// The hyperparameters of one trial, by name. A conditional hyperparameter is missing unless its condition holds.
 ///
 /// # Examples
 ///
-/// The search creates one for each trial. You can also build one, to test your objective:
+/// The search creates a `Config` for each trial. You can also build a `Config` yourself, to test your objective:
 ///
 /// ```
 /// use actinic_tune::Config;
@@ -98,7 +98,7 @@ impl Config {
         value
     }
 
-    /// Returns the hyperparameter with this name as a real number. It may also be an integer.
+    /// Returns the hyperparameter with this name as a real number. An integer is converted.
     #[must_use]
     #[track_caller]
     pub fn float(&self, name: &str) -> f64 {

@@ -2,11 +2,14 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `_format` | the version; the first one has no such file, and no states, metrics, conditions or first points |
+//! | `_format` | the version; version 1 has no such file, and no states, metrics, conditions or `try_first` configurations |
 //! | `study.json` | the settings |
-//! | `trials.jsonl` | one line for each ended trial; a later line replaces it, and one with the status `running` reopens it; an incomplete last line is dropped |
+//! | `trials.jsonl` | one line for each ended trial |
 //! | `checkpoint-N.msgpack` | a running trial with its state; removed after the trial's line is written |
-//! | `winner-N.state` | the final state of the best trial; written before its line, and removed after the line of a better one |
+//! | `winner-N.state` | the final state of the best trial; written before that trial's line, and removed after a better trial's line |
+//!
+//! In `trials.jsonl`, a later line for a trial replaces the earlier line, and a line with the status `running` reopens the trial.
+//! An incomplete last line is dropped.
 //!
 //! A file is replaced by renaming. Nothing is synced, so the files survive the end of the process, but the last seconds may not
 //! survive a loss of power.
@@ -62,13 +65,13 @@ pub(crate) struct Checkpoint {
     /// The metrics of each step. MessagePack stores fields by position, so this field must be `Some` whenever `best` is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) metrics: Option<Vec<Metrics>>,
-    /// If the score of an earlier step counts: the steps up to that one, and the state after it.
+    /// If the score of an earlier step counts: the number of steps up to and including that step, and the state after it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) best: Option<(usize, Bytes)>,
 }
 
 impl Checkpoint {
-    /// The state after so many steps, if it has that.
+    /// The state after `steps` steps, if this checkpoint holds it.
     pub(crate) fn state_after(&self, steps: usize) -> Option<Bytes> {
         if steps == self.trial.scores.len() {
             return Some(self.state.clone());
@@ -198,7 +201,7 @@ impl Folder {
         Ok(trials)
     }
 
-    /// A file that stays is removed by the next resume.
+    /// Ignores an error, since the next resume removes a file that is left over.
     fn remove(&self, kind: &FileKind, trial: usize) {
         let _ = fs::remove_file(self.path.join(kind.name(trial)));
     }

@@ -3,8 +3,8 @@
 //! A [`Tuner`] runs your training with many different settings in parallel, and finds the settings with the best score.
 //!
 //! A *trial* runs one configuration from a [`Space`]. A [`Search`] proposes the configurations. A trial takes one or more *steps*,
-//! each with a score, and a [`Scheduler`] may stop or change it between them. A [`Trainable`] turns trials into tasks or actors. These
-//! may start tasks and actors of their own. The [`Results`] have the scores of all trials, and the final state of the best one.
+//! each with a score, and a [`Scheduler`] may stop or change the trial between steps. A [`Trainable`] turns trials into tasks or actors,
+//! which may start tasks and actors of their own. The [`Results`] have the scores of all trials, and the final state of the best trial.
 //!
 //! # Examples
 //!
@@ -30,8 +30,8 @@
 //!
 //! # Metrics
 //!
-//! These appear at `/metrics` of the dashboard. A gauge also has the label `worker`, and a counter `node`. `search` numbers the searches
-//! that run in one process.
+//! These metrics appear at `/metrics` of the dashboard. A gauge also has the label `worker`, and a counter has the label `node`. The
+//! label `search` numbers the searches that run in one process.
 //!
 //! | metric | labels | meaning |
 //! |---|---|---|
@@ -63,7 +63,7 @@ pub use self::{
     trainable::{actors, function, reporting, stepwise, Reporter, Trainable},
 };
 
-/// Why a search failed. A failed trial is no such error: see [`Status::Failed`].
+/// Why a search failed. A failed trial does not fail the search: see [`Status::Failed`].
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -86,7 +86,7 @@ pub enum Error {
     NoState(String),
 }
 
-/// Prints the sentence, since `main` prints a returned error with `Debug`.
+/// Prints the `Display` message, since `main` prints a returned error with `Debug`.
 impl std::fmt::Debug for Error {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Display::fmt(self, f)
@@ -182,7 +182,7 @@ impl Study {
 #[must_use]
 pub struct Tuner {
     study: Study,
-    /// The steps that the program has set. A run puts them, or else the trainable's default, into `Study::steps`.
+    /// The steps that the program has set. A run writes this number, or else the trainable's default, to `Study::steps`.
     steps: Option<usize>,
     trials: Option<usize>,
     concurrency: Option<usize>,
@@ -240,10 +240,10 @@ impl Tuner {
         self
     }
 
-    /// Judges each trial by its best step instead of its last one, such as the epoch before a model overfits. A trial that the
-    /// scheduler has stopped can then win, too. [`Results::best_state`] is the state after that step.
+    /// Judges each trial by its best step instead of its last step, such as the epoch before a model overfits. A trial that the
+    /// scheduler has stopped can then win, too. [`Results::best_state`] is the state after the best step.
     ///
-    /// It does not suit [`Scheduler::Pbt`], which changes the configuration between the steps.
+    /// This option does not suit [`Scheduler::Pbt`], which changes the configuration between the steps.
     ///
     /// # Examples
     ///
@@ -273,12 +273,13 @@ impl Tuner {
         self
     }
 
-    /// The number of trials. The default is 100, or the whole grid. A resumed search may have more than before.
+    /// The number of trials. The default is 100, or the whole grid. A resume may raise the number.
     pub fn trials(self, trials: usize) -> Self {
         Self { trials: Some(trials), ..self }
     }
 
-    /// Adds a configuration that is tried before the search proposes any, as one of the trials. The search chooses the values that it lacks.
+    /// Adds a configuration to try before the search proposes its own. It counts as one of the trials, and the search chooses any values
+    /// that are missing.
     ///
     /// # Examples
     ///
@@ -300,30 +301,32 @@ impl Tuner {
         self
     }
 
-    /// The steps of a trial that is not stopped early. The default is 1, and for [`reporting`] all steps of its loop.
+    /// The steps of a trial that is not stopped early. The default is 1; for [`reporting`], it is all steps of the loop.
     pub fn steps(self, steps: usize) -> Self {
         Self { steps: Some(steps), ..self }
     }
 
-    /// Ends a trial after this time, also within a step. It then counts as stopped, or as failed if it has no score. Its last score
-    /// competes with those of finished trials.
+    /// Ends a trial after this time, even within a step. The trial then counts as stopped, or as failed if it has no score. Its last score
+    /// competes with the scores of finished trials.
     ///
-    /// The time includes repeated steps. It does not include the wait for a population, or the wait of the trial's task, actor or first
-    /// group of workers for resources while another trial runs. It starts anew after a resume.
-    /// While a trial is better than all ended ones, it is saved after each step.
+    /// The time includes repeated steps, and starts anew after a resume. It does not include the wait for the rest of a population. While
+    /// another trial runs, it also excludes the time in which the trial's task, actor or first group of workers waits for resources.
+    /// While a trial is better than all ended trials, it is saved after each step.
     ///
-    /// On a cluster, a stuck trial is killed with its process. Embedded, it keeps its thread, and a stuck actor also its resources.
+    /// On a cluster, a stuck trial is killed with its process. In embedded mode, a stuck trial keeps its thread, and a stuck actor also
+    /// keeps its resources.
     pub fn trial_time_limit(self, limit: Duration) -> Self {
         Self { trial_time_limit: Some(limit), ..self }
     }
 
-    /// Ends [`Tuner::run`] after this time, also within steps. Unfinished trials with a score are in the results as [`Status::Running`],
-    /// and continue in a resume. While a trial is better than all ended ones, it is saved after each step.
+    /// Ends [`Tuner::run`] after this time, even within steps. Unfinished trials with a score are in the results as [`Status::Running`],
+    /// and continue in a resume. While a trial is better than all ended trials, it is saved after each step.
     pub fn time_limit(self, limit: Duration) -> Self {
         Self { time_limit: Some(limit), ..self }
     }
 
-    /// The number of trials that run at a time. The default is the number of CPUs that the cluster has at each moment. The trials of a larger population take turns.
+    /// The number of trials that run at a time. The default is the number of CPUs that the cluster has at each moment. If a population is
+    /// larger than this number, its trials take turns.
     pub fn concurrency(self, trials: usize) -> Self {
         Self { concurrency: Some(trials), ..self }
     }
@@ -334,8 +337,8 @@ impl Tuner {
         self
     }
 
-    /// Saves a trial after every `steps` steps. After the loss of its process, or a resume, it continues from there instead of its
-    /// first step. Population-based training also saves at each of its intervals.
+    /// Saves a trial after every `steps` steps. After the loss of its process, or a resume, the trial continues from its last checkpoint
+    /// instead of its first step. Population-based training also saves at each of its intervals.
     ///
     /// A lost trial starts again up to three times, and then once more while no other trial runs. A task has its own `max_retries` in
     /// each start.
@@ -344,8 +347,8 @@ impl Tuner {
     }
 
     /// Records the search in this folder, and writes `results.csv`, `results.json` and the state of the best trial there. If
-    /// the folder has a search with the same settings, that one resumes, also after `kill -9`: no ended trial runs again.
-    /// Failed ones do if all have failed, or with [`Tuner::retry_failed`]. A URL is refused.
+    /// the folder has a search with the same settings, that search resumes, even after `kill -9`. Ended trials do not run again, except
+    /// that failed trials do if all trials have failed, or with [`Tuner::retry_failed`]. A URL is refused.
     ///
     /// | file | content |
     /// |---|---|
@@ -354,7 +357,7 @@ impl Tuner {
     /// | `results.json` | all scores and metrics, and the exact texts |
     /// | `checkpoint-N.msgpack` | a trial that has not ended |
     ///
-    /// Other ended trials keep no state. If an unfinished trial wins at the time limit, the state of the best ended one stays, too.
+    /// Other ended trials keep no state. If an unfinished trial wins at the time limit, the state of the best ended trial stays, too.
     ///
     /// # Examples
     ///
@@ -387,7 +390,7 @@ impl Tuner {
         Self { folder: Some(folder.into()), ..self }
     }
 
-    /// Whether a resume runs the failed trials again, as after a repair of their code.
+    /// Whether a resume runs the failed trials again, for example after a fix to their code.
     pub fn retry_failed(self, retries_failed: bool) -> Self {
         Self { retries_failed, ..self }
     }
@@ -400,7 +403,7 @@ impl Tuner {
     /// Runs the search on the runtime of this thread, and blocks until it has ended.
     ///
     /// # Errors
-    /// If a setting is invalid, the folder cannot be used, or this thread has no runtime. A failed trial is no error: see
+    /// If a setting is invalid, the folder cannot be used, or this thread has no runtime. A failed trial is not an error: see
     /// [`Status::Failed`].
     pub fn run(&self, trainable: impl Trainable) -> Result<Results> {
         run::run(self, trainable)

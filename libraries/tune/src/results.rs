@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::sheet::table;
 use crate::{scheduler::Key, Config, Error, Result, Study};
 
-/// The trials in the table of [`Results`].
+/// The maximum number of trials in the table of [`Results`].
 const SHOWN_MAX: usize = 10;
 
 /// The values that a step has reported, by their names.
@@ -24,11 +24,11 @@ pub type Metrics = BTreeMap<String, f64>;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Status {
-    /// It has not ended. In results, the search has reached its time limit.
+    /// It has not ended. In `Results`, this means that the search has reached its time limit.
     Running,
     /// It has taken all steps.
     Finished,
-    /// The scheduler or its time limit has ended it early.
+    /// The scheduler or the trial's time limit has ended it early.
     Stopped,
     /// A step has returned an error or a score that is not finite, the trial was lost five times, or it has ended without a score.
     Failed(String),
@@ -57,7 +57,7 @@ impl Status {
 pub struct Trial {
     /// Its number, from 0.
     pub id: usize,
-    /// Its configuration; with population-based training the last one.
+    /// Its configuration. With population-based training, this is the last configuration.
     pub config: Config,
     /// The score of each step.
     pub scores: Vec<f64>,
@@ -72,7 +72,7 @@ impl Trial {
         self.scores.last().copied()
     }
 
-    /// The number of its steps up to the one that counts: the last one, or the first of the best ones.
+    /// The number of steps up to and including the step that counts. That is the last step, or the earliest step with the best score.
     pub(crate) fn counted_steps(&self, study: &Study) -> usize {
         if !study.counts_best_step {
             return self.scores.len();
@@ -85,7 +85,7 @@ impl Trial {
         self.scores[..self.counted_steps(study)].last().copied()
     }
 
-    /// Infinite if it has failed.
+    /// Infinite if the trial has failed.
     pub(crate) fn loss(&self, study: &Study) -> f64 {
         if matches!(self.status, Status::Failed(_)) {
             return f64::INFINITY;
@@ -96,7 +96,7 @@ impl Trial {
         }
     }
 
-    /// Its rank if it ended now with this status. `is_cut` says whether its time limit has stopped it.
+    /// The trial's rank if it ended now with this status. `is_cut` says whether the trial's time limit has stopped it.
     pub(crate) fn rank_as(&self, status: &Status, is_cut: bool, study: &Study) -> Rank {
         let competes = is_cut || (study.counts_best_step && *status == Status::Stopped);
         let is_dismissed = !competes && !matches!(status, Status::Finished | Status::Running);
@@ -104,7 +104,7 @@ impl Trial {
     }
 }
 
-/// The better trials come first, and among equal ones the earlier. Those that the scheduler has stopped come after all others.
+/// Better trials come first, and the earlier trial wins a tie. Trials that the scheduler has stopped come after all others.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     is_dismissed: bool,
@@ -112,14 +112,14 @@ pub(crate) struct Rank {
     pub(crate) trial: usize,
 }
 
-/// A trial with the metrics of each step, or of none. It is a line of the journal, and an element of `results.json`.
+/// A trial with the metrics of each step, if it reports metrics. It is a line of the journal, and an element of `results.json`.
 #[derive(Serialize)]
 pub(crate) struct Record<T = Trial, M: AsRef<[Metrics]> = Vec<Metrics>> {
     #[serde(flatten)]
     pub(crate) trial: T,
     #[serde(skip_serializing_if = "is_empty")]
     pub(crate) metrics: M,
-    /// Whether its time limit has stopped it.
+    /// Whether the trial was stopped by its time limit.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_cut: bool,
 }
@@ -163,7 +163,7 @@ fn last_value(steps: &[Metrics], name: &str) -> Option<f64> {
 /// The final state of a trial, or why there is none.
 pub(crate) type FinalState = Result<Bytes, String>;
 
-/// All trials of a search. `Display` shows the best ones as a table, and the first failure.
+/// All trials of a search. `Display` shows the best trials as a table, and the first failure.
 ///
 /// # Examples
 ///
@@ -198,11 +198,11 @@ pub struct Results {
     study: Study,
     /// The trials, by number.
     pub trials: Vec<Trial>,
-    /// Only the finite ones.
+    /// The metrics of each step, by trial. Only finite values are kept.
     metrics: BTreeMap<usize, Vec<Metrics>>,
-    /// The last value of each metric that has once been finite, up to the step that counts. That value can be NaN or infinite.
+    /// The last value of each metric up to the step that counts, even if it is NaN or infinite. A metric that was never finite is left out.
     last_metrics: BTreeMap<usize, Metrics>,
-    /// The trials that their time limit has stopped.
+    /// The trials that were stopped by their time limit.
     cut: BTreeSet<usize>,
     state: FinalState,
     state_file: Option<PathBuf>,
@@ -262,7 +262,8 @@ impl Results {
         }
     }
 
-    /// The trial with the best last score. One that the scheduler has stopped wins only if there is no other. `None` if all have failed.
+    /// The trial with the best last score. A trial that the scheduler has stopped wins only if there is no other candidate. `None` if all
+    /// trials have failed.
     ///
     /// With [`Tuner::best_step`](crate::Tuner::best_step), it is the trial with the best score in any step.
     #[must_use]
@@ -271,8 +272,8 @@ impl Results {
         best.filter(|trial| trial.loss(&self.study).is_finite())
     }
 
-    /// The step by which the search has judged a trial, counted from 1, and its score. That is the last step, or the
-    /// [best one](crate::Tuner::best_step). `None` if the trial has no score.
+    /// The step by which the search has judged a trial, counted from 1, and the score of that step. It is the last step, or the
+    /// [best step](crate::Tuner::best_step). `None` if the trial has no score.
     #[must_use]
     pub fn counted_step(&self, trial: &Trial) -> Option<(usize, f64)> {
         let score = trial.counted_score(&self.study)?;
@@ -282,7 +283,7 @@ impl Results {
     /// The state of the search's best trial after its [counted step](Results::counted_step), such as the weights of its model.
     ///
     /// # Errors
-    /// [`Error::NoState`] if all trials have failed, the best one has no state, or its `save` has failed.
+    /// [`Error::NoState`] if all trials have failed, the best trial has no state, or its `save` has failed.
     pub fn best_state(&self) -> Result<Bytes> {
         self.state.clone().map_err(Error::NoState)
     }

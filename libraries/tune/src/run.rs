@@ -1,7 +1,7 @@
 //! The loop of a search: starts trials, takes each score when it is ready, and carries out the decisions of the scheduler.
 //!
 //! All kinds of trial take the same path: a step, its score, the state if it is needed, and then the next step, a pause or the end.
-//! The loop never waits for one trial alone, so a stuck one delays no other.
+//! The loop never waits for one trial alone, so a stuck trial does not delay other trials.
 
 mod active;
 mod gauges;
@@ -32,22 +32,23 @@ use crate::{
 };
 
 const TRIALS_DEFAULT: usize = 100;
-/// How often a trial starts again after the loss of its process. It then gets one more start while no other trial runs, since another
-/// trial may have ended a process that they shared.
+/// How often a trial starts again after the loss of its process. After these restarts, it gets one more start while no other trial runs,
+/// since another trial may have killed a process that both shared.
 const RESTARTS_MAX: u32 = 3;
-/// The intervals at which a search looks at the CPUs of the cluster, and at which one with a `trial_time_limit` looks for waiting trials.
+/// The interval at which a search counts the CPUs of the cluster.
 const CPUS_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which a search with a `trial_time_limit` checks which trials wait for resources.
 const WAITS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The trials that have not ended, and do not run.
+/// The trials that have not ended and are not running.
 #[derive(Default)]
 struct Queues {
     ready: VecDeque<OpenTrial>,
     /// Trials that were lost too often, and wait to run once more alone. Each counts against the concurrency.
     suspects: VecDeque<OpenTrial>,
-    /// They wait for the rest of their population.
+    /// Trials that wait for the rest of their population.
     waiting: Vec<OpenTrial>,
-    /// The numbers of new trials, except for the `resumed` ones.
+    /// The numbers of the trials that have not started. The numbers in `resumed` are skipped.
     unstarted: Range<usize>,
     resumed: BTreeSet<usize>,
 }
@@ -187,7 +188,7 @@ impl<T: Trainable> Run<'_, T> {
         }
     }
 
-    /// Starts trials while there is room. Returns whether any runs.
+    /// Starts trials while there is room. Returns whether any trial runs.
     fn fill(&mut self, concurrency: usize) -> Result<bool> {
         loop {
             while self.active.len() + self.queues.suspects.len() < concurrency {
@@ -226,8 +227,8 @@ impl<T: Trainable> Run<'_, T> {
         self.active.insert(active.open.record.trial.id, active);
     }
 
-    /// Does not count the time after `since` against trials that wait for resources. If all trials wait, the time counts, since the
-    /// resources may never come.
+    /// For each trial that waits for resources, excludes the time after `since` from its time limit. If all trials wait, the time counts,
+    /// since the resources may never come.
     fn excuse_waits(&mut self, since: Instant) {
         let waits: Vec<bool> = self
             .active
@@ -306,7 +307,7 @@ impl<T: Trainable> Run<'_, T> {
         }
     }
 
-    /// A trial has ended by itself, instead of giving a further score.
+    /// Handles a trial that has ended by itself instead of giving another score.
     fn on_own_end(&mut self, active: ActiveTrial<T::Instance>) -> Result<()> {
         if let Some(end) = &active.end
             && let Err(error) = end.get()
@@ -352,7 +353,7 @@ impl<T: Trainable> Run<'_, T> {
         self.request_state(active, status, steps - 1)
     }
 
-    /// Requests the state for a checkpoint, or if the trial can become the winner with the steps that it has now.
+    /// Requests the trial's state if a checkpoint is due, or if the trial can become the winner with the steps that it has now.
     fn request_state(&mut self, active: ActiveTrial<T::Instance>, status: Status, sure_steps: usize) -> Result<()> {
         let record = &active.open.record;
         let is_barrier = self.study.scheduler.is_barrier(record.steps());
@@ -372,7 +373,7 @@ impl<T: Trainable> Run<'_, T> {
         self.on_state(active, status, state)
     }
 
-    /// A program without checkpoints may have a `save` that panics.
+    /// Catches a panic, since a program without checkpoints may have a `save` that panics.
     fn save(&mut self, instance: &T::Instance) -> Option<ObjectRef<Bytes>> {
         let saved = panic::catch_unwind(AssertUnwindSafe(|| self.trainable.save(instance)));
         saved.unwrap_or_else(|_| {
@@ -397,7 +398,7 @@ impl<T: Trainable> Run<'_, T> {
             self.checkpoint(&mut active.open, state, is_waiting)?;
         }
         if is_waiting {
-            // Its resources are free meanwhile, so a population may be larger than the cluster.
+            // The trial's resources are free while it waits, so a population may be larger than the cluster.
             self.queues.waiting.push(active.pause());
         } else {
             active.awaited = Awaited::Score(self.trainable.step(&mut active.instance));
@@ -421,7 +422,7 @@ impl<T: Trainable> Run<'_, T> {
     }
 
     fn on_error(&mut self, active: ActiveTrial<T::Instance>, error: TaskError) -> Result<()> {
-        // After the end of the runtime all trials would fail, and count as ended in a resume.
+        // This `put` fails if the runtime has ended. Otherwise all trials would fail, and a resume would count them as ended.
         self.runtime.put(())?;
         if matches!(error.kind(), TaskErrorKind::NoRuntime { .. }) {
             return Err(error.into());
@@ -453,7 +454,7 @@ impl<T: Trainable> Run<'_, T> {
         self.ledger.on_ended(record, state, open.checkpoint.is_some())
     }
 
-    /// Ends a round of population-based training, once all trials wait. After a resume, some may be a round ahead; these keep waiting.
+    /// Ends a round of population-based training, once all trials wait. After a resume, some trials may be a round ahead and keep waiting.
     fn end_round(&mut self) -> Result<()> {
         let steps = self.queues.waiting.iter().map(|open| open.record.steps()).min().unwrap_or(0);
         let in_round = self.queues.waiting.extract_if(.., |open| open.record.steps() == steps);

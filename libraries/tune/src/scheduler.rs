@@ -51,21 +51,21 @@ pub enum Scheduler {
     /// Each trial takes all steps.
     Fifo,
     /// Asynchronous successive halving (Li et al., 2020), in Ray's stopping form. After `grace`, `grace × reduction`, … steps, a trial
-    /// stops unless it is among the best `1 / reduction` of the trials that have come so far.
+    /// stops unless it is among the best `1 / reduction` of the trials that have reached that step.
     Asha {
         /// The steps before the first decision, at least 1.
         grace: usize,
         /// At least 2; usually 3 or 4.
         reduction: usize,
     },
-    /// The median stopping rule (Golovin et al., 2017). A trial stops if its best score is worse than the median of the mean scores
-    /// that at least three other trials had up to the same step.
+    /// The median stopping rule (Golovin et al., 2017). A trial stops if its best score is worse than the median of the other trials' mean
+    /// scores up to the same step. The rule applies once three other trials have reached that step.
     Median {
         /// The steps before the first decision, at least 1.
         grace: usize,
     },
     /// Population-based training (Jaderberg et al., 2017), in synchronous rounds. After each interval, a trial of the worst quarter
-    /// continues from the checkpoint and configuration of one of the best quarter. Each hyperparameter is then sampled again with a
+    /// continues from the checkpoint and configuration of a trial in the best quarter. Each hyperparameter is then sampled again with a
     /// probability of 1/4. Otherwise a number moves by a tenth of its range, or at least to the next integer.
     Pbt {
         /// The steps of a round, at least 1.
@@ -119,7 +119,7 @@ impl Quantile {
         self.best.len() + self.others.len()
     }
 
-    /// Adds a loss. The best part then has `1 / parts` of all, rounded up.
+    /// Adds a loss. The best part then has `1 / parts` of all losses, rounded up.
     fn insert(&mut self, loss: f64, parts: usize) {
         self.best.push(Key::of(loss));
         if let Some(worst) = self.best.pop() {
@@ -188,7 +188,7 @@ fn is_rung(steps: usize, grace: usize, reduction: usize) -> bool {
     reduction.pow(multiple.ilog(reduction)) == multiple
 }
 
-/// Pairs each trial of the worst quarter with a better one of the best quarter. The argument has the loss of each trial.
+/// Pairs each trial of the worst quarter with a better trial of the best quarter. `population` has the loss of each trial.
 pub(crate) fn exploits(mut population: Vec<(usize, f64)>, rng: &mut Rng) -> Vec<(usize, usize)> {
     population.sort_by(|(_, a), (_, b)| a.total_cmp(b));
     let quarter = population.len().div_ceil(4).min(population.len() / 2);
@@ -202,7 +202,7 @@ pub(crate) fn exploits(mut population: Vec<(usize, f64)>, rng: &mut Rng) -> Vec<
     pairs
 }
 
-/// Perturbs a configuration. A part of the space that it did not use is sampled.
+/// Perturbs a configuration. If the result uses a part of the space that `config` did not use, that part is sampled at random.
 pub(crate) fn explore(space: &Space, config: &Config, rng: &mut Rng) -> Config {
     let used = space.parts(config);
     space.complete(Config::default(), |path, part| {

@@ -1,7 +1,7 @@
 //! Proposes the configuration of each trial.
 //!
-//! TPE has one model for each part of a conditional space, with only the trials that used that part. So it improves the settings of
-//! a model family even while all trials of that family are worse than those of another one.
+//! TPE has one model for each part of a conditional space, with only the trials that used that part. So TPE improves the settings of
+//! a model family even while all trials of that family are worse than the trials of another family.
 
 mod tpe;
 
@@ -13,17 +13,17 @@ use serde::{Deserialize, Serialize};
 use self::tpe::Tpe;
 use crate::{space::PartPath, Config, Space, Study};
 
-/// The samples among which TPE chooses. Their number halves with each proposal that was tried before.
+/// The number of samples among which TPE chooses. The number halves each time TPE proposes a configuration that was already tried.
 const CANDIDATES: usize = 24;
-/// After this many proposals that were tried before, the search takes any untried configuration.
+/// After this many proposals of configurations that were already tried, the search takes any untried configuration.
 const PROPOSALS_MAX: usize = 16;
-/// The share of proposals in which TPE decides a condition at random. A part that needs tuning looks bad in its first trials.
+/// The share of proposals in which TPE decides a condition at random, since a part that needs tuning looks bad in its first trials.
 const EXPLORED_SHARE: f64 = 0.5;
 
-/// How a search chooses the configuration of each trial. None is proposed twice while the space has untried ones.
+/// How a search chooses the configuration of each trial. No configuration is proposed twice while the space has untried configurations.
 ///
 /// Pass it to [`Tuner::search`](crate::Tuner::search). [`Tuner`](crate::Tuner) has an example with a grid, and the [crate's page](crate)
-/// one with TPE.
+/// has an example with TPE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Search {
     /// Each combination of values in turn; the first hyperparameter changes fastest. Further trials repeat the grid.
@@ -31,11 +31,11 @@ pub enum Search {
     /// Uniform samples. The configuration depends only on the seed and the number of the trial.
     Random,
     /// The tree-structured Parzen estimator (Bergstra et al., 2011): after ten random trials, it proposes configurations that
-    /// resemble the best ones so far. It uses the last score of each ended trial.
+    /// resemble the best configurations so far. It uses the last score of each ended trial.
     Tpe,
 }
 
-/// The random generator for a trial. Each `stream` gives other numbers.
+/// The random generator for a trial. Each `stream` gives different numbers.
 pub(crate) fn rng_of(study: &Study, trial: usize, stream: u64) -> Rng {
     let scramble = |seed: u64| Rng::with_seed(seed).u64(..);
     let with_trial = scramble(study.seed) ^ trial as u64;
@@ -63,7 +63,7 @@ impl<'a> Searcher<'a> {
         }
     }
 
-    /// A trial has ended. A failed one has an infinite loss.
+    /// Records that a trial has ended. A failed trial has an infinite loss.
     pub(crate) fn on_ended(&mut self, config: &Config, loss: f64) {
         if self.study.search == Search::Tpe {
             for (path, part) in self.study.space.parts(config) {
@@ -83,7 +83,7 @@ impl<'a> Searcher<'a> {
         let given = first.get(trial);
         if self.study.search == Search::Grid && given.is_none() {
             let cell = (trial - first.len()) % self.cells;
-            // Only the first points can have taken the cell of a trial.
+            // A trial's cell can only have been taken by a configuration from `try_first`.
             if !first.is_empty()
                 && let Some(untried) = self.untried_from(cell, rng)
             {
@@ -113,7 +113,7 @@ impl<'a> Searcher<'a> {
         self.study.space.complete(given, |path, part| self.sample_part(path, part, candidates, rng))
     }
 
-    /// A point in one part of the space: from its model if that is ready, or else a random one.
+    /// A point in one part of the space. It comes from the part's model if that model is ready, and is random otherwise.
     fn sample_part(&self, path: &[usize], part: &Space, candidates: usize, rng: &mut Rng) -> Vec<f64> {
         let Some(model) = self.models.get(path).filter(|model| model.is_ready()) else {
             return part.dimensions().map(|_| rng.f64()).collect();
@@ -135,7 +135,7 @@ impl<'a> Searcher<'a> {
         self.study.space.key(config).is_none_or(|key| !self.tried.contains(&key))
     }
 
-    /// The first untried cell of the grid from this one on.
+    /// The first untried cell of the grid, starting at `cell` and wrapping around.
     fn untried_from(&self, cell: usize, rng: &mut Rng) -> Option<Config> {
         if self.is_exhausted() {
             return None;

@@ -1,7 +1,7 @@
 //! Search spaces.
 //!
-//! A space is a tree of *parts*: the root, and each space that [`Space::when`] has added. A configuration *uses* the root, and each
-//! part under a used one if its condition holds. Searches work in the unit cube of each part.
+//! A space is a tree of *parts*: the root, and each space that [`Space::when`] has added. A configuration always *uses* the root. It uses
+//! another part if it uses that part's parent, and the part's condition holds. Searches work in the unit cube of each part.
 
 mod dimension;
 mod grid;
@@ -81,7 +81,7 @@ impl Space {
         Self::default()
     }
 
-    /// The names of the entries that only one of two spaces has in this form.
+    /// The names of the entries that differ between the two spaces, or that only one space has.
     pub(crate) fn differences(&self, other: &Self) -> String {
         let only_here = self.0.iter().filter(|entry| !other.0.contains(entry));
         let only_there = other.0.iter().filter(|entry| !self.0.contains(entry));
@@ -118,7 +118,8 @@ impl Space {
     }
 
     /// Adds the hyperparameters of `space` to the trials in which `name` has one of these values. `name` is a `choice` or an `int` of
-    /// this space, and `space` can have conditions on its own ones. Two spaces can share a name if their conditions exclude each other.
+    /// this space. `space` can have conditions on its own hyperparameters. Two added spaces can share a name if their conditions exclude
+    /// each other.
     ///
     /// TPE tunes each such part with its own trials, and takes half of its decisions between parts at random. So it also finds a family
     /// of models that is good only after tuning.
@@ -144,7 +145,7 @@ impl Space {
         self
     }
 
-    /// The hyperparameters of this part, without those of its branches.
+    /// The hyperparameters of this part, without the hyperparameters of its branches.
     pub(crate) fn parameters(&self) -> impl Iterator<Item = (&str, &Dimension)> {
         self.0.iter().filter_map(|(name, entry)| match entry {
             Entry::Range(dimension) => Some((&**name, dimension)),
@@ -176,7 +177,7 @@ impl Space {
         self.parameters().chain(self.branches().flat_map(|branch| branch.part.all_parameters())).collect()
     }
 
-    /// Each name of any part, once.
+    /// The names of the hyperparameters of all parts, without duplicates.
     pub(crate) fn names(&self) -> Vec<&str> {
         let mut known = BTreeSet::new();
         let mut names = Vec::new();
@@ -189,7 +190,7 @@ impl Space {
         names
     }
 
-    /// The parts directly under this one that a configuration uses. `path` leads to this one.
+    /// The children of this part that a configuration uses. `path` leads to this part.
     fn parts_under<'a>(&'a self, path: &[usize], config: &Config) -> Vec<(PartPath, &'a Self)> {
         let used = self.branches().enumerate().filter(|(_, branch)| branch.holds(config));
         used.map(|(at, branch)| ([path, &[at]].concat(), branch.part)).collect()
@@ -207,7 +208,7 @@ impl Space {
         parts
     }
 
-    /// Adds the values that a configuration lacks. `choose` gives a point for each part that it then uses.
+    /// Adds the values that a configuration lacks. `choose` gives a point for each part that the completed configuration uses.
     pub(crate) fn complete(&self, mut config: Config, mut choose: impl FnMut(&[usize], &Self) -> Vec<f64>) -> Config {
         let mut open = vec![(PartPath::new(), self)];
         while let Some((path, part)) = open.pop() {
@@ -278,7 +279,7 @@ impl Space {
         Ok(())
     }
 
-    /// Checks the values of a first point. It may lack some.
+    /// Checks the values of a configuration from `try_first`. Some values may be missing.
     pub(crate) fn check_first(&self, config: &Config) -> Result<()> {
         let parts = self.parts(config);
         for (name, value) in &config.0 {

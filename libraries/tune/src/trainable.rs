@@ -16,29 +16,29 @@ pub trait Trainable {
     /// A running trial. It is dropped when the trial ends or is replaced.
     type Instance;
 
-    /// Begins a trial. `checkpoint` is empty, or a result of [`Self::save`], possibly with another configuration.
+    /// Begins a trial. `checkpoint` is empty, or is a result of [`Self::save`], possibly from a trial with another configuration.
     fn start(&mut self, config: Config, checkpoint: Bytes) -> Self::Instance;
     /// Begins the next step. The result is its score.
     fn step(&mut self, instance: &mut Self::Instance) -> ObjectRef<f64>;
     /// The state after the last step. `None` if trials have no state.
     fn save(&mut self, instance: &Self::Instance) -> Option<ObjectRef<Bytes>>;
 
-    /// As [`Self::start`], with the number of steps before the checkpoint. The search calls this one.
+    /// As [`Self::start`], with the number of steps before the checkpoint. The search calls this method instead of `start`.
     fn start_after(&mut self, _steps: usize, config: Config, checkpoint: Bytes) -> Self::Instance {
         self.start(config, checkpoint)
     }
 
-    /// The metrics of the last step. They must be ready when its score is.
+    /// The metrics of the last step. They must be ready when the step's score is ready.
     fn metrics(&mut self, _instance: &Self::Instance) -> Option<ObjectRef<Metrics>> {
         None
     }
 
-    /// For trials that end by themselves: a reference that becomes ready then, instead of the score of a further step.
+    /// For trials that end by themselves: a reference that becomes ready when the trial ends instead of giving another score.
     fn end(&mut self, _instance: &Self::Instance) -> Option<ObjectRef<()>> {
         None
     }
 
-    /// Whether a trial that runs waits for further resources, such as those of its workers. Its time limit then pauses.
+    /// Whether a running trial waits for more resources, such as the resources of its workers. The trial's time limit then pauses.
     fn waits_for_resources(&self, _instance: &Self::Instance) -> bool {
         false
     }
@@ -80,7 +80,7 @@ pub fn function(submit: impl FnMut(Config) -> ObjectRef<f64>) -> impl Trainable 
 
 /// Runs each trial as a chain of tasks, one for each step.
 ///
-/// A task gets the state of the step before, and returns its score and the next state. The first state is empty.
+/// A task gets the state from the previous step, and returns its score and the next state. The first state is empty.
 ///
 /// ```
 /// use actinic::prelude::*;
@@ -132,8 +132,8 @@ pub fn stepwise(submit: impl FnMut(Config, ObjectRef<Bytes>) -> (ObjectRef<f64>,
 ///
 /// `create` gets the configuration and a checkpoint, which is empty for a new trial. `step` returns the score of one more step.
 ///
-/// The actor ends with its trial. `save` is called only for checkpoints, and for a trial that may be the best one. Give the actor no
-/// restarts: the search creates a lost one again, from its last checkpoint.
+/// The actor ends with its trial. `save` is called only for checkpoints, and for a trial that may be the best trial. Do not give the actor
+/// restarts: the search recreates a lost actor from its last checkpoint.
 ///
 /// # Examples
 ///
@@ -219,8 +219,8 @@ pub fn actors<H>(
     Actors { create, step, save }
 }
 
-/// Kills the actor that owes this result. The handle of a trial can have any type, so only its call identifies the actor. `None` if
-/// the call or the actor has ended.
+/// Kills the actor that is to produce this result. The handle of a trial can have any type, so only the call identifies the actor.
+/// Returns `None` if the call or the actor has ended.
 fn kill_actor_of(result: ObjectId) -> Option<()> {
     let runtime = Runtime::current().ok()?;
     let call = result.task.to_string();

@@ -11,10 +11,11 @@ use crate::{
     Error, Policy, Result,
 };
 
-/// Recorded steps in an environment. Each has the state before, the action, the reward and the state after.
+/// Recorded steps in an environment. Each has the state before the step, the action, the reward and the state after the step.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Transitions {
-    /// The numbers in a row: the features before and after the step, the action, the reward, and 1 unless the state is terminal.
+    /// The length of a row. A row holds the features before and after the step, the action, the reward, and a flag that is 0 for a
+    /// terminal state and 1 otherwise.
     row_len: usize,
     #[serde(with = "bulk")]
     rows: Vec<f32>,
@@ -27,7 +28,7 @@ impl Transitions {
         self.rows.len() / self.row_len.max(1)
     }
 
-    /// Whether there are none.
+    /// Whether there are no transitions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
@@ -51,7 +52,7 @@ pub struct ReplayBuffer {
 }
 
 impl ReplayBuffer {
-    /// An empty buffer for `capacity` transitions, at least one.
+    /// An empty buffer for `capacity` transitions. A capacity of 0 counts as 1.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
         Self { kept: Transitions::default(), capacity: capacity.max(1), added: 0 }
@@ -93,7 +94,7 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// Creates the instances.
+    /// Creates the instances of the environment.
     ///
     /// # Errors
     /// If a setting is invalid.
@@ -105,11 +106,11 @@ impl Collector {
         Ok(Self { envs, horizon: settings.horizon, rng })
     }
 
-    /// Runs each instance for `horizon` steps. An action is random with the probability `epsilon`. Also returns the returns of the
-    /// episodes that have ended.
+    /// Runs each instance for `horizon` steps. An action is random with the probability `epsilon`. The result holds the transitions, and
+    /// the return of each episode that has ended.
     ///
     /// # Panics
-    /// If [`Self::try_collect`] fails. An [`Env`](crate::env::Env) does not.
+    /// If [`Self::try_collect`] fails. An [`Env`](crate::env::Env) never causes such a failure.
     pub fn collect(&mut self, policy: &Policy, epsilon: f32) -> (Transitions, Vec<f32>) {
         self.try_collect(policy, epsilon).unwrap_or_else(|error| panic!("{error}"))
     }
@@ -117,7 +118,7 @@ impl Collector {
     /// As [`Self::collect`].
     ///
     /// # Errors
-    /// If the environment fails, or has action masks. Create another collector then.
+    /// If the environment fails, or has action masks. After an error, create another collector.
     pub fn try_collect(&mut self, policy: &Policy, epsilon: f32) -> Result<(Transitions, Vec<f32>)> {
         let mut rows = Vec::new();
         let mut returns = Vec::new();

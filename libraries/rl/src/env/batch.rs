@@ -10,7 +10,7 @@ use crate::{name, Failure};
 
 /// Instances of an environment that step together. [`Envs`](super::Envs) checks its results and counts its episodes.
 ///
-/// After an error or a panic, an algorithm drops the value and creates another one. An episode must end: truncate it at a time limit.
+/// After an error or a panic, an algorithm drops the `BatchEnv` and creates another. An episode must end: truncate it at a time limit.
 ///
 /// ```
 /// use actinic_rl::{env::*, register_env, Failure};
@@ -65,7 +65,7 @@ pub trait BatchEnv: Send + Sync + 'static {
     where
         Self: Sized;
 
-    /// The observations and actions of one instance. They are the same for all values with the same name.
+    /// The observations and actions of one instance. They are the same for all environments created from the same name.
     fn spaces(&self) -> Spaces;
 
     /// Begins an episode in each instance, and returns their observations. The same seed and actions should give the same results.
@@ -115,10 +115,10 @@ impl<'a> EnvRequest<'a> {
         self.instances
     }
 
-    /// The settings. A name without any has those of `{}`.
+    /// The settings in the name. A name without settings is read as if it ended with `{}`.
     ///
     /// # Errors
-    /// If they are no JSON, or do not fit `T`.
+    /// If the settings are not valid JSON, or do not fit `T`.
     pub fn settings<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         name::settings(self.name)
     }
@@ -147,9 +147,9 @@ impl EnvFamily {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Actions {
-    /// One number: the index of one of this many choices.
+    /// One number: the index of a choice. The field is the number of choices.
     Discrete(usize),
-    /// One number for each pair of a lowest and a highest value. A bound may be infinite.
+    /// Several numbers, each with its lowest and highest value. A bound may be infinite.
     Continuous(Vec<(f32, f32)>),
 }
 
@@ -172,8 +172,8 @@ pub struct Spaces {
     pub shape: Vec<usize>,
     /// Whether observations are [`Observations::Bytes`].
     pub has_bytes: bool,
-    /// The usual range of each number of an observation, or nothing. An end may be infinite. ES and DQN scale observations by the
-    /// finite ranges; PPO measures them.
+    /// The usual range of each number of an observation. The list may be empty, and a bound may be infinite. ES and DQN scale
+    /// observations by the finite ranges; PPO measures the observations instead.
     pub ranges: Vec<(f32, f32)>,
     /// The actions.
     pub actions: Actions,
@@ -234,7 +234,7 @@ pub enum Observations {
     Bytes(#[serde(with = "bulk")] Vec<u8>),
 }
 
-/// No observations. They fit both types.
+/// No observations. The empty value is valid for spaces of floats and of bytes.
 impl Default for Observations {
     fn default() -> Self {
         Self::Floats(Vec::new())
@@ -263,7 +263,7 @@ impl Observations {
         }
     }
 
-    /// Whether there are none.
+    /// Whether there are no observations.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -281,7 +281,7 @@ impl Observations {
         Array2::from_shape_vec((rows, width), values).expect("invariant: all rows are complete")
     }
 
-    /// Appends some of the numbers to `into`.
+    /// Appends the numbers in `range` to `into`.
     pub(crate) fn read(&self, range: Range<usize>, into: &mut Vec<f32>) {
         match self {
             Self::Floats(values) => into.extend_from_slice(&values[range]),
@@ -289,7 +289,7 @@ impl Observations {
         }
     }
 
-    /// Appends some of the numbers of `other`. If this value is empty, it takes the type of `other`.
+    /// Appends the numbers in `range` of `other`. If this value is empty, it takes the type of `other`.
     pub(crate) fn append(&mut self, other: &Self, range: Range<usize>) {
         match (self, other) {
             (Self::Floats(all), Self::Floats(more)) => all.extend_from_slice(&more[range]),
@@ -303,7 +303,7 @@ impl Observations {
 /// The result of one step of all instances.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Step {
-    /// The observation of each instance. If its episode has ended, it is the first one of the next episode.
+    /// The observation of each instance. If an instance's episode has ended, this is the first observation of its next episode.
     pub observations: Observations,
     /// The reward of each instance.
     pub rewards: Vec<f32>,
@@ -311,6 +311,6 @@ pub struct Step {
     pub terminated: Vec<bool>,
     /// For each instance, whether its episode was cut off, as by a time limit.
     pub truncated: Vec<bool>,
-    /// The last observation of each episode that is terminated or truncated, in the order of the instances. Others have no row.
+    /// The last observation of each terminated or truncated episode, in the order of the instances. Other instances have no row.
     pub final_observations: Observations,
 }

@@ -1,4 +1,4 @@
-//! Gymnasium's classic control problems, with the equations and constants of its version 1.
+//! Gymnasium's classic control problems, with the equations and constants of Gymnasium 1.
 //!
 //! Each state variable is one array over the instances. A step has no branches and calls no library, so the compiler vectorises it.
 
@@ -132,10 +132,10 @@ impl<D: Dynamics<S, O>, const S: usize, const O: usize> Batch for Columns<D, S, 
     }
 }
 
-/// The equal angle from −π to π.
+/// The equivalent angle between −π and π.
 #[inline(always)]
 fn wrap(angle: f32) -> f32 {
-    // A sum of this size has no fraction, so adding and subtracting it rounds.
+    // An `f32` of this size has no fractional bits, so adding and subtracting the constant rounds to a whole number.
     const ROUNDER: f32 = 12_582_912.0;
     let whole_turns = (angle * (1.0 / TAU) + ROUNDER) - ROUNDER;
     angle - TAU * whole_turns

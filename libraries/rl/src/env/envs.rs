@@ -5,12 +5,12 @@ use super::{
 };
 use crate::{check_positive, Error, Failure, Result};
 
-/// How often an actor tries a piece of work in which an environment returns an error.
+/// The maximum number of attempts that an actor makes at a piece of work if the environment returns errors.
 const ATTEMPTS_MAX: usize = 3;
 
 /// Runs several instances of any environment, which it finds by its name.
 ///
-/// The environment can be an [`Env`](super::Env) or a [`BatchEnv`]. `Envs` checks the sizes of its results, and counts its episodes.
+/// The environment can be an [`Env`](super::Env) or a [`BatchEnv`]. `Envs` checks the sizes of the results, and counts the episodes.
 ///
 /// # Examples
 ///
@@ -33,14 +33,14 @@ pub struct Envs {
     name: String,
     spaces: Spaces,
     batch: Box<dyn BatchEnv>,
-    /// After a reset, it has only observations.
+    /// The result of the last step. After a reset, it has only observations.
     last: Step,
     /// The episode of each instance so far.
     running: Vec<Episode>,
     ended: Vec<Episode>,
 }
 
-/// An [`EnvSpec`] with the whole name comes before a family.
+/// An [`EnvSpec`] that matches the whole name takes precedence over a family.
 fn find(request: &EnvRequest<'_>) -> Result<Create> {
     let (name, mut known) = match EnvSpec::find(request.name) {
         Ok(_) => return Ok(EnvFamily::of::<VectorEnv>("").create),
@@ -123,7 +123,7 @@ impl Envs {
     /// Applies one action to each instance: `[count, width of an action]` in row-major order.
     ///
     /// # Errors
-    /// [`Error::Env`], or [`Error::Invalid`] if `actions` has another length.
+    /// [`Error::Env`], or [`Error::Invalid`] if `actions` has the wrong length.
     pub fn step(&mut self, actions: &[f32]) -> Result<&Step> {
         let wanted = self.count() * self.spaces.actions.width();
         let found = actions.len();
@@ -219,15 +219,15 @@ impl Envs {
         &self.last
     }
 
-    /// The episodes that have ended in the last step, by index.
+    /// The episodes that have ended in the last step, in the order of the instances.
     #[must_use]
     pub fn episodes(&self) -> &[Episode] {
         &self.ended
     }
 }
 
-/// Runs `work` on a value with instances that an actor keeps between its calls. If the environment fails, the work runs again with
-/// a new value.
+/// Runs `work` on `kept`, a value with environment instances that an actor keeps between its calls. If the environment fails, the work
+/// runs again on a new value from `create`.
 pub(crate) fn with_instances<S, T>(
     kept: &mut Option<S>,
     create: impl Fn() -> Result<S>,

@@ -9,12 +9,13 @@
 //! ```
 //!
 //! The instances share one Python process, and one call steps all of them. `ACTINIC_PYTHON` names the interpreter. An id of the
-//! form `MODULE:ID` imports the module that registers it; the Atari games need none. The instance `i` has the seed `seed + i`, modulo 2³¹.
+//! form `MODULE:ID` imports the module that registers the id; the Atari games need no such prefix. The instance `i` has the seed
+//! `seed + i`, modulo 2³¹.
 //!
-//! The settings are the keyword arguments of `gymnasium.make`. Set `max_episode_steps` if episodes may not end. Two more settings exist:
+//! The settings are the keyword arguments of `gymnasium.make`. Set `max_episode_steps` if episodes might not end. Two more settings exist:
 //! - `"wrappers": [["FrameStackObservation", {"stack_size": 4}]]` applies classes of `gymnasium.wrappers`, or `MODULE:CLASS`, in order.
 //! - `"action_masks": true` reads the allowed discrete actions from `info["action_mask"]`, or from that key of the observation. For an
-//!   action with several parts, it can have the mask of each part, one after the other.
+//!   action with several parts, the mask can consist of the masks of the parts, one after the other.
 //!
 //! | space | observations | actions |
 //! |---|---|---|
@@ -22,8 +23,8 @@
 //! | `Discrete` | one-hot | an index, counted from 0 |
 //! | `MultiDiscrete`, `MultiBinary`, `Tuple`, `Dict` | as by `gymnasium.spaces.flatten` | see below |
 //!
-//! If all parts of an action are discrete and have at most 4,096 combinations, it is the index of a combination in row-major order.
-//! Otherwise it is continuous, with the numbers of all parts in order, and those of discrete parts are rounded.
+//! If all parts of an action are discrete and have at most 4,096 combinations, the action is the index of a combination in row-major
+//! order. Otherwise the action is continuous, with the numbers of all parts in order, and the numbers of discrete parts are rounded.
 
 use actinic::{data::Element, Tensor};
 use actinic_python::{Python, PythonProcess};

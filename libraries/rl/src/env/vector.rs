@@ -9,9 +9,9 @@ use crate::{check_positive, Error, Failure, Result};
 /// An episode that has ended in the last step.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Episode {
-    /// The instance.
+    /// The index of the instance.
     pub index: usize,
-    /// The sum of its rewards: its return.
+    /// The sum of the episode's rewards, which is its return.
     pub total_reward: f32,
     /// The number of its steps.
     pub steps: u32,
@@ -117,7 +117,7 @@ impl VectorEnv {
     /// Applies one action to each instance: `[count, width of an action]` in row-major order.
     ///
     /// # Panics
-    /// If `actions` has another length.
+    /// If `actions` has the wrong length.
     pub fn step(&mut self, actions: &[f32]) {
         let count = self.count();
         assert_eq!(actions.len(), count * self.spec.actions.width(), "each instance needs one action");
@@ -178,7 +178,7 @@ impl VectorEnv {
         &self.truncated
     }
 
-    /// The episodes that have ended in the last step, by index.
+    /// The episodes that have ended in the last step, in the order of the instances.
     #[must_use]
     pub fn episodes(&self) -> &[Episode] {
         &self.episodes
@@ -191,7 +191,7 @@ impl VectorEnv {
             .expect("invariant: each episode has an observation")
     }
 
-    /// Sets the physical state of an instance of Gymnasium's environments, in the order of their attribute `state`.
+    /// Sets the physical state of an instance of a classic control problem. The numbers are ordered as in Gymnasium's attribute `state`.
     ///
     /// # Errors
     /// For other environments, or if the index or the length is wrong.

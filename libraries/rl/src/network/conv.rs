@@ -1,7 +1,7 @@
 //! `Conv`: a convolutional network.
 //!
-//! A layer copies each patch of its input into a row of a matrix, and multiplies that with its weights. Channels come last, so the
-//! product is the next image already. A dense layer is a convolution with one patch.
+//! A layer copies each patch of its input into a row of a matrix, and multiplies the matrix by the layer's weights. Channels come last,
+//! so the product already has the layout of the next image. A dense layer is a convolution with one patch.
 
 use std::ops::Range;
 
@@ -29,7 +29,7 @@ impl Default for ConvSettings {
 
 /// Convolutions without padding, then dense layers, with ReLU between all. Its name is `conv`.
 ///
-/// Each of the setting `layers` is `[filters, side of the kernel, stride]`, and `hidden` has the widths of the dense layers. An
+/// Each entry of the setting `layers` is `[filters, side of the kernel, stride]`, and `hidden` has the widths of the dense layers. An
 /// observation is `[height, width]` or `[height, width, channels]`; with `channels_first`, it is `[channels, height, width]`.
 /// The default is the network for Atari of Mnih et al. (2013). Weights are `[kernel height, kernel width, channels, filters]`.
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ struct Layer {
     /// Height, width, channels and filters.
     kernel: [usize; 4],
     stride: usize,
-    /// The position of its weights in the parameters.
+    /// The position of this layer's weights in the parameters.
     start: usize,
 }
 
@@ -72,7 +72,7 @@ impl Layer {
             .expect("invariant: the range has the size of the matrix")
     }
 
-    /// Visits each line of each patch in `len` numbers of images, in the order of the matrix of patches.
+    /// Visits the range of each line of each patch, in the order of the matrix of patches. `len` is the total length of the images.
     fn for_each_line(self, len: usize, mut visit: impl FnMut(Range<usize>)) {
         let [_, width, channels] = self.input;
         let [rows, columns, _] = self.output();
@@ -88,7 +88,7 @@ impl Layer {
         }
     }
 
-    /// `[images × patches of an image, numbers of a patch]`.
+    /// The matrix of patches: `[images × patches of an image, numbers of a patch]`.
     fn patches(self, images: &[f32]) -> Array2<f32> {
         let image_count = images.len() / size(&self.input);
         let patches_per_image = size(&self.output()[..2]);

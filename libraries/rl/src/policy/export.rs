@@ -23,7 +23,7 @@ struct Mark {
     format: u32,
 }
 
-/// All but the tensors.
+/// The parts of a policy that are not tensors.
 #[derive(Serialize, Deserialize)]
 struct Description {
     format: u32,
@@ -49,10 +49,10 @@ fn read(tensors: &SafeTensors<'_>, name: &str, shape: &[usize]) -> Result<Vec<f3
 impl Policy {
     /// Writes the policy as a safetensors file, which NumPy and PyTorch also read.
     ///
-    /// It has the tensors of the network's [layout](crate::network::Network::layout). A layer of a perceptron computes
+    /// The file has the tensors of the network's [layout](crate::network::Network::layout). A layer of a perceptron computes
     /// `x @ layers.N.weight + layers.N.bias`. Each row of `observation_ranges` has the two values that become the features −1 and 1.
-    /// Features are clipped to ±`feature_max`. The metadata `actinic_policy` has that and the rest as JSON. `examples/policy.py` in
-    /// this crate acts with such a file, and needs only NumPy.
+    /// Features are clipped to ±`feature_max`. The metadata `actinic_policy` holds `feature_max` and the rest of the policy as JSON.
+    /// `examples/policy.py` in this crate chooses actions with such a file, and needs only NumPy.
     ///
     /// # Examples
     ///
@@ -77,10 +77,10 @@ impl Policy {
         replace(path, &bytes)
     }
 
-    /// Reads a file of [`Self::save`]. The policy acts without its environment or a runtime.
+    /// Reads a file that [`Self::save`] has written. The policy acts without its environment or a runtime.
     ///
     /// # Errors
-    /// [`Error::File`](crate::Error::File), also if its network is not registered in this program.
+    /// [`Error::File`](crate::Error::File), also if the policy's network is not registered in this program.
     pub fn load(path: impl AsRef<Path>) -> Result<Self> {
         let path = path.as_ref();
         let bytes = fs::read(path).map_err(|error| file_error(path, error))?;

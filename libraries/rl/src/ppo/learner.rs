@@ -1,7 +1,7 @@
 //! The update of PPO: normalisation, generalised advantage estimation, and gradient steps on the clipped objective and on the squared
 //! error of the value function.
 //!
-//! The normalisation changes before the gradient steps. So the clipped objective also limits its effect on the policy.
+//! The normalisation changes before the gradient steps. So the clipped objective also limits the effect of that change on the policy.
 
 use actinic_train::nn::{clip_norm, Adam};
 use fastrand::Rng;
@@ -44,7 +44,7 @@ pub struct Learner {
     critic_optimizer: Adam,
     /// The state of the random generator.
     seed: u64,
-    /// A checkpoint of format 1 or 2 has none, so its model keeps its scales.
+    /// A checkpoint of format 1 or 2 has no statistics, so a model restored from it keeps its fixed scales.
     #[serde(default, skip_serializing_if = "Statistics::is_empty")]
     statistics: Statistics,
 }
@@ -134,7 +134,7 @@ impl Learner {
         &self.model
     }
 
-    /// Whether it normalises observations, and rewards.
+    /// Whether the learner normalises observations, and whether it normalises rewards.
     pub(super) fn normalizations(&self) -> [bool; 2] {
         [self.statistics.observations.is_some(), self.statistics.discounted_returns.is_some()]
     }
@@ -144,10 +144,10 @@ impl Learner {
         self.seed
     }
 
-    /// Learns from rollouts of this model or of earlier ones, with the default options.
+    /// Learns from rollouts of this model or of earlier models, with the default options.
     ///
     /// # Panics
-    /// If [`Self::try_update`] fails. With valid settings and a perceptron, it does not.
+    /// If [`Self::try_update`] fails, which cannot happen with valid settings and a perceptron.
     pub fn update(&mut self, settings: &PpoSettings, rollouts: &[Rollout]) -> Iteration {
         match self.try_update(settings, &PpoOptions::default(), rollouts) {
             Ok((iteration, _metrics)) => iteration,
@@ -155,7 +155,7 @@ impl Learner {
         }
     }
 
-    /// Learns from rollouts of this model or of earlier ones. Also returns the [metrics](super#metrics) of the update.
+    /// Learns from rollouts of this model or of earlier models. Also returns the [metrics](super#metrics) of the update.
     ///
     /// # Errors
     /// If an option is invalid, or the network fails.
@@ -229,7 +229,7 @@ impl Learner {
         }
     }
 
-    /// The value of each observation. The network gets at most `batch` at a time.
+    /// The value of each observation. The network gets at most `batch` observations at a time.
     fn values(&self, observations: &Observations, batch: usize) -> Result<Vec<f32>> {
         let model = &self.model;
         let mut values = Vec::new();

@@ -17,11 +17,11 @@ const NORMAL_ENTROPY: f32 = 1.418_938_5;
 
 /// What a simulation actor needs for a rollout.
 ///
-/// Discrete actions have a categorical distribution over the outputs of the policy. Continuous ones are normal around them, with a
-/// learned deviation that does not depend on the state.
+/// Discrete actions have a categorical distribution over the outputs of the policy. Continuous actions have a normal distribution around
+/// the outputs, with a learned deviation that does not depend on the state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Model {
-    /// The most probable action for each observation.
+    /// The policy, which chooses the most probable action for each observation.
     pub policy: Policy,
     pub(super) log_deviations: Vec<f32>,
     critic: Mlp,
@@ -101,8 +101,8 @@ impl Distribution {
         }
     }
 
-    /// The logarithm of an action's probability, up to a constant. Replaces the outputs in `row` by what the methods below read:
-    /// probabilities, or the distances of the action in deviations.
+    /// The logarithm of an action's probability, up to a constant. Replaces the outputs in `row` with the input of `differentiate`:
+    /// probabilities, or the action's distances from the outputs, measured in deviations.
     pub(super) fn log_probability(&self, row: &mut [f32], action: &[f32]) -> f32 {
         match self {
             Self::Categorical => {
@@ -118,8 +118,8 @@ impl Distribution {
         }
     }
 
-    /// Replaces `row` by the gradient of `weight × log probability − bonus × entropy` by the outputs, and adds the gradient by the
-    /// logarithms of the deviations to `by_deviations`. Returns the entropy.
+    /// Differentiates `weight × log probability − bonus × entropy`. The gradient with respect to the outputs replaces `row`. The gradient
+    /// with respect to the logarithms of the deviations is added to `by_deviations`. Returns the entropy.
     pub(super) fn differentiate(
         &self,
         row: &mut [f32],

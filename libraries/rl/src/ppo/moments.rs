@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Moments {
     rows: u64,
-    /// For each column, its mean and the sum of the squared distances from that.
+    /// For each column, its mean and the sum of the squared distances from the mean.
     columns: Vec<(f64, f64)>,
 }
 

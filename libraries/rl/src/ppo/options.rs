@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{check_fractions, check_positive, Error, Result};
 
-/// A schedule: a factor that falls from 1 with the steps from which PPO has learned.
+/// A schedule: a factor that starts at 1, and falls as PPO learns from more steps.
 ///
 /// # Examples
 ///
@@ -66,7 +66,7 @@ impl Decay {
 
 /// The network, the normalisation and the schedules of PPO. Pass them to [`Ppo::with_options`](super::Ppo::with_options).
 ///
-/// The network and the normalisation belong to what a training has learned. A resumed one keeps its normalisation.
+/// The network and the normalisation are part of what a training has learned. A resumed training keeps its normalisation.
 ///
 /// # Examples
 ///
@@ -139,7 +139,7 @@ impl PpoOptions {
     }
 
     /// Whether rewards are divided by the running deviation of the discounted returns, and clipped to ±10. Otherwise the setting
-    /// `reward_scale` applies. By default they are, unless the program has changed that setting.
+    /// `reward_scale` applies. By default, rewards are normalised unless the program has changed `reward_scale`.
     pub fn normalize_rewards(self, normalizes_rewards: bool) -> Self {
         Self { normalizes_rewards: Some(normalizes_rewards), ..self }
     }
@@ -159,7 +159,7 @@ impl PpoOptions {
         Self { entropy, entropy_decay, ..self }
     }
 
-    /// The largest norm of the policy's gradient, and of the value function's. The default is 0.5.
+    /// The largest norm of the policy's gradient, and of the value function's gradient. The default is 0.5.
     pub fn gradient_norm_max(self, gradient_norm_max: f32) -> Self {
         Self { gradient_norm_max, ..self }
     }
@@ -169,10 +169,10 @@ impl PpoOptions {
         Self { kl_max: Some(kl_max), ..self }
     }
 
-    /// The updates that may happen between the start of a rollout and its use. An older rollout is dropped. The default is 4.
+    /// The number of updates that may happen between the start of a rollout and its use. An older rollout is dropped. The default is 4.
     ///
-    /// At most `rollouts × ⌈age_max / 2⌉` actors simulate at a time, so raise `rollouts` with `actors`. With 0, `rollouts` actors
-    /// simulate, and wait during an update.
+    /// At most `rollouts × ⌈age_max / 2⌉` actors simulate at a time, so raise `rollouts` together with `actors`. If `age_max` is 0,
+    /// `rollouts` actors simulate at a time, and they are idle during an update.
     pub fn age_max(self, age_max: u32) -> Self {
         Self { age_max, ..self }
     }

@@ -14,7 +14,7 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum End {
     Terminated,
-    /// With its row in [`Rollout::final_observations`].
+    /// The field is the episode's row in [`Rollout::final_observations`].
     Truncated(usize),
 }
 
@@ -22,7 +22,7 @@ pub(super) enum End {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Rollout {
     pub(super) instances: usize,
-    /// The observations before each step, and then those after the last step.
+    /// The observations before each step, followed by the observations after the last step.
     pub(super) observations: Observations,
     /// Empty if all actions are allowed.
     pub(super) masks: Vec<bool>,
@@ -55,7 +55,7 @@ pub struct Sampler {
 }
 
 impl Sampler {
-    /// Creates the instances.
+    /// Creates the instances of the environment.
     ///
     /// # Errors
     /// If a setting is invalid, or the environment fails.
@@ -70,7 +70,7 @@ impl Sampler {
     /// Runs each instance for `horizon` steps.
     ///
     /// # Panics
-    /// If [`Self::try_sample`] fails. An [`Env`](crate::env::Env) with a perceptron does not.
+    /// If [`Self::try_sample`] fails, which cannot happen with an [`Env`](crate::env::Env) and a perceptron.
     pub fn sample(&mut self, model: &Model) -> Rollout {
         self.try_sample(model).unwrap_or_else(|error| panic!("{error}"))
     }
@@ -78,7 +78,7 @@ impl Sampler {
     /// Runs each instance for `horizon` steps.
     ///
     /// # Errors
-    /// If the environment or the network fails. Create another sampler then.
+    /// If the environment or the network fails. After an error, create another sampler.
     pub fn try_sample(&mut self, model: &Model) -> Result<Rollout> {
         let distribution = model.distribution();
         let mut rollout = Rollout { instances: self.envs.count(), ..Rollout::default() };
@@ -96,7 +96,7 @@ impl Sampler {
         rollout.observations.append(self.envs.observations(), 0..self.envs.observations().len());
     }
 
-    /// Draws an action for each instance, and records them.
+    /// Draws an action for each instance, and records the actions in `rollout`.
     fn draw(&mut self, model: &Model, distribution: &Distribution, rollout: &mut Rollout) -> Result<Vec<f32>> {
         let mut outputs = model.policy.outputs_in(&self.envs)?;
         let first = rollout.actions.len();

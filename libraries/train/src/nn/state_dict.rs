@@ -43,7 +43,8 @@ impl Mlp {
         weights
     }
 
-    /// The network and the parameters of such a `state_dict`, of any floating-point type. It does not record the activation.
+    /// Reads the network and the parameters from the `state_dict` of an `nn.Sequential`, of any floating-point type. A `state_dict` does
+    /// not record the activation, so the caller passes it.
     ///
     /// # Errors
     /// If a tensor belongs to no linear layer, or the shapes do not form a chain.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Epoch, Failure, PythonLoop, Samples, Worker};
 
-/// The epochs that keep their windows between two batches.
+/// The maximum number of epochs that keep their windows in memory between two batches.
 const OPEN_EPOCHS_MAX: usize = 4;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -22,13 +22,13 @@ pub(super) struct EpochKey {
 
 pub(super) struct Reader<'a> {
     datasets: &'a Datasets,
-    /// The last used one first.
+    /// The most recently used epoch is first.
     open: VecDeque<(EpochKey, Epoch)>,
 }
 
 impl PythonLoop {
-    /// Gives the loop a dataset, which it reads with `worker.epoch(name, batch, seed)`. It needs the feature `arrow`, and the package
-    /// PyArrow.
+    /// Gives the loop a dataset, which the loop reads with `worker.epoch(name, batch, seed)`. This needs the feature `arrow`, and the
+    /// package PyArrow.
     #[must_use]
     pub fn dataset(mut self, name: impl Into<String>, samples: Samples) -> Self {
         self.datasets.0.insert(name.into(), samples);
@@ -57,7 +57,7 @@ impl<'a> Reader<'a> {
         Ok(Value::of(samples.rows())?)
     }
 
-    /// The rows as a stream of Arrow, and their weight.
+    /// The rows as an Arrow stream, and their weight.
     pub(super) fn batch(&mut self, worker: &Worker, key: EpochKey, step: usize) -> Result<Value, Failure> {
         let position = self.open.iter().position(|(other, _)| *other == key);
         let found = position.and_then(|at| self.open.remove(at));

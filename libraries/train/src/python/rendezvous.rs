@@ -1,4 +1,4 @@
-//! The environment variables with which `torch.distributed` finds the other ranks, and its GPU.
+//! The environment variables with which `torch.distributed` finds the other ranks, and a rank finds its GPU.
 
 use std::{collections::BTreeSet, net::TcpListener};
 
@@ -21,7 +21,7 @@ struct Member {
     master: Option<(String, u16)>,
 }
 
-/// The host under which other nodes reach this one, and a port that is free at this moment.
+/// The host under which other nodes reach this node, and a port that is free at this moment.
 fn master_address(runtime: &Runtime) -> Result<(String, u16), Failure> {
     let nodes = actinic::library::node_records(runtime)?;
     let own = nodes.iter().find(|node| node.spec.id == runtime.node_id());
@@ -37,7 +37,7 @@ fn master_address(runtime: &Runtime) -> Result<(String, u16), Failure> {
     Ok((host.to_owned(), port))
 }
 
-/// The GPUs of all ranks of a node, if each has exactly one, and no other rank has the same.
+/// The GPUs of all ranks of a node, if each rank has exactly one GPU and no two ranks share a GPU.
 fn shared_gpus(neighbours: &[&Member]) -> Option<String> {
     let mut gpus = Vec::new();
     for member in neighbours {

@@ -1,4 +1,4 @@
-//! `Epoch`: the batches of one rank. It keeps the present window of each of its lanes, and has requested the next one.
+//! `Epoch`: the batches of one rank. For each of the rank's lanes, it keeps the current window and prefetches the next window.
 
 use std::{fmt, ops::Range};
 
@@ -22,9 +22,9 @@ const WINDOW_BYTES: u64 = 1 << 20;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SampleBatch {
-    /// Its rows. If the step has none for this rank, it has one of another rank, with the weight 0.
+    /// The rows. If the step has no row for this rank, the batch has one row of another rank, and the weight 0.
     pub rows: RecordBatch,
-    /// Its part of the step's rows. Multiply the mean gradient of the batch by it; the sum over the ranks is the mean of the step.
+    /// The batch's fraction of the step's rows. Multiply the batch's mean gradient by it; the sum over the ranks is then the step's mean.
     pub weight: f32,
 }
 
@@ -42,7 +42,7 @@ struct Lane {
     requested: Option<(usize, ObjectRef<Vec<Bytes>>)>,
 }
 
-/// The iterator of [`Worker::epoch`]. Its `skip` reads no rows.
+/// The iterator of [`Worker::epoch`]. Skipping steps with `skip` does not read their rows.
 pub struct Epoch {
     samples: Samples,
     batch_rows: usize,
@@ -61,10 +61,10 @@ pub struct Epoch {
 impl Worker {
     /// Iterates over this rank's batches of rows in one epoch.
     ///
-    /// It shuffles the samples by `seed`, and cuts them into steps of `batch` rows *for all ranks together*. The last step has the rest. It
-    /// needs the feature `arrow`.
+    /// It shuffles the samples by `seed`, and cuts them into steps of `batch` rows *for all ranks together*. The last step has the
+    /// remaining rows. This method needs the feature `arrow`.
     ///
-    /// All ranks get the same number of steps, and together each row once. The rows of a step do not depend on the size of the group,
+    /// All ranks get the same number of steps, and each row goes to one rank. The rows of a step do not depend on the size of the group,
     /// so a new group can `skip` the steps before its checkpoint.
     ///
     /// # Examples
@@ -135,7 +135,7 @@ fn unreadable(error: impl fmt::Display) -> TrainError {
     TrainError::Samples(error.to_string())
 }
 
-/// An early chunk can have narrower types than the last one.
+/// Casts a chunk to `schema`, since an early chunk can have narrower types than the last chunk.
 fn with_schema(chunk: &Table, schema: &SchemaRef) -> Result<Table, ArrowError> {
     let mut columns: Vec<ArrayRef> = Vec::with_capacity(schema.fields().len());
     for field in schema.fields() {
@@ -209,7 +209,7 @@ impl Epoch {
             return Err(TrainError::Samples(format!("the epoch has no step {step}")));
         }
         let (positions, weight) = share(rows, self.window_rows, self.size, self.rank);
-        // All lanes wait for their windows at the same time.
+        // Request the windows of all lanes first, so that they are fetched concurrently.
         for of_lane in positions.chunk_by(|one, next| one.lane == next.lane) {
             let first = of_lane[0];
             if !self.lanes[first.lane].has(first.window) {

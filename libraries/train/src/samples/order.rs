@@ -1,12 +1,12 @@
-//! The order of the rows in one epoch. A core. It depends on the seed and on the chunks, but not on the number of ranks.
+//! The order of the rows in one epoch. A core. The order depends on the seed and on the chunks, but not on the number of ranks.
 //!
 //! 1. The chunks are shuffled. Their rows then form one *stream*.
 //! 2. The stream is cut into [`LANES`] *lanes* of equal length, which get their numbers at random.
 //! 3. A lane is cut into *windows*, and the rows within each window are shuffled.
 //! 4. The epoch takes one row from each lane in turn, and is cut into steps.
 //!
-//! So a step mixes rows from all over the table, while a reader needs only one window of each lane. The ranks divide a step in the
-//! order of its lanes. Each rank therefore keeps to a few lanes, and fetches little more than its share of the table.
+//! So a step mixes rows from all over the table, while a reader needs only one window of each lane. A step's rows are sorted by lane
+//! and then divided among the ranks. Each rank therefore keeps to a few lanes, and fetches little more than its share of the table.
 
 use std::ops::Range;
 
@@ -20,7 +20,7 @@ pub(super) const LANES: usize = 64;
 pub(super) struct Position {
     pub(super) lane: usize,
     pub(super) window: usize,
-    /// Its place after the shuffle of the window.
+    /// The row's place in the shuffled window.
     pub(super) place: usize,
 }
 
@@ -33,9 +33,9 @@ pub(super) struct Piece {
 pub(super) struct Order {
     seed: u64,
     window_rows: usize,
-    /// The shuffled chunks, each with its rows in the stream.
+    /// The shuffled chunks, each with its range of rows in the stream.
     chunks: Vec<(usize, Range<usize>)>,
-    /// The rows of each lane in the stream.
+    /// Each lane's range of rows in the stream.
     lanes: Vec<Range<usize>>,
 }
 
@@ -51,7 +51,7 @@ fn shuffled(lengths: impl Iterator<Item = usize>, random: &mut Rng) -> Vec<(usiz
     items
 }
 
-/// The rows of one rank in a step, and its part of the step's rows. A rank without rows gets the first one of the step.
+/// The rows of one rank in a step, and their fraction of the step's rows. A rank without rows gets the step's first row, with weight 0.
 pub(super) fn share(step: Range<usize>, window_rows: usize, size: usize, rank: usize) -> (Vec<Position>, f32) {
     let position = |row: usize| {
         let in_lane = row / LANES;
@@ -77,7 +77,7 @@ impl Order {
         Self { seed: random.u64(..), window_rows, chunks, lanes }
     }
 
-    /// The rows of a window in the stream. They are empty beyond the end of its lane.
+    /// A window's range of rows in the stream. The range is empty if the window lies beyond the end of its lane.
     fn rows_of(&self, lane: usize, window: usize) -> Range<usize> {
         let lane = &self.lanes[lane];
         let bound = |window: usize| (lane.start + window * self.window_rows).min(lane.end);

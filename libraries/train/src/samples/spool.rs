@@ -6,18 +6,18 @@ use actinic::{data::RecordBatch, library::codec, prelude::*};
 
 use crate::Failure;
 
-/// An epoch mixes its rows from many chunks, so they are small.
+/// Chunks are small, so that an epoch mixes rows from many chunks.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Each chunk repeats the names of the columns, so that of a wide table is larger.
+/// The minimum size of a chunk for each column. Each chunk repeats the names of the columns, so a wide table gets larger chunks.
 const COLUMN_BYTES_MIN: usize = 1 << 10;
 
 #[remote]
 pub(super) struct Spool {
-    /// It has no name, so it also ends with a killed process.
+    /// The file has no name, so it disappears even if the process is killed.
     file: File,
-    /// The start of each chunk in the file, and then the end of the last.
+    /// The start of each chunk in the file, followed by the end of the last chunk.
     offsets: Vec<u64>,
-    /// The rows of each chunk.
+    /// The number of rows in each chunk.
     rows: Vec<u32>,
 }
 

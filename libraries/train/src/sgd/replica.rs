@@ -34,7 +34,7 @@ pub(super) struct Replica {
 /// The checkpoint after an epoch.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct State {
-    /// They apply to the scaled features.
+    /// These parameters apply to the scaled features.
     pub(super) parameters: Tensor<f32>,
     /// One for each shard, or one for an allreduce.
     pub(super) optimizers: Vec<Momentum>,
@@ -61,7 +61,7 @@ impl TrainLoop for Replica {
         let earlier = state.elapsed;
         let began = Instant::now();
         for epoch in state.losses.len()..epochs {
-            // Gradients are summed, so the rate contains the division by their number.
+            // The workers' gradients are summed, not averaged, so the rate is divided by the number of workers.
             let rate = learning_rate * (1.0 - epoch as f32 / epochs as f32) / workers as f32;
             let mut loss = 0.0;
             let epoch_seed = seed.wrapping_add(epoch as u64 + 1);
@@ -90,12 +90,12 @@ impl TrainLoop for Replica {
             state.elapsed = earlier + began.elapsed();
             worker.save(epoch as u64 + 1, &[("loss", loss.into())], &state)?;
         }
-        // The shards of each rank last until rank 0 has read them.
+        // The barrier keeps the shards of each rank alive until rank 0 has read them.
         Ok(worker.barrier()?)
     }
 }
 
-/// The parameter server of one group. Each rank owns some shards, on its node, so they end and move with the group.
+/// The parameter server of one group. Each rank owns some shards on its own node, so the shards end and move with the group.
 struct Server {
     shards: Vec<ShardHandle>,
     _own: Vec<KillOnDrop>,
@@ -125,7 +125,7 @@ impl Server {
         worker.barrier()?;
         let shards: actinic::Result<Vec<ShardHandle>> =
             (0..count).map(|shard| runtime.get_actor(&name(shard))).collect();
-        // A name is missing if its rank was lost. The barrier reports that as a loss.
+        // A shard's name is missing if its rank was lost. The barrier comes before that error, so that the failure counts as a loss.
         worker.barrier()?;
         let shards = shards?;
         Ok(Self { shards, _own: own })

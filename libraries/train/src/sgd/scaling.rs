@@ -1,15 +1,15 @@
-//! Standardises features of a size at which gradient descent fails, such as ages beside incomes.
+//! Standardises features with magnitudes at which gradient descent fails, such as ages beside incomes.
 //!
-//! The first layer absorbs the scaling after the training, so the trained network takes the features as they are.
+//! The first layer absorbs the scaling after the training, so the trained network takes unscaled features.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Dataset;
 
-/// Features stay unscaled if none has a root mean square above this, and one has a deviation of at least [`DEVIATION_MIN`].
+/// Features stay unscaled if no feature has a root mean square above this, and some feature has a deviation of at least [`DEVIATION_MIN`].
 const MAGNITUDE_MAX: f64 = 4.0;
 const DEVIATION_MIN: f64 = 0.02;
-/// A rare feature, such as a pixel at the border, gets a smaller factor, so that its values span at most this.
+/// The largest span of a scaled feature. It limits the amplification of a rare feature, such as a pixel at the border.
 const SPAN_MAX: f64 = 10.0;
 
 /// A scaled feature is `(x - mean) / scale`.
@@ -33,14 +33,14 @@ impl Column {
         if span > 0.0 {
             self.variance.sqrt().max(span / SPAN_MAX) as f32
         } else {
-            // The weights of a constant are not trained, and must not amplify its rounding.
+            // The weights of a constant feature are not trained, so its rounding error must not be amplified.
             self.max.abs().max(1.0)
         }
     }
 }
 
 impl Scaling {
-    /// `None` if the features need none.
+    /// `None` if the features need no scaling.
     pub(super) fn of(data: &Dataset) -> Option<Self> {
         let features = data.features();
         let empty = Column { mean: 0.0, variance: 0.0, min: f32::INFINITY, max: f32::NEG_INFINITY };
@@ -76,7 +76,7 @@ impl Scaling {
         }
     }
 
-    /// Turns parameters for scaled features into those for the given ones. `outputs` is the width of the first layer.
+    /// Turns parameters for scaled features into parameters for unscaled features. `outputs` is the width of the first layer.
     pub(super) fn absorb(&self, parameters: &mut [f32], outputs: usize) {
         let (weights, biases) = parameters.split_at_mut(self.means.len() * outputs);
         for ((row, mean), scale) in weights.chunks_mut(outputs).zip(&self.means).zip(&self.scales) {

@@ -63,7 +63,7 @@ impl Checkpoint {
     /// Decodes the state.
     ///
     /// # Errors
-    /// If it has another type.
+    /// If the state has another type than `T`.
     pub fn state<T: DeserializeOwned>(&self) -> Result<T, TrainError> {
         stored::read(&self.0[STATE_AT..]).map_err(|error| {
             let name = std::any::type_name::<T>();
@@ -93,7 +93,7 @@ impl Checkpoint {
         Ok(Self(bytes))
     }
 
-    /// A copy on the heap. A view of the object store would depend on its node.
+    /// A copy on the heap. A view into the object store would depend on the node of that store.
     pub(super) fn copied(&self) -> Self {
         Self(Bytes::copy_from_slice(&self.0))
     }

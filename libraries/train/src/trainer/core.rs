@@ -27,7 +27,7 @@ pub(super) enum Verdict {
 
 /// Decides the state of a group from the ends of its ranks. `ends` has `None` for a rank that still runs.
 ///
-/// If a rank was interrupted because another one has left, the verdict waits for the end of that other rank.
+/// If a rank was interrupted because another rank has left, the verdict waits for the end of that other rank.
 pub(super) fn judge<O>(ends: &[Option<Result<Ended<O>, TaskError>>]) -> Verdict {
     let mut own_loss = None;
     let mut group_loss = None;
@@ -87,11 +87,11 @@ fn times_within(needed: f64, units: f64) -> f64 {
     (units / needed + 1e-9).floor()
 }
 
-/// A node that takes new work, counted in workers.
+/// The room on a node that takes new work, counted in workers.
 pub(super) struct Room {
     pub(super) total: usize,
     pub(super) free: usize,
-    /// The ranks of the present group on it.
+    /// The number of ranks of the current group on this node.
     pub(super) held: usize,
 }
 
@@ -100,12 +100,12 @@ pub(super) fn capacity(nodes: &[Room]) -> usize {
     nodes.iter().map(|node| node.total).fold(0, usize::saturating_add)
 }
 
-/// The number of workers that a new group could have now. The report of a node may still count held resources as free.
+/// The number of workers that a new group could have now. A node may still report held resources as free, so its total is the limit.
 pub(super) fn available(nodes: &[Room]) -> usize {
     nodes.iter().map(|node| node.free.saturating_add(node.held).min(node.total)).fold(0, usize::saturating_add)
 }
 
-/// Whether a rank of a group of `size` is on none of these nodes.
+/// Whether some rank of a group of `size` runs on a node that is not among `nodes`.
 pub(super) fn is_on_drained_node(nodes: &[Room], size: usize) -> bool {
     nodes.iter().map(|node| node.held).sum::<usize>() < size
 }
@@ -116,7 +116,7 @@ pub(super) fn should_move(nodes: &[Room], size: usize, workers_min: usize, worke
     possible > size || (is_on_drained_node(nodes, size) && possible >= workers_min)
 }
 
-/// The groups that were lost since the run has last saved a later step than ever before.
+/// Counts the groups that were lost since the run last saved a checkpoint with a new highest step.
 #[derive(Default)]
 pub(super) struct Losses {
     step_max: Option<u64>,

@@ -49,7 +49,7 @@ impl Folder {
         let checkpoint = read(&file)?;
         let finite = read(&path.join(FINITE_CHECKPOINT))?;
         if let Some(step) = checkpoint.as_ref().map(Checkpoint::step) {
-            // The loop may have other settings now, so the user must see this without a subscriber.
+            // The loop's settings may have changed since the checkpoint, so the user must see this even without a `tracing` subscriber.
             let text = "to start again, choose another folder";
             let _ = writeln!(
                 io::stderr(),
@@ -69,7 +69,7 @@ impl Folder {
     }
 
     /// Writes the metrics and the checkpoint of a report, which `kept` has recorded already. The finite checkpoint is written before the
-    /// last one, and removed after it.
+    /// last checkpoint is written, and removed only afterwards.
     pub(super) fn on_report(&mut self, report: &Report, kept: &Kept, has_diverged: bool) -> Result<(), TrainError> {
         let metrics = report.metrics.iter().map(|(name, value)| (name, *value));
         self.events.scalars(report.step, metrics).map_err(|cause| error(&self.path, cause))?;
@@ -87,7 +87,7 @@ impl Folder {
     pub(super) fn write(&self, name: &str, content: &[u8]) -> Result<(), TrainError> {
         let file = self.path.join(name);
         let temporary = self.path.join("checkpoint.tmp");
-        // A killed run may have left it.
+        // A killed run may have left the temporary file behind.
         let _ = fs::remove_file(&temporary);
         files::replace(&file, &temporary, content).map_err(|cause| error(&file, cause))
     }

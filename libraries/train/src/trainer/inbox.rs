@@ -9,7 +9,7 @@ pub(super) struct Inbox {
     unread: Option<Report>,
     sender: Option<Reply<()>>,
     reader: Option<Reply<Report>>,
-    /// Whether the error may follow from that of another rank, the rank, and its error.
+    /// Whether the error may be an effect of another rank's failure, the failed rank, and its error.
     culprit: Option<(bool, usize, TaskError)>,
 }
 
@@ -35,7 +35,7 @@ impl Inbox {
         self.culprit.clone().map(|(_, rank, error)| (rank, error))
     }
 
-    /// Answers when the reader has handled the report, and requests the next one.
+    /// Answers when the reader has handled the report and has requested the next report.
     pub(super) fn deliver(&mut self, report: Report, reply: Reply<()>) {
         self.sender = Some(reply);
         match self.reader.take() {

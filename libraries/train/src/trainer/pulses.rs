@@ -57,7 +57,8 @@ impl Pulses {
         true
     }
 
-    /// Whether a task of one of these calls runs, or has started since the last look. On a cluster, such a task has its own process.
+    /// Whether a child task of one of these calls runs, or has finished since the last check. On a cluster, such a task has its own
+    /// process, so the pulses do not show its work.
     fn have_working_tasks(&mut self, runtime: &Runtime, loops: &[String]) -> bool {
         let finished = latest_child(runtime, loops, "finished");
         let has_new_task = finished != self.latest_tasks;
@@ -67,10 +68,10 @@ impl Pulses {
     }
 }
 
-/// The child task of these calls that has started last among those in `state`. Empty if there is none, or if the query fails.
+/// Among the child tasks of these calls in `state`, the task that has started last. Empty if there is none, or if the query fails.
 fn latest_child(runtime: &Runtime, loops: &[String], state: &str) -> Vec<TaskId> {
     let query = StateQuery::new().filter(format!("parent={}", loops.join("|"))).filter(format!("state={state}"));
-    // This call is a rank's membership in its group, so it always runs.
+    // `Exchange.join` holds a rank's membership in its group, so that call is always running.
     let query = query.filter("name!=Exchange.join");
     match runtime.state().list::<TaskRow>(&query.sort("-started_at_us").limit(1)) {
         Ok(page) => page.rows.into_iter().map(|task| task.id).collect(),

@@ -1,4 +1,4 @@
-//! The actor of one rank. A class cannot be generic across crates, so [`register!`](crate::register) defines one for each loop.
+//! The actor of one rank. A class cannot be generic across crates, so [`register!`](crate::register) defines a class for each loop.
 
 use std::{
     collections::BTreeMap,
@@ -77,9 +77,9 @@ macro_rules! register {
 
 /// Where the actor of a rank runs.
 pub struct Place {
-    /// Its bundle, or its rule without one.
+    /// The rank's bundle, or another strategy if the group has no placement group.
     pub strategy: SchedulingStrategy,
-    /// What it reserves.
+    /// The resources that the actor reserves.
     pub demand: ResourceSet,
 }
 
@@ -98,19 +98,19 @@ pub struct Seat {
 pub(crate) struct Attempt {
     /// A random number.
     pub(crate) run: u64,
-    /// The earlier groups of the run.
+    /// The number of earlier groups of the run.
     pub(crate) restarts: u32,
     pub(crate) failures_max: u32,
 }
 
-/// How a loop has ended, unless by a fault of its own.
+/// How a loop has ended. A fault of the loop itself is an error instead.
 #[derive(Clone, Serialize, Deserialize)]
 pub enum Ended<O> {
     /// Only rank 0 has the output.
     Returned(Option<O>),
     /// A collective operation has failed.
     Interrupted(CollectiveError),
-    /// Something that it needs was lost.
+    /// Something that the loop needs was lost.
     Lost(String),
 }
 
@@ -118,7 +118,7 @@ pub enum Ended<O> {
 #[derive(Clone, Debug, Default)]
 pub struct Activity(Arc<AtomicU64>);
 
-/// What shows that a rank is at work.
+/// The measurements that show whether a rank is at work.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Pulse {
     pub(super) events: u64,
@@ -127,7 +127,7 @@ pub struct Pulse {
 }
 
 impl Activity {
-    /// Its state at this moment.
+    /// The rank's pulse at this moment.
     #[must_use]
     pub fn pulse(&self) -> Pulse {
         Pulse {
@@ -146,8 +146,8 @@ impl Activity {
 }
 
 impl Pulse {
-    /// Whether the rank is inside an operation of its `Worker`. That is no stall: the operation has a timeout of its own, or waits for the
-    /// caller of the trainer.
+    /// Whether the rank is inside an operation of its `Worker`. That is not a stall: the operation has a timeout of its own, or waits for
+    /// the caller of the trainer.
     pub(super) fn is_in_operation(&self) -> bool {
         self.events % 2 == 1
     }
@@ -157,7 +157,7 @@ impl Seat {
     /// Runs the loop.
     ///
     /// # Errors
-    /// That of the loop, unless it follows from a failure elsewhere.
+    /// The error of the loop, unless it follows from a failure elsewhere.
     pub fn run<L: TrainLoop>(self, program: &L, activity: &Activity) -> Result<Ended<L::Output>, Failure> {
         let rank = self.rank;
         let checkpoint = match &self.checkpoint {
@@ -169,7 +169,7 @@ impl Seat {
         if let Some(failure) = worker.leave() {
             return Ok(Ended::Interrupted(failure));
         }
-        // The end of the group interrupts the loop. An error would be logged as unread.
+        // The end of the group interrupts the loop. Return no error then, since it would be logged as unread.
         if actinic::is_cancelled() {
             return Ok(Ended::Lost("its actor was killed".to_owned()));
         }
@@ -187,7 +187,7 @@ fn comes_from_a_loss(error: &(dyn Error + 'static)) -> bool {
     chain.take(32).filter_map(as_task_error).any(|task| is_loss(task.origin()))
 }
 
-/// The error itself if it is a [`TaskError`], or the one in its transparent variant, which is not among its sources.
+/// The error itself if it is a [`TaskError`], or the `TaskError` in its transparent variant, which `source` does not return.
 fn as_task_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a TaskError> {
     if let Some(actinic::Error::Task(task)) = error.downcast_ref() {
         return Some(task);
@@ -202,7 +202,7 @@ fn as_task_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a TaskError> 
 pub struct Rank<O: Data> {
     pub(super) node: ObjectRef<NodeId>,
     pub(super) ended: ObjectRef<Ended<O>>,
-    /// It fails if the actor is lost.
+    /// Requests a pulse. The call fails if the actor is lost.
     pub(super) pulse: Box<dyn Fn() -> ObjectRef<Pulse>>,
     _actor: KillOnDrop,
 }
@@ -219,7 +219,7 @@ impl<O: Data> Rank<O> {
     }
 }
 
-/// Ends an actor at its drop, also one that waits for a lost one.
+/// Kills an actor when dropped, even if that actor waits for a lost actor.
 pub(crate) struct KillOnDrop(Box<dyn Fn()>);
 
 impl KillOnDrop {

@@ -21,9 +21,9 @@ use super::{
     Checkpoint, Finished, Registered, Report, TrainError, Trainer,
 };
 
-/// While a group has not started, its size is compared with the nodes at this interval.
+/// Until a group has started, the run checks at this interval whether the nodes can still take it.
 const START_CHECK: Duration = Duration::from_secs(2);
-/// After this wait for resources, a warning names the idle actors that hold them.
+/// After the run has waited this long for resources, a warning names the idle actors that hold them.
 const HOLDERS_WARNING: Duration = Duration::from_secs(10);
 
 pub(super) struct Run<'a> {
@@ -51,7 +51,7 @@ impl Drop for Reservation {
     }
 }
 
-/// The actors of one group. They end in the order of the fields.
+/// The actors of one group. A drop ends them in the order of the fields.
 struct Team<O: Data> {
     ranks: Vec<Rank<O>>,
     inbox: InboxHandle,
@@ -61,7 +61,7 @@ struct Team<O: Data> {
 
 /// Why a group has ended.
 enum End<O> {
-    /// With the output, unless the callback has stopped the run.
+    /// Holds the output, unless the callback has stopped the run.
     Finished(Option<O>),
     Lost(String),
     Moved,
@@ -168,7 +168,7 @@ impl<'a> Run<'a> {
         if nodes.is_empty() {
             return vec![SchedulingStrategy::Spread; size];
         }
-        // Otherwise the small groups of a search would all choose the same nodes.
+        // Without the shuffle, the small groups of a search would all choose the same nodes.
         fastrand::shuffle(&mut nodes);
         let mut places = Vec::with_capacity(size);
         for rank in 0..size {
@@ -195,7 +195,7 @@ impl<'a> Run<'a> {
         true
     }
 
-    /// First requests as many workers as the nodes can take. While that waits, it requests as many as are free.
+    /// First requests as many workers as the nodes can take. If that request has to wait, requests only as many as fit right now.
     fn reserve(&self) -> Result<Reservation, TrainError> {
         let Trainer { workers, workers_min, timeout, .. } = *self.settings;
         if self.settings.demand.is_empty() {
@@ -274,7 +274,7 @@ impl<'a> Run<'a> {
             let patience = if is_starting { START_CHECK } else { pulses.interval() };
             let ready = self.runtime.wait_any((&next, &running[..]), 1, Some(patience))?;
             let is_quiet = !ready.contains(&true);
-            // A rank that has not started reports no loss. It would wait for a new node.
+            // A rank that has not started does not report the loss of its node, but would wait for a new node.
             if is_quiet
                 && is_starting
                 && let Some(nodes) = self.nodes(&[])
@@ -325,13 +325,14 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// A rank with connections of its own has failed. That is only an effect if another rank was lost, or has failed before it.
+    /// Finds the cause after a rank with its own connections has failed. That failure is only an effect if another rank was lost, or has
+    /// failed earlier.
     fn find_cause<O: Data>(&self, team: &Team<O>, failure: TrainError) -> Result<End<O>, TrainError> {
         for rank in &team.ranks {
             let _ = self.runtime.cancel(&rank.ended);
         }
         for (number, rank) in team.ranks.iter().enumerate() {
-            // The cancel can hide a loss from the call of the loop, but not from a new call.
+            // The cancel can hide a loss in the result of the loop's call, but a new call to the actor still shows the loss.
             let loop_error = rank.ended.get().err();
             let pulse_error = (rank.pulse)().get().err();
             check_cancel()?;
@@ -378,7 +379,7 @@ impl<'a> Run<'a> {
         if !core::is_on_drained_node(&nodes, size) {
             return false;
         }
-        // The bundle of a rank leaves a drained node before the rank does. A new group can use its resources.
+        // A rank's bundle leaves a drained node before the rank does. A new group can use the resources of that bundle.
         let Some(held) = self.nodes_of_bundles(&team.reservation) else { return false };
         self.nodes(&held).is_some_and(|nodes| core::available(&nodes) >= workers_min)
     }

@@ -1,14 +1,14 @@
-//! Notices a run that goes on without being healthy: ranks that hang, and metrics that are not finite. A core.
+//! Detects a run that continues but is not healthy: ranks that hang, and metrics that are not finite. A core.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{rank::Pulse, Checkpoint, Report};
 use actinic::library::ThreadTimes;
 
-/// The least mean time on the processor for each turn of a computing thread. A thread that only polls has shorter turns.
+/// A thread counts as computing if its turns on a processor last at least this long on average. A polling thread has shorter turns.
 const COMPUTING_TURN_MIN: Duration = Duration::from_micros(300);
 
-/// Whether a thread computes on a crowded machine. It then mostly waits for a processor, and uses each turn that it gets.
+/// Whether a thread computes on a crowded machine. Such a thread mostly waits for a processor, and uses each turn that it gets.
 fn is_starved(before: ThreadTimes, after: ThreadTimes, timeout: Duration) -> bool {
     let running = after.running.saturating_sub(before.running);
     let waiting = after.waiting.saturating_sub(before.waiting);
@@ -31,7 +31,7 @@ fn is_idle(before: &Pulse, after: &Pulse, timeout: Duration) -> bool {
     !has_used_worker && !has_computed && !has_starved_thread
 }
 
-/// The pulses of all ranks at their last progress, with the time of that.
+/// The time of the last progress, and the pulses of all ranks at that time.
 #[derive(Default)]
 pub(super) struct Stall(Option<(Duration, Vec<Pulse>)>);
 
@@ -55,7 +55,7 @@ pub(super) struct Kept {
     /// The last checkpoint with finite metrics, unless that is `last`.
     pub(super) finite: Option<Checkpoint>,
     is_last_finite: bool,
-    /// The metrics with a latest value that is NaN or infinite.
+    /// The metrics that were NaN or infinite in their latest report.
     not_finite: BTreeSet<String>,
 }
 
@@ -64,8 +64,8 @@ impl Kept {
         Self { is_last_finite: finite.is_none(), last, finite, not_finite: BTreeSet::new() }
     }
 
-    /// Records a report. If its checkpoint is the first with a metric that is not finite after a finite checkpoint, returns the name of
-    /// that metric.
+    /// Records a report. If the report has a checkpoint at which a metric is not finite, and all metrics were finite at the previous
+    /// checkpoint, returns the name of that metric.
     pub(super) fn on_report(&mut self, report: &Report) -> Option<String> {
         for (name, value) in &report.metrics {
             if value.is_finite() {

@@ -37,9 +37,9 @@ pub struct Worker {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Batch {
-    /// The indices of its samples. If the step has none for this rank, it has one of another rank, with the weight 0.
+    /// The indices of the samples. If the step has no sample for this rank, the batch has one sample of another rank, and the weight 0.
     pub samples: Vec<usize>,
-    /// Its part of the step's samples. Multiply the mean gradient of the batch by it; the sum over the ranks is the mean of the step.
+    /// The batch's fraction of the step's samples. Multiply the batch's mean gradient by it; the sum over the ranks is the step's mean.
     pub weight: f32,
 }
 
@@ -55,7 +55,7 @@ impl Worker {
         }
     }
 
-    /// Leaves the group. Returns its failure if an operation has met one.
+    /// Leaves the group. Returns the error of a failed collective operation, if there was one.
     pub(super) fn leave(self) -> Option<CollectiveError> {
         self.failure
     }
@@ -77,8 +77,8 @@ impl Worker {
         self.communicator.size()
     }
 
-    /// This rank's part of `len` items, such as files or samples to evaluate. Each item has one rank, and the lengths differ by at
-    /// most one.
+    /// This rank's part of `len` items, such as files or samples to evaluate. Each item belongs to one rank, and the lengths of the parts
+    /// differ by at most one.
     #[must_use]
     pub fn shard(&self, len: usize) -> Range<usize> {
         segment(len, self.size(), self.rank())
@@ -87,7 +87,7 @@ impl Worker {
     /// Iterates over this rank's batches of one epoch.
     ///
     /// It shuffles `len` samples by `seed`, and cuts them into steps of `batch` samples *for all ranks together*. The last step has the
-    /// rest.
+    /// remaining samples.
     ///
     /// All ranks get the same number of steps. The samples of a step do not depend on the size of the group, so a new group can
     /// `skip` the steps before its checkpoint.
@@ -184,7 +184,7 @@ impl Worker {
         Ok(tensor.as_slice()[0])
     }
 
-    /// Replaces `tensor` by that of the rank `root`.
+    /// Replaces `tensor` with the tensor of the rank `root`.
     ///
     /// # Errors
     /// If the group is broken, or has no such rank.
@@ -192,7 +192,7 @@ impl Worker {
         self.collective(|communicator| communicator.broadcast(tensor, root))
     }
 
-    /// The tensors of all ranks, in their order.
+    /// The tensors of all ranks, in the order of the ranks.
     ///
     /// # Errors
     /// If the group is broken.
@@ -208,12 +208,12 @@ impl Worker {
         self.collective(Communicator::barrier)
     }
 
-    /// Returns the state of the checkpoint from which this group starts, on each rank. `None` if the training begins.
+    /// Returns the state of the checkpoint from which this group starts, on each rank. `None` if there is no such checkpoint.
     ///
     /// [`Trainer::folder`](crate::Trainer::folder) has an example.
     ///
     /// # Errors
-    /// If the state has another type.
+    /// If the state has another type than `T`.
     pub fn restore<T: DeserializeOwned>(&self) -> Result<Option<T>, TrainError> {
         self.checkpoint.as_ref().map(Checkpoint::state).transpose()
     }
@@ -264,7 +264,7 @@ impl Worker {
         })
     }
 
-    /// Tells the caller of an error of this rank, before the other ranks can notice it.
+    /// Reports an error of this rank to the caller of the trainer, before the other ranks can notice the failure.
     #[cfg(feature = "python")]
     pub(crate) fn blame(&self, error: actinic::TaskError, may_be_an_effect: bool) {
         let _ = self.inbox.blame(self.rank(), error, may_be_an_effect).get();

@@ -1,7 +1,7 @@
 //! Trials as rows and columns: a table for the terminal, and CSV.
 //!
-//! Names, values and errors are texts of the user or of a library. None of them can control a terminal, or become a formula in a
-//! spreadsheet.
+//! Names, values and errors are texts from the user or a library. They are escaped, so that they cannot control a terminal or become a
+//! formula in a spreadsheet.
 
 use std::collections::BTreeSet;
 
@@ -63,8 +63,8 @@ fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
 
-/// Puts `'` before a sign that would begin a formula. A spreadsheet with another separator than the comma also begins a cell after a
-/// semicolon, a tab or a line break. It may skip spaces and quotes.
+/// Puts `'` before a sign that would begin a formula. A spreadsheet that uses another separator than the comma also begins a cell after a
+/// semicolon, a tab or a line break. A spreadsheet may also skip spaces and quotes before the sign.
 fn inert(text: &str) -> String {
     let mut inert = String::with_capacity(text.len());
     let mut begins_cell = true;

@@ -1,4 +1,4 @@
-//! A trial that has not ended, and the wait for the next event of those that run.
+//! A trial that has not ended, and the wait for the next event of the running trials.
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -15,10 +15,10 @@ use crate::{
 pub(super) struct OpenTrial {
     pub(super) record: Record,
     pub(super) checkpoint: Option<Checkpoint>,
-    /// What the scheduler has seen. After a restart it is ahead of the trial.
+    /// The steps that the scheduler has seen. After a restart, this history is ahead of the trial.
     pub(super) history: History,
     pub(super) restarts: u32,
-    /// The time of its earlier instances.
+    /// The time that the trial's earlier instances have taken.
     pub(super) spent: Duration,
 }
 
@@ -27,7 +27,7 @@ impl OpenTrial {
         self.checkpoint.as_ref().map_or(0, |saved| saved.trial.scores.len())
     }
 
-    /// The state of its checkpoint, or an empty one.
+    /// The state in the trial's checkpoint. Empty if there is no checkpoint.
     pub(super) fn saved_state(&self) -> Bytes {
         self.checkpoint.as_ref().map(|saved| saved.state.clone()).unwrap_or_default()
     }
@@ -45,7 +45,7 @@ impl OpenTrial {
 /// What a running trial waits for.
 pub(super) enum Awaited {
     Score(ObjectRef<f64>),
-    /// The saved state. Once it arrives, the trial has `status`. If the trial is interrupted before, it keeps only its first `sure_steps`.
+    /// The saved state. Once it arrives, the trial has `status`. If the trial is interrupted before then, it keeps only `sure_steps` steps.
     State {
         state: ObjectRef<Bytes>,
         status: Status,
@@ -84,7 +84,7 @@ impl<I> ActiveTrial<I> {
         OpenTrial { spent: self.open.spent + self.began.elapsed(), ..self.open }
     }
 
-    /// Ends the instance within its step. A step that waits for its state is dropped, so that score and state belong together.
+    /// Ends the instance within its step. If a step's state has not arrived, that step is dropped, so that score and state belong together.
     pub(super) fn interrupt(mut self, trainable: &mut impl Trainable<Instance = I>, runtime: &Runtime) -> OpenTrial {
         trainable.kill(self.instance);
         match &self.awaited {
@@ -104,12 +104,12 @@ impl<I> ActiveTrial<I> {
 pub(super) enum Event {
     /// The score or the state is ready.
     Awaited,
-    /// The trial has ended by itself, instead of a further score.
+    /// The trial has ended by itself instead of giving another score.
     End,
 }
 
-/// Waits until a trial has an event, or until the deadline. Returns one event for each trial that has any, so the cost of a wait is
-/// shared by all results that have come meanwhile.
+/// Waits until a trial has an event, or until the deadline. Returns one event for each trial that has an event, so all results that have
+/// arrived meanwhile share the cost of one wait.
 pub(super) fn next_events<I>(
     runtime: &Runtime,
     active: &BTreeMap<usize, ActiveTrial<I>>,
@@ -142,7 +142,7 @@ pub(super) fn next_events<I>(
     let end_events = trials_of_ends.into_iter().map(|id| (id, Event::End));
     let awaited_events = trials_of_scores.into_iter().chain(trials_of_states).map(|id| (id, Event::Awaited));
     let mut by_trial = BTreeMap::new();
-    // A score replaces the end of the same trial, which comes again later.
+    // If a trial's score and its end are both ready, the score replaces the end. A later wait returns the end again.
     for ((id, event), is_ready) in end_events.chain(awaited_events).zip(ready) {
         if is_ready {
             by_trial.insert(id, event);

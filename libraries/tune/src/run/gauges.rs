@@ -1,7 +1,7 @@
 //! The metrics of a search, for the dashboard and Prometheus.
 //!
-//! The label `search` is the lowest number that no running search of the process has. So the number of series has a bound, and the
-//! result of a search stays until the next one begins.
+//! The label `search` is the lowest number that no running search of the process has. So the number of series is bounded, and the
+//! result of a search stays until the next search begins.
 
 use std::{
     collections::BTreeSet,
@@ -51,7 +51,7 @@ impl SearchGauges {
         self.waiting.set(self.open.saturating_sub(trials) as f64);
     }
 
-    /// A trial of an earlier run counts in the gauges only.
+    /// Counts a trial of an earlier run in the gauges, but not in the counter of ended trials.
     pub(super) fn on_resumed(&mut self, study: &Study, record: &Record) {
         let trial = &record.trial;
         self.open = self.open.saturating_sub(1);

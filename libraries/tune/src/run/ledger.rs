@@ -1,9 +1,9 @@
-//! The ended trials of a search and the state of the best one, in memory and in the folder.
+//! The ended trials of a search and the state of the best trial, in memory and in the folder.
 //!
 //! Invariants:
 //!
-//! - The winner only improves. So a trial that does not beat it now needs no final state.
-//! - The folder has the state of the best trial in its journal, at any moment at which the process can be killed.
+//! - The winner only improves. So a trial that does not beat the current winner needs no final state.
+//! - Whenever the process is killed, the folder has the state of the best trial among those in the journal.
 
 use std::{
     collections::BTreeMap,
@@ -62,7 +62,7 @@ impl<'a> Ledger<'a> {
             }
         }
         if !ended.is_empty() {
-            // The trials may have other code now, so the user must see this without a subscriber.
+            // The trials' code may have changed since the earlier run, so the user must see this even without a `tracing` subscriber.
             let text = "to start again, choose another folder";
             let _ = writeln!(
                 io::stderr(),
@@ -89,7 +89,7 @@ impl<'a> Ledger<'a> {
         self.ended.values()
     }
 
-    /// Whether a trial would be the best one if it ended now with this status.
+    /// Whether a trial would be the winner if it ended now with this status.
     pub(super) fn would_win(&self, Record { trial, is_cut, .. }: &Record, status: &Status) -> bool {
         let rank = trial.rank_as(status, *is_cut, self.study);
         trial.loss(self.study).is_finite() && self.winner.as_ref().is_none_or(|winner| rank < winner.rank)
@@ -100,7 +100,7 @@ impl<'a> Ledger<'a> {
         folder.save(checkpoint)
     }
 
-    /// Makes a trial the winner if it is better. Returns the former one.
+    /// Makes a trial the winner if it beats the current winner. Returns the replaced winner.
     fn compete(&mut self, record: &Record, state: FinalState) -> Result<Option<Winner>> {
         let trial = &record.trial;
         if !self.would_win(record, &trial.status) {
@@ -109,7 +109,7 @@ impl<'a> Ledger<'a> {
         let step = if self.study.counts_best_step { "best" } else { "last" };
         let state = match state {
             Ok(state) if state.is_empty() => Err(format!("trial {} has saved none after its {step} step", trial.id)),
-            // A view of the object store would depend on the runtime.
+            // Copy the state, since a view into the object store would depend on the runtime.
             Ok(state) => Ok(Bytes::copy_from_slice(&state)),
             Err(reason) => Err(reason),
         };
@@ -138,7 +138,7 @@ impl<'a> Ledger<'a> {
     }
 
     /// `unfinished` has the trials that the time limit of the search has interrupted. They stay out of the journal. If one of them is
-    /// the best, the folder also keeps the state of the best ended trial, since a resume may need it.
+    /// the best trial, the folder also keeps the state of the best ended trial, since a resume may need that state.
     pub(super) fn finish(mut self, mut unfinished: Vec<(Record, FinalState)>) -> Result<Results> {
         unfinished.sort_by_key(|(record, _)| record.rank(self.study));
         for (record, state) in unfinished.into_iter().filter(|(record, _)| record.steps() > 0) {

@@ -11,7 +11,7 @@ use crate::{
 
 const BEST_SHOWN: usize = 5;
 const RUNNING_SHOWN: usize = 8;
-/// Drawing the table may take the search's time divided by this number.
+/// Drawing the table may take at most `1 / TIME_SHARE` of the search's time.
 const TIME_SHARE: u32 = 50;
 
 pub(super) struct LiveTable {
@@ -42,7 +42,7 @@ impl LiveTable {
         }
     }
 
-    /// Shows the best ended trials, and some running ones.
+    /// Shows the best ended trials, and some running trials.
     pub(super) fn draw<'a>(&'a mut self, study: &Study, running: impl Iterator<Item = &'a Trial>) {
         if self.bar.is_hidden() {
             return;

@@ -1,8 +1,8 @@
 //! The tree-structured Parzen estimator, in the unit cube.
 //!
-//! The observations are divided into the best tenth and the others. Each part is a mixture of kernels over all dimensions, with one
-//! uniform component. Of some samples of the first mixture, the one with the largest ratio of the two densities is proposed. The
-//! bandwidths and weights follow Watanabe, *Tree-Structured Parzen Estimator* (arXiv:2304.11127), section 3.
+//! The observations are divided into the best tenth and the others. Each group forms a mixture of kernels over all dimensions, with one
+//! uniform component. TPE draws candidates from the mixture of the best observations, and proposes the candidate with the largest ratio
+//! of the two densities. The bandwidths and weights follow Watanabe, *Tree-Structured Parzen Estimator* (arXiv:2304.11127), section 3.
 //!
 //! Only the latest of the other observations are kept. So a proposal takes constant time.
 
@@ -20,7 +20,7 @@ const DEVIATION_SCALE: f64 = 3.0;
 
 #[derive(Default)]
 pub(super) struct Tpe {
-    /// The losses and points of the best observations, in this order.
+    /// The losses and points of the best observations, with the lowest loss first.
     best: Vec<(f64, Vec<f64>)>,
     others: VecDeque<Vec<f64>>,
     observed: usize,
@@ -74,7 +74,7 @@ struct Axis {
 }
 
 impl Axis {
-    /// A coordinate from one kernel, or from the uniform component. A discrete one is in the middle of its value's interval.
+    /// A coordinate from one kernel, or from the uniform component. A discrete coordinate is in the middle of its value's interval.
     fn sample(&self, kernel: Option<usize>, rng: &mut Rng) -> f64 {
         let unit = match kernel {
             Some(kernel) => self.sample_kernel(kernel, rng),
@@ -104,7 +104,7 @@ impl Axis {
 enum Kernel {
     /// Normal, with the inverse of each deviation.
     Normal(Vec<f64>),
-    /// Keeps its value, except for this probability of a uniformly random one.
+    /// Keeps the value of its center, or draws a uniformly random value with this probability.
     Choice(f64),
 }
 
@@ -203,7 +203,7 @@ impl Mixture {
     }
 }
 
-/// A normal sample (Box and Muller, 1958) from 0 to 1.
+/// A normal sample (Box and Muller, 1958), truncated to the range from 0 to 1.
 fn truncated_normal(center: f64, deviation: f64, rng: &mut Rng) -> f64 {
     for _ in 0..32 {
         let radius = (-2.0 * (1.0 - rng.f64()).ln()).sqrt();

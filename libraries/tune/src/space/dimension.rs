@@ -13,7 +13,7 @@ pub(crate) enum Dimension {
 }
 
 impl Dimension {
-    /// The number of values, unless it is continuous.
+    /// The number of values. `None` if the dimension is continuous.
     pub(crate) fn count(&self) -> Option<usize> {
         match self {
             Self::Uniform(..) | Self::LogUniform(..) => None,
@@ -30,7 +30,7 @@ impl Dimension {
         self.value_at(index, unit)
     }
 
-    /// A discrete dimension uses `index`, and a continuous one `unit`.
+    /// A discrete dimension uses `index`, and a continuous dimension uses `unit`.
     pub(super) fn value_at(&self, index: usize, unit: f64) -> Value {
         match self {
             Self::Uniform(low, high) => Value::Float((low + unit * (high - low)).clamp(*low, *high)),

@@ -11,7 +11,7 @@ use super::{Dimension, Space};
 use crate::{Config, Error, Result};
 
 impl Space {
-    /// The cells of each value that selects branches, by the index of that value.
+    /// For each value that selects branches, the number of its cells, by the index of that value.
     fn cells_by_value(&self, name: &str, dimension: &Dimension) -> BTreeMap<usize, usize> {
         let mut by_value = BTreeMap::<usize, usize>::new();
         for branch in self.branches().filter(|branch| branch.name == name) {
@@ -66,14 +66,14 @@ impl Space {
     }
 }
 
-/// The cells of all values of a hyperparameter.
+/// The total number of cells of all values of a hyperparameter.
 fn total(dimension: &Dimension, by_value: &BTreeMap<usize, usize>) -> usize {
-    // The count of values already includes one cell for each.
+    // The count of values already includes one cell for each value.
     let values = dimension.count().unwrap_or(1);
     by_value.values().fold(values, |total, cells| total.saturating_add(cells - 1))
 }
 
-/// The index of the value that has this cell of its hyperparameter, and the cell among those of that value.
+/// Locates a cell of a hyperparameter. Returns the index of the value that has the cell, and the cell's offset among that value's cells.
 fn locate(mut cell: usize, by_value: &BTreeMap<usize, usize>) -> (usize, usize) {
     for (index, cells) in by_value {
         let Some(within) = cell.checked_sub(*index) else { break };

@@ -1,7 +1,7 @@
 //! Trials that run the user's own loop.
 //!
-//! Such a loop is a task, and cannot be called for a step. So each trial has a relay: an actor that the search calls for the next step,
-//! and that answers with the next report.
+//! Such a loop is a task, which the search cannot call for a single step. So each trial has an actor as a *relay*. The search
+//! calls the relay for the next step, and the relay answers with the loop's next report.
 //!
 //! Invariant: the loop runs only while the search waits for a step. So the relay has the state of the last step that the search has
 //! received, and the task ends only after the search has received all reports.
@@ -20,14 +20,14 @@ struct Relay {
     state: Bytes,
     unread: Option<Metrics>,
     search: Option<Reply<Metrics>>,
-    /// Calls of the loop that wait for the next step. One can be from a lost attempt of its task.
+    /// Calls from the loop that wait for the next step. A call can come from a lost attempt of the loop's task.
     held: Vec<Reply<()>>,
-    /// Calls of the search that end when a training begins to wait for its first workers, and when it has them.
+    /// Two calls from the search. The first ends when a training begins to wait for its first workers, and the second when it has them.
     reservation: [Option<Reply<()>>; 2],
 }
 
 impl Relay {
-    /// If the search waits, sends it the unread report. If there is none, lets the loop take its next step.
+    /// If the search waits, sends it the unread report. If there is no unread report, lets the loop take its next step.
     fn settle(&mut self) {
         let Some(search) = self.search.take() else { return };
         match self.unread.take() {
@@ -67,7 +67,7 @@ impl Relay {
         }
     }
 
-    /// A loop that starts again from an earlier step repeats reports. These are dropped.
+    /// A loop that starts again from an earlier step repeats reports. The relay drops the repeated reports.
     fn report(&mut self, step: usize, metrics: Metrics, state: Bytes, reply: Reply<()>) {
         if step > self.steps {
             self.steps = step;
@@ -159,12 +159,12 @@ impl Reporter {
         Ok(Some((steps, state)))
     }
 
-    /// Ends a step, with up to 256 metrics and the state after it. Waits until the search has decided that the trial continues.
+    /// Ends a step, with up to 256 metrics and the state after the step. Waits until the search has decided that the trial continues.
     ///
     /// The state can be empty: `Bytes::new()`. The trial then cannot continue from this step, and has no state if it ends there.
     ///
     /// # Errors
-    /// If the trial has ended, or waits for its population. Return from the loop then.
+    /// If the trial has ended, or waits for its population. In either case, return from the loop.
     pub fn report(
         &mut self,
         metrics: impl IntoIterator<Item = (impl Into<String>, f64)>,
@@ -178,15 +178,15 @@ impl Reporter {
     }
 
     /// Runs a distributed training as this trial. Each [`Worker::save`](actinic_train::Worker::save) is a step, and the state of the
-    /// trial is that [`Checkpoint`](actinic_train::Checkpoint). The workers end with the trial. It needs the feature `train`.
+    /// trial is that [`Checkpoint`](actinic_train::Checkpoint). The workers end with the trial. This method needs the feature `train`.
     ///
     /// For a loop in Python, pass `PythonLoop::new(python.args(config.to_json()))`.
     ///
-    /// A `save` without the score takes the metrics that the loop has reported since the `save` before it. If a loop never saves, its
-    /// reports with the score are the steps. They count only at its end, so no scheduler stops such a loop early.
+    /// If a `save` lacks the score, it also gets the metrics that the loop has reported since the previous `save`. If a loop never saves,
+    /// each report with the score is a step. Those steps count only when the loop ends, so no scheduler stops such a loop early.
     ///
     /// # Errors
-    /// Those of the training, and of [`Reporter::report`]. Also if the trainer has a folder, or the loop neither saves nor reports the score.
+    /// If the training or [`Reporter::report`] fails, the trainer has a folder, or the loop neither saves nor reports the score.
     ///
     /// # Examples
     /// ```
@@ -251,7 +251,7 @@ impl Reporter {
             trainer = trainer.resume_from(checkpoint);
         }
         let mut reported = Ok(());
-        // The reports since the last `save`, by their steps. A new group repeats some.
+        // The reports since the last `save`, keyed by step, since a new group repeats some steps.
         let mut unsaved = std::collections::BTreeMap::<u64, Metrics>::new();
         let relay = self.relay.clone();
         let notify_relay = |has_workers: bool| {
@@ -294,7 +294,7 @@ impl Reporter {
     }
 }
 
-/// A started loop. Its drop ends the task, with all tasks that it has started.
+/// A started loop. Dropping it ends the loop's task, and all tasks that the loop has started.
 struct Loop {
     relay: RelayHandle,
     task: ObjectRef<()>,
@@ -323,7 +323,7 @@ impl Drop for Loop {
                 let _ = runtime.force_cancel(call);
             }
         }
-        // Otherwise the errors of the kill would be logged as unread.
+        // Cancel the step first. Otherwise its calls would fail with the kill, and their errors would be logged as unread.
         self.cancel_step();
         self.relay.kill();
     }
@@ -362,7 +362,7 @@ impl<F: FnMut(Config, Reporter) -> ObjectRef<()>> Trainable for Reporting<F> {
     }
 
     fn save(&mut self, instance: &Loop) -> Option<ObjectRef<Bytes>> {
-        // After the end of the task, the calls for a further step would delay this one for ever.
+        // Once the task has ended, the pending calls for another step never finish, and would block the call of `state` forever.
         instance.cancel_step();
         Some(instance.relay.state())
     }
