@@ -12,9 +12,15 @@ needs() {
 }
 
 # Packs each crate, and builds it from its package against the packages of the others, in their order.
-packages() {
-    "$cargo" publish --workspace --dry-run --no-default-features
-}
+# Cargo keeps the packages in a registry within the target folder, and assumes that a version in a registry never changes. A new folder
+# makes it unpack and build them again. The link keeps the builds of all other dependencies.
+packages() (
+    folder=$(mktemp -d)
+    trap 'rm -rf "$folder"' EXIT
+    mkdir -p "$target/debug"
+    ln -s "$(cd "$target/debug" && pwd)" "$folder/debug"
+    "$cargo" publish --workspace --dry-run --no-default-features --target-dir "$folder"
+)
 
 # Prints the first block of code in the language $1 from the README's section on tasks.
 readme_block() {
