@@ -1,5 +1,5 @@
-//! Writes a table of Parquet, and reads it in tasks. The argument is its place, such as `s3://bucket/squares`; without one, it is a
-//! temporary folder. The variables `AWS_*` give the server and the credentials.
+//! Writes a table as Parquet, and reads it back in tasks. The argument is the table's location, such as `s3://bucket/squares`; the default
+//! is a temporary folder. The `AWS_*` variables give the server and the credentials.
 
 use actinic::prelude::*;
 use actinic_data::{Aggregate, Dataset};

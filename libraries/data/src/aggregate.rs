@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 ///
 /// Nulls are ignored; a group with only nulls gives null.
 ///
-/// The name of its column is `count`, or the function and the column, as in `mean_km`. [`sql`](crate::sql()) has further functions.
+/// The result column is named `count`, or after the function and its input, as in `mean_km`. [`sql`](crate::sql()) has further functions.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Aggregate {
@@ -64,7 +64,7 @@ impl Aggregate {
         Self { reduction: Reduction { function: Function::Count, column: None, name: "count".to_owned() } }
     }
 
-    /// The number of different values, as `i64`. Those of one group must fit into memory.
+    /// The number of different values, as `i64`. The different values of one group must fit into memory.
     pub fn count_distinct(column: &str) -> Self {
         Self::of(Function::CountDistinct, "count_distinct", column)
     }
@@ -94,7 +94,7 @@ impl Aggregate {
         Self::of(Function::Deviation, "std", column)
     }
 
-    /// The exact quantile from 0 to 1, as `f64`, with linear interpolation. The values of one group must fit into memory.
+    /// The exact quantile at `share` (0 to 1), as `f64`, with linear interpolation. The values of one group must fit into memory.
     pub fn quantile(column: &str, share: f64) -> Self {
         Self::of(Function::Quantile(share), "quantile", column)
     }

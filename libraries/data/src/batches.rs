@@ -1,4 +1,4 @@
-//! `Batches`: the rows of a dataset in the process of the program, in batches of one size.
+//! `Batches`: streams the rows of a dataset into the calling process, in batches of equal size.
 
 use std::collections::VecDeque;
 
@@ -20,7 +20,7 @@ use crate::{
 pub struct Batches {
     blocks: Blocks,
     rows: usize,
-    /// Rows that were read but are in no batch yet. All tables but the last have fewer rows together than one batch.
+    /// Rows that were read but are not yet in a batch. Without the last table, they are fewer than one batch.
     pending: VecDeque<Table>,
     widening: Widening,
     /// Whether a batch can have wider types than those before it.
@@ -83,7 +83,7 @@ impl Iterator for Batches {
     }
 }
 
-/// The numbers of a column in the order of its rows, and how many a row has.
+/// The numbers of a column in row order, and the count of numbers per row.
 fn numbers(values: &ArrayRef, name: &str) -> Result<(Vec<f32>, usize)> {
     let invalid = |reason: String| Error::Invalid(format!("the column `{name}` {reason}"));
     let of = value_type(values.data_type());

@@ -30,7 +30,7 @@ pub(crate) fn blank(batch: &Table) -> Table {
     marked(batch.schema_ref().fields().iter().map(|field| Field::new(field.name(), DataType::Null, true)).collect())
 }
 
-/// Adds these columns to a blank block. Another block stays as it is.
+/// Adds the missing columns among `names` to a blank block. A block that is not blank is returned unchanged.
 fn completed(table: &Table, names: &[String]) -> Table {
     if !is_blank(table) {
         return table.clone();

@@ -45,7 +45,7 @@ pub(crate) use self::{
 };
 use crate::{computed, table::concat, Result, Table};
 
-/// The settings of all plans. `memory_bytes` limits their operators.
+/// The session settings for all plans. `memory_bytes` limits the memory of the plans' operators.
 pub(crate) fn session(memory_bytes: Option<usize>) -> SessionState {
     let mut config = SessionConfig::new().with_target_partitions(1);
     let options = config.options_mut();
@@ -53,7 +53,7 @@ pub(crate) fn session(memory_bytes: Option<usize>) -> SessionState {
     options.sql_parser.parse_float_as_decimal = true;
     options.sql_parser.default_null_ordering = "nulls_last".parse().expect("invariant: DataFusion has this order");
     options.sql_parser.map_string_types_to_utf8view = false;
-    // These share state between operators, which run in different processes.
+    // These optimisations share state between operators, but here the operators run in different processes.
     options.optimizer.enable_dynamic_filter_pushdown = false;
     options.optimizer.enable_join_dynamic_filter_pushdown = false;
     options.optimizer.enable_topk_dynamic_filter_pushdown = false;
@@ -91,7 +91,7 @@ pub(crate) fn session(memory_bytes: Option<usize>) -> SessionState {
 static SESSION: LazyLock<SessionState> = LazyLock::new(|| session(None));
 static CONTEXT: LazyLock<Arc<TaskContext>> = LazyLock::new(|| SESSION.task_ctx());
 
-/// Unlike the executor of `futures`, it can be nested. A thread that waits for an object can run other tasks.
+/// Unlike the executor of `futures`, this one can be nested. Calls nest because a thread that waits for an object can run other tasks.
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     struct Unpark(Thread);
     impl Wake for Unpark {
@@ -100,7 +100,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
         }
     }
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
-    // Within a task of tokio, the operators would otherwise wait for that task's next turn.
+    // Inside a tokio task, the cooperative budget would otherwise make the operators wait for that task's next turn.
     let mut future = pin!(tokio::task::unconstrained(future));
     loop {
         match future.as_mut().poll(&mut Context::from_waker(&waker)) {

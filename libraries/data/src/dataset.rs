@@ -31,13 +31,13 @@ pub(crate) enum Source {
         may_divide: bool,
         keepers: Keepers,
     },
-    /// The index and the number of shards.
+    /// The whole dataset, the index of the shard, and the number of shards.
     Shard(Dataset, u64, u64),
     Slice(Dataset, Range<u64>),
     Repartition(Dataset, u64),
     Shuffle(Dataset, u64),
     Sort(Dataset, Vec<SortKey>),
-    /// Partial results, their keys or all columns, and the step that merges them.
+    /// The partial results, their key columns (`None` for all columns), and the step that merges the partial results.
     Group(Dataset, Option<Vec<String>>, Op),
     Join([Dataset; 2], Vec<String>, JoinKind),
     Union([Dataset; 2]),
@@ -48,7 +48,7 @@ pub(crate) enum Source {
 
 type Start = dyn Fn(&Keepers) -> Result<Map> + Send + Sync;
 
-/// A function of the program.
+/// A function that the user's program supplies.
 #[derive(Clone)]
 pub(crate) struct Function {
     /// Prepares the function for one run. Actors that it starts end with the last clone of the returned `Map`.
@@ -62,7 +62,7 @@ pub(crate) enum Stage {
     Map(Function),
     /// A filter that a later step applies. The source can use it to skip files and row groups.
     Hint(Condition),
-    /// A later step asks for all columns, so a further field in a file is an error.
+    /// A later step asks for all columns, so an unexpected field in a file is an error.
     NeedsAll,
 }
 
@@ -83,7 +83,7 @@ pub(crate) enum Stage {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// A step only extends this description. Each method that gives a result runs the pipeline again, in the runtime of its thread.
+/// A step only extends this description. Each method that gives a result runs the pipeline again, in the runtime of the calling thread.
 ///
 /// | kind | methods |
 /// |---|---|
@@ -97,11 +97,11 @@ pub(crate) enum Stage {
 /// | results as rows | [`rows`](Self::rows), [`batches`](Self::batches), [`tensors`](Self::tensors), [`collect`](Self::collect), `samples` |
 /// | other results | [`write`](Self::write), [`count`](Self::count), [`schema`](Self::schema), [`show`](Self::show), [`materialize`](Self::materialize) |
 ///
-/// A wrong name or type of a column fails before any task starts, unless one of your functions precedes that step.
+/// A step with a wrong column name or type fails before any task starts, unless one of your functions precedes that step.
 ///
 /// The tasks of a lost worker or node run again. So your functions must give the same rows for the same block.
 ///
-/// Rows keep their order, unless a step says otherwise. On a cluster, each node needs local files and output folders at the same path.
+/// Rows keep their order, unless a step says otherwise. On a cluster, local files and output folders must have the same path on each node.
 ///
 /// On a cluster, columns can be nested about 60 levels deep.
 #[derive(Clone)]
@@ -128,7 +128,7 @@ impl Dataset {
         self
     }
 
-    /// A dataset that has this one in its source.
+    /// A new dataset whose source wraps this dataset.
     fn within(self, source: impl FnOnce(Self) -> Source) -> Self {
         Self { limits: self.limits, ..Self::of(source(self)) }
     }
@@ -138,7 +138,7 @@ impl Dataset {
         self.within(|first| source([first, other]))
     }
 
-    /// The files and folders that it reads.
+    /// The files and folders that the dataset reads.
     pub(crate) fn locations(&self) -> Result<Vec<Location>> {
         let inner: Vec<&Self> = match &*self.source {
             Source::Files(files) => return files.locations(),
@@ -198,7 +198,7 @@ impl Dataset {
 
     /// Creates a dataset from record batches that `put` or tasks of the program have stored.
     ///
-    /// Each object is one block. All need the same columns, so give an empty dataset one block without rows.
+    /// Each object is one block. All blocks need the same columns. For an empty dataset, pass one block without rows.
     pub fn from_blocks(blocks: impl IntoIterator<Item = ObjectRef<RecordBatch>>) -> Self {
         Self::of(Source::Blocks {
             blocks: blocks.into_iter().collect(),
@@ -243,7 +243,7 @@ impl Dataset {
 
     /// Sets the intended size of a block for the whole pipeline, from 1 KiB to 1 GiB. The default is 16 MiB.
     ///
-    /// It also applies to the right side of a join, but not to a [shard](Self::shard) within a shuffle, a group or a join.
+    /// The size also applies to the right side of a join, but not to a [shard](Self::shard) within a shuffle, a group or a join.
     pub fn block_bytes(mut self, bytes: u64) -> Self {
         self.limits.block_bytes = bytes.clamp(1 << 10, 1 << 30);
         if let Source::Shard(all, index, count) = &*self.source {
@@ -254,33 +254,34 @@ impl Dataset {
 
     /// Limits the memory for the blocks that run or wait for the reader, in all processes together.
     ///
-    /// The default is 256 MiB for each CPU of the cluster, up to half of its memory, and 1 GiB at least.
+    /// The default is 256 MiB for each CPU of the cluster, but at most half of the cluster's memory, and at least 1 GiB.
     ///
-    /// A block starts only if it and the started ones fit, judged by the largest of the last 64. One block can always run. So the limit is
-    /// exceeded only by one block that is too large for it, or by the started blocks if they are suddenly larger. The rows that wait for a
-    /// step on all rows do not count: they are in the object store, which spills to disk.
+    /// A block starts only if it fits into the limit together with the started blocks. The size of a block is estimated as the largest of
+    /// the last 64 blocks. One block can always run. So the limit is exceeded only if a single block is too large, or if the started blocks
+    /// are suddenly larger than estimated.
     ///
-    /// Memory that your functions keep is not counted. Neither are freed blocks that the allocator keeps for each thread.
+    /// Rows that wait for a step on all rows are not counted: they are in the object store, which spills to disk. Memory that your
+    /// functions keep is not counted either, nor are freed blocks that the allocator keeps for each thread.
     pub fn memory_limit(mut self, bytes: u64) -> Self {
         self.limits.memory_bytes = Some(bytes);
         self
     }
 
-    /// Limits the blocks that run or wait for the reader. The default is twice the CPUs of the cluster, or twice the actors of the pools if
-    /// those are more.
+    /// Limits the number of blocks that run or wait for the reader. The default is twice the number of the cluster's CPUs or of the pools'
+    /// actors, whichever is greater.
     pub fn parallelism(mut self, blocks: usize) -> Self {
         self.limits.parallelism = Some(blocks);
         self
     }
 
-    /// Sets whether a terminal shows the rows that have passed each step, as by default. [`batches`](Self::batches) never shows them.
+    /// Sets whether a terminal shows how many rows have passed each step. The default is true. [`batches`](Self::batches) never shows them.
     pub fn progress(mut self, is_shown: bool) -> Self {
         self.limits.shows_progress = is_shown;
         self
     }
 
-    /// Lets a [write](Self::write) keep the files of an earlier run although a function may have changed. This suits a repair that does
-    /// not affect those files.
+    /// Lets a [write](Self::write) keep the files of an earlier run although a function may have changed. Use it after a fix to a function
+    /// that does not affect those files.
     pub fn resume_unchecked(mut self) -> Self {
         self.limits.checks_functions = false;
         self
@@ -302,7 +303,7 @@ impl Dataset {
         self.then(Op::Rename(names))
     }
 
-    /// Keeps the rows for which the condition is true, and not false or null.
+    /// Keeps the rows for which the condition is true. Rows for which it is false or null are removed.
     ///
     /// ```
     /// use actinic_data::{col, Dataset};
@@ -366,11 +367,11 @@ impl Dataset {
     /// }
     /// ```
     ///
-    /// A batch is a block, or a part of one if there are too few blocks for the CPUs; see [`batch_rows`](Self::batch_rows). It can have no
-    /// rows, unless you [`skip_empty_batches`](Self::skip_empty_batches).
+    /// A batch is a block, or a part of a block if there are too few blocks for the CPUs; see [`batch_rows`](Self::batch_rows). A batch may
+    /// be empty, unless you [`skip_empty_batches`](Self::skip_empty_batches).
     ///
-    /// The results can have any number of rows, and need the same names of columns. If the types of a column differ, it gets one that
-    /// holds all values, such as floats for integers and floats. Without such a type, the error names the column.
+    /// The results can have any number of rows, but need the same column names. If the types of a column differ, the column gets a type
+    /// that holds all values: integers and floats give floats. If no such type exists, the error names the column.
     pub fn map_batches(
         self,
         map: impl Fn(ObjectRef<RecordBatch>) -> ObjectRef<RecordBatch> + Send + Sync + 'static,
@@ -425,8 +426,8 @@ impl Dataset {
     ///
     /// The next batch goes to a free actor that has its resources. The actors may hold all CPUs: the built-in steps then need none.
     ///
-    /// If the results of the actors are lost while they wait for a step on all rows, or after `materialize`, the pipeline fails. Write them
-    /// to files first.
+    /// The pipeline fails if the actors' results are lost while they wait for a step on all rows, or after `materialize`. To avoid that,
+    /// write the results to files first.
     ///
     /// # Panics
     /// If there is no actor.
@@ -471,10 +472,10 @@ impl Dataset {
         self
     }
 
-    /// Keeps part `index` of `count` parts, which together have each row once.
+    /// Keeps part `index` of `count` parts. Each row is in exactly one part.
     ///
-    /// The parts take the blocks in turn, and divide the last ones. After [`repartition(count)`](Self::repartition), their numbers of rows
-    /// differ by one at most.
+    /// Blocks are assigned to the parts in turn, and the last blocks are divided among the parts. After
+    /// [`repartition(count)`](Self::repartition), the parts' row counts differ by one at most.
     ///
     /// For the ranks of a training, use `samples` instead. It gives each rank the same number of steps.
     pub fn shard(self, index: u64, count: u64) -> Self {
@@ -484,7 +485,7 @@ impl Dataset {
     /// Keeps the first `rows` rows. The source is read no further than necessary.
     ///
     /// `limit`, [`skip`](Self::skip) and [`split`](Self::split) of one dataset agree on the order of its rows, whichever columns are read.
-    /// For that, they compute a large join in full, and sort it.
+    /// To guarantee that order, they compute a large join in full, and sort it.
     pub fn limit(mut self, rows: u64) -> Self {
         // Before a sort, each block keeps only its best `rows` rows: no other row can be among the first `rows` of the result.
         if self.stages.is_empty()
@@ -504,15 +505,15 @@ impl Dataset {
 
     /// Divides the rows anew into `blocks` blocks, whose numbers of rows differ by one at most.
     ///
-    /// Each block must fit into memory, and is one file of a write.
+    /// Each block must fit into memory. In a write, each block becomes one file.
     pub fn repartition(self, blocks: u64) -> Self {
         self.within(|all| Source::Repartition(all, blocks))
     }
 
     /// Appends the rows of `other` to those of this dataset.
     ///
-    /// Columns are matched by name, and a missing one has nulls. After a function of the program or `from_blocks`, both need the same
-    /// columns.
+    /// Columns are matched by name, and a missing column is filled with nulls. After one of your functions or `from_blocks`, both datasets
+    /// need the same columns.
     pub fn union(self, other: Self) -> Self {
         self.beside(other, Source::Union)
     }
@@ -522,7 +523,7 @@ impl Dataset {
         self.within(|all| Source::Shuffle(all, seed))
     }
 
-    /// Orders all rows by these columns. A name alone is ascending. Nulls come last, and equal rows keep their order.
+    /// Orders all rows by these columns. A plain name sorts in ascending order. Nulls come last, and equal rows keep their order.
     ///
     /// ```
     /// use actinic_data::{asc, desc, Dataset};
@@ -540,7 +541,7 @@ impl Dataset {
         self.within(|all| Source::Sort(all, keys.into_iter().map(Into::into).collect()))
     }
 
-    /// Removes duplicate rows. The result has any order.
+    /// Removes duplicate rows. The order of the result is unspecified.
     pub fn distinct(self) -> Self {
         self.then(Op::Distinct).within(|partials| Source::Group(partials, None, Op::Distinct))
     }
@@ -603,17 +604,17 @@ impl Dataset {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
-    /// A null key matches nothing. Both keys must be integers, or have the same type. A right column with the name of a left one gets the
-    /// ending `_right`; it is an error if that name is taken, too.
+    /// A null key matches nothing. Both keys must be integers, or have the same type. A right column with the name of a left column gets
+    /// the suffix `_right`; it is an error if that name is taken, too.
     ///
-    /// Give the smaller dataset as `right`. If it fits into one block, the left rows stream past it in their order, except in
-    /// a right or a full join. A key can have any number of rows on both sides: a large result is divided into blocks.
+    /// Give the smaller dataset as `right`. If it fits into one block, the left rows are streamed and keep their order, except in a right
+    /// or a full join. A key can have any number of rows on both sides: a large result is divided into blocks.
     pub fn join(self, right: Self, keys: impl IntoIterator<Item = impl AsRef<str>>, kind: JoinKind) -> Self {
         self.beside(right, |sides| Source::Join(sides, owned(keys), kind))
     }
 
-    /// [Joins](Self::join) by columns with different names, given as pairs of a left and a right key. The result has them under their left
-    /// names.
+    /// [Joins](Self::join) by columns with different names, given as pairs of a left and a right key. In the result, the key columns have
+    /// their left names.
     pub fn join_on(
         self,
         right: Self,

@@ -1,7 +1,8 @@
-//! `Exchange`: regroups all rows, for a shuffle, a sort, a group or a join. It is the partitioning of the Grace hash join (Kitsuregawa et al., 1983).
+//! `Exchange`: regroups all rows for a shuffle, a sort, a group or a join. It uses Grace hash partitioning (Kitsuregawa et al., 1983).
 //!
-//! The blocks wait in the object store, which spills to disk. A partition that is larger than a block is divided into at most [`FAN_OUT_MAX`],
-//! and these again. So the number of objects grows with the data and not with its square, and no task needs much more than a block.
+//! The blocks wait in the object store, which spills to disk. A partition that is larger than a block is divided recursively, into at most
+//! [`FAN_OUT_MAX`] parts at a time. So the number of objects grows with the data and not with its square, and no task needs much more than
+//! a block.
 
 mod join;
 
@@ -21,15 +22,15 @@ use crate::{
 };
 
 const FAN_OUT_MAX: u64 = 32;
-/// A partition is used as it is after so many divisions that have not made it smaller: its rows have one key.
+/// After this many divisions that have hardly made a partition smaller, it is used as it is: its rows are assumed to have one key.
 const STALLS_MAX: u32 = 2;
-/// The sampled keys for each part of a sort.
+/// The number of sampled keys for each part of a sort.
 const SAMPLES_PER_PART: u64 = 64;
 
 pub(crate) enum Purpose {
     Shuffle,
     Sort(Vec<SortKey>),
-    /// The keys, or all columns.
+    /// The key columns, or `None` for all columns.
     Group(Option<Vec<String>>),
     Join(Vec<String>, JoinKind),
 }
@@ -61,7 +62,7 @@ fn derive(seed: u64, number: usize) -> u64 {
     xxh3_64_with_seed(&(number as u64).to_le_bytes(), seed)
 }
 
-/// Joins neighbouring blocks up to the size of one.
+/// Groups neighbouring blocks into runs of up to `block_bytes`.
 fn runs(blocks: Vec<Block>, block_bytes: u64) -> Vec<Vec<Block>> {
     let mut runs = Vec::<Vec<Block>>::new();
     let mut bytes = 0;
@@ -126,7 +127,7 @@ impl Exchange {
         let mut samples = Vec::with_capacity(runs.len());
         let mut first = 0;
         for (run, run_rows) in runs.iter().zip(rows) {
-            // Each run with rows gives a key.
+            // The step is capped, so that each run with rows gives at least one sample.
             let step = rows_per_sample.min(run_rows).max(1) as usize;
             let options = sort_keys.options().num_cpus(self.limits.task_cpus());
             samples.push(options.remote(references(run.clone()), keys.clone(), first, step));
@@ -174,7 +175,7 @@ impl Exchange {
         }
     }
 
-    /// The next partition that fits into one task, or that no division makes smaller. Larger partitions are divided first.
+    /// The next partition that fits into one task or cannot be made smaller. A larger partition is divided first.
     fn next_partition(&mut self) -> Option<Result<Partition>> {
         loop {
             let next = self.partitions.pop()?;
@@ -191,7 +192,7 @@ impl Exchange {
         }
     }
 
-    /// One input for each partition. `last` gives its step, from the seed of the partition.
+    /// One input for each partition. `last` builds the input's step from the seed of the partition.
     pub(crate) fn inputs(mut self, last: impl Fn(u64) -> Op + Send + 'static) -> Inputs {
         let input = move |Partition { blocks, seed, .. }| Input::of(references(blocks)).then(Step::Op(last(seed)));
         let partitions = std::iter::from_fn(move || self.next_partition());

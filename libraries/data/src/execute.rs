@@ -1,6 +1,6 @@
 //! Runs a plan: each input passes through a [chain] of tasks. The reader of the blocks starts the chains, so a slow reader slows the source.
 //!
-//! The number of chains thus bounds the memory of all steps. If several fail, the error is that of the earliest.
+//! So the number of running chains bounds the memory of all steps. If several chains fail, the error of the earliest input is returned.
 
 mod chain;
 mod limits;
@@ -30,7 +30,7 @@ use crate::{
 
 /// How often a chain starts again after the loss of a block.
 const RESTARTS_MAX: u32 = 3;
-/// The interval at which pools are polled for actors that have got their resources. There is no object to wait on for that.
+/// The interval at which pools are polled for actors that have got their resources. Polling is needed since no object signals that event.
 const PLACEMENT_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) type BlockRef = ObjectRef<RecordBatch>;
@@ -40,11 +40,11 @@ pub(crate) enum Step {
     Op(Op),
     /// A join with these right blocks.
     Join(Op, Vec<BlockRef>),
-    /// A function, and the number of batches into which it divides a block by default.
+    /// A function, its batching options, and the default number of batches per block.
     Map(Map, Batching, u64),
 }
 
-/// The source of one block, and all that happens to it.
+/// The source of one block, and the steps that are applied to the block.
 #[derive(Clone, Default)]
 pub(crate) struct Input {
     pub(crate) split: Option<(Split, Option<BadRows>)>,
@@ -70,9 +70,9 @@ pub(crate) struct Plan {
     pub(crate) inputs: Inputs,
     /// Equal for two runs only if their blocks have the same rows, given deterministic functions.
     pub(crate) signature: String,
-    /// Whether it calls functions of the program, and the signature does not cover their results.
+    /// Whether the plan calls user functions whose results the signature does not cover.
     pub(crate) has_functions: bool,
-    /// How many times larger than its source a block can be. `None` if only its tasks show that.
+    /// How many times larger than its source a block can be. `None` if the factor is unknown until the tasks have run.
     pub(crate) growth: Option<u64>,
     /// An estimate of the number of inputs. `None` if a function must get each block whole.
     pub(crate) blocks: Option<u64>,
@@ -86,21 +86,21 @@ pub(crate) struct Block {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// A slow block delays later ones.
+    /// In the order of the inputs. A slow block delays later blocks.
     OfInputs,
     AsCompleted,
 }
 
-/// The blocks of a plan. It ends after an error, and its drop cancels the started ones.
+/// An iterator over the blocks of a plan. It ends after an error. Dropping it cancels the blocks that have started.
 pub(crate) struct Blocks {
     shared: Shared,
     inputs: Inputs,
     order: Order,
     window: Window,
-    /// By the numbers of their inputs.
+    /// The started chains, by the number of their input.
     chains: BTreeMap<u64, Chain>,
     next_index: u64,
-    /// The error of the earliest input that has failed. It is returned after the blocks before it.
+    /// The error of the earliest input that has failed. It is returned after the blocks of all earlier inputs.
     failure: Option<Error>,
     keepers: Keepers,
 }
@@ -133,7 +133,7 @@ impl Blocks {
     fn fill(&mut self) {
         while self.failure.is_none() && self.window.may_start(self.chains.len()) {
             let Some(input) = self.inputs.next() else {
-                // The steps of the old inputs would keep the pools of Python alive.
+                // Drops the exhausted iterator, since the steps that it holds would keep Python pools alive.
                 self.inputs = Box::new(std::iter::empty());
                 return;
             };
@@ -151,14 +151,14 @@ impl Blocks {
         }
     }
 
-    /// Cancels the chains from this one on.
+    /// Cancels the chains of input `index` and of all later inputs.
     fn cancel_from(&mut self, index: u64) {
         self.inputs = Box::new(std::iter::empty());
         let chains = self.chains.split_off(&index);
         for chain in chains.values() {
             chain.cancel(&self.shared.rt);
         }
-        // No file is written after its run has returned.
+        // Waits for the writes, so that no file is written after the run has returned.
         for chain in chains.values() {
             chain.wait_for_write();
         }
@@ -169,7 +169,8 @@ impl Blocks {
         self.failure = None;
     }
 
-    /// The runtime cannot compute a lost result of an actor again, so its chain restarts then.
+    /// Restarts the chain if an object was lost, since the runtime cannot recompute an actor's result. Any other error fails the run, as
+    /// does a loss after `RESTARTS_MAX` restarts.
     fn on_error(&mut self, index: u64, chain: Chain, error: TaskError) {
         chain.cancel(&self.shared.rt);
         chain.wait_for_write();
@@ -181,7 +182,7 @@ impl Blocks {
         }
     }
 
-    /// Takes the results that have come, and submits what has waited for them. With `waits`, it first waits for one.
+    /// Takes the results that are ready, and submits the tasks that waited for them. With `waits`, it first waits for one result.
     fn advance(&mut self, waits: bool) -> Result<()> {
         let of_chains = self.chains.values().filter_map(Chain::awaited);
         let awaited: Vec<_> = of_chains.chain(self.shared.pools.calls()).cloned().collect();
@@ -204,7 +205,7 @@ impl Blocks {
         Ok(())
     }
 
-    /// Gives further batches to actors while the reader has rows left.
+    /// Gives further batches to the actors, without waiting. This keeps them busy while the reader still has rows to consume.
     pub(crate) fn keep_busy(&mut self) -> Result<()> {
         if self.shared.limits.actors == 0 {
             return Ok(());
@@ -214,7 +215,7 @@ impl Blocks {
         self.advance(false)
     }
 
-    /// Removes the first finished chain that the order permits. Returns it with the number of its input and its block.
+    /// Removes the first finished chain that the order permits. Returns the number of the chain's input, its block, and the chain.
     fn take_finished(&mut self) -> Option<(u64, Block, Chain)> {
         let candidates = if self.order == Order::OfInputs { 1 } else { usize::MAX };
         let (index, block) = self.chains.iter().take(candidates).find_map(|(index, chain)| {
@@ -225,7 +226,7 @@ impl Blocks {
         Some((index, block, chain))
     }
 
-    /// The next block with the number of its input, as `read` gives it.
+    /// The next block, converted by `read`, with the number of its input.
     fn next_with<T>(&mut self, read: impl Fn(Block) -> Result<T, TaskError>) -> Option<Result<(u64, T)>> {
         let rt = self.shared.rt.clone();
         let _entered = rt.enter();
@@ -261,7 +262,7 @@ impl Blocks {
         Some(next.map(|(_, table)| table))
     }
 
-    /// All blocks in the order of their inputs, as `read` gives them.
+    /// All blocks, converted by `read`, in the order of their inputs.
     pub(crate) fn all<T>(mut self, read: impl Fn(Block) -> Result<T, TaskError>) -> Result<Vec<T>> {
         let all = std::iter::from_fn(|| self.next_with(&read)).collect::<Result<BTreeMap<_, _>>>()?;
         Ok(all.into_values().collect())

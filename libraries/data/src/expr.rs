@@ -24,17 +24,19 @@ use serde::{Deserialize, Serialize};
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// Begin one with [`col`], [`lit`] or [`Expr::sql`]. The operators `+`, `-`, `*`, `/`, `&`, `|` and `!` combine expressions.
+/// Begin an expression with [`col`], [`lit`] or [`Expr::sql`]. The operators `+`, `-`, `*`, `/`, `&`, `|` and `!` combine expressions.
 ///
-/// As in SQL, an operation on null gives null. Integers are computed as `i64`, and decimals exactly; an overflow is an error. With a float,
-/// and in a division, they are computed as `f64`. NaN is greater than all numbers. A constant text is parsed to be compared with a date or a
-/// time. Beside a column with a named time zone, a text without an offset is in UTC.
+/// As in SQL, an operation on null gives null. Integers are computed as `i64`, and decimals exactly; an overflow is an error. A division,
+/// or an operation with a float, is computed as `f64`. NaN is greater than all numbers.
+///
+/// A text constant that is compared with a date or a time is parsed. A text without an offset is read as UTC, even if the column has a
+/// named time zone.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[must_use]
 pub struct Expr(pub(crate) Vec<Node>);
 
-/// An operation follows its operands, so no depth of an expression can overflow the stack. The `Debug` text identifies the steps in
-/// the folder of a write.
+/// An element of an expression in postfix order, so that even a very deep expression cannot overflow the stack. The `Debug` text is part
+/// of the signature by which a write recognises its steps.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Node {
     Column(String),
@@ -45,7 +47,7 @@ pub(crate) enum Node {
     Binary(Operator),
     Not,
     IsNull,
-    /// With the name of a type of Arrow.
+    /// A cast to the Arrow type with this name.
     Cast(String),
     /// A function, and the number of its arguments.
     Call(String, usize),
@@ -80,7 +82,7 @@ pub fn lit(value: impl Into<Expr>) -> Expr {
 }
 
 /// A [function of DataFusion](https://datafusion.apache.org/user-guide/sql/scalar_functions.html), such as `upper`, `date_part` or
-/// `regexp_like`. Those that depend on chance or on the time are refused, since a retry must give the same rows.
+/// `regexp_like`. Functions that depend on chance or on the current time are refused, since a retry must give the same rows.
 pub fn call(function: &str, arguments: impl IntoIterator<Item = Expr>) -> Expr {
     let arguments: Vec<Expr> = arguments.into_iter().collect();
     let count = arguments.len();
@@ -151,7 +153,7 @@ impl Expr {
 
     /// An expression of SQL, such as `name LIKE 'A%' AND extract(year FROM born) > 1990`, by the rules of [`sql`](crate::sql()).
     ///
-    /// Pass the texts of users with [`lit`], and not within this one.
+    /// Pass text from users with [`lit`]. Do not insert it into the SQL text.
     pub fn sql(text: &str) -> Self {
         Self(vec![Node::Sql(text.to_owned())])
     }
@@ -171,8 +173,8 @@ impl Expr {
         self.then(Node::IsNull)
     }
 
-    /// Converts the value by the rules of [Arrow](arrow::compute::cast), which cut fractions and round floats. Any other value that does not
-    /// fit is an error.
+    /// Converts the value by the rules of [Arrow](arrow::compute::cast), which truncate fractions and round floats. Any other value that
+    /// does not fit is an error.
     pub fn cast(self, to: &DataType) -> Self {
         self.then(Node::Cast(to.to_string()))
     }
@@ -187,7 +189,7 @@ impl Expr {
         self.then(Node::Binary(operator))
     }
 
-    /// The names that it may use as columns.
+    /// The names that the expression may use as columns.
     pub(crate) fn columns(&self) -> impl Iterator<Item = String> + '_ {
         self.0.iter().flat_map(|node| match node {
             Node::Column(name) => vec![name.clone()],

@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Says which rows [`Dataset::join`](crate::Dataset::join) gives, above all for rows without a match on the other side.
+/// Which rows [`Dataset::join`](crate::Dataset::join) gives. The kinds differ mainly in how they treat rows without a match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum JoinKind {
     /// Each pair of rows that match.
     Inner,
-    /// Also each left row without a match, with nulls in the right columns.
+    /// The pairs, and each left row without a match, with nulls in the right columns.
     Left,
     /// The pairs, and each right row without a match.
     Right,
@@ -21,7 +21,7 @@ pub enum JoinKind {
 }
 
 impl JoinKind {
-    /// Whether the result has the right rows without a match. A task then needs all left rows that can match its right rows.
+    /// Whether the result includes unmatched right rows. A task then needs all left rows that can match the task's right rows.
     pub(crate) fn keeps_right(self) -> bool {
         matches!(self, Self::Right | Self::Full)
     }
@@ -30,7 +30,7 @@ impl JoinKind {
         matches!(self, Self::Left | Self::Full)
     }
 
-    /// Whether it only chooses among the left rows.
+    /// Whether the join only filters the left rows.
     pub(crate) fn is_filter(self) -> bool {
         matches!(self, Self::Semi | Self::Anti)
     }

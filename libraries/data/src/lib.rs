@@ -55,14 +55,16 @@
 //!
 //! # Metrics
 //!
-//! These appear at `/metrics` of the dashboard. A gauge also has the label `worker`, and a counter `node`. `pipeline` numbers the pipelines
-//! that run in one process.
+//! These metrics appear at `/metrics` of the dashboard. Each gauge also has the label `worker`, and each counter has the label `node`. The
+//! label `pipeline` numbers the pipelines that run in one process.
 //!
 //! | metric | labels | meaning |
 //! |---|---|---|
-//! | `data_pipeline_running`, `data_pipeline_blocks`, `data_pipeline_expected_blocks` | `pipeline` | 1 while it runs; the blocks that have passed all steps; an estimate of all, or 0 |
-//! | `data_step_rows`, `data_step_blocks` | `pipeline`, `position`, `step` | what a step of a running pipeline has given |
-//! | `data_rows_total`, `data_blocks_total` | `step` | the same for all pipelines |
+//! | `data_pipeline_running` | `pipeline` | 1 while the pipeline runs |
+//! | `data_pipeline_blocks` | `pipeline` | the blocks that have passed all steps |
+//! | `data_pipeline_expected_blocks` | `pipeline` | an estimate of the total number of blocks, or 0 |
+//! | `data_step_rows`, `data_step_blocks` | `pipeline`, `position`, `step` | the output of a step of a running pipeline |
+//! | `data_rows_total`, `data_blocks_total` | `step` | the same counts, summed over all pipelines |
 #![deny(missing_docs)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -97,7 +99,7 @@ mod write;
 use std::path::{Path, PathBuf};
 
 pub use actinic::data::RecordBatch;
-/// The version of the crate `arrow` that this one uses.
+/// The version of the crate `arrow` that this crate uses.
 pub use arrow;
 use datafusion::error::DataFusionError;
 
@@ -151,7 +153,7 @@ pub enum Error {
     /// A computation on columns has failed.
     #[error(transparent)]
     Arrow(#[from] arrow::error::ArrowError),
-    /// A task has failed. This includes the errors above that occur in a task, and those of the program's functions.
+    /// A task has failed. This includes any of the errors above if it occurs in a task, and the errors of your own functions.
     #[error(transparent)]
     Task(#[from] actinic::TaskError),
 }
@@ -163,7 +165,7 @@ impl Error {
     }
 }
 
-/// Prints the sentence, since `main` prints a returned error with `Debug`.
+/// Prints the same message as `Display`, since `main` prints a returned error with `Debug`.
 impl std::fmt::Debug for Error {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Display::fmt(self, f)
@@ -173,10 +175,10 @@ impl std::fmt::Debug for Error {
 /// The result type of this crate's functions.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// A record batch of the crate `arrow`, as tasks use it within themselves.
+/// A record batch of the crate `arrow`. Tasks use this type internally.
 type Table = arrow::array::RecordBatch;
 
-/// Not a `From`, so that the version of DataFusion is no part of this crate's API.
+/// Converts a DataFusion error. This is not a `From` impl, so that the version of DataFusion is not part of this crate's API.
 fn computed<T>(result: Result<T, DataFusionError>) -> Result<T> {
     result.map_err(|error| match error {
         DataFusionError::External(error) => match error.downcast() {

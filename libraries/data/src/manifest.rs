@@ -1,18 +1,18 @@
-//! `Manifest`: says which files a table has, and their columns. It is the file `_manifest` in the table's folder, in JSON.
+//! `Manifest`: lists the files and the columns of a table. It is stored as JSON in the file `_manifest` in the table's folder.
 //!
 //! The life of a write:
 //!
-//! 1. It [begins](Manifest::begin): the manifest lists it as *open*, with a prefix for the names of its files.
-//! 2. Its tasks put the files. Readers ignore them, since the manifest does not list them.
-//! 3. It [commits](Manifest::commit): one put replaces the open write by the list of its files.
+//! 1. The write [begins](Manifest::begin): the manifest lists it as *open*, with a prefix for the names of its files.
+//! 2. The write's tasks put the files. Readers ignore these files, since the manifest does not list them.
+//! 3. The write [commits](Manifest::commit): one put replaces the open write by the list of its files.
 //!
-//! Each change is a conditional put of the whole manifest, and can be applied twice, since the answer to a put can be lost.
-//! A write that has ended without a commit is continued by the next one with the same plan, or else [dropped](Manifest::drop_open).
+//! Each change is a conditional put of the whole manifest. A change is safe to apply twice, since the answer to a put can be lost.
+//! A write that has ended without a commit is continued by the next write with the same plan, or else [dropped](Manifest::drop_open).
 //!
 //! Invariants:
-//! - Only an open write can commit, and a dropped one never opens again. So a listed file that a later manifest
-//!   [calls garbage](Manifest::is_garbage) can be removed at any time.
-//! - A file that no write of this table has made is a part of the table, and is never removed.
+//! - Only an open write can commit, and a dropped write never opens again. So a file from a listing of the folder can be removed at any
+//!   time if a later manifest [calls it garbage](Manifest::is_garbage).
+//! - A file that was not made by a write of this table counts as part of the table, and is never removed.
 
 mod columns;
 mod name;
@@ -33,7 +33,7 @@ use crate::{
 };
 
 pub(crate) const MANIFEST: &str = "_manifest";
-/// The file with the version of the folder. Earlier releases refuse to write to a newer one.
+/// The file with the format version of the folder. A release refuses to write to a folder with a newer version than its own.
 pub(crate) const FORMAT: &str = "_format";
 pub(crate) const FOLDER_FORMAT: FormatVersion = FormatVersion(2);
 
@@ -53,9 +53,9 @@ pub(crate) struct Commit {
 pub(crate) struct OpenWrite {
     /// Identifies the only run that may commit this write.
     pub(crate) token: String,
-    /// Begins the names of its files.
+    /// The prefix of the names of the write's files.
     pub(crate) prefix: String,
-    /// The ending of its files, and a hash of its inputs and steps.
+    /// The extension of the write's files, and a hash of its inputs and steps.
     pub(crate) plan: String,
     /// A hash of the executable, if the pipeline has functions.
     pub(crate) program: String,
@@ -63,7 +63,7 @@ pub(crate) struct OpenWrite {
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
-    /// Random. It is in the names of the files, and tells them from copies of other tables' files.
+    /// A random id. It is part of the file names, and distinguishes this table's files from copies of other tables' files.
     id: u32,
     /// The number of the next write. It orders the names of the files.
     next_write: u64,
@@ -71,7 +71,7 @@ pub(crate) struct Manifest {
     pub(crate) commits: Vec<Commit>,
     pub(crate) open: Vec<OpenWrite>,
     /// The prefixes of dropped or replaced files that may still be in the folder. A prefix with the table's `id` needs no entry, since the
-    /// id already shows that this table has made its files.
+    /// id already shows that this table has made the files.
     discarded: BTreeSet<String>,
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn check_format(folder: &Location) -> Result<()> {
 }
 
 impl Manifest {
-    /// `has_others`: the folder has files of other tools. They count as a first write.
+    /// `has_others` says that the folder has files from other tools. These files count as a first write.
     pub(crate) fn new(has_others: bool) -> Self {
         let commits = if has_others { vec![Commit::default()] } else { Vec::new() };
         Self { id: fastrand::u32(..), next_write: commits.len() as u64, commits, ..Self::default() }
@@ -103,7 +103,7 @@ impl Manifest {
         self.commits.iter().flat_map(|commit| &commit.files).map(String::as_str)
     }
 
-    /// Whether readers find more than a file for the columns.
+    /// Whether the table has rows, as opposed to only a file that records the columns.
     pub(crate) fn has_rows(&self) -> bool {
         self.commits.iter().any(|commit| !commit.is_empty)
     }
@@ -127,14 +127,14 @@ impl Manifest {
         self.has_made(path) && Name::parse(path).is_some_and(|name| !self.is_open(name.prefix))
     }
 
-    /// Makes garbage of the files with this prefix that no commit lists.
+    /// Marks as garbage the uncommitted files with this prefix.
     pub(crate) fn discard(&mut self, prefix: &str) {
         if !self.has_id(prefix) {
             self.discarded.insert(prefix.to_owned());
         }
     }
 
-    /// Forgets the discarded prefixes that are gone from a listing.
+    /// Forgets the discarded prefixes in `gone`, which no longer occur in a listing of the folder.
     pub(crate) fn forget_discarded(&mut self, gone: &BTreeSet<String>) {
         self.discarded.retain(|prefix| !gone.contains(prefix));
     }
@@ -151,7 +151,7 @@ impl Manifest {
         }
     }
 
-    /// Opens a write, and returns its prefix. `is_alone`: no other write runs, and the folder has no garbage.
+    /// Opens a write, and returns its prefix. `is_alone` says that no other write runs, and that the folder has no garbage.
     pub(crate) fn begin(&mut self, write: OpenWrite, is_alone: bool) -> String {
         if let Some(own) = self.open.iter().find(|other| other.token == write.token) {
             return own.prefix.clone();
@@ -169,7 +169,7 @@ impl Manifest {
         self.commits.iter().any(|commit| commit.token == token)
     }
 
-    /// Makes garbage of the committed files that share a folder with one of these.
+    /// Marks as garbage the committed files that are in the same folder as one of `files`.
     pub(crate) fn drop_partitions_of(&mut self, files: &[String]) {
         let partitions: BTreeSet<&str> = files.iter().filter_map(|file| parents(file).last()).collect();
         let is_replaced = |file: &mut String| parents(file).last().is_some_and(|folder| partitions.contains(folder));
@@ -200,7 +200,8 @@ impl Manifest {
         }
     }
 
-    /// The files that are missing, as `exists` tells. First those of partitions that a person has removed as a whole, then the others.
+    /// The files for which `exists` is false, in two lists: the files of partitions that were removed as a whole, and all other missing
+    /// files.
     pub(crate) fn missing(&self, exists: impl Fn(&str) -> bool) -> (Vec<&str>, Vec<&str>) {
         let (present, missing): (Vec<_>, Vec<_>) = self.files().partition(|file| exists(file));
         let present_partitions: BTreeSet<_> = present.into_iter().filter_map(|file| parents(file).last()).collect();

@@ -1,6 +1,6 @@
 //! The metrics of a pipeline: gauges while it runs, and counters that outlive it.
 //!
-//! The label `pipeline` is the lowest number that no running pipeline of the process has. So the number of series has a bound.
+//! The label `pipeline` is the lowest number that is not used by a running pipeline of the process. So the number of series is bounded.
 
 use std::collections::BTreeSet;
 
@@ -11,12 +11,12 @@ static RUNNING: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
 struct StepMetrics {
     name: String,
-    /// Like `totals`, it has the rows first, and then the blocks.
+    /// In both `levels` and `totals`, the first metric counts rows, and the second counts blocks.
     levels: [Gauge; 2],
     totals: [Counter; 2],
 }
 
-/// Its drop sets the gauges to zero.
+/// The metrics of one running pipeline. Dropping this value sets the gauges to zero.
 pub(crate) struct PipelineMetrics {
     number: usize,
     running: Gauge,

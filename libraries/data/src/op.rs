@@ -1,4 +1,4 @@
-//! `Op`: a built-in step on one block. Applied to a table without rows, it checks names and types.
+//! `Op`: a built-in step on one block. Applying a step to a table without rows checks the column names and types.
 
 use std::{ops::Range, sync::Arc};
 
@@ -15,7 +15,7 @@ use crate::{
     Expr, JoinKind, RecordBatch, Result, SortKey, Table,
 };
 
-/// The `Debug` text identifies the steps in the folder of a write.
+/// The `Debug` text is part of the signature by which a write recognises its steps.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Op {
     Select(Vec<String>),
@@ -30,24 +30,24 @@ pub(crate) enum Op {
     Merge(Vec<String>, Vec<Reduction>),
     Distinct,
     DistinctOn(Vec<String>),
-    /// With the right blocks of the task.
+    /// Joins the block with the task's right blocks.
     Join(Vec<String>, JoinKind),
     /// Orders the rows at random, from this seed.
     Permute(u64),
-    /// With the number of rows to keep.
+    /// The sort keys, and the number of rows to keep.
     Sort(Vec<SortKey>, Option<usize>),
     Slice(Range<u64>),
     /// `(index, count)`: keeps part `index` of `count` equal parts of the rows.
     Share(u64, u64),
     /// An encoded plan of DataFusion.
     Plan(Bytes),
-    /// As `Join`, but gives only the rows that `JoinRows` selects, and of those only part `index` of `count` equal parts.
+    /// As `Join`, but `JoinRows` selects the result rows. `(index, count)` then keeps part `index` of `count` equal parts of these rows.
     JoinPart(Vec<String>, JoinKind, JoinRows, (u64, u64)),
     /// Makes each NaN positive, since Arrow orders a NaN by its sign.
     PositiveNans,
     /// Gives a [blank](crate::blank) block.
     Blank,
-    /// Adds a column with this name that counts the rows from this number on.
+    /// Adds a column with the given name. It numbers the rows, starting at the given number.
     Number(String, u64),
 }
 
@@ -56,13 +56,13 @@ fn positions(table: &Table, names: &[String]) -> Result<Vec<usize>> {
     names.iter().map(|name| index_of(table.schema_ref(), name)).collect()
 }
 
-/// The name, and each shorter one that remains as the endings `_right` are removed.
+/// The name, followed by each name that results from removing one more `_right` suffix.
 fn with_stems(name: String) -> impl Iterator<Item = String> {
     std::iter::successors(Some(name), |name| name.strip_suffix("_right").map(str::to_owned))
 }
 
 impl Op {
-    /// The columns that this step needs, if the later ones need `later`.
+    /// The columns that this step needs, if the later steps need the columns `later`.
     pub(crate) fn needs(&self, later: Needed) -> Needed {
         match self {
             Self::Select(names) => Needed::only(names.iter().cloned()),
@@ -76,7 +76,7 @@ impl Op {
                 Needed::only(keys.iter().chain(inputs).cloned())
             }
             Self::Join(keys, _) | Self::JoinPart(keys, ..) => match later {
-                // The name `x_right` depends on a column `x` on the left.
+                // A right column is named `x_right` only if the left side has a column `x`, so `x` is needed too.
                 Needed::Only(names) => Needed::only(names.into_iter().flat_map(with_stems)).and(keys.iter().cloned()),
                 Needed::All => Needed::All,
             },
@@ -87,7 +87,7 @@ impl Op {
         }
     }
 
-    /// For the display of progress. `None` for a part of another step.
+    /// The step's name in the progress display. `None` if the step is only a part of another step.
     pub(crate) fn label(&self) -> Option<&'static str> {
         match self {
             Self::Filter(_) => Some("filter"),

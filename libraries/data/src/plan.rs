@@ -1,7 +1,7 @@
 //! Translates a dataset into a [`Plan`], in two phases.
 //!
 //! [Preparing](Dataset::prepare) opens the files, and applies each step to a table without rows. So a wrong name or type fails before any
-//! task starts, unless a function of the program precedes it. Starting then runs all that comes before a step on all rows.
+//! task starts, unless a user function precedes the faulty step. Starting then runs everything that precedes a step on all rows.
 
 mod join;
 mod rows;
@@ -22,7 +22,7 @@ use crate::{
     Dataset, Error, Result, Table,
 };
 
-/// The batches that each actor of a pool gets at least, so that a fast one can take more.
+/// The minimum number of batches per actor of a pool. With several batches each, a fast actor can take more than a slow one.
 const BATCHES_PER_ACTOR: u64 = 4;
 
 /// What the consumer of a dataset requires.
@@ -32,9 +32,9 @@ pub(crate) struct Demand {
     pub(crate) needed: Needed,
     /// Whether the plan gets a valid signature.
     pub(crate) is_signed: bool,
-    /// Whether rows are chosen by their position. Their order then must not depend on `needed`.
+    /// Whether rows are chosen by their position. If so, the order of the rows must not depend on `needed`.
     pub(crate) keeps_order: bool,
-    /// Collects the actor handles that lost blocks would need. The consumer holds them as long as it needs the blocks.
+    /// Collects the actor handles that are needed to recompute lost blocks. The consumer holds the handles as long as it needs the blocks.
     pub(crate) keepers: Keepers,
 }
 
@@ -43,14 +43,14 @@ impl Demand {
         Self { needed, ..self.clone() }
     }
 
-    /// For an input that is always read in the same way, and so always has the same order.
+    /// A demand for all columns. The input is then always read in the same way, and so always has the same order.
     fn of_all(&self) -> Self {
         Self { needed: Needed::All, keeps_order: false, ..self.clone() }
     }
 }
 
 pub(crate) struct Prepared {
-    /// The columns, if they are known. Those that are not needed can lack their type.
+    /// An empty table with the columns, if they are known. A column that is not needed can lack its type.
     pub(crate) empty: Option<Table>,
     pub(crate) start: Box<dyn FnOnce() -> Result<Plan>>,
 }
@@ -67,7 +67,7 @@ impl Prepared {
         Ok(Some(result.slice(0, 0)))
     }
 
-    /// All blocks with one schema, and their signature.
+    /// Runs the plan. Returns all blocks, converted to one schema, and their signature.
     pub(crate) fn run(self, demand: &Demand) -> Result<(Vec<Block>, String)> {
         let plan = (self.start)()?;
         let blocks = Blocks::new(plan, demand.limits, Order::AsCompleted, demand.is_signed)?.all(Ok)?;
@@ -135,7 +135,7 @@ impl Plan {
     }
 }
 
-/// The filters before any step that changes a column.
+/// The conditions of the filters that precede the first step that changes a column.
 fn conditions(stages: &[Stage]) -> Vec<Condition> {
     let mut conditions = Vec::new();
     for stage in stages {
@@ -170,7 +170,7 @@ fn of_files(opened: Arc<Opened>, conditions: Vec<Condition>, Demand { limits, ne
     })
 }
 
-/// A plan with one input for each of these blocks. `count` is its estimate of them.
+/// A plan with one input for each of these blocks. `count` becomes the plan's estimate of the number of inputs.
 fn plan_of_blocks(blocks: Vec<BlockRef>, limits: Limits, signature: &str, count: Option<u64>) -> Plan {
     let inputs = blocks.into_iter().map(|block| Ok(Input::of(vec![block])));
     Plan::new(Box::new(inputs), limits, signature, count)
@@ -189,7 +189,7 @@ fn of_blocks(blocks: Vec<BlockRef>, empty: Option<Table>, may_divide: bool, dema
     })
 }
 
-/// The batches into which a function divides each block, so that its actors, or else so many `tasks`, all have work.
+/// The number of batches per block that gives work to all actors of the function. Without actors, it gives work to `tasks` tasks.
 fn batches_per_block(map: &Map, tasks: u64, blocks: Option<u64>) -> u64 {
     let Some(blocks) = blocks else { return 1 };
     let calls = match map.actors {
@@ -200,7 +200,7 @@ fn batches_per_block(map: &Map, tasks: u64, blocks: Option<u64>) -> u64 {
     calls.div_ceil(blocks.max(1))
 }
 
-/// `last` gives the step on each partition, from its seed.
+/// Prepares an exchange of all rows. `last` builds the step for each partition from the partition's seed.
 fn exchange(
     all: Prepared,
     demand: Demand,
@@ -212,14 +212,14 @@ fn exchange(
     Ok(Prepared::new(empty, move || {
         let (blocks, signature) = all.run(&demand)?;
         let count = total(&blocks, |stats| stats.bytes).div_ceil(demand.limits.block_bytes);
-        // A function after a small group may rely on getting all of it.
+        // The blocks of a `group_by` are not divided, since a later function may rely on getting a small result whole.
         let count = if matches!(purpose, Purpose::Group(..)) { None } else { Some(count) };
         let inputs = Exchange::new(purpose, (blocks, Vec::new()), seed, demand.limits).inputs(last);
         Ok(Plan::new(inputs, demand.limits, &format!("{signature} {name}"), count))
     }))
 }
 
-/// The columns of both by their names.
+/// An empty table with the columns of both tables, matched by name.
 fn both_columns(first: &Table, second: &Table, needed: &Needed) -> Result<Table> {
     let first = unpack(first)?;
     let second = unpack(second)?;
@@ -262,7 +262,7 @@ fn union(sides: &[Dataset; 2], demand: &Demand) -> Result<Prepared> {
         let empty = both.project(&needed)?;
         steps.push(Step::Op(Op::Conform(empty.into())));
     } else if demand.needed != Needed::All {
-        // Their blocks must have the same columns.
+        // The blocks of both sides must have the same columns, so all columns are read.
         let demand = demand.of(Needed::All);
         first = sides[0].prepare(&demand)?;
         second = sides[1].prepare(&demand)?;
@@ -351,7 +351,7 @@ impl Dataset {
                 of_blocks(blocks.clone(), empty.clone(), *may_divide, &demand)
             }
             Source::Shard(all, index, count) => {
-                // With all columns and its own block size, since the blocks must not depend on what each reader needs.
+                // The input is read with all columns and its own block size, since the blocks must not depend on what each reader needs.
                 let limits = Limits { block_bytes: all.limits.block_bytes, ..demand.limits };
                 let all = all.prepare(&Demand { limits, ..demand.of_all() })?;
                 rows::shard(all, *index, *count)?
@@ -366,7 +366,7 @@ impl Dataset {
                 rows::repartition(all, *count, demand)?
             }
             Source::Shuffle(all, seed) => {
-                // With all columns, so that the order does not depend on later steps.
+                // The input is read with all columns, so that the order does not depend on later steps.
                 let all = all.prepare(&demand.of_all())?;
                 exchange(all, demand, (Purpose::Shuffle, *seed), Op::Permute, format!("shuffle {seed}"))?
             }

@@ -6,10 +6,10 @@ use indicatif::{MultiProgress, ProgressBar, ProgressFinish, ProgressStyle};
 
 use crate::metrics::PipelineMetrics;
 
-/// Pipelines can run within each other.
+/// All pipelines share one display, since one pipeline can run within another.
 static TERMINAL: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
 
-/// Its drop removes the lines.
+/// The progress display of one pipeline. Dropping this value removes its lines.
 pub(crate) struct Progress {
     /// `None` if nothing is shown.
     blocks: Option<ProgressBar>,
@@ -59,7 +59,7 @@ impl Progress {
         }
     }
 
-    /// Further blocks could run, but for their memory.
+    /// Reports, once, that the memory limit keeps further blocks from starting.
     pub(crate) fn on_held_back(&mut self, running: usize) {
         if self.is_held_back {
             return;

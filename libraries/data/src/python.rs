@@ -1,4 +1,4 @@
-//! `PythonStep`: Python code as a step of a dataset. `python/step.py` converts its batches, and a [pool] runs it.
+//! `PythonStep`: Python code as a step of a dataset. `python/step.py` converts the batches, and a [pool] runs the code.
 
 mod pool;
 
@@ -17,20 +17,20 @@ use crate::{
 
 const ACTORS_MAX: usize = 4_096;
 
-/// The type in which Python gets a batch. The types of its columns do not depend on the rows of the batch, except where noted.
+/// The type in which Python gets a batch. The column types do not depend on the rows of the batch, except where noted.
 ///
 /// | column | `Pandas` | `NumPy` |
 /// |---|---|---|
-/// | integers, truth values | `Int64`, `boolean` and so on, with `NA` | their array; one of objects with `None` if the batch has a null |
+/// | integers, truth values | `Int64`, `boolean` and so on, with `NA` | a typed array; objects with `None` if the batch has a null |
 /// | floats | floats; null is NaN | the same |
 /// | times, durations | `datetime64` with its zone, `timedelta64` | `datetime64` in UTC, `timedelta64` |
 /// | dates | `ArrowDtype`, which has `.dt` | `datetime64[D]` |
 /// | texts | the default of pandas | objects |
 /// | decimals, lists, structs and others | `ArrowDtype` | objects; lists of numbers with a fixed length are a matrix |
 ///
-/// In a result, a NaN that has come from the input stays NaN, and any other one becomes null.
+/// In a result, a NaN that has come from the input stays NaN, and any other NaN becomes null.
 ///
-/// These types of pandas can hold a null, and differ from its defaults:
+/// The pandas types above can hold a null, and behave differently from the default types of pandas:
 ///
 /// - A comparison with null is `NA`, so `df[df.id != 7]` drops the nulls, as SQL does.
 /// - `np.where` turns integers into floats; use `Series.where`.
@@ -84,7 +84,8 @@ impl PythonStep {
         Self { format, ..self }
     }
 
-    /// The most Python processes, from 1 to 4,096. The default is one for each CPU of the cluster, or one if they reserve resources.
+    /// The maximum number of Python processes, from 1 to 4,096. The default is one per CPU of the cluster, or one in total if the processes
+    /// reserve resources.
     pub fn actors(self, count: usize) -> Self {
         Self { actors: Some(count), ..self }
     }
@@ -150,11 +151,11 @@ impl Dataset {
     /// ```
     ///
     /// A function gets the [arguments](Python::args) after the batch. A class gets them in its constructor, which runs once in each
-    /// process of a [pool](PythonStep). The pool ends with each run of the pipeline. The loss of a process or a node repeats its batches,
-    /// also those that [`materialize`](Self::materialize) or [`split`](Self::split) have kept.
+    /// process of a [pool](PythonStep). The pool ends with each run of the pipeline. If a process or a node is lost, its batches run again.
+    /// This includes batches whose results [`materialize`](Self::materialize) or [`split`](Self::split) has kept.
     ///
     /// A batch has at least one row; see [`BatchFormat`] and [`batch_rows`](Self::batch_rows). The result is a data frame, a table of
-    /// Arrow, or a `dict` of arrays. A named index becomes columns, and another index is dropped. A column that the step does not touch
+    /// Arrow, or a `dict` of arrays. A named index becomes columns, and any other index is dropped. A column that the step does not touch
     /// keeps its type and its values. The results get one schema, as for [`map_batches`](Self::map_batches).
     pub fn map_python(mut self, step: impl Into<PythonStep>) -> Self {
         let step = step.into();

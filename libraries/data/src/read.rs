@@ -1,7 +1,7 @@
 //! `Files`: which files a dataset reads, and how.
 //!
 //! The driver [lists](list) the files, finds their [columns](source), and divides them into [splits](split), which tasks read. The splits
-//! depend only on the files, the steps and the block size, so a run that resumes gets the same ones.
+//! depend only on the files, the steps and the block size, so a resumed run gets the same splits.
 
 mod cells;
 mod csv;
@@ -38,7 +38,7 @@ pub(crate) use self::{
 };
 use crate::store::{Location, StoreOptions};
 
-/// The settings of [`Dataset::read_csv_with`](crate::Dataset::read_csv_with). [`Files`] has these and more.
+/// The settings of [`Dataset::read_csv_with`](crate::Dataset::read_csv_with). [`Files`] has these settings and more.
 #[derive(Clone, Debug)]
 pub struct CsvOptions {
     /// The default is `,`.
@@ -104,36 +104,37 @@ struct Hints {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// A path is a file, a folder, or a pattern such as `logs/2024-*/**/*.gz`. It can be a URL of `s3`, `gs`, `az`, `abfss` or `file`, or one
-/// file at `http` or `https`. In a folder, names that begin with `.` or `_` are left out, and so are files of another kind, such as
-/// `README.md`. Folders such as `year=2024` below the path become columns. Text files can be compressed with gzip or Zstandard.
+/// A path is a file, a folder, or a pattern such as `logs/2024-*/**/*.gz`. It can be a URL with the scheme `s3`, `gs`, `az`, `abfss` or
+/// `file`, or the `http` or `https` URL of one file. In a folder, names that begin with `.` or `_` are left out, and so are files of
+/// another kind, such as `README.md`. Folders such as `year=2024` below the path become columns. Text files can be compressed with gzip or
+/// Zstandard.
 ///
-/// The columns of the files are matched by their names. A file without a column has nulls in it. The column of a folder applies to each
-/// file that lacks that column, and a filter on it skips files. Tables of Delta Lake and Hudi are refused, since their files include
-/// removed rows.
+/// The columns of the files are matched by name. If a file lacks a column, its rows get nulls there. A column from a folder name applies to
+/// each file that lacks that column, and a filter on such a column skips files. Tables of Delta Lake and Hudi are refused, since their
+/// files include removed rows.
 ///
-/// A row that does not fit is an error that names its file, its line and the option that helps.
+/// A row that does not fit is an error. The message names the file, the line and the option that helps.
 ///
 /// A record of text can have 64 MiB, or `block_bytes` if that is more.
 ///
 /// # Credentials
 ///
-/// Each process reads the variables of its store, such as `AWS_ACCESS_KEY_ID`; see [`Files::store_option`]. Without them, S3 uses the keys
-/// of `AWS_PROFILE`, or of the default profile in `~/.aws`. Without any credentials, the reader asks the metadata service of its cloud. For
-/// a public bucket, set `store_option("skip_signature", "true")`.
+/// Each process reads the store's environment variables, such as `AWS_ACCESS_KEY_ID`; see [`Files::store_option`]. Without them, S3 uses
+/// the keys of `AWS_PROFILE`, or of the default profile in `~/.aws`. Without any credentials, the reader asks the metadata service of its
+/// cloud. For a public bucket, set `store_option("skip_signature", "true")`.
 ///
 /// # Text
 ///
 /// The types come from the first 10,000 rows. Within the first 32 MiB, a later value still widens integers to floats and dates to
-/// times, or adds a field of JSON. A value that would lose something stays text, such as `01234`. So does a column with two readings,
-/// with a warning: `01/02/2024`, `1,234`, or `1.234` in a file that may have decimal commas. With `skip_bad_rows`, give `column_type`,
-/// so that a stray text among numbers is a bad row.
+/// times, or adds a JSON field. A value stays text if a conversion would lose something, as with `01234`. A column that can be read in two
+/// ways also stays text, with a warning: `01/02/2024`, `1,234`, or `1.234` in a file that may have decimal commas. With `skip_bad_rows`,
+/// set `column_type`, so that a stray text among numbers is a bad row.
 ///
 /// | the file has | result | option |
 /// |---|---|---|
-/// | `;`, `\|` or tabs; spaces around the fields | found | `delimiter` |
-/// | a title or comments above the header | left out if they are clear | `skip_lines` |
-/// | an index of pandas without a name | the column `""` | `Dataset::rename` |
+/// | `;`, `\|` or tabs; spaces around the fields | detected | `delimiter` |
+/// | a title or comments above the header | left out if they are clearly not data | `skip_lines` |
+/// | an unnamed pandas index | the column `""` | `Dataset::rename` |
 /// | `1.234,5` or `1,234.5` | numbers | `decimal_comma` |
 /// | `15.03.2024`, `3/15/2024`, `Mar 15, 2024` | dates; times with an offset are in UTC | `date_format` |
 /// | `NA`, `null` or `-` among numbers or dates | null | `null_texts` |
@@ -143,17 +144,17 @@ struct Hints {
 /// | a quote that is not closed | an error | `quote(None)`, `escape` |
 /// | a row with too few fields | an error | `pad_short_rows` |
 /// | a type or a field of JSON that first occurs after 32 MiB | an error, if the pipeline uses it | `column_type`, `sample_rows` |
-/// | a field of JSON with values of different kinds | their texts | `schema` |
-/// | objects of JSON with over 256 rare keys, such as ids | a map; `col("scores").field("u7")` gives an entry | `schema` |
+/// | a JSON field with values of different kinds | the values as text | `schema` |
+/// | JSON objects with over 256 rare keys, such as ids | a map; `col("scores").field("u7")` gives an entry | `schema` |
 ///
 /// # Limits
 ///
 /// - The columns of JSON are sorted by name, unless you [`keep_field_order`](Self::keep_field_order).
-/// - JSON can have 10,000 rare fields at its top level, and stays text below 50 levels.
-/// - The column of a folder has the type that `partition_by` has written, with `i64` for integers. Those of other tools are integers,
-///   dates or texts.
+/// - JSON can have 10,000 rare fields at its top level. Values that are nested deeper than 50 levels stay text.
+/// - A column from a folder name has the type that `partition_by` has written, with `i64` for integers. If another tool has written the
+///   folders, the column has integers, dates or texts.
 /// - The driver reads each text file that is larger than a block, to divide it. Parquet and smaller files are read only by the tasks.
-/// - A web server without ranges sends its whole file to each process that needs it, into a temporary file.
+/// - If a web server does not support range requests, each process that needs the file downloads all of it into a temporary file.
 /// - Nested INT96 times of Parquet wrap around outside of the years 1678 to 2261.
 #[derive(Clone)]
 #[must_use]
@@ -162,7 +163,7 @@ pub struct Files {
     store_options: StoreOptions,
     settings: Settings,
     hints: Hints,
-    /// The text after the sampled rows that can still widen a type.
+    /// How many bytes of text after the sampled rows can still widen a type.
     look_ahead_bytes: usize,
     bad_rows: Option<BadRows>,
     keeps_field_order: bool,
@@ -206,9 +207,9 @@ impl Files {
         Self::of(Format::Csv, path.as_ref())
     }
 
-    /// Reads JSON with one object on each line, or with one array of objects. In an array, the line of an error is the number of its item.
+    /// Reads JSON with one object on each line, or with one array of objects. For an array, errors report the item's number as the line.
     ///
-    /// A field with values of different kinds becomes their text. Objects with over 256 rare keys, such as ids, become a map.
+    /// If a field has values of different kinds, they are read as text. Objects with over 256 rare keys, such as ids, become a map.
     pub fn json_lines(path: impl AsRef<Path>) -> Self {
         Self::of(Format::JsonLines, path.as_ref())
     }
@@ -237,12 +238,13 @@ impl Files {
 
     /// Reads each file as one row, with the columns `bytes` and `path`.
     ///
-    /// A file can have up to 1 GiB. Only a pattern chooses among the endings, and a name with an ending can begin with `_`.
+    /// A file can have up to 1 GiB. Files with any extension are read; use a pattern to choose among them. A name that begins with `_` is
+    /// not left out if it has an extension.
     pub fn binary(path: impl AsRef<Path>) -> Self {
         Self::of(Format::Binary, path.as_ref()).path_column("path")
     }
 
-    /// Reads these paths, too, in their order.
+    /// Also reads these paths, in the given order.
     pub fn and(mut self, paths: impl IntoIterator<Item = impl AsRef<Path>>) -> Self {
         self.paths.extend(paths.into_iter().map(|path| path.as_ref().to_owned()));
         self
@@ -250,10 +252,11 @@ impl Files {
 
     /// A setting of the store, by its name in [`object_store`](https://docs.rs/object_store), such as `endpoint` or `access_key_id`.
     ///
-    /// It travels to the workers. Other settings come from the variables of each process, such as `AWS_ACCESS_KEY_ID`.
+    /// The setting is sent to the workers. Other settings come from the environment variables of each process, such as `AWS_ACCESS_KEY_ID`.
     ///
-    /// Throttled and cut requests are repeated. A download fails after 30 s without progress. A file is uploaded in parts of 8 MiB, and
-    /// each has ten minutes. The option `timeout` replaces both times. Let the bucket expire the unfinished uploads of killed workers.
+    /// Throttled and interrupted requests are retried. A download fails after 30 s without progress. A file is uploaded in parts of 8 MiB,
+    /// and each part may take ten minutes. The option `timeout` replaces both time limits. Configure the bucket to expire unfinished
+    /// uploads, which killed workers leave behind.
     pub fn store_option(mut self, name: &str, value: &str) -> Self {
         self.store_options.insert(name.to_owned(), value.to_owned());
         self
@@ -265,7 +268,7 @@ impl Files {
         self
     }
 
-    /// The names and types of the columns. Others in the files are ignored. CSV without a header has exactly these, in their order.
+    /// The names and types of the columns. Other columns in the files are ignored. A headerless CSV has exactly these columns, in order.
     pub fn schema(mut self, schema: SchemaRef) -> Self {
         self.hints.schema = Some(schema);
         self
@@ -277,14 +280,14 @@ impl Files {
         self
     }
 
-    /// Orders the fields of JSON as they first occur, and not by name. A model that takes its features by position needs this, or a
+    /// Orders JSON fields by their first occurrence, and not by name. A model that takes its features by position needs this option, or a
     /// [`select`](crate::Dataset::select).
     pub fn keep_field_order(mut self) -> Self {
         self.keeps_field_order = true;
         self
     }
 
-    /// The number of rows from which the types of text files are found. `usize::MAX` reads all.
+    /// The number of rows from which the types of text files are detected. `usize::MAX` reads all rows.
     ///
     /// The default is 10,000 rows, and the first 32 MiB can still widen integers to floats and dates to times, or add fields of JSON.
     /// A column without a value in those rows gets the type of its first values, if they come within 256 MiB.
@@ -294,10 +297,10 @@ impl Files {
         self
     }
 
-    /// Leaves out the rows of CSV and JSON that cannot be read, and counts them. All columns are checked then, also unused ones.
+    /// Leaves out the rows of CSV and JSON that cannot be read, and counts them. All columns are then checked, even unused ones.
     ///
-    /// A late number or field that only the guessed types lack is still an error. To skip stray texts among numbers, give the
-    /// [type](Self::column_type).
+    /// A later number or field is still an error if its only fault is that the guessed types do not cover it. To skip stray texts among
+    /// numbers, give the [type](Self::column_type).
     pub fn skip_bad_rows(mut self, counter: &BadRows) -> Self {
         self.settings.skips_bad_rows = true;
         self.bad_rows = Some(counter.clone());
@@ -323,19 +326,19 @@ impl Files {
         self
     }
 
-    /// The character before a quote within a quoted field of CSV, such as `\`. By default, that quote is doubled.
+    /// The character that escapes a quote within a quoted CSV field, such as `\`. By default, such a quote is written twice.
     pub fn escape(mut self, escape: u8) -> Self {
         self.hints.escape = Some(escape);
         self
     }
 
-    /// Whether each file of CSV has the names of the columns, as by default. Otherwise they are `column_1` and so on.
+    /// Whether each CSV file has a header with the column names. The default is true. Without a header, the names are `column_1` and so on.
     pub fn header(mut self, has_header: bool) -> Self {
         self.hints.has_header = has_header;
         self
     }
 
-    /// The number of lines before the header of CSV. By default, those that are clearly a title or a comment.
+    /// The number of lines to skip before the CSV header. By default, the lines that are clearly a title or a comment are skipped.
     pub fn skip_lines(mut self, lines: usize) -> Self {
         self.hints.skipped_lines = Some(lines);
         self
@@ -347,20 +350,20 @@ impl Files {
         self
     }
 
-    /// Texts that mean null in each column of CSV. An empty field always does. So do `NA`, `N/A`, `#N/A`, `null`, `None`, `\N`, `-` and `?`
-    /// in a column that has no other texts.
+    /// Texts that mean null in each CSV column. An empty field always means null. So do `NA`, `N/A`, `#N/A`, `null`, `None`, `\N`, `-` and
+    /// `?` in a column that has no other texts.
     pub fn null_texts(mut self, texts: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         self.settings.null_texts = crate::owned(texts);
         self
     }
 
-    /// Whether `1.234,5` or `1,234.5` is a number in CSV. By default the values decide; a column that allows both stays text.
+    /// Whether numbers in CSV are written as `1.234,5`, and not as `1,234.5`. By default the values decide; an ambiguous column stays text.
     pub fn decimal_comma(mut self, has_decimal_comma: bool) -> Self {
         self.hints.has_decimal_comma = Some(has_decimal_comma);
         self
     }
 
-    /// The [format](https://docs.rs/chrono/latest/chrono/format/strftime) of dates in CSV, such as `%d/%m/%Y`. A time can follow them.
+    /// The [format](https://docs.rs/chrono/latest/chrono/format/strftime) of dates in CSV, such as `%d/%m/%Y`. A time can follow the date.
     /// By default the values decide; a column that allows two readings, such as `01/02/2024`, stays text.
     pub fn date_format(mut self, format: &str) -> Self {
         self.hints.date_format = Some(format.to_owned());
@@ -372,7 +375,7 @@ impl Files {
     }
 }
 
-/// Counts the rows that [`Files::skip_bad_rows`] leaves out. Each run adds those of the blocks that it has read.
+/// Counts the rows that [`Files::skip_bad_rows`] leaves out. Each run adds the bad rows of the blocks that it has read.
 ///
 /// Its clones share one count. [`Files`] has an example.
 #[derive(Clone, Debug, Default)]

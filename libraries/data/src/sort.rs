@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A column with its direction, for [`Dataset::sort`](crate::Dataset::sort). A name alone is ascending.
+/// A column with its direction, for [`Dataset::sort`](crate::Dataset::sort). A plain name sorts in ascending order.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SortKey {
     pub(crate) column: String,

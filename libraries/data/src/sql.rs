@@ -1,4 +1,4 @@
-//! SQL on datasets. DataFusion plans the query for one partition, and its lowest operators [move into tasks](scan).
+//! SQL on datasets. DataFusion plans the query for one partition, and the plan's lowest operators [move into tasks](scan).
 //!
 //! The other operators run on one thread of the driver, which gets the blocks in their order. So a query always gives the same rows in
 //! the same order.
@@ -41,11 +41,11 @@ use crate::{
     Dataset, Error, Result, Table,
 };
 
-/// The parser and the planner recurse for each operator in a chain.
+/// Limits the size of a query, since the parser and the planner recurse for each operator in a chain.
 const TOKENS_MAX: usize = 100_000;
 const STACK_BYTES: usize = 256 << 20;
 
-/// Queries datasets with [DataFusion's SQL](https://datafusion.apache.org/user-guide/sql/select.html). `tables` gives each its name.
+/// Queries datasets with [DataFusion's SQL](https://datafusion.apache.org/user-guide/sql/select.html). `tables` names the datasets.
 ///
 /// ```
 /// use actinic_data::{sql, Dataset};
@@ -62,11 +62,12 @@ const STACK_BYTES: usize = 256 << 20;
 /// ```
 ///
 /// Scans, their filters and computed columns, and the partial aggregates directly above them run as tasks. Joins, final aggregates, sorts
-/// and windows run on one thread of the program, within half of its machine's memory. The methods of [`Dataset`] distribute those, too.
+/// and windows run on one thread of the program, within half of the machine's memory. To distribute those steps too, use the methods of
+/// [`Dataset`].
 ///
-/// Names of tables and columns are matched exactly, with their case. A number with a point is a decimal, unless a float is beside it. A
-/// division of integers is an integer, any other one is a float, and an overflow is an error. Pass the values of users through
-/// [`Dataset::filter`] or in a table, and not in the text.
+/// Names of tables and columns are case-sensitive. A number with a point is a decimal, unless it is combined with a float. A division of
+/// integers gives an integer, and any other division gives a float. An overflow is an error. Pass values from users through
+/// [`Dataset::filter`] or in a table. Do not insert them into the query text.
 pub fn sql(query: &str, tables: impl IntoIterator<Item = (impl AsRef<str>, Dataset)>) -> Dataset {
     let words = words(query);
     let tables = tables.into_iter().map(|(name, table)| (name.as_ref().to_owned(), table));
@@ -90,7 +91,7 @@ pub(crate) fn words(text: &str) -> Vec<String> {
     words.collect()
 }
 
-/// Refuses a long expression, since it runs on the stack of a task.
+/// Refuses a long expression, since it is planned on the limited stack of a task.
 pub(crate) fn check_size(expression: &str) -> Result<()> {
     const OPERATORS_MAX: usize = 256;
     let is_operand = |token: &Token| matches!(token, Token::Number(..) | Token::SingleQuotedString(_) | Token::Comma);
@@ -109,7 +110,7 @@ pub(crate) struct Query {
     tables: Vec<(String, Dataset)>,
 }
 
-/// Runs `f` on a thread with a large stack, and lends the CPU of the calling task meanwhile.
+/// Runs `f` on a thread with a large stack, and releases the CPU of the calling task meanwhile.
 fn apart<T: Send>(f: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let rt = Runtime::current()?;
     std::thread::scope(|scope| {
@@ -123,7 +124,7 @@ fn apart<T: Send>(f: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     })
 }
 
-/// DataFusion runs a correlated subquery only if it can turn that into a join.
+/// Adds a workaround to the error if the plan has a correlated subquery. DataFusion runs such a subquery only if it can become a join.
 fn with_way_around(error: DataFusionError, plan: &LogicalPlan) -> DataFusionError {
     let search = plan.apply_with_subqueries(|part| {
         Ok(if part.contains_outer_reference() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
@@ -192,7 +193,7 @@ fn put_block(tables: &[Table], needs_digest: bool) -> Result<Block> {
     Ok(Block { batch, stats })
 }
 
-/// Adds advice to an error for a lack of memory.
+/// Adds advice to an out-of-memory error.
 fn explained(error: DataFusionError) -> DataFusionError {
     let DataFusionError::ResourcesExhausted(reason) = error.find_root() else { return error };
     DataFusionError::Execution(format!(

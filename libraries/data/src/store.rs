@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::{local::TEMPORARY_PREFIX, remote::Object};
 use crate::{Error, Result};
 
-/// The requests that the driver has open at a time, to look into files.
+/// The maximum number of concurrent requests with which the driver inspects files.
 const REQUESTS_MAX: usize = 16;
 
 /// Settings of `object_store` by their names.
@@ -68,7 +68,7 @@ pub(crate) struct Entry {
     pub(crate) stamp: Stamp,
 }
 
-/// The scheme of a URL and its rest. The syntax is that of RFC 3986, section 3.1.
+/// Splits a URL into its scheme and the rest, by the syntax of RFC 3986, section 3.1.
 fn split_scheme(text: &str) -> Option<(&str, &str)> {
     let (scheme, _) = text.split_once(":/")?;
     let is_scheme = scheme.starts_with(|first: char| first.is_ascii_alphabetic())
@@ -80,13 +80,13 @@ fn split_scheme(text: &str) -> Option<(&str, &str)> {
 }
 
 impl Location {
-    /// A path of the local file system becomes absolute, since workers have another working folder.
+    /// Parses a path or a URL. A local path is made absolute, since workers have a different working folder.
     pub(crate) fn parse(path: &Path, options: &StoreOptions) -> Result<Self> {
         let text = path.to_string_lossy();
         let Some((scheme, rest)) = split_scheme(&text) else {
             return std::path::absolute(path).map(Self::Local).map_err(Error::of_file(path));
         };
-        // Without the rest of the URL, which can contain a password.
+        // The error shows only the scheme, since the rest of the URL can contain a password.
         let invalid = |reason: String| Error::File { path: format!("{scheme}://…").into(), reason };
         if !scheme.eq_ignore_ascii_case("file") {
             return Object::parse(&scheme.to_ascii_lowercase(), rest, options).map(Self::Remote).map_err(invalid);
@@ -114,7 +114,7 @@ impl Location {
         }
     }
 
-    /// The folder that contains it, and its name there.
+    /// The parent folder, and the name of this location within that folder.
     pub(crate) fn split_name(&self) -> Option<(Self, &str)> {
         match self {
             Self::Local(path) => {
@@ -130,7 +130,7 @@ impl Location {
         }
     }
 
-    /// The same location without links, as far as it exists.
+    /// The same location with symbolic links resolved. A path that does not exist stays unchanged.
     pub(crate) fn resolved(&self) -> Self {
         match self {
             Self::Local(path) => Self::Local(path.canonicalize().unwrap_or_else(|_| path.clone())),
@@ -138,7 +138,7 @@ impl Location {
         }
     }
 
-    /// The folder before the first part with a wildcard, and the rest.
+    /// Splits a pattern into the folder before the first component with a wildcard, and the rest.
     pub(crate) fn split_pattern(&self) -> Option<(Self, String)> {
         let text = match self {
             Self::Local(path) if !path.exists() => path.to_str()?,
@@ -155,7 +155,7 @@ impl Location {
         Some((base, pattern.trim_end_matches('/').to_owned()))
     }
 
-    /// `None` if it is a folder, or does not exist.
+    /// The file's current stamp. `None` if the location is a folder, or does not exist.
     pub(crate) fn stamp(&self) -> Result<Option<Stamp>> {
         match self {
             Self::Local(path) => local::stamp(path),
@@ -171,7 +171,7 @@ impl Location {
         }
     }
 
-    /// The content of a file, if it exists. Another process may replace it meanwhile.
+    /// The content of a file, if it exists. It is safe for another process to replace the file during the read.
     pub(crate) fn read(&self) -> Result<Option<Bytes>> {
         let latest = self.read_latest()?;
         Ok(latest.map(|(content, _)| content))
@@ -187,7 +187,8 @@ impl Location {
         }
     }
 
-    /// Replaces this revision of an object, or creates one that does not exist. Local writers take a lock instead.
+    /// Replaces the object if it has the `expected` revision. With `None`, creates the object if it does not exist. Local files do not
+    /// support this; their writers take a lock instead.
     pub(crate) fn put_if(&self, content: Vec<u8>, expected: Option<&Revision>) -> Result<Conditional> {
         match self {
             Self::Local(_) => Ok(Conditional::Unsupported),
@@ -211,7 +212,7 @@ impl Location {
         }
     }
 
-    /// A missing file is no error.
+    /// Removes the file. A missing file is not an error.
     pub(crate) fn remove(&self) -> Result<()> {
         match self {
             Self::Local(path) => local::remove(path).map_err(|error| self.error(error)),
@@ -220,7 +221,7 @@ impl Location {
     }
 }
 
-/// Without credentials.
+/// Prints the path or URL without credentials.
 impl fmt::Debug for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.to_path().fmt(f)
@@ -255,7 +256,7 @@ impl Stamp {
         }
     }
 
-    /// The whole file, read as far as it is needed.
+    /// A reader for the whole file. It fetches the content only as it is read.
     pub(crate) fn stream(&self) -> Result<Box<dyn Read + Send>> {
         match &self.location {
             Location::Local(path) => {
@@ -275,7 +276,7 @@ impl Stamp {
     }
 }
 
-/// Applies `request` to each item, to several at a time. The results keep their order.
+/// Applies `request` to each item, several at a time. The results are in the order of the items.
 pub(crate) fn concurrently<T: Sync, R: Send>(items: &[T], request: impl Fn(&T) -> Result<R> + Sync) -> Result<Vec<R>> {
     let of_chunk = |chunk: &[T]| chunk.iter().map(&request).collect::<Result<Vec<R>>>();
     if items.len() <= 1 {

@@ -1,4 +1,4 @@
-//! Tables by the names of their columns.
+//! Helpers that access and combine tables by the names of their columns.
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
@@ -14,7 +14,7 @@ use crate::{
     Error, Result, Table,
 };
 
-/// The columns that later steps use. The set can have names that no column has.
+/// The columns that later steps use. The set can include names of columns that do not exist.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Needed {
     All,
@@ -48,7 +48,7 @@ impl Needed {
     }
 }
 
-/// The position of a column. The error lists the existing ones.
+/// The position of a column. The error lists the existing columns.
 pub(crate) fn index_of(schema: &Schema, name: &str) -> Result<usize> {
     if let Some((at, _)) = schema.fields().find(name) {
         return Ok(at);
@@ -62,12 +62,12 @@ pub(crate) fn column(table: &Table, name: &str) -> Result<ArrayRef> {
     Ok(table.column(at).clone())
 }
 
-/// A field for these values, which may be null.
+/// Pairs these values with a nullable field of this name.
 pub(crate) fn named(name: impl Into<String>, values: ArrayRef) -> (Field, ArrayRef) {
     (Field::new(name, values.data_type().clone(), true), values)
 }
 
-/// The columns with their fields. Those keep the extension types, such as UUID.
+/// The columns with their fields. The fields keep their extension types, such as UUID.
 pub(crate) fn columns_of(table: &Table) -> Vec<(Field, ArrayRef)> {
     let fields = table.schema_ref().fields().iter().map(|field| Field::clone(field).with_nullable(true));
     fields.zip(table.columns().iter().cloned()).collect()
@@ -77,7 +77,7 @@ pub(crate) fn with_schema(schema: SchemaRef, columns: Vec<ArrayRef>, rows: usize
     Ok(Table::try_new_with_options(schema, columns, &RecordBatchOptions::new().with_row_count(Some(rows)))?)
 }
 
-/// A table of these columns, which need different names.
+/// A table of these columns. Their names must be distinct.
 pub(crate) fn table_of(columns: Vec<(Field, ArrayRef)>, rows: usize) -> Result<Table> {
     let mut names = BTreeSet::new();
     for (field, _) in &columns {
@@ -98,7 +98,7 @@ pub(crate) fn take_rows(table: &Table, rows: &UInt32Array) -> Result<Table> {
     }
 }
 
-/// The column of the table for this field, in its type. A missing one has nulls.
+/// The table's column for this field, converted to the field's type. A missing column is filled with nulls.
 fn conformed_column(table: &Table, field: &Field) -> Result<ArrayRef> {
     let Some(values) = table.column_by_name(field.name()) else {
         return Ok(new_null_array(field.data_type(), table.num_rows()));
@@ -112,13 +112,13 @@ fn conformed_column(table: &Table, field: &Field) -> Result<ArrayRef> {
     })
 }
 
-/// The table with the columns of `schema`. Missing ones have nulls.
+/// The table with the columns of `schema`. Missing columns are filled with nulls.
 pub(crate) fn conform(table: &Table, schema: SchemaRef) -> Result<Table> {
     let columns = schema.fields().iter().map(|field| conformed_column(table, field)).collect::<Result<_>>()?;
     with_schema(schema, columns, table.num_rows())
 }
 
-/// Joins tables. If their columns differ, it [unites](crate::unite) them.
+/// Concatenates tables. If their columns differ, it [unites](crate::unite) the columns.
 pub(crate) fn concat<'a>(tables: impl IntoIterator<Item = &'a Table>) -> Result<Table> {
     let tables: Vec<&Table> = tables.into_iter().collect();
     let schema = match &tables[..] {
@@ -136,7 +136,8 @@ pub(crate) fn concat<'a>(tables: impl IntoIterator<Item = &'a Table>) -> Result<
     Ok(concat_batches(&schema, &conformed)?)
 }
 
-/// For steps that regroup rows. Each piece of a dictionary or of views would keep the values of all rows.
+/// Unpacks and concatenates tables, for steps that regroup rows. Otherwise each piece of a dictionary or view column would keep the values
+/// of all rows.
 pub(crate) fn concat_unpacked<'a>(tables: impl IntoIterator<Item = &'a Table>) -> Result<Table> {
     let unpacked = tables.into_iter().map(unpack).collect::<Result<Vec<_>>>()?;
     concat(&unpacked)
@@ -150,7 +151,7 @@ pub(crate) fn slice(table: &Table, rows: &Range<u64>) -> Table {
     table.slice(start, end.saturating_sub(start))
 }
 
-/// The size with plain columns, which is the same in each process.
+/// The size of the table after its columns are unpacked. This size is the same in each process.
 pub(crate) fn bytes_of(table: &Table) -> u64 {
     let unpacked = unpack(table);
     let plain = unpacked.as_ref().unwrap_or(table);

@@ -25,11 +25,11 @@ use crate::{
 pub(crate) struct Stats {
     pub(crate) rows: u64,
     pub(crate) bytes: u64,
-    /// The memory that its task has needed for it.
+    /// The memory that the task has needed for the block.
     pub(crate) footprint: u64,
-    /// A hash of its contents, if requested.
+    /// A hash of the block's contents, if requested.
     pub(crate) digest: u64,
-    /// The files that it was written to.
+    /// The files to which the block was written.
     pub(crate) files: Vec<String>,
     pub(crate) skipped: Skipped,
     /// The columns of the block, or after a write the columns that were written. `None` for a piece from an exchange.
@@ -37,7 +37,7 @@ pub(crate) struct Stats {
 }
 
 impl Stats {
-    /// `working` is the size of the largest table before it in the same task.
+    /// `working` is the size of the largest intermediate table of the same task.
     pub(crate) fn of(table: &Table, working: u64, needs_digest: bool) -> Result<Self> {
         let bytes = bytes_of(table);
         let mut hasher = Hasher::default();
@@ -45,7 +45,7 @@ impl Stats {
             let mut writer = StreamWriter::try_new(&mut hasher, table.schema_ref())?;
             writer.write(table)?;
         }
-        // A step has its input and its output. A result also exists in encoded form, and in the object store.
+        // A step holds both its input and its output. The result exists three times: as a table, in encoded form, and in the object store.
         let footprint = 2 * working + 3 * bytes;
         let columns = Some(BlockColumns::of(table));
         Ok(Self {
@@ -81,10 +81,10 @@ impl io::Write for Hasher {
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Job {
-    /// Read instead of the blocks in the arguments.
+    /// If set, the task reads this split instead of the blocks in its arguments.
     pub(crate) split: Option<Split>,
     pub(crate) ops: Vec<Op>,
-    /// Where the rows are written. The block then has only their columns.
+    /// Where the rows are written. If set, the returned block has the columns, but no rows.
     pub(crate) part: Option<Part>,
     pub(crate) needs_digest: bool,
 }
@@ -93,7 +93,7 @@ fn tables(blocks: &[RecordBatch]) -> impl Iterator<Item = &Table> {
     blocks.iter().map(|block| &**block)
 }
 
-/// Blocks without rows can be [blank], and then lack the keys.
+/// Callers check this before they use keys, since a block without rows can be [blank], and then lacks the key columns.
 fn has_rows(blocks: &[RecordBatch]) -> bool {
     tables(blocks).any(|table| table.num_rows() > 0)
 }
@@ -133,7 +133,7 @@ pub(crate) fn measure_piece(piece: RecordBatch) -> Stats {
     Stats { rows: piece.num_rows() as u64, bytes: bytes_of(&piece), ..Stats::default() }
 }
 
-/// Writes a file of a write again, with these columns.
+/// Rewrites one output file with these columns.
 #[remote]
 pub(crate) fn retype_file(part: Part, file: Stamp, columns: RecordBatch) -> Result<()> {
     part.retype(&file, columns.schema())
@@ -172,15 +172,15 @@ pub(crate) fn measure_keys(right: Vec<RecordBatch>, keys: Vec<String>) -> Result
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Rule {
     Random(u64),
-    /// With a seed. `None` means all columns.
+    /// The key columns (`None` for all columns), and the seed of the hash.
     Hash(Option<Vec<String>>, u64),
-    /// As `Hash`. A row with a null key matches nothing, so those go to all parts in turn.
+    /// As `Hash`, but rows with a null key go to all parts in turn, since they match nothing.
     Join(Vec<String>, u64),
-    /// With the number of the first row, and the first [sort key](sort_keys) of each further part.
+    /// The keys, the number of the first row, and the lowest [sort key](sort_keys) of each part after the first.
     Range(Vec<SortKey>, u64, Vec<Bytes>),
 }
 
-/// The sort key of every `step`-th row. It ends with the row's number, so equal rows can be divided, too.
+/// The sort key of every `step`-th row. Each key ends with the row's number, so that even equal rows can be divided among parts.
 #[remote]
 pub(crate) fn sort_keys(blocks: Vec<RecordBatch>, keys: Vec<SortKey>, first: u64, step: usize) -> Result<Vec<Bytes>> {
     let table = concat_unpacked(tables(&blocks))?;
@@ -193,7 +193,7 @@ pub(crate) fn sort_keys(blocks: Vec<RecordBatch>, keys: Vec<SortKey>, first: u64
     Ok(rows.iter().map(|row| Bytes::copy_from_slice(row.data())).collect())
 }
 
-/// Divides rows into `count` blocks, in each of which they keep their order.
+/// Divides rows into `count` blocks. Within each block, the rows keep their order.
 #[remote]
 pub(crate) fn partition_rows(blocks: Vec<RecordBatch>, rule: Rule, count: usize) -> Result<Vec<RecordBatch>> {
     let table = concat_unpacked(tables(&blocks))?;

@@ -21,7 +21,8 @@ pub(crate) fn cast(array: &dyn Array, to: &DataType) -> Result<ArrayRef> {
 
 /// The type of the values of a column, however they are laid out.
 ///
-/// Blocks with dictionaries cannot always be joined, and each part of a column of views would keep the texts of all rows.
+/// Other layouts are avoided: blocks with dictionaries cannot always be concatenated, and each part of a view column would keep the texts
+/// of all rows.
 pub(crate) fn value_type(of: &DataType) -> &DataType {
     match of {
         DataType::Dictionary(_, values) => value_type(values),
@@ -66,7 +67,7 @@ pub(crate) fn used_bytes(values: &dyn Array) -> usize {
     }
 }
 
-/// Fails for a date or a time that has no text. Arrow's writer of JSON would write the error as its value.
+/// Fails for a date or a time that cannot be formatted. Arrow's JSON writer would write the error message as the value.
 pub(crate) fn check_printable(values: &ArrayData) -> Result<()> {
     if values.data_type().is_temporal() {
         cast(&make_array(values.clone()), &DataType::LargeUtf8)?;
@@ -84,7 +85,7 @@ fn wider_field(a: &Field, b: &Field) -> Option<Field> {
     Some(a.clone().with_data_type(both).with_nullable(true))
 }
 
-/// The fields of the first struct, widened by those of the second, and then the further ones of the second.
+/// The fields of `a`, each widened by the field of the same name in `b`, followed by the fields that only `b` has.
 fn wider_fields(a: &Fields, b: &Fields) -> Option<Fields> {
     let further = b.iter().filter(|field| a.find(field.name()).is_none());
     let mut fields = Vec::new();
@@ -96,7 +97,7 @@ fn wider_fields(a: &Fields, b: &Fields) -> Option<Fields> {
     Some(fields.into())
 }
 
-/// A type that holds the values of two plain ones.
+/// A type that holds the values of both plain types, if there is one.
 pub(crate) fn wider(a: &DataType, b: &DataType) -> Option<DataType> {
     use DataType::{Date32, Duration, Float64, LargeList, List, Map, Null, Struct, Timestamp, Utf8};
     let both = match (a, b) {
@@ -123,7 +124,7 @@ pub(crate) fn wider(a: &DataType, b: &DataType) -> Option<DataType> {
             let value = wider(a, b)?;
             map_of(key, value)
         }
-        // Objects of JSON with ids as keys are structs in a small file, and maps in a large one.
+        // JSON objects with ids as keys are read as structs from a small file, and as maps from a large file.
         (Map(entry, false), Struct(fields)) | (Struct(fields), Map(entry, false)) => {
             let [key, value] = key_and_value(entry)?;
             if *key != Utf8 {
@@ -140,7 +141,7 @@ pub(crate) fn wider(a: &DataType, b: &DataType) -> Option<DataType> {
     Some(both)
 }
 
-/// As [`cast`], with the fields of structs by their names. It does not round an integer.
+/// As [`cast`], but matches struct fields by name, and fails instead of rounding an integer.
 pub(crate) fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
     match (values.data_type(), to) {
         (from, _) if from == to => Ok(values.clone()),
@@ -175,7 +176,7 @@ pub(crate) fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
     }
 }
 
-/// The same instants with the time zone `+00:00`, if theirs is a name.
+/// Converts timestamps in a named zone to the same instants at `+00:00`. Other values stay unchanged.
 pub(crate) fn without_named_zone(values: ArrayRef) -> Result<ArrayRef> {
     match values.data_type() {
         DataType::Timestamp(unit, Some(zone)) if !zone.starts_with(['+', '-']) => {
@@ -197,7 +198,7 @@ pub(crate) fn fixed_bytes(of: &DataType) -> u64 {
     }
 }
 
-/// Replaces `-0.0` by `0.0`, and each NaN by the positive one. Arrow's order tells them apart.
+/// Replaces `-0.0` by `0.0`, and each NaN by the positive NaN. Arrow would otherwise order these values as different.
 pub(crate) fn with_canonical_floats(values: &ArrayRef) -> Result<ArrayRef> {
     if !values.data_type().is_floating() {
         return Ok(values.clone());
@@ -208,7 +209,7 @@ pub(crate) fn with_canonical_floats(values: &ArrayRef) -> Result<ArrayRef> {
     cast(&numbers, values.data_type())
 }
 
-/// Replaces each NaN by the positive one. Most columns have none, and are not copied.
+/// Replaces each NaN by the positive NaN. A column without a NaN, which is the usual case, is not copied.
 pub(crate) fn with_positive_nans(values: ArrayRef) -> ArrayRef {
     macro_rules! replace_in {
         ($of:ty, $nan:expr) => {

@@ -1,11 +1,11 @@
 //! `BlockColumns`: finds one schema for the blocks that a function has given.
 //!
-//! A function sees one batch at a time, so its types can differ: `0` is an integer, `0.75` a float, and a column of only `None` has no
-//! type. Wherever blocks meet, they get the columns that hold them all:
+//! A function sees one batch at a time, so the types of its results can differ: `0` is an integer, `0.75` a float, and a column of only
+//! `None` has no type. Wherever blocks are combined, they get one schema that holds the values of all blocks:
 //!
-//! - Columns are matched by name. Each block with rows needs all of them.
-//! - A column takes the [wider] type of the blocks in which it has values. Floats also count without values, since pandas gives them
-//!   for integers with a null.
+//! - Columns are matched by name. Each block with rows must have all columns.
+//! - A column takes the [wider] type of the blocks in which it has values. A float column counts even without values, since pandas turns
+//!   integers with a null into floats.
 //! - A block without rows counts only if no block has rows.
 
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::{
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct BlockColumns {
     empty: RecordBatch,
-    /// For each column, whether it has more than nulls.
+    /// For each column, whether it has a value that is not null.
     has_values: Vec<bool>,
     has_rows: bool,
 }
@@ -116,7 +116,7 @@ impl BlockColumns {
     }
 }
 
-/// Gives each table of a stream the columns of all tables so far.
+/// Converts each table of a stream to a schema that holds all tables seen so far.
 #[derive(Default)]
 pub(crate) struct Widening(Option<BlockColumns>);
 

@@ -1,10 +1,10 @@
 //! `Window`: decides whether another block may start.
 //!
-//! It expects each block to need as much memory as the largest of the latest ones. One block may always run.
+//! The window expects each block to need as much memory as the largest recent block. One block may always run.
 
 use std::collections::VecDeque;
 
-/// The number of blocks that a large one is remembered for.
+/// The number of recent blocks whose memory use is remembered.
 const REMEMBERED: usize = 64;
 
 pub(crate) struct Window {
@@ -15,7 +15,7 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    /// Without an `estimate` of the memory of a block, the first one runs alone.
+    /// Without an `estimate` of the memory of a block, the first block runs alone.
     pub(crate) fn new(memory_bytes: u64, blocks_max: usize, estimate: Option<u64>) -> Self {
         Self { memory_bytes, blocks_max, footprints: estimate.into_iter().collect() }
     }
@@ -34,13 +34,13 @@ impl Window {
         started < self.blocks_max && knows_footprint && !self.lacks_memory(started)
     }
 
-    /// Whether only the memory keeps a further block from starting.
+    /// Whether the memory limit alone keeps another block from starting.
     pub(crate) fn lacks_memory(&self, started: usize) -> bool {
         if started == 0 || started >= self.blocks_max {
             return false;
         }
         let Some(largest) = self.footprints.iter().max() else { return false };
-        // The further block and the one that the reader holds need memory, too.
+        // Besides the started blocks, two more need memory: the new block, and the block that the reader holds.
         largest.saturating_mul(started as u64 + 2) > self.memory_bytes
     }
 }

@@ -1,7 +1,7 @@
 //! `Output`, and the run of a write.
 //!
-//! A file appears only as a whole, and has the same name in each attempt. So a write that resumes computes only the blocks with
-//! missing [files](part). It then commits them in the [manifest](crate::manifest) of its [folder].
+//! A file appears only as a whole, and has the same name in each attempt. So a resumed write computes only the blocks with missing
+//! [files](part). The write then commits all its files in the [manifest](crate::manifest) of its [folder].
 
 mod encode;
 mod fit;
@@ -72,7 +72,7 @@ pub struct Written {
 pub enum Compression {
     /// The default for text.
     None,
-    /// The default for Parquet, and only for that.
+    /// The default for Parquet. Other formats do not support it.
     Snappy,
     /// A text file gets the ending `.gz`.
     Gzip,
@@ -88,7 +88,7 @@ enum Format {
 }
 
 impl Format {
-    /// The ending of its files, without that of a compression.
+    /// A text that is part of the name of each file in this format, with or without compression.
     fn ending(self) -> &'static str {
         match self {
             Self::Csv => ".csv",
@@ -98,7 +98,7 @@ impl Format {
     }
 }
 
-/// The options that decide about the files of a block.
+/// The options that determine the files of a block.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Shape {
     compression: Option<Compression>,
@@ -137,15 +137,15 @@ struct Appending {
 ///
 /// # Guarantees and limits
 ///
-/// - In an object store, writes can overlap, and each commits in its turn. After a kill, the next write waits ten seconds for a sign of
-///   that run.
-/// - The file `_SUCCESS` exists while no write is unfinished. Other tools can then read all files, as DuckDB does with
+/// - In an object store, writes can overlap, and they commit one after another. After a run is killed, the next write waits ten seconds
+///   to see whether that run is still alive.
+/// - The file `_SUCCESS` is absent while a write is unfinished. When it exists, other tools can read all files, as DuckDB does with
 ///   `'sales/**/*.parquet'`. The files of a failed write stay until the next write.
-/// - Files that you add to the folder count, and you can remove a whole partition. Any other missing file is an error.
-/// - Text files get times with a named zone in UTC, and JSON gets `null` for NaN. Durations cannot be read back from text.
+/// - Files that you add to the folder count as part of the table. You can remove a whole partition; any other missing file is an error.
+/// - In text files, times with a named zone are written in UTC. JSON gets `null` for NaN. Durations cannot be read back from text.
 ///
-/// Other tools take the columns from the first file, so give the first write its `column_type`s. A local folder refuses a second
-/// writer.
+/// Other tools take the columns from the first file, so set the `column_type`s for the first write. A local folder refuses a second
+/// concurrent writer.
 #[derive(Clone)]
 #[must_use]
 pub struct Output {
@@ -192,8 +192,8 @@ impl Output {
         self
     }
 
-    /// Moves these columns into the names of folders, as in `year=2024/`. A block gives a file for each of its values, 10,000 at most. For
-    /// fewer files, sort by these columns first.
+    /// Moves these columns into the names of folders, as in `year=2024/`. Each block gives one file per distinct value of these columns,
+    /// 10,000 at most. For fewer files, sort by these columns first.
     pub fn partition_by(mut self, columns: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         self.shape.partitions = crate::owned(columns);
         self
@@ -218,12 +218,13 @@ impl Output {
         self
     }
 
-    /// Adds the files to those that the folder has. Each call that returns `Ok` adds its rows once, also beside other writes.
+    /// Adds the new files to the folder's existing files. Each call that returns `Ok` adds its rows exactly once, even if writes overlap.
     ///
-    /// It needs the same partitions. In Parquet, its values take the types of the table where they fit. With a warning, it can add columns
-    /// and widen their types, but not change them otherwise. If other tools read the table, [keep its columns](Self::keep_columns).
+    /// The append needs the same partition columns as the table. In Parquet, the new values take the table's types where they fit: integers
+    /// become floats, floats become decimals, and ISO texts become dates.
     ///
-    /// Integers become floats, floats decimals, and ISO texts dates. After a new column, DuckDB needs `union_by_name`.
+    /// An append can add columns and widen their types, with a warning, but cannot change them otherwise. After a new column, DuckDB needs
+    /// `union_by_name`. If other tools read the table, [keep its columns](Self::keep_columns).
     pub fn append(mut self) -> Self {
         self.mode = Mode::Append;
         self
@@ -252,8 +253,8 @@ impl Output {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
-    /// It works as [`Output::append`], and removes the earlier files of those partitions in the same commit. So the write of one day can be
-    /// repeated. Files of other tools stay.
+    /// It works as [`Output::append`], and removes the earlier files of those partitions in the same commit. So you can safely repeat the
+    /// write of one day's data. Files from other tools stay.
     pub fn overwrite_partitions(mut self) -> Self {
         self.appending.replaces_partitions = true;
         self.append()
@@ -274,14 +275,14 @@ impl Output {
         self
     }
 
-    /// Promises that no other run writes to the folder meanwhile. Without it, an append or an overwrite is refused by a store without
-    /// conditional puts, and by a file system without locks.
+    /// Promises that no other run writes to the folder meanwhile. Without this promise, an append or an overwrite fails if the store has no
+    /// conditional puts, or if the file system has no locks.
     pub fn sole_writer(mut self) -> Self {
         self.is_sole_writer = true;
         self
     }
 
-    /// Identifies the write. Default options add nothing to it.
+    /// Identifies the write. With default options, the signature is only the plan's signature.
     fn signature(&self, plan: &Plan) -> String {
         if self.shape == Shape::default() && self.mode == Mode::Create {
             return plan.signature.clone();
@@ -324,7 +325,7 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
         blocks.all(|block: Block| Ok(block.stats))
     };
 
-    // The first written block is computed again, before any other file is written.
+    // To detect a changed function, the first completed block is computed again and compared, before any other file is written.
     let mut before = Vec::new();
     let mut of_blocks = Vec::new();
     if is_checked && let Some(first_done) = done.keys().next() {
@@ -357,7 +358,7 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
         let fitted = first.fitted(planned)?;
         empty = Some(fitted);
     }
-    // The columns of a blank block are a guess, so they do not join those of a table.
+    // The columns of a blank block are a guess, so they are not added to the columns of a table that has files.
     let has_files = folder.keeps_files() || !files.is_empty();
     if has_files && empty.as_ref().is_some_and(is_blank) {
         empty = None;
@@ -371,7 +372,7 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
         let own = OwnFiles { folder: &folder.location, all: &files, resumed };
         *empty = retype(own, &first, empty, dataset.limits)?;
     }
-    // Readers need a file for the columns.
+    // A table without files gets one empty file, from which readers learn the columns.
     let is_empty = files.is_empty();
     if !has_files && let Some(empty) = &empty {
         let file = first.write_columns(empty)?;

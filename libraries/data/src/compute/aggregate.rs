@@ -36,7 +36,7 @@ fn plain(values: &ArrayRef) -> Result<ArrayRef> {
     with_canonical_floats(&values)
 }
 
-/// The values as the function takes them.
+/// Casts the values to the input type of the function.
 fn input(function: Function, values: &ArrayRef) -> Result<ArrayRef> {
     let of = plain_type(values.data_type());
     let to = match (function, &of) {
@@ -69,7 +69,7 @@ fn input_type(function: Function, state: &DataType) -> DataType {
     }
 }
 
-/// The function of the last column of `schema`.
+/// Builds the aggregate expression that applies `function` to the last column of `schema`.
 fn function_of(function: Function, schema: Schema) -> Result<Arc<AggregateFunctionExpr>> {
     let at = schema.fields().len() - 1;
     let name = schema.field(at).name().clone();
@@ -91,7 +91,7 @@ fn function_of(function: Function, schema: Schema) -> Result<Arc<AggregateFuncti
     computed(builder.with_distinct(function == Function::CountDistinct).build()).map(Arc::new)
 }
 
-/// The first `keys` columns of `table` are the keys. `inputs` has the columns before the partial aggregation.
+/// The first `keys` columns of `table` are the keys. `inputs` is the schema of the rows before the partial aggregation.
 fn aggregate(
     mode: AggregateMode,
     table: &Table,

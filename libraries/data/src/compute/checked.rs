@@ -1,4 +1,4 @@
-//! Arithmetic for SQL that fails at an overflow of integers, and gives only the positive NaN. Arrow orders a NaN by its sign.
+//! SQL arithmetic that fails on integer overflow. Each NaN that it returns is positive, since Arrow orders a NaN by its sign.
 
 use std::sync::{Arc, LazyLock};
 
@@ -33,7 +33,7 @@ pub(super) static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 5]> = LazyLock::new(|| {
     })
 });
 
-/// Both operands have the same type. `None` if the sign is no arithmetic.
+/// Calls the checked function for `sign`, or returns `None` if `sign` is not an arithmetic operator. Both operands must have the same type.
 pub(super) fn checked(sign: Operator, left: &Expr, right: &Expr) -> Option<Expr> {
     let at = NAMES.iter().position(|(other, _)| *other == sign)?;
     Some(FUNCTIONS[at].call(vec![left.clone(), right.clone()]))

@@ -1,4 +1,4 @@
-//! Translates an [`Expr`] into an expression of DataFusion. Its rules for types apply, except where those would lose a value.
+//! Translates an [`Expr`] into a DataFusion expression. DataFusion's type rules apply, except where they would lose a value.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ use crate::{
     Error, Expr, Result, Table,
 };
 
-/// DataFusion evaluates by recursion, so a deeper part is computed first.
+/// DataFusion evaluates by recursion, so a subexpression that is deeper than this limit is evaluated separately first.
 const DEPTH_MAX: usize = 48;
 
 #[derive(Clone)]
@@ -82,7 +82,7 @@ impl Operand {
         }
     }
 
-    /// The same instants at `+00:00`, if its zone is a name.
+    /// Converts timestamps in a named zone to the same instants at `+00:00`. Other operands stay unchanged.
     fn in_utc(self) -> Result<Self> {
         match self.of.clone() {
             DataType::Timestamp(unit, Some(zone)) if !zone.starts_with(['+', '-']) => {
@@ -119,7 +119,7 @@ fn is_unstable_call(expr: &logical::Expr) -> bool {
     call.func.signature().volatility != Volatility::Immutable
 }
 
-/// Plans with DataFusion's rules, with errors for overflows, and with only the positive NaN. Arrow orders a NaN by its sign.
+/// Plans by DataFusion's rules, except that an overflow is an error. Each NaN is made positive, since Arrow orders a NaN by its sign.
 fn planned(expr: logical::Expr, schema: Schema) -> Result<(Arc<dyn PhysicalExpr>, DataType)> {
     let is_unstable = computed(expr.exists(|part| Ok(is_unstable_call(part))))?;
     if is_unstable {
@@ -142,7 +142,7 @@ fn planned(expr: logical::Expr, schema: Schema) -> Result<(Arc<dyn PhysicalExpr>
     Ok((expr, of))
 }
 
-/// Plans an operation on columns that stand for the operands, and then puts the operands in their place.
+/// Plans an operation on placeholder columns, and then replaces each placeholder with its operand.
 fn of_operands(operands: Vec<Operand>, build: impl FnOnce(Vec<logical::Expr>) -> logical::Expr) -> Result<Operand> {
     let fields: Vec<_> = operands
         .iter()
@@ -171,7 +171,7 @@ fn call(name: &str, arguments: Vec<Operand>) -> Result<Operand> {
     of_operands(arguments, |arguments| function.call(arguments))
 }
 
-/// The type for both sides of an operation. `None` leaves it to DataFusion.
+/// The type for both sides of an operation. `None` leaves the choice to DataFusion.
 fn common_type(operator: Operator, left: &Operand, right: &Operand) -> Result<Option<DataType>> {
     let a = value_type(&left.of);
     let b = value_type(&right.of);
@@ -216,7 +216,7 @@ fn common_timestamp(left: &Operand, right: &Operand) -> DataType {
     DataType::Timestamp(unit, zone_among(types))
 }
 
-/// A constant float beside a decimal means the digits with which it is written.
+/// If `other` is a decimal type, converts a float constant to the decimal that has the digits as written.
 fn as_written(operand: Operand, other: &DataType) -> Operand {
     if !other.is_decimal() {
         return operand;
@@ -230,7 +230,7 @@ fn as_written(operand: Operand, other: &DataType) -> Operand {
     }
 }
 
-/// The methods take a text without an offset for UTC, and SQL takes it for a local time.
+/// The methods of `Expr` read a time without an offset as UTC, whereas SQL reads it as local time.
 fn warn_of_plain_time(column: &Operand, constant: &Operand) {
     let DataType::Timestamp(_, Some(zone)) = &column.of else { return };
     let Some(text) = constant.text() else { return };
@@ -289,7 +289,7 @@ fn binary(operator: Operator, mut left: Operand, mut right: Operand) -> Result<O
     })
 }
 
-/// Takes its operands from the end of `operands`.
+/// Translates one node. The node's operands are popped from the end of `operands`.
 fn translate(node: &Node, schema: &Schema, operands: &mut Vec<Operand>) -> Result<Operand> {
     let mut take = |count: usize| operands.split_off(operands.len() - count);
     let translated = match node {

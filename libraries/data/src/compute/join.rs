@@ -1,4 +1,4 @@
-//! The join of two blocks. DataFusion's hash join finds the pairs of row numbers, and the result has them in the order of the left rows.
+//! The join of two blocks. DataFusion's hash join finds the pairs of row numbers. The result is in the order of the left rows.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::{
     Error, JoinKind, Result, Table,
 };
 
-/// The rows of a join that one task gives.
+/// Which rows of a join one task produces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum JoinRows {
     All,
@@ -38,7 +38,7 @@ pub(crate) enum JoinRows {
     OnlyRight,
 }
 
-/// The key columns in types that do not depend on their side of a join, for a hash.
+/// The key columns for hashing, cast to types that are the same on both sides of a join.
 pub(crate) fn comparable_keys(table: &Table, keys: &[String]) -> Result<Vec<ArrayRef>> {
     keys.iter().map(|name| comparable_key(table, name)).collect()
 }
@@ -53,13 +53,13 @@ fn comparable_key(table: &Table, name: &str) -> Result<ArrayRef> {
     }
 }
 
-/// The key in this type, with one form for equal floats.
+/// Casts the key to `to`, and gives equal floats the same representation.
 fn canonical_key(key: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
     let key = cast(key, to)?;
     with_canonical_floats(&key)
 }
 
-/// One key of both sides, in one type.
+/// The key column `name` of both sides, cast to a common type.
 fn key_pair(left: &Table, right: &Table, name: &str) -> Result<[ArrayRef; 2]> {
     let left_key = column(left, name)?;
     let right_key = column(right, name)?;
@@ -77,13 +77,13 @@ fn key_pair(left: &Table, right: &Table, name: &str) -> Result<[ArrayRef; 2]> {
     Ok([left_key, right_key])
 }
 
-/// One input of the hash join: the row numbers, and then the keys. `side` is 0 for the left one, and 1 for the right one.
+/// One input of the hash join: the row numbers, and then the keys. `side` is 0 for the left input, and 1 for the right input.
 fn join_input(keys: &[[ArrayRef; 2]], side: usize) -> Result<Arc<dyn ExecutionPlan>> {
     let rows = keys[0][side].len();
     let mut columns = vec![named("row", Arc::new(UInt32Array::from_iter_values(0..rows as u32)))];
     for (at, pair) in keys.iter().enumerate() {
         let key = &pair[side];
-        // A hash needs a type.
+        // A column needs a type other than `Null` to be hashed.
         let typed = if key.data_type().is_null() { cast(key, &DataType::Int8)? } else { key.clone() };
         columns.push(named(at.to_string(), typed));
     }
@@ -91,10 +91,10 @@ fn join_input(keys: &[[ArrayRef; 2]], side: usize) -> Result<Arc<dyn ExecutionPl
     source(&table)
 }
 
-/// The numbers of the left and of the right rows. A row without a match has null on the other side.
+/// The left and the right row numbers of the join's rows. A row without a match has null on the other side.
 fn pairs(keys: &[[ArrayRef; 2]], kind: JoinKind) -> Result<[UInt32Array; 2]> {
     let key = |at: usize| Arc::new(Column::new(&at.to_string(), at + 1)) as _;
-    // DataFusion builds its table from its left side, which is the right one here.
+    // DataFusion builds its hash table from its left input. The table is to hold the right rows, so the sides are swapped.
     let (swapped, numbers) = match kind {
         JoinKind::Inner => (JoinType::Inner, vec![keys.len() + 1, 0]),
         JoinKind::Left => (JoinType::Right, vec![keys.len() + 1, 0]),
@@ -142,8 +142,8 @@ fn wanted_pairs(keys: &[[ArrayRef; 2]], kind: JoinKind, rows: JoinRows) -> Resul
     Ok([left.as_primitive::<UInt32Type>().clone(), right.as_primitive::<UInt32Type>().clone()])
 }
 
-/// Joins two tables. Of the result rows that `rows` selects, it returns share `index` of `count` equal shares. The columns depend only on
-/// `kind`.
+/// Joins two tables. The result rows that `rows` selects are divided into `count` equal shares, and share `index` is returned. The result's
+/// columns depend only on `kind`.
 pub(crate) fn join(
     [left, right]: [&Table; 2],
     names: &[String],

@@ -1,4 +1,4 @@
-//! The size of the join of two blocks, without its rows.
+//! Estimates the size of the join of two blocks, without computing the joined rows.
 
 use std::{collections::HashMap, ops::Range};
 
@@ -24,7 +24,7 @@ pub(crate) struct JoinCut {
     pub(crate) shares: u64,
 }
 
-/// The right rows of one key.
+/// The number and the size of the right rows that have one key.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Matches {
     rows: u64,
@@ -32,7 +32,7 @@ pub(crate) struct Matches {
 }
 
 impl Matches {
-    /// The size of the result for one left row of this size.
+    /// The size of the join's result for one left row of `left_bytes` bytes.
     pub(crate) fn result_bytes(self, left_bytes: u64) -> u64 {
         self.rows.max(1) * (left_bytes + PAIR_BYTES) + self.bytes
     }
@@ -50,7 +50,7 @@ pub(crate) fn encoded_keys(table: &Table, keys: &[String]) -> Result<(Rows, Opti
     Ok((rows, nulls))
 }
 
-/// Texts count with their own lengths, and other values with the mean of their column.
+/// The size of each row. A text counts with its own length, and any other value with the mean size in its column.
 fn row_bytes<'a>(columns: impl Iterator<Item = &'a ArrayRef>, rows: usize) -> Vec<u64> {
     let mut bytes = vec![0; rows];
     for values in columns {

@@ -1,6 +1,6 @@
 //! Sums, means and deviations of floats over a moving window.
 //!
-//! DataFusion subtracts a value that leaves the window. So a NaN would stay, and a large value would round away the small ones after it.
+//! DataFusion subtracts each value that leaves the window. So a NaN would stay in the sum, and a large value would round away later ones.
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ impl Moments {
     }
 }
 
-/// The name of a function of DataFusion, and its value for some rows.
+/// The name of a DataFusion function, and the formula that computes its value from the moments of the rows.
 type Function = (&'static str, fn(Moments) -> Option<f64>);
 
 const FUNCTIONS: [Function; 6] = [
@@ -62,7 +62,7 @@ const FUNCTIONS: [Function; 6] = [
     ("stddev_pop", |of| of.variance(0.0).map(f64::sqrt)),
 ];
 
-/// Replaces the function with this name in a window over `f64`.
+/// The replacement for DataFusion's function `name` in a window over `f64`, if there is one.
 pub(super) fn moving(name: &str) -> Option<Arc<AggregateUDF>> {
     let function = FUNCTIONS.iter().position(|(own, _)| *own == name)?;
     Some(Arc::new(Moving { function, signature: Signature::any(1, Volatility::Immutable) }.into()))
@@ -93,13 +93,13 @@ impl AggregateUDFImpl for Moving {
     }
 }
 
-/// A queue of two stacks. Each value is added twice, and never subtracted.
+/// A queue made of two stacks. Each value is added to the moments once per stack, and never subtracted.
 #[derive(Debug, Default)]
 struct Window {
     function: usize,
     newer: Vec<f64>,
     of_newer: Moments,
-    /// For each older value, with the oldest last: the moments from it up to the newer ones.
+    /// One entry per older value, the oldest last. An entry has the moments of its value and of all later values outside `newer`.
     older: Vec<Moments>,
 }
 

@@ -1,10 +1,10 @@
-//! The rules for numbers in SQL where DataFusion's own would change a value. They are those of [`Expr`](crate::Expr).
+//! Rules for numbers in SQL, for the cases in which DataFusion's rules would change a value. [`Expr`](crate::Expr) has the same rules.
 //!
-//! - A decimal beside a float becomes a float. DataFusion would round the float to 15 places.
-//! - A division with a decimal gives a float. DataFusion would cut it after four more places.
-//! - An overflow of integers is an error, also in a sum.
+//! - A decimal that is combined with a float becomes a float. DataFusion would round the float to 15 places.
+//! - A division with a decimal gives a float. DataFusion would truncate the quotient after four more places.
+//! - An integer overflow is an error, also in a sum.
 //!
-//! It also applies the rules for [times](super::times) and [windows](super::moving).
+//! This module also applies the rules for [times](super::times) and [windows](super::moving).
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ use datafusion::{
 
 use super::{checked::checked, moving::moving, times, untyped::marked};
 
-/// It holds each sum of 64-bit integers.
+/// The input type for sums of 64-bit integers. With it, no such sum overflows.
 const WIDE_INTEGERS: DataType = DataType::Decimal128(20, 0);
 const COMPARISONS: [Operator; 8] = [
     Operator::Eq,
@@ -47,7 +47,7 @@ fn convert(expr: &mut Expr, to: &DataType) {
     *expr = cast(std::mem::take(expr), to.clone());
 }
 
-/// The type for the decimals among these, if one is a float.
+/// The widest float type among `types`, if there is one. Decimal operands are cast to this type.
 fn float_among<'a>(types: impl IntoIterator<Item = &'a DataType>) -> Option<DataType> {
     types.into_iter().filter(|of| of.is_floating()).max_by_key(|of| of.primitive_width()).cloned()
 }
@@ -56,7 +56,7 @@ fn types_of(operands: &[&mut Expr], schema: &DFSchema) -> Result<Vec<DataType>> 
     operands.iter().map(|operand| operand.get_type(schema)).collect()
 }
 
-/// For operands that are compared with each other.
+/// Prepares operands that are compared with each other: gives their times one unit, and then calls `align`.
 fn align_compared(mut operands: Vec<&mut Expr>, schema: &DFSchema) -> Result<()> {
     let types = types_of(&operands, schema)?;
     times::align_compared(&mut operands, &types);
@@ -80,7 +80,7 @@ fn align(mut operands: Vec<&mut Expr>, schema: &DFSchema) -> Result<()> {
     Ok(())
 }
 
-/// The plan with `change` applied to each column. `None` keeps a column.
+/// The plan with `change` applied to each column. If `change` returns `None`, the column stays unchanged.
 fn projected(plan: Arc<LogicalPlan>, change: impl Fn(usize, Expr) -> Option<Expr>) -> Result<Arc<LogicalPlan>> {
     let mut columns = Vec::new();
     for (at, column) in plan.schema().columns().into_iter().enumerate() {
@@ -96,8 +96,8 @@ fn projected(plan: Arc<LogicalPlan>, change: impl Fn(usize, Expr) -> Option<Expr
     Ok(Arc::new(LogicalPlan::Projection(projection)))
 }
 
-/// A value in the kind of type that it shares with values of these types: a float for a decimal, or a time with a zone for a plain one.
-/// `None` if it stays.
+/// Converts `value`, of type `of`, so that it can be combined with values of the types `all`: a decimal becomes a float, and a plain time
+/// gets a zone. `None` if the value needs no conversion.
 fn aligned_with(value: &Expr, of: &DataType, all: &[&DataType]) -> Option<Expr> {
     if of.is_decimal() {
         let float = float_among(all.iter().copied())?;
@@ -136,7 +136,7 @@ fn align_binary(BinaryExpr { left, op, right }: &mut BinaryExpr, schema: &DFSche
     align(vec![left, right], schema)
 }
 
-/// Precedes DataFusion's choice of types for one operation.
+/// Adjusts the operands of one operation, before DataFusion chooses their types.
 fn align_operands(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
     match expr {
         Expr::BinaryExpr(binary) => align_binary(binary, schema),
@@ -174,7 +174,7 @@ fn align_operands(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
     }
 }
 
-/// Arrow would sort `-0.0` before `0.0`, and an interval of 25 hours before one of a day.
+/// Normalises sort keys. Arrow would otherwise sort `-0.0` before `0.0`, and an interval of 25 hours before an interval of one day.
 fn align_keys(keys: &mut [SortExpr], schema: &DFSchema) -> Result<()> {
     for SortExpr { expr, .. } in keys {
         let of = expr.get_type(schema)?;
@@ -188,7 +188,7 @@ fn align_keys(keys: &mut [SortExpr], schema: &DFSchema) -> Result<()> {
     Ok(())
 }
 
-/// Follows DataFusion's choice of types for one operation.
+/// Replaces one operation with its checked form, after DataFusion has chosen the types.
 fn with_checks(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     if let Some(argument) = marked(&expr) {
         let of = expr.get_type(schema)?;
@@ -230,7 +230,7 @@ fn checked_negation(value: &Expr, schema: &DFSchema) -> Result<Option<Expr>> {
     Ok(checked(Operator::Multiply, value, &lit(minus_one)))
 }
 
-/// The window with its function replaced by a [`moving`] one. `None` unless there is one, and the window turns numbers into floats.
+/// The window with its function replaced by a [`moving`] one. `None` if no replacement exists, or unless the window maps numbers to floats.
 fn moving_window(window: &Expr, schema: &DFSchema) -> Result<Option<Expr>> {
     let Expr::WindowFunction(call) = window else { return Ok(None) };
     let [value] = &call.params.args[..] else { return Ok(None) };
@@ -277,7 +277,7 @@ fn aggregated(expr: &mut Expr) -> Option<(String, &mut Vec<Expr>)> {
     }
 }
 
-/// Lets the sums of integers add decimals, and converts the results back. The aggregates are the last columns of `plan`.
+/// Makes each sum of integers add decimals instead, and casts the result back. The aggregates are the last columns of `plan`.
 fn with_checked_sums(mut plan: LogicalPlan, schema: &DFSchema) -> Result<LogicalPlan> {
     let results = plan.schema().clone();
     let calls = match &mut plan {
@@ -303,7 +303,7 @@ fn with_checked_sums(mut plan: LogicalPlan, schema: &DFSchema) -> Result<Logical
     }
     let result = |at: usize, column: Expr| match results.field(at).data_type() {
         of if is_sum[at] && of.is_integer() => Some(cast(column, of.clone())),
-        // Infinities of both signs give a NaN.
+        // Infinities of both signs sum to a NaN. The checked addition makes that NaN positive.
         DataType::Float64 if is_sum[at] => checked(Operator::Plus, &column, &lit(0.0)),
         _ => None,
     };
@@ -325,7 +325,7 @@ fn aligned_union(Union { inputs, .. }: Union) -> Result<Union> {
 }
 
 fn apply_to(plan: LogicalPlan) -> Result<LogicalPlan> {
-    // The columns of such a list have their types already.
+    // The columns of a `VALUES` list already have their types.
     if matches!(plan, LogicalPlan::Values(_)) {
         return Ok(plan);
     }

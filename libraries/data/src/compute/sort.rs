@@ -34,14 +34,14 @@ pub(crate) fn sort_columns(table: &Table, keys: &[SortKey], first: u64) -> Resul
     Ok(columns)
 }
 
-/// With `limit`, only so many first rows.
+/// Sorts the rows. With a `limit`, only the first `limit` rows are returned.
 pub(crate) fn sort(table: &Table, keys: &[SortKey], limit: Option<usize>) -> Result<Table> {
     let columns = sort_columns(table, keys, 0)?;
     let order = lexsort_to_indices(&columns, limit)?;
     take_rows(table, &order)
 }
 
-/// Bytes that are equal, and ordered, as the rows are.
+/// Encodes each row as bytes that compare in the same way as the rows.
 pub(crate) fn encoded(columns: Vec<SortColumn>) -> Result<Rows> {
     let fields = columns.iter().map(|column| {
         SortField::new_with_options(column.values.data_type().clone(), column.options.unwrap_or_default())

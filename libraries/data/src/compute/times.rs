@@ -1,11 +1,12 @@
-//! The rules for times in SQL where DataFusion's own would change a value.
+//! Rules for times in SQL, for the cases in which DataFusion's rules would change a value.
 //!
 //! - `TIMESTAMPTZ` is in UTC. DataFusion would drop the zone.
-//! - A date with an interval of hours becomes a time.
-//! - An interval beside a difference of times, or compared with another one, counts by its length. DataFusion would compare the days first.
-//! - A date or a plain time beside a time with a zone is a local time of that zone. DataFusion would often take it for UTC.
-//! - A comparison with a constant is in microseconds where nanoseconds cannot hold it.
-//! - The minutes and seconds of a difference are those beyond its hours and minutes.
+//! - A date that is combined with an interval of hours becomes a timestamp.
+//! - An interval counts by its length if it is combined with a difference of times, or compared with another interval. DataFusion would
+//!   compare the days first.
+//! - A date or a plain time that is combined with a zoned time is a local time of that zone. DataFusion would often read it as UTC.
+//! - A comparison with a constant uses microseconds if the constant is outside the range of nanosecond timestamps.
+//! - The minutes of a difference of times exclude its whole hours, and the seconds exclude its whole minutes.
 //! - The range of a window on dates counts days. DataFusion would count months.
 
 mod functions;
@@ -29,7 +30,7 @@ use datafusion::{
 pub(super) use self::functions::FUNCTIONS;
 use super::checked::checked;
 
-/// The years that nanoseconds hold in full.
+/// The years that lie entirely within the range of nanosecond timestamps.
 const NEAR_YEARS: std::ops::RangeInclusive<u32> = 1678..=2261;
 const DAY_MICROSECONDS: i64 = 86_400_000_000;
 
@@ -51,7 +52,7 @@ impl TypePlanner for ZonedTimes {
     }
 }
 
-/// A month has 30 days.
+/// Converts an interval to a duration. A month counts as 30 days.
 pub(super) fn as_duration(interval: Expr) -> Expr {
     let constant = match &interval {
         Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(span)), _) if span.nanoseconds % 1_000 == 0 => {
@@ -75,14 +76,14 @@ fn intervals_as_durations(operands: &mut [&mut Expr], types: &[DataType]) {
     }
 }
 
-/// For the operands of one operation, with their types.
+/// If one operand of an operation is a duration, converts the interval operands to durations. `types` has the operands' types.
 pub(super) fn align_durations(operands: &mut [&mut Expr], types: &[DataType]) {
     if types.iter().any(|of| matches!(of, DataType::Duration(_))) {
         intervals_as_durations(operands, types);
     }
 }
 
-/// The zone of the first of these types that has one.
+/// The first time zone that occurs in `types`.
 pub(super) fn zone_among<'a>(types: impl IntoIterator<Item = &'a DataType>) -> Option<Arc<str>> {
     types.into_iter().find_map(|of| match of {
         DataType::Timestamp(_, zone) => zone.clone(),
@@ -100,7 +101,7 @@ pub(super) fn as_local(time: &Expr, of: &DataType, zone: &Arc<str>) -> Option<Ex
     Some(functions::in_zone(plain, zone))
 }
 
-/// For the operands of one operation, with their types.
+/// If one operand of an operation has a zone, converts dates and plain times to local times of that zone. `types` has the operands' types.
 pub(super) fn align_zones(operands: &mut [&mut Expr], types: &[DataType]) {
     let Some(zone) = zone_among(types) else { return };
     for (operand, of) in operands.iter_mut().zip(types) {
@@ -110,7 +111,7 @@ pub(super) fn align_zones(operands: &mut [&mut Expr], types: &[DataType]) {
     }
 }
 
-/// A time such as `2024-03-10 07:00` with its seconds, which Arrow's parser needs. Another text stays as it is.
+/// Adds the seconds to a time such as `2024-03-10 07:00`, since Arrow's parser needs them. Any other text is returned unchanged.
 pub(super) fn with_seconds(text: &str) -> String {
     match text.as_bytes() {
         [_, _, _, _, b'-', _, _, b'-', _, _, b' ' | b'T', _, _, b':', _, minute, rest @ ..]
@@ -122,7 +123,7 @@ pub(super) fn with_seconds(text: &str) -> String {
     }
 }
 
-/// Whether nanoseconds cannot hold the time in this text.
+/// Whether the time in this text is outside the range of nanosecond timestamps.
 pub(super) fn is_far(text: &str) -> bool {
     let year = text.split_once('-').and_then(|(year, _)| year.parse().ok());
     year.is_some_and(|year| !NEAR_YEARS.contains(&year))
@@ -137,7 +138,7 @@ fn constant_text(operand: &Expr) -> Option<&str> {
     }
 }
 
-/// Lets `TIMESTAMP '…'` take a time without seconds, and one in a far year.
+/// Lets `TIMESTAMP '…'` accept a time without seconds, and a year outside `NEAR_YEARS`.
 pub(super) fn align_constant(constant: &mut Expr, schema: &DFSchema) -> Result<()> {
     let DataType::Timestamp(unit, zone) = constant.get_type(schema)? else { return Ok(()) };
     let Expr::Cast(Cast { expr, .. }) = constant else { return Ok(()) };
@@ -157,7 +158,7 @@ fn has_nanoseconds(time: &Expr, of: &DataType) -> bool {
     fraction.bytes().take_while(u8::is_ascii_digit).count() > 6
 }
 
-/// For operands that are compared with each other, with their types. It gives all times one unit.
+/// Gives one unit to all times among operands that are compared with each other. `types` has the operands' types.
 pub(super) fn align_compared(operands: &mut [&mut Expr], types: &[DataType]) {
     if types.iter().all(|of| matches!(of, DataType::Interval(_) | DataType::Null)) {
         intervals_as_durations(operands, types);
@@ -183,7 +184,7 @@ pub(super) fn align_compared(operands: &mut [&mut Expr], types: &[DataType]) {
     }
 }
 
-/// Plans the product of an interval and a number. DataFusion would make an interval of the number.
+/// Plans the product of an interval and a number. DataFusion would convert the number to an interval.
 #[derive(Debug)]
 pub(super) struct ScaledIntervals;
 
@@ -225,7 +226,7 @@ pub(super) fn align_part(call: &mut ScalarFunction, schema: &DFSchema) -> Result
     Ok(())
 }
 
-/// Gives the plain numbers in the range of a window their unit.
+/// Adds the unit `days` to a plain number in the range of a window on dates. In a window on times, a plain number is an error.
 pub(super) fn align_frame(window: &mut WindowFunctionParams, schema: &DFSchema) -> Result<()> {
     if window.window_frame.units != WindowFrameUnits::Range {
         return Ok(());
@@ -249,7 +250,7 @@ pub(super) fn align_frame(window: &mut WindowFunctionParams, schema: &DFSchema) 
     Ok(())
 }
 
-/// Whether an interval can have more than whole days.
+/// Whether an interval can include a fraction of a day.
 fn may_have_hours(interval: &Expr) -> bool {
     match interval {
         Expr::Literal(ScalarValue::IntervalMonthDayNano(span), _) => span.is_some_and(|span| span.nanoseconds != 0),
@@ -265,7 +266,7 @@ fn may_have_hours(interval: &Expr) -> bool {
     }
 }
 
-/// For the operands of one operator, with their types.
+/// If one operand is an interval that may include a fraction of a day, casts a date operand to a timestamp.
 pub(super) fn align_dates(operands: [&mut Expr; 2], types: &[DataType]) {
     let has_hours =
         operands.iter().zip(types).any(|(operand, of)| matches!(of, DataType::Interval(_)) && may_have_hours(operand));
@@ -279,7 +280,7 @@ pub(super) fn align_dates(operands: [&mut Expr; 2], types: &[DataType]) {
     }
 }
 
-/// A format of PostgreSQL, such as `YYYY-MM`, would give that text for each time.
+/// Rejects a `to_char` format in the style of PostgreSQL, such as `YYYY-MM`. DataFusion would return that literal text for every time.
 pub(super) fn check_format(call: &ScalarFunction, schema: &DFSchema) -> Result<()> {
     if call.name() != "to_char" {
         return Ok(());

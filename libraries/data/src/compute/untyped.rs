@@ -1,4 +1,4 @@
-//! Lets aggregates of numbers take a column without a type, as that of a text file without rows. DataFusion's planner refuses it.
+//! Lets numeric aggregates accept a column without a type, such as a column of a text file without rows. DataFusion's planner rejects it.
 
 use std::sync::{Arc, LazyLock};
 
@@ -43,7 +43,7 @@ impl ScalarUDFImpl for AsNumber {
     }
 }
 
-/// The argument within a mark. A cast to the type of the mark must replace it.
+/// If `expr` is a mark, returns the argument inside. The caller must replace the mark with a cast to the mark's type.
 pub(super) fn marked(expr: &Expr) -> Option<&Expr> {
     let Expr::ScalarFunction(call) = expr else { return None };
     let argument = call.args.first()?;

@@ -36,7 +36,7 @@ impl Dataset {
         Ok(blocks.keeping(demand.keepers))
     }
 
-    /// Runs the pipeline, and keeps its blocks in the object store. Several epochs or branches then read them without running it again.
+    /// Runs the pipeline, and keeps its blocks in the object store. Several epochs or branches can then read them without another run.
     ///
     /// # Errors
     /// The first error of a file, a step or a function.
@@ -57,7 +57,7 @@ impl Dataset {
         Ok(Self { limits: self.limits, ..Self::of(source) })
     }
 
-    /// Some first rows. Unlike `limit`, it does not complete a large join.
+    /// Up to `rows` rows from the start of the dataset. Unlike `limit`, it does not compute a large join in full.
     fn head(&self, rows: u64) -> Result<RecordBatch> {
         let mut whole = self.clone();
         // `limit` chooses the best rows of a sort itself.
@@ -67,7 +67,7 @@ impl Dataset {
         whole.limit(rows).collect()
     }
 
-    /// Divides the dataset into the first `share` of its rows and the others. It [materializes](Self::materialize) the dataset.
+    /// Divides the dataset into the first `share` of its rows and the remaining rows. It [materializes](Self::materialize) the dataset.
     ///
     /// ```
     /// use actinic_data::Dataset;
@@ -82,10 +82,10 @@ impl Dataset {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
-    /// [Shuffle](Self::shuffle) it first to get sets for training and for tests: `shuffle(seed).split(0.8)`.
+    /// [Shuffle](Self::shuffle) the dataset first to get a training set and a test set: `shuffle(seed).split(0.8)`.
     ///
     /// # Errors
-    /// As [`Dataset::materialize`], and if the share of the first is not from 0 to 1.
+    /// As [`Dataset::materialize`], and if `share` is not between 0 and 1.
     pub fn split(&self, share: f64) -> Result<(Self, Self)> {
         if !(0.0..=1.0).contains(&share) {
             return Err(Error::Invalid(format!("the share {share} of a split is not from 0 to 1")));
@@ -96,7 +96,7 @@ impl Dataset {
         Ok((all.clone().limit(rows), all.skip(rows)))
     }
 
-    /// The names and types of the columns. After a function of the program, they are those of the first block with rows.
+    /// The names and types of the columns. After one of your functions, they are taken from the first block that has rows.
     ///
     /// # Errors
     /// As [`Dataset::materialize`].
@@ -115,7 +115,7 @@ impl Dataset {
         let table = self.head(rows)?.into_inner();
         let text = arrow::util::pretty::pretty_format_batches_with_schema(table.schema(), &[table])?;
         let text = text.to_string();
-        // A value must not command the terminal.
+        // Control characters are replaced, so that a value cannot send commands to the terminal.
         println!("{}", text.replace(|letter: char| letter.is_control() && letter != '\n', "\u{fffd}"));
         Ok(())
     }
@@ -140,8 +140,8 @@ impl Dataset {
     /// ```
     ///
     /// # Errors
-    /// As [`Dataset::materialize`]. The iterator gives the errors that occur later. All batches have one schema, so it also fails if a
-    /// function gives a column a wider type in a later block.
+    /// As [`Dataset::materialize`]. The iterator gives the errors that occur later. All batches have one schema, so the iterator also fails
+    /// if a function gives a column a wider type in a later block.
     pub fn batches(&self, rows: usize) -> Result<Batches> {
         self.stream(rows, false)
     }
@@ -213,8 +213,8 @@ impl Dataset {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
-    /// A null becomes NaN, and integers above 2²⁴ are rounded. A column of lists with one length, such as embeddings, gives that many
-    /// columns.
+    /// A null becomes NaN, and integers above 2²⁴ are rounded. A column of lists of equal length, such as embeddings, gives one matrix
+    /// column for each list element.
     ///
     /// Take features and labels from one call, since a `join` gives its rows in any order.
     ///
@@ -316,22 +316,26 @@ impl Dataset {
     /// ```
     ///
     /// Each block that has rows becomes a file `part-…`, and all files are committed at once. Readers see the last committed write. Other
-    /// tools should wait for the file `_SUCCESS`, which exists while no write is unfinished.
+    /// tools should wait for the file `_SUCCESS`, which is absent while a write is unfinished.
     ///
-    /// After a crash or an error, the same call writes only the missing files. No row is then missing or written twice. If the input files, the
-    /// built-in steps or the block size have changed, it starts again.
+    /// After a crash or an error, the same call writes only the missing files. No row is then missing or written twice. If the input files,
+    /// the built-in steps or the block size have changed, the write starts from the beginning.
     ///
-    /// With functions of the program, it resumes only in the same executable, and if the first block gives the same file again. It cannot
-    /// detect a changed argument that affects only other blocks.
+    /// If the pipeline has your own functions, the write resumes only in the same executable, and only if the first block gives the same
+    /// file again. The write cannot detect a changed argument that affects only other blocks.
     ///
     /// Steps before a step on all rows run again in full. `Written::rows` counts only the rows of this run.
     ///
-    /// All files of a write have the same types. If a function widens a column in a later block, the earlier files of Parquet are
-    /// written again.
+    /// All files of a write have the same types. If a function widens a column in a later block, the earlier Parquet files are written
+    /// again.
     ///
     /// # Errors
-    /// As [`Dataset::materialize`]. If the folder has other files, or a complete output that it shall not extend or replace. If another run
-    /// writes to the same local folder, the dataset reads it, or a function may have changed.
+    /// As [`Dataset::materialize`]. The write also fails if:
+    ///
+    /// - the folder has other files, or has a complete output that the write may not extend or replace;
+    /// - another run writes to the same local folder;
+    /// - the dataset reads the folder;
+    /// - a function may have changed since the run that is resumed.
     pub fn write(&self, output: Output) -> Result<Written> {
         write(self, &output)
     }

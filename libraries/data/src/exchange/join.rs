@@ -1,7 +1,8 @@
-//! The tasks of a join. No task gets much more than a block from each side, or gives much more than one.
+//! The tasks of a join. No task reads much more than a block from each side, or produces much more than a block.
 //!
 //! A task [counts](cut_join) the result of two blocks before they are joined, and a large result is divided. If the rows of one key
-//! exceed a block, each left block meets each right one. Rows without a match are then found against one row for each key.
+//! exceed a block, each left block is joined with each right block. Rows without a match are then found by a separate join, in which the
+//! other side is reduced to one row for each key.
 
 use std::collections::VecDeque;
 
@@ -30,7 +31,7 @@ struct Meeting {
     rows: JoinRows,
 }
 
-/// Lets each left run meet each right run.
+/// One meeting for each pair of a left run and a right run.
 fn each_pair(lefts: &[Vec<BlockRef>], rights: &[Vec<BlockRef>], rows: JoinRows) -> Vec<Meeting> {
     let mut meetings = Vec::new();
     for left in lefts {
@@ -112,7 +113,7 @@ impl Join {
         inputs
     }
 
-    /// Waits for the cuts of a meeting, if it is counted, and returns its inputs.
+    /// Waits for the cuts of a meeting, if a task counts its result, and returns the meeting's inputs.
     fn counted_inputs(&self, meeting: Meeting, cuts: Option<ObjectRef<Vec<JoinCut>>>) -> Result<Vec<Input>> {
         let cuts = match cuts {
             Some(cuts) => cuts.get()?,
@@ -121,7 +122,7 @@ impl Join {
         Ok(self.inputs(meeting, &cuts))
     }
 
-    /// The inputs of the meetings, in their order. Several are counted at a time.
+    /// The inputs of the meetings, in order. The results of several meetings are counted at a time.
     fn divided(self, mut meetings: impl Iterator<Item = Result<Meeting>> + Send + 'static) -> Result<Inputs> {
         let rt = Runtime::current()?;
         let counted_max = self.limits.blocks_max(&rt).div_ceil(2);
@@ -137,7 +138,7 @@ impl Join {
         Ok(Box::new(std::iter::from_fn(next).flat_map(flattened)))
     }
 
-    /// The left blocks stream past the right ones, which fit into one task.
+    /// Joins each left block, as it arrives, with all right blocks. The right blocks must fit into one task.
     pub(crate) fn of_stream(self, left: Blocks, right: Vec<BlockRef>) -> Result<Inputs> {
         let meeting =
             move |block: Block| Meeting { left: vec![block.batch], right: right.clone(), rows: JoinRows::All };

@@ -1,7 +1,7 @@
 //! `Chain`: the tasks of one block.
 //!
-//! It submits all tasks up to the next function that needs a free actor, or batches of the block. The results of the batches form one
-//! block again, so the files of a write do not depend on them.
+//! A chain submits all tasks at once, up to the next function that needs a free actor or needs the block divided into batches. The
+//! batches' results are combined into one block again, so the files of a write do not depend on the batching.
 
 use std::{
     collections::{HashSet, VecDeque},
@@ -23,7 +23,7 @@ use crate::{
 
 /// The most batches that one task cuts from a block.
 const CUTS_MAX: usize = 256;
-/// A task is not worth fewer rows, unless the program asks for it.
+/// A batch with fewer rows is not worth a task. Only an explicit `batch_rows` gives smaller batches.
 const TASK_ROWS_MIN: u64 = 1_000;
 
 /// What the chains of a plan have in common.
@@ -56,10 +56,10 @@ pub(super) struct Chain {
     /// The number of steps that are submitted.
     submitted: usize,
     state: State,
-    /// The pending `Stats` of the submitted tasks, in their order, each with the names of its steps.
+    /// The pending `Stats` of the submitted tasks, in the order of submission, each with the names of the task's steps.
     open: VecDeque<(ObjectRef<Stats>, String)>,
-    /// The results of the program's functions, which a cancel of the chain cancels. An input block that a function returns unchanged is
-    /// left out, since other readers may need it.
+    /// The results of user functions. They are cancelled with the chain. An input block that a function returns unchanged is left out,
+    /// since other readers may need that block.
     mapped: Vec<BlockRef>,
     /// The stats of the last task that has ended.
     stats: Stats,
@@ -73,7 +73,7 @@ struct Next {
     job: Job,
     blocks: Vec<BlockRef>,
     right: Vec<BlockRef>,
-    /// The function that has given `blocks`.
+    /// The label of the function that produced `blocks`.
     after: Option<String>,
 }
 
@@ -122,7 +122,7 @@ impl Chain {
             return blocks.swap_remove(0);
         }
         let mut options = transform.options().num_cpus(shared.limits.task_cpus());
-        // Without a demand, all tasks would fit on the driver's node.
+        // Tasks without a CPU demand are spread, since otherwise they would all fit on the driver's node.
         if job.split.is_some() && shared.limits.task_cpus() == 0.0 {
             options = options.scheduling_strategy(SchedulingStrategy::Spread);
         }
@@ -244,7 +244,7 @@ impl Chain {
         Some(Block { batch: batch.clone(), stats: self.stats.clone() })
     }
 
-    /// The reader has taken the block. Returns the memory that its tasks have needed.
+    /// Called after the reader has taken the block. Returns the memory that the chain's tasks have needed.
     pub(super) fn finish(self) -> u64 {
         if let Some((_, Some(bad_rows))) = &self.input.split {
             bad_rows.add(&self.skipped);
@@ -256,7 +256,7 @@ impl Chain {
         rt.cancel(&self.mapped);
         for (stats, _) in &self.open {
             rt.interrupt(stats);
-            // The pipeline returns its first error. Those of other batches must not be reported as unread.
+            // The pipeline returns only its first error. Reading the result keeps another batch's error from being reported as unread.
             drop(stats.try_get());
         }
     }

@@ -5,7 +5,7 @@ use actinic::{
     Runtime,
 };
 
-/// Two blocks of the default size, each with its copies.
+/// The default memory limit per CPU: enough for two blocks of the default size, each with its copies.
 const BYTES_PER_CPU: f64 = (256 << 20) as f64;
 
 #[derive(Clone, Copy, Debug)]
@@ -13,9 +13,9 @@ pub(crate) struct Limits {
     pub(crate) block_bytes: u64,
     pub(crate) memory_bytes: Option<u64>,
     pub(crate) parallelism: Option<usize>,
-    /// The actors in all pools.
+    /// The total number of actors in all pools.
     pub(crate) actors: usize,
-    /// Whether a write that resumes looks for changes of the functions.
+    /// Whether a resumed write checks that the functions have not changed.
     pub(crate) checks_functions: bool,
     pub(crate) shows_progress: bool,
 }
@@ -52,7 +52,7 @@ impl Limits {
         })
     }
 
-    /// The CPUs that a built-in step requests. The actors of a pool may hold all.
+    /// The CPUs that a built-in step requests. It is zero if there is a pool, since the pool's actors may hold all CPUs.
     pub(crate) fn task_cpus(&self) -> f64 {
         if self.actors == 0 {
             1.0

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::BlockRef;
 use crate::tasks::Stats;
 
-/// The open calls for each actor: one runs, and a second is queued so that the actor does not wait for a round trip.
+/// The maximum number of open calls per actor: one runs, and a second is queued so that the actor does not wait for a round trip.
 const CALLS_MAX: usize = 2;
 
 type Call = dyn Fn(usize, BlockRef) -> BlockRef + Send + Sync;
@@ -22,9 +22,9 @@ type IsPlaced = dyn Fn(usize) -> bool + Send + Sync;
 pub(crate) struct Map {
     /// Submits the function, for the actor with this index.
     pub(crate) call: Arc<Call>,
-    /// The number of actors, and whether one has its resources. `None` for tasks.
+    /// The number of actors, and a test of whether the actor with an index has its resources. `None` if the function runs in tasks.
     pub(crate) actors: Option<(usize, Arc<IsPlaced>)>,
-    /// What a write that resumes can compare of the function.
+    /// Identifies the function, so that a resumed write can detect a change.
     pub(crate) signature: String,
 }
 
@@ -55,7 +55,7 @@ impl Keepers {
 #[derive(Clone, Default)]
 struct Actor {
     is_placed: bool,
-    /// Each is ready when its call has ended.
+    /// One future per open call. It is ready when the call has ended.
     calls: Vec<ObjectRef<Stats>>,
 }
 
@@ -77,7 +77,7 @@ impl Pools {
         }
     }
 
-    /// Submits the function for a batch, unless all its actors are busy. Returns the result, and what `measure` makes of it.
+    /// Submits the function for a batch, unless all its actors are busy. Returns the result, and the result's stats from `measure`.
     pub(super) fn submit(
         &mut self,
         map: &Map,
@@ -90,7 +90,7 @@ impl Pools {
             return Some((result, stats));
         };
         let actors = self.0.entry(map.id()).or_insert_with(|| vec![Actor::default(); *count]);
-        // An actor without its resources may never get them.
+        // Only placed actors get batches, since an actor that waits for its resources may never get them.
         for (at, actor) in actors.iter_mut().enumerate().filter(|(_, actor)| !actor.is_placed) {
             actor.is_placed = is_placed(at);
         }

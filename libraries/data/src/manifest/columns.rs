@@ -1,4 +1,4 @@
-//! `TableColumns`: the columns in the files of a table, and those in the names of its folders.
+//! `TableColumns`: the columns that are stored in a table's files, and the partition columns that are encoded in its folder names.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,7 @@ use crate::types::{plain_type, wider};
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Column {
     name: String,
-    /// As Arrow prints it.
+    /// The data type, as Arrow prints it.
     #[serde(rename = "type")]
     of: String,
 }
@@ -29,11 +29,11 @@ impl Column {
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TableColumns {
     stored: Vec<Column>,
-    /// `None` while the table takes any partitions.
+    /// `None` while the partition columns are not fixed yet, so that the table accepts any.
     partitions: Option<Vec<Column>>,
 }
 
-/// The type in which the name of a folder gives such a value back.
+/// The type with which a value of type `of` is read back from the name of a folder.
 fn partition_type(of: &DataType) -> DataType {
     use DataType::{Boolean, Date32, Int64, Null, Time32, Time64, Timestamp, UInt64, Utf8};
     match plain_type(of) {
@@ -43,7 +43,7 @@ fn partition_type(of: &DataType) -> DataType {
     }
 }
 
-/// The columns of these fields, each with the type that `recorded_type` gives for its own.
+/// The columns of these fields. `recorded_type` maps a field's type to the type that is recorded.
 fn columns_of(fields: &[Field], recorded_type: fn(&DataType) -> DataType) -> Vec<Column> {
     fields.iter().map(|field| Column::new(field.name(), &recorded_type(field.data_type()))).collect()
 }
@@ -60,7 +60,7 @@ impl TableColumns {
         }
     }
 
-    /// The columns of a write with these partitions. The types of the partitions stay unknown if the schema lacks them.
+    /// The columns of a write that is partitioned by `keys`. The type of a key stays unknown if the schema lacks that key.
     pub(crate) fn of_write(schema: &Schema, keys: &[String]) -> Self {
         let stored = schema.fields().iter().filter(|field| !keys.contains(field.name()));
         let stored: Vec<_> = stored.map(|field| Field::clone(field)).collect();
@@ -79,7 +79,7 @@ impl TableColumns {
         stored.chain(partitions).map(|(column, is_partition)| (column.name.as_str(), column.data_type(), is_partition))
     }
 
-    /// Describes the columns that `later` adds or changes. `is_typed`: the files keep their types.
+    /// Describes the columns that `later` adds or changes. `is_typed` says that the file format stores the types.
     pub(crate) fn changes(&self, later: &Self, is_typed: bool) -> Vec<String> {
         let earlier: HashMap<_, _> = self.all().map(|(name, of, _)| (name, of)).collect();
         let mut changes = Vec::new();
@@ -108,7 +108,7 @@ impl TableColumns {
         }
     }
 
-    /// The columns after an append. `is_typed`: the files keep their types, so two without a common one are refused.
+    /// The columns after an append. If the file format stores the types (`is_typed`), it is an error if a column has no common type.
     pub(crate) fn with(&self, added: &Self, is_typed: bool) -> Result<Self, String> {
         let partitions = match (&self.partitions, &added.partitions) {
             (Some(own), Some(added)) if names(own) != names(added) => {

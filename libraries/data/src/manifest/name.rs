@@ -12,7 +12,7 @@ pub(crate) type Partition = (String, Option<String>);
 
 /// The parsed name of a file.
 pub(crate) struct Name<'a> {
-    /// All before the number of the block.
+    /// The part of the name before the number of the block.
     pub(crate) prefix: &'a str,
     pub(crate) write: u64,
     pub(crate) block: u64,
@@ -21,7 +21,8 @@ pub(crate) struct Name<'a> {
 }
 
 impl<'a> Name<'a> {
-    /// The first local write has neither its number nor the table's id in its names.
+    /// The prefix of a write's file names. For the first local write, `id` is `None`, and the prefix has neither the write's number nor an
+    /// id.
     pub(super) fn prefix(write: u64, id: Option<u32>) -> String {
         match id {
             Some(id) => format!("part-w{write:06}{}", Self::ending_of_prefix(id)),
@@ -62,18 +63,18 @@ impl<'a> Name<'a> {
     }
 }
 
-/// The folders above a file, each with its last slash.
+/// The folders above a file, each with its trailing slash.
 pub(crate) fn parents(path: &str) -> impl DoubleEndedIterator<Item = &str> {
     path.match_indices('/').map(|(at, _)| &path[..=at])
 }
 
-/// The folder of the table that may have written this file: the nearest one that is no partition, or that `is_table` accepts.
+/// The folder of the table that may have written this file: the nearest parent that is not a partition, or that `is_table` accepts.
 pub(crate) fn root_of(path: &str, is_table: impl Fn(&str) -> bool) -> &str {
     let is_partition = |folder: &str| folder.rsplit('/').nth(1).is_some_and(|name| name.contains('='));
     parents(path).rfind(|folder| is_table(folder) || !is_partition(folder)).unwrap_or_default()
 }
 
-/// The text without its percent escapes, or as it is if those give no UTF-8.
+/// Decodes the percent escapes. If the result is not UTF-8, the text is returned unchanged.
 fn decoded(text: &str) -> String {
     match percent_decode_str(text).decode_utf8() {
         Ok(decoded) => decoded.into(),
@@ -81,7 +82,7 @@ fn decoded(text: &str) -> String {
     }
 }
 
-/// The partitions that the path of a file below its table names.
+/// The partitions that are named in a file's path. `path` is relative to the table's folder.
 pub(crate) fn partitions(path: &str) -> Vec<Partition> {
     let mut partitions = Vec::new();
     let Some((folders, _file_name)) = path.rsplit_once('/') else { return partitions };

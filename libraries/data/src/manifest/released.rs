@@ -1,4 +1,4 @@
-//! Version 1 of a table's folder, which has marks in place of a manifest. The next write gives it one.
+//! Version 1 of a table's folder, which has marker files in place of a manifest. The next write gives the folder a manifest.
 //!
 //! | file | content |
 //! |---|---|
@@ -11,9 +11,9 @@ use crate::{store::Location, Result};
 
 pub(crate) const PLAN: &str = "_plan";
 pub(crate) const PROGRAM: &str = "_program";
-/// Other tools wait for it, so each version writes it.
+/// Other tools wait for this file, so every version writes it.
 pub(crate) const SUCCESS: &str = "_SUCCESS";
-/// Stands for the run of an earlier release.
+/// The token for an open write that an earlier release has begun.
 pub(crate) const TOKEN: &str = "released";
 
 pub(crate) struct Marks {
@@ -39,7 +39,7 @@ impl Marks {
         Ok(Some(Self { plan, is_complete: success.is_some() }))
     }
 
-    /// `paths` are the files of this table, and not those of tables within it.
+    /// Builds the equivalent manifest. `paths` are the files of this table, excluding the files of nested tables.
     pub(crate) fn manifest(&self, folder: &Location, paths: &[&str]) -> Result<Manifest> {
         let mut words = self.plan.split_whitespace();
         let ending = words.next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Chooses how a join runs: within the tasks of its left side, after them, or after an exchange of both sides.
+//! Chooses how a join runs: within the tasks of its left side, after those tasks, or after an exchange of both sides.
 
 use actinic::Runtime;
 use arrow::datatypes::DataType;
@@ -18,12 +18,13 @@ use crate::{
 
 /// If a join can grow a block by at most this factor, it runs without a task that counts its result first.
 const GROWTH_MAX: u64 = 5;
-/// The assumed size of a text, and of a row after a function.
+/// The assumed size of a text.
 const TEXT_BYTES: u64 = 16;
+/// The assumed size of a row after a function.
 const UNKNOWN_ROW_BYTES: u64 = 256;
 /// The size of an empty text in its column.
 const OFFSET_BYTES: u64 = 4;
-/// The names of the columns that number the rows of the two sides, while a join restores their order.
+/// The names of the temporary columns that number the rows of the two sides. A join uses them to restore the order of the rows.
 const ROW_NUMBERS: [&str; 2] = ["\0left row", "\0right row"];
 
 fn row_bytes(left: &Prepared, needed: &Needed) -> u64 {
@@ -36,7 +37,7 @@ fn row_bytes(left: &Prepared, needed: &Needed) -> u64 {
     bytes.sum()
 }
 
-/// The size of a left row of which all texts are empty. `None` if its columns are not known.
+/// The size of a left row in which all texts are empty. `None` if the left columns are not known.
 fn row_bytes_min(left: &Prepared, needed: &Needed) -> Option<u64> {
     let empty = left.empty.as_ref()?;
     let fields = empty.schema_ref().fields().iter().filter(|field| needed.has(field.name()));
@@ -52,7 +53,7 @@ fn row_bytes_min(left: &Prepared, needed: &Needed) -> Option<u64> {
     }
 }
 
-/// The right side fits into one block.
+/// Plans a join whose right side fits into one block. Each left block is joined with the whole right side.
 fn streamed(left: Prepared, right: Vec<BlockRef>, join: Join, needed: &Needed) -> Result<Plan> {
     let Join { keys, kind, limits } = join.clone();
     let bytes = row_bytes(&left, needed).max(TEXT_BYTES);
@@ -64,7 +65,7 @@ fn streamed(left: Prepared, right: Vec<BlockRef>, join: Join, needed: &Needed) -
         measure_keys.options().num_cpus(limits.task_cpus()).remote(right.clone(), keys.clone()).get()?
     };
     if most_matches.result_bytes(bytes) <= GROWTH_MAX * bytes {
-        // The smallest rows grow most. With this bound, the first block need not run alone.
+        // The smallest rows grow by the largest factor. Since that factor bounds the growth, the first block need not run alone.
         let growth_of_join = bytes_min.map(|bytes| most_matches.result_bytes(bytes).div_ceil(bytes));
         let growth = match (plan.growth, growth_of_join) {
             (Some(before), Some(of_join)) => Some(before.saturating_mul(of_join)),
@@ -82,7 +83,7 @@ fn streamed(left: Prepared, right: Vec<BlockRef>, join: Join, needed: &Needed) -
     Ok(Plan { inputs, signature, has_functions, growth: None, blocks })
 }
 
-/// Both sides are divided by their keys. The order of the result depends on their sizes, and so on the columns that are read.
+/// Plans a join that partitions both sides by key. The result's order depends on the sides' sizes, and so on the columns that are read.
 fn exchanged((left, right): (Vec<Block>, Vec<Block>), join: Join, signature: &str) -> Result<Plan> {
     let limits = join.limits;
     let count = left.len() as u64;
@@ -101,7 +102,7 @@ fn numbered(blocks: Vec<Block>, column: &str, limits: Limits) -> Result<Vec<Bloc
     transformed(steps, limits)
 }
 
-/// As [`exchanged`], in the order of a [streamed] join: by the left row, and then by the right one.
+/// As [`exchanged`], but in the order of a [streamed] join: by the left row, and then by the right row.
 fn exchanged_in_order((left, mut right): (Vec<Block>, Vec<Block>), join: Join, demand: Demand) -> Result<Plan> {
     let left = numbered(left, ROW_NUMBERS[0], join.limits)?;
     let mut numbers = &ROW_NUMBERS[..1];

@@ -24,7 +24,7 @@ fn shard_of(mut inputs: Inputs, index: u64, count: u64) -> Inputs {
         let mut input = round.swap_remove(own as usize);
         let sharing = (count - own).div_ceil(found);
         if sharing > 1 {
-            // After a step on all rows of the block, such as a merge, but before a function, which is expensive.
+            // The share is taken after steps that need the whole block, such as a merge, but before a function, which is expensive.
             let before = input.steps.iter().position(|step| matches!(step, Step::Map(..))).unwrap_or(input.steps.len());
             input.steps.insert(before, Step::Op(Op::Share(index / found, sharing)));
         }
@@ -44,7 +44,7 @@ pub(super) fn shard(all: Prepared, index: u64, count: u64) -> Result<Prepared> {
     }))
 }
 
-/// Reads no further than the end of the range. It gives a block without rows only if there is no other.
+/// Keeps the rows in `range`, and reads no further than the range's end. An empty block is produced only if no block has rows.
 pub(super) fn slice(all: Prepared, range: Range<u64>, limits: Limits) -> Prepared {
     Prepared::new(all.empty, move || {
         let plan = (all.start)()?;

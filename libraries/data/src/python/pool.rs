@@ -1,11 +1,11 @@
 //! The pool of a Python step: *workers* with one Python process each, and an actor that starts and replaces them.
 //!
 //! A task carries each batch to a worker. So the runtime can compute a lost result again, even after the run of the pipeline has ended.
-//! A dataset with such results keeps the pool alive, which holds no resources then.
+//! A dataset with such results keeps the pool alive. After the run, the pool holds no resources.
 //!
 //! Invariants:
 //! - A closed pool has workers only while a task has borrowed one.
-//! - A task waits for a worker without resources only if no worker has any.
+//! - A task waits for a worker that lacks its resources only if all workers lack theirs.
 
 use std::error::Error;
 
@@ -21,7 +21,7 @@ const RETRIES_MAX: u32 = 3;
 #[remote]
 struct PythonWorker {
     step: PythonStep,
-    /// The first call starts it, and so gets the whole error of a failed start.
+    /// The process starts in the first call, so that this call gets the whole error of a failed start.
     process: Option<PythonProcess>,
 }
 
@@ -44,7 +44,7 @@ impl PythonWorker {
 }
 
 struct Member {
-    /// Counts the workers in the order of their starts.
+    /// Workers are numbered in the order in which they start.
     number: u64,
     handle: PythonWorkerHandle,
     borrowers: usize,
@@ -69,7 +69,7 @@ impl PythonPool {
         self.slots.iter_mut().flatten()
     }
 
-    /// Starts the worker of a slot, unless it has one.
+    /// Starts a worker in the slot, unless the slot already has one.
     fn fill(&mut self, slot: usize) -> &mut Member {
         self.slots[slot].get_or_insert_with(|| {
             let mut options = PythonWorker::options().scheduling_strategy(SchedulingStrategy::Spread);
@@ -106,7 +106,7 @@ impl PythonPool {
         self.fill(slot).is_placed()
     }
 
-    /// The worker of the slot if it has its resources, and otherwise the one that can answer first. Also returns its number.
+    /// Lends the slot's worker if it has its resources, and otherwise the worker that can answer first. Also returns the worker's number.
     fn borrow_worker(&mut self, slot: usize) -> (u64, PythonWorkerHandle) {
         for slot in &mut self.slots {
             slot.take_if(|member| member.handle.raw().is_dead());
@@ -171,7 +171,7 @@ fn map_python(
     }
 }
 
-/// The pool of one run. Its drop ends the workers.
+/// The pool of one run. Dropping this value ends the workers.
 pub(super) struct OpenPool {
     pool: PythonPoolHandle,
     has_demand: bool,

@@ -1,6 +1,6 @@
 //! Converts texts into the values of a column.
 //!
-//! Invariant: a type that was guessed accepts only texts that lose nothing in it.
+//! Invariant: a guessed type accepts only texts that it can represent without loss.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 use super::text::Fault;
 use crate::{types::cast, Result};
 
-/// These mean null beside numbers, dates and truth values.
+/// These texts mean null in a column of numbers, dates or truth values.
 const NULL_TEXTS: [&str; 9] = ["", "NA", "N/A", "#N/A", "null", "None", "\\N", "-", "?"];
 const TIMES: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
 
-/// The marks within numbers.
+/// The decimal and thousands separators within numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Marks {
     /// `1234.5`
@@ -58,10 +58,10 @@ fn is_grouped(whole: &str, groups: &[char]) -> bool {
 }
 
 impl Spelling {
-    /// The number with a decimal point, and without groups.
+    /// Rewrites the number with a decimal point, and without thousands separators.
     fn plain<'a>(&self, text: &'a str) -> Option<Cow<'a, str>> {
         let digits = text.strip_prefix('-').unwrap_or(text);
-        // A postal code or a telephone number.
+        // A leading zero or plus sign suggests a postal code or a telephone number, which must stay text.
         if !self.is_given && matches!(digits.as_bytes(), [b'+', ..] | [b'0', b'0'..=b'9', ..]) {
             return None;
         }
@@ -115,7 +115,7 @@ impl Spelling {
         if allows_short_year {
             return Some((date, rest));
         }
-        // The format takes `1.2.3` for a day of the year 3.
+        // The format alone would read `1.2.3` as a day of the year 3, so a year needs four digits.
         let has_whole_year = text.split(|letter: char| !letter.is_ascii_digit()).any(|digits| digits.len() >= 4);
         if has_whole_year {
             Some((date, rest))
@@ -124,7 +124,7 @@ impl Spelling {
         }
     }
 
-    /// In days since 1970.
+    /// Parses a date, as days since 1970.
     pub(super) fn date(&self, text: &str) -> Option<i32> {
         if let Some(format) = &self.date
             && ["%H", "%I", "%T", "%R"].iter().any(|hour| format.contains(hour))
@@ -154,7 +154,8 @@ impl Spelling {
         Some(date.and_time(time))
     }
 
-    /// In `unit` since 1970. With a zone, a guessed type takes only times with an offset; without one, only others.
+    /// Parses a time, in `unit` since 1970. A guessed type with a zone accepts only times with an offset. A guessed type without a zone
+    /// accepts only times without an offset.
     pub(super) fn time(&self, text: &str, unit: TimeUnit, zone: Option<&Tz>) -> Option<i64> {
         let time: DateTime<Utc> = match (self.local_time(text), zone) {
             (Some(local), None) => local.and_utc(),
@@ -180,7 +181,7 @@ impl Spelling {
         }
     }
 
-    /// The column, and the rows with a text that is no value of this type.
+    /// Converts the cells to a column of type `to`. Also returns the rows whose text is not a valid value of that type.
     pub(super) fn convert(&self, cells: &[Option<Cow<'_, str>>], to: &DataType) -> Result<(ArrayRef, Vec<usize>)> {
         fn numbers<'a, T: ArrowPrimitiveType>(
             texts: impl Iterator<Item = Option<&'a str>>,
@@ -224,7 +225,7 @@ impl Spelling {
         Ok((values, bad))
     }
 
-    /// Why a text in the record at `at` does not fit its column, and what helps.
+    /// The fault for a text in the record at `at` that does not fit its column. The message names the options that help.
     pub(super) fn misfit(&self, at: usize, column: &str, text: &str, to: &DataType) -> Fault {
         let spellings =
             [Marks::Plain, Marks::Grouped, Marks::Comma].map(|marks| Self { marks, date: None, is_given: true });

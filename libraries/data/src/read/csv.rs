@@ -1,6 +1,6 @@
-//! Divides CSV into records and fields, after RFC 4180.
+//! Divides CSV into records and fields, according to RFC 4180.
 //!
-//! The crate `csv` accepts a quote that is not closed, and then takes the following rows for one field. Here that is a fault.
+//! The crate `csv` accepts an unclosed quote, and then reads the following rows as one field. This parser reports a fault instead.
 
 use std::borrow::Cow;
 
@@ -15,7 +15,7 @@ pub(super) struct Dialect {
     pub(super) delimiter: u8,
     pub(super) quote: Option<u8>,
     pub(super) escape: Option<u8>,
-    /// Whether spaces around the fields only align them.
+    /// Whether spaces around the fields are only padding, and not content.
     pub(super) has_spaces: bool,
 }
 
@@ -31,9 +31,9 @@ pub(super) struct Span {
 /// A record, with the position after it.
 pub(super) enum Record {
     Fields(usize),
-    /// A record with a bad quote, and the reason. It is taken to end with its first line.
+    /// A record with a bad quote, and the reason. The record is assumed to end with its first line.
     Broken(usize, &'static str),
-    /// Its end is beyond the text.
+    /// The record continues beyond the end of the text.
     Incomplete,
 }
 
@@ -45,20 +45,20 @@ pub(super) fn line_end(text: &[u8], at: usize) -> Option<usize> {
     Some(end + ending_length)
 }
 
-/// A bit for each byte that is `wanted`.
+/// A mask with one bit for each byte. A bit is set if its byte equals `wanted`.
 fn places_of(wanted: u8, bytes: &[u8; 64]) -> u64 {
     let flags = bytes.map(|byte| u8::from(byte == wanted));
     let (words, _) = flags.as_chunks::<8>();
     let mut bits = 0;
     for word in words.iter().rev() {
-        // The product has the lowest bit of each byte in its highest byte.
+        // The multiplication gathers the lowest bit of each byte into the highest byte of the product.
         let gathered = u64::from_le_bytes(*word).wrapping_mul(0x0102_0408_1020_4080) >> 56;
         bits = (bits << 8) | gathered;
     }
     bits
 }
 
-/// The record at `start`, which has a bad quote. `is_last`: no text follows.
+/// The record at `start`, which has a bad quote. `is_last` says that no more text follows.
 fn broken_record(text: &[u8], start: usize, is_last: bool) -> Record {
     match line_end(text, start) {
         Some(end) => Record::Broken(end, STRAY_QUOTE),
@@ -73,7 +73,7 @@ impl Dialect {
         at + text[at..].iter().take_while(|byte| **byte == b' ' && **byte != self.delimiter).count()
     }
 
-    /// Reads the record at `start` into `fields`. `is_last`: no text follows.
+    /// Reads the record at `start` into `fields`. `is_last` says that no more text follows.
     pub(super) fn record(&self, text: &[u8], start: usize, is_last: bool, fields: &mut Vec<Span>) -> Record {
         fields.clear();
         let mut at = if self.has_spaces { start } else { self.plain_fields(text, start, fields) };
@@ -110,7 +110,7 @@ impl Dialect {
         }
     }
 
-    /// Reads the fields that end with a delimiter before the first quote or end of a line. Returns the start of the next one.
+    /// Reads the delimiter-terminated fields that precede the first quote or line end. Returns the start of the next field.
     fn plain_fields(&self, text: &[u8], mut start: usize, fields: &mut Vec<Span>) -> usize {
         let plain = memchr::memchr3(b'\n', b'\r', self.quote.unwrap_or(b'\n'), &text[start..]);
         let stop = plain.map_or(text.len(), |plain| start + plain);
@@ -164,7 +164,7 @@ impl Dialect {
         Some(plain.into())
     }
 
-    /// The end of the last complete record, if one begins at `start`.
+    /// The end of the last complete record. `start` must be the start of a record.
     pub(super) fn last_record_end(&self, text: &[u8], start: usize) -> Option<usize> {
         let rest = text.get(start..)?;
         let first_quote = self.quote.and_then(|quote| memchr::memchr(quote, rest)).unwrap_or(rest.len());

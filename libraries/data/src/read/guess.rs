@@ -1,6 +1,6 @@
 //! `Guess`: the types and spellings that all texts of a column have fitted so far.
 //!
-//! Only the values of a column choose between its readings. With two different ones left, it is [ambiguous](Ambiguous).
+//! Only the values of a column choose between its readings. If two different readings remain, the column is [ambiguous](Ambiguous).
 
 use std::sync::LazyLock;
 
@@ -11,7 +11,7 @@ use arrow::{
 
 use super::cells::{is_null_text, Marks, Spelling};
 
-/// Besides ISO 8601. `%B` also takes the short names of months.
+/// The date formats that are tried besides ISO 8601. `%B` also accepts the short names of months.
 const DATES: [&str; 11] = [
     "%Y/%m/%d",
     "%Y.%m.%d",
@@ -31,17 +31,17 @@ pub(super) type Reading = (DataType, Spelling);
 /// A column has two possible readings. The text names the option of `Files` that chooses one.
 pub(super) struct Ambiguous(pub(super) &'static str);
 
-/// What else is known about the marks in the numbers of a file.
+/// What is known about a file's number separators from sources other than the column's values.
 #[derive(Clone, Copy)]
 pub(super) struct Doubts {
     /// The option `decimal_comma`.
     pub(super) has_comma: Option<bool>,
     pub(super) delimiter: u8,
-    /// Whether `1.234` may be a thousand here.
+    /// Whether the point in `1.234` may be a thousands separator here.
     pub(super) doubts_point: bool,
 }
 
-/// The digits after the last comma of each text.
+/// A summary of the digits after the last comma of each text.
 #[derive(Clone, Default)]
 struct Fractions {
     length: Option<usize>,
@@ -51,9 +51,9 @@ struct Fractions {
 
 #[derive(Clone)]
 pub(super) struct Guess {
-    /// The narrowest first, each with the number of texts that it has not fitted.
+    /// The possible readings, the narrowest first. Each has the number of texts that did not fit it.
     readings: Vec<(Reading, usize)>,
-    /// The type that the program has chosen. Stray texts then rule out no reading.
+    /// The type that the program has chosen. With a given type, a stray text does not rule out a reading.
     given: Option<DataType>,
     values: usize,
     has_null_text: bool,
@@ -148,7 +148,7 @@ impl Guess {
         }
     }
 
-    /// The readings that have fitted most texts.
+    /// The readings that have fitted the most texts.
     fn best(&self) -> impl Iterator<Item = &Reading> {
         let fewest = self.readings.iter().map(|(_, misses)| *misses).min().filter(|misses| *misses < self.values);
         self.readings.iter().filter(move |(_, misses)| Some(*misses) == fewest).map(|(reading, _)| reading)
@@ -159,7 +159,7 @@ impl Guess {
         matches!(self.best().next(), Some((DataType::Int64 | DataType::Date32, _)))
     }
 
-    /// Adds the texts that only a wider reading fits. The tasks report those that none fits.
+    /// Adds the texts that fit only a wider reading. Texts that fit no reading are left for the tasks to report.
     pub(super) fn widen<'a>(&mut self, texts: impl Iterator<Item = &'a str>) {
         let Some(first) = self.best().next().cloned() else { return };
         for text in texts.map(str::trim).filter(|text| !fits(&first, text) && !is_null_text(text)) {
@@ -182,7 +182,8 @@ impl Guess {
         self.best().find(|(of, spelling)| of.is_numeric() && (spelling.marks == Marks::Comma) == has_comma)
     }
 
-    /// Whether texts such as `1,2` are rather lists. A program writes numbers with equally many decimals, or without a last zero.
+    /// Whether texts such as `1,2` may be lists instead of numbers. Programs write numbers either with a fixed count of decimals or without
+    /// trailing zeros, so texts that follow neither rule suggest lists.
     fn may_be_lists(&self, delimiter: u8) -> bool {
         let is_uneven = self.fractions.lengths_differ && self.fractions.has_last_zero;
         let delimiter_allows_lists = match delimiter {
@@ -193,7 +194,7 @@ impl Guess {
         self.given.is_none() && delimiter_allows_lists
     }
 
-    /// Whether the numbers have a decimal comma, if only one answer fits.
+    /// Whether the numbers have a decimal comma. `None` if the values do not decide it.
     pub(super) fn shows_comma(&self, delimiter: u8) -> Option<bool> {
         match (self.number(false), self.number(true)) {
             (Some(_), None) => Some(false),

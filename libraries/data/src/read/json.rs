@@ -68,7 +68,7 @@ pub(super) fn items(text: &str) -> Option<Vec<Raw<'_>>> {
     Some(items.into_iter().map(raw).collect())
 }
 
-/// The content of a string, or else the JSON. `None` for an invalid escape.
+/// The content of a string, or the JSON text of any other value. `None` for an invalid escape.
 fn text_of(value: &str) -> Option<Cow<'_, str>> {
     if value.starts_with('"') {
         let Text(text) = serde_json::from_str(value).ok()?;
@@ -213,7 +213,7 @@ pub(super) fn convert(values: &[Raw<'_>], field: &Field, spelling: &Spelling) ->
     }
 }
 
-/// For types that only a schema can ask for.
+/// Converts the values with Arrow's JSON reader. This serves the types that are never guessed, and that only a given schema can ask for.
 fn by_arrow(values: &[Raw<'_>], field: &Field) -> Result<ArrayRef> {
     let json: String = values.iter().flat_map(|value| [value.unwrap_or("null"), "\n"]).collect();
     let builder = arrow::json::ReaderBuilder::new_with_field(field.clone().with_nullable(true));

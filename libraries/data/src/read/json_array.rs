@@ -1,10 +1,10 @@
-//! Turns JSON that is one array into one item on each line, while it is read.
+//! A reader that rewrites one JSON array as JSON lines, with one item on each line.
 
 use std::io::{self, Read};
 
 pub(super) struct ArrayLines<R> {
     inner: R,
-    /// The open brackets and braces.
+    /// The number of open brackets and braces.
     depth: usize,
     is_in_string: bool,
     is_escaped: bool,

@@ -18,7 +18,7 @@ const RARE_KEYS_MAX: usize = 256;
 /// The shapes of the fields of objects, by their names.
 #[derive(Default)]
 pub(super) struct Shapes {
-    /// Each with the number of fields that have occurred before it.
+    /// For each name: the position of the field in the order of first occurrence, and its shape.
     by_name: BTreeMap<String, (usize, Shape)>,
 }
 
@@ -38,12 +38,12 @@ impl Shapes {
         self.by_name.iter().map(|(name, (_, shape))| (name, shape))
     }
 
-    /// Whether the fields have first occurred in the order of their names.
+    /// Whether the order of the fields' first occurrences equals the order of their names.
     pub(super) fn were_sorted(&self) -> bool {
         self.by_name.values().map(|(position, _)| position).is_sorted()
     }
 
-    /// In the order in which they have first occurred.
+    /// The fields in the order of their first occurrence.
     fn into_ordered(self) -> impl Iterator<Item = (String, Shape)> {
         let mut all: Vec<_> = self.by_name.into_iter().collect();
         all.sort_by_key(|(_, (position, _))| *position);
@@ -71,11 +71,11 @@ pub(super) enum Shape {
     #[default]
     Unknown,
     Boolean,
-    /// Whether all numbers fit `i64`, `u64` and `f64`.
+    /// Three flags: whether all numbers fit `i64`, whether all fit `u64`, and whether all fit `f64`.
     Number([bool; 3]),
     List(Box<Shape>),
     Object(Keys),
-    /// With the shape of all values.
+    /// A map, with the common shape of its values.
     Map(Box<Shape>),
     /// Strings, or values of different kinds.
     Text,
@@ -94,7 +94,7 @@ impl Keys {
 }
 
 impl Shape {
-    /// With `only_widens`, a value of another kind changes nothing. The tasks report it.
+    /// Extends the shape to hold `value`. With `only_widens`, a value of another kind is ignored here, and the tasks report it later.
     pub(super) fn add(&mut self, value: &str, level: usize, only_widens: bool) {
         let first = value.as_bytes().first().copied().unwrap_or_default();
         if matches!(self, Self::Unknown) {
@@ -168,7 +168,7 @@ impl Shape {
         }
     }
 
-    /// The values and nulls in the structs within it, for all that was added.
+    /// The number of struct cells, including nulls, that all added values would occupy.
     pub(super) fn cells(&self) -> u64 {
         match self {
             Self::List(item) | Self::Map(item) => item.cells(),
@@ -177,7 +177,7 @@ impl Shape {
         }
     }
 
-    /// Whether it, and each of its parts, has had a value.
+    /// Whether a value was seen for this shape and for each of its parts.
     pub(super) fn is_known(&self) -> bool {
         match self {
             Self::Unknown => false,

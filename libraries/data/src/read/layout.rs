@@ -15,7 +15,7 @@ use super::{
 use crate::{store::Stamp, Result};
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
-/// The records from which the layout is found.
+/// The number of records from which the layout is detected.
 const RECORDS: usize = 40;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub(super) struct Layout {
     /// column.
     has_empty_texts: bool,
     pub(super) seen_marks: SeenMarks,
-    /// Whether its numbers have decimal points, although those of other files have commas.
+    /// Whether this file's numbers have decimal points, although other files have decimal commas.
     pub(super) has_decimal_points: bool,
 }
 
@@ -47,7 +47,7 @@ struct Reading<'a> {
 }
 
 impl<'a> Reading<'a> {
-    /// A broken record has no fields.
+    /// Parses the first records. A broken record becomes a row without fields.
     fn new(text: &'a [u8], mut start: usize, is_last: bool, dialect: Dialect) -> Self {
         let mut rows = Vec::new();
         let mut follows_blank = false;
@@ -78,14 +78,15 @@ impl<'a> Reading<'a> {
         self.values(row).any(|value| guess::is_typed(&value))
     }
 
-    /// The commonest number of fields in the later half of the rows. Of equally common ones, it is the greatest.
+    /// The most common number of fields in the second half of the rows. The greatest number wins a tie.
     fn usual_width(&self) -> Option<usize> {
         let later_rows = &self.rows[self.rows.len() / 2..];
         let rows_with = |width: usize| later_rows.iter().filter(|row| row.fields.len() == width).count();
         later_rows.iter().map(|row| row.fields.len()).max_by_key(|width| (rows_with(*width), *width))
     }
 
-    /// Whether the row has values in under half of `width` columns, or only one, and is not the header above an index without a name.
+    /// Whether the row has values in under half of `width` columns, or has only one value. A header that lacks only the name of its first
+    /// column, as above an unnamed index, is not sparse.
     fn is_sparse(&self, row: &'a Row, width: usize) -> bool {
         let values = self.values(row).count();
         let values_max = (width.saturating_sub(1) / 2).max(1);
@@ -102,7 +103,7 @@ impl<'a> Reading<'a> {
         let count = self.rows.iter().take_while(|row| is_comment(row) || self.is_sparse(row, width)).count();
         let (titles, rest) = self.rows.split_at(count);
         let [header, rows @ ..] = rest else { return 0 };
-        // A word such as `name` or `user_id` is rather the header of the first column than a title.
+        // A word such as `name` or `user_id` is more likely the header of the first column than a title.
         let is_name = |value: Cow<'_, str>| value.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
         let has_names = match titles {
             [only] => self.values(only).next().is_some_and(is_name),
@@ -132,7 +133,7 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// The position after a byte order mark, skipped lines and Excel's `sep=`, with the delimiter of that.
+/// The position after a byte order mark, skipped lines and Excel's `sep=` line. Also returns the delimiter that this line declares.
 fn preamble(text: &[u8], hints: &Hints) -> (usize, Option<u8>) {
     let after_line = |at: usize| line_end(text, at).unwrap_or(text.len());
     let mut start = if text.starts_with(BYTE_ORDER_MARK) { BYTE_ORDER_MARK.len() } else { 0 };
@@ -174,7 +175,7 @@ impl Layout {
             let has_more = file.fill(&mut text, length)?;
             let is_last = !has_more;
             let (reading, titles) = Self::best_reading(&text, is_last, hints);
-            // A header and two rows show the layout. At the limit, the header must do.
+            // A header and two rows show the layout. At the size limit, the header alone must suffice.
             let rows_min = if length >= RECORD_BYTES_MAX { 1 } else { 3 };
             if is_last || reading.rows.len() >= titles + rows_min {
                 return Self::of(stamp, &reading, titles, hints);
@@ -188,7 +189,7 @@ impl Layout {
         }
     }
 
-    /// The reading in which most rows have as many fields as the header, and its number of titles.
+    /// The reading in which the most rows have as many fields as the header, and its number of title rows.
     fn best_reading<'a>(text: &'a [u8], is_last: bool, hints: &Hints) -> (Reading<'a>, usize) {
         let (start, declared) = preamble(text, hints);
         let of_delimiter = |delimiter: u8| {
@@ -214,7 +215,7 @@ impl Layout {
         if let Some(delimiter) = hints.delimiter.or(declared) {
             return of_delimiter(delimiter);
         }
-        // Of equal scores, `max_by_key` takes the last.
+        // The order is reversed, since `max_by_key` takes the last of equal scores.
         let readings = DELIMITERS.into_iter().rev().map(of_delimiter);
         readings.max_by_key(score).unwrap_or_else(|| of_delimiter(b','))
     }

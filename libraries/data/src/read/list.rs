@@ -9,7 +9,7 @@ use crate::{
     Result,
 };
 
-/// The endings of files that lie beside tables.
+/// The extensions of non-data files that are often stored beside tables.
 const OTHER_ENDINGS: [&str; 16] = [
     "md", "rst", "html", "pdf", "png", "jpg", "jpeg", "crc", "md5", "sha256", "yaml", "yml", "toml", "py", "sh", "sql",
 ];
@@ -23,7 +23,7 @@ pub(super) struct Listed {
 
 /// The files in the order of their names.
 pub(super) fn files(location: &Location, format: Format) -> Result<Vec<Listed>> {
-    // Some stores show a folder as an empty object.
+    // Some stores show a folder as an empty object, so an empty object in a bucket does not count as a file.
     let is_in_bucket = matches!(location, Location::Remote(object) if !object.is_http());
     if let Some(stamp) = location.stamp()?
         && (stamp.bytes > 0 || !is_in_bucket)

@@ -29,8 +29,8 @@ impl SeenMarks {
     }
 }
 
-/// Some columns may have a decimal comma. A file with commas between its fields then keeps its decimal points. For another file with
-/// only points, the reading of the other files is the likelier one, so it gets a warning.
+/// Handles the files without decimal commas, if some column is read with a decimal comma. A file with commas between its fields keeps its
+/// decimal points. Any other file with only points is read like the files with decimal commas, which is more likely right, with a warning.
 pub(super) fn separate(files: &mut [File], columns: &[(Field, Spelling)]) {
     let Some((column, _)) = columns.iter().find(|(_, spelling)| spelling.marks == Marks::Comma) else { return };
     if !files.iter().filter_map(|file| file.layout.as_ref()).any(|layout| layout.seen_marks.has_comma) {

@@ -1,4 +1,4 @@
-//! The columns of Parquet files, their division by row groups, and their rows.
+//! Reads Parquet files: finds their columns, divides the files by row groups, and decodes the rows.
 
 mod pages;
 
@@ -39,7 +39,7 @@ const FOOTERS_BYTES_MAX: usize = 64 << 20;
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Rows {
     groups: Vec<usize>,
-    /// From the start of the first group.
+    /// The rows, counted from the start of the first group.
     range: Range<u64>,
 }
 
@@ -134,7 +134,7 @@ pub(super) fn has_column(file: &Stamp, name: &str) -> Result<bool> {
     Ok(footer.schema().index_of(name).is_ok())
 }
 
-/// The position in the file of each field that it has.
+/// The column position of each of `fields` that the file has.
 fn roots(footer: &ArrowReaderMetadata, fields: &Fields) -> Vec<usize> {
     fields.iter().filter_map(|field| footer.schema().index_of(field.name()).ok()).collect()
 }
@@ -144,7 +144,7 @@ fn leaves(footer: &ArrowReaderMetadata, roots: &[usize]) -> Vec<usize> {
     (0..schema.num_columns()).filter(|leaf| roots.contains(&schema.get_column_root_idx(*leaf))).collect()
 }
 
-/// An estimate of a column chunk in memory. A dictionary makes a column smaller in the file.
+/// An estimate of a column chunk's size in memory. The size in the file is not enough, since dictionary encoding makes it smaller.
 fn decoded_bytes(chunk: &ColumnChunkMetaData) -> u64 {
     let of_values = 8 * chunk.num_values() + chunk.unencoded_byte_array_data_bytes().unwrap_or(0);
     chunk.uncompressed_size().max(of_values).max(0) as u64

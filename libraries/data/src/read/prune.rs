@@ -1,6 +1,6 @@
 //! Leaves out the files and row groups in which no row can meet a filter, with DataFusion's pruning.
 //!
-//! Invariant: whatever is unknown keeps its rows. The filter itself still runs.
+//! Invariant: if it is unknown whether rows match, they are kept. The filter itself still runs afterwards.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -25,7 +25,7 @@ use crate::{compute, types::cast, Expr, Table};
 #[derive(Clone)]
 pub(crate) enum Condition {
     Expr(Expr),
-    /// From SQL, with the columns that it was planned for.
+    /// A condition from SQL, with the schema for which it was planned.
     Planned(Arc<dyn PhysicalExpr>, SchemaRef),
 }
 
@@ -110,7 +110,7 @@ struct OfGroups<'a> {
     schema: &'a SchemaRef,
 }
 
-/// Old writers have ordered bytes by their sign.
+/// Whether the statistics are from an old writer, which ordered bytes as signed values.
 fn is_misordered(statistics: &Statistics) -> bool {
     matches!(statistics, Statistics::ByteArray(_) | Statistics::FixedLenByteArray(_))
         && statistics.is_min_max_deprecated()
@@ -129,7 +129,8 @@ impl OfGroups<'_> {
             StatisticsConverter::try_new(&column.name, self.footer.schema(), self.footer.parquet_schema()).ok()?;
         let leaf = converter.parquet_column_index()?;
         let from = &crate::types::plain_type(converter.arrow_field().data_type());
-        // Statistics omit NaN, which is greater than all numbers. Another cast could change the order.
+        // Float statistics are unusable, since they omit NaN, which is greater than all numbers. Only a cast between integers is sure to
+        // keep the order.
         let keeps_order = from == to || (from.is_integer() && to.is_integer());
         if to.is_floating() || !keeps_order {
             return None;

@@ -1,6 +1,7 @@
 //! Finds the types of the columns of text files from their first rows.
 //!
-//! A column without a value in those rows gets the type of its first values. It is never guessed, since numbers would be compared as texts.
+//! A column without a value in those rows gets the type of its first values further on. The sampler does not assume that such a column is
+//! text, since its numbers would then be compared as texts.
 
 use std::collections::HashMap;
 
@@ -18,21 +19,21 @@ use super::{
 };
 use crate::{manifest::Partition, types::wider, Result};
 
-/// The text that is searched for the first values of a column.
+/// How much text is searched for the first values of a column.
 const SEARCHED_BYTES_MAX: usize = 256 << 20;
 const CHUNK_BYTES: u64 = 256 << 10;
-/// After the sample, a column takes its type from so many rows around its first value.
+/// If a column's first value comes after the sample, the column takes its type from this many rows around that value.
 const ROWS: usize = 1_024;
 
 /// The most columns that JSON with rare fields may have.
 const RARE_FIELDS_MAX: usize = 10_000;
 
-/// How far the files are read.
+/// How far the sampler has read the files.
 struct Progress {
     rows_left: usize,
-    /// Of the text that can still widen a type.
+    /// The remaining bytes of the text that can still widen a type.
     bytes_left: usize,
-    /// The text that was searched for first values.
+    /// The bytes of text that were searched for first values.
     searched: usize,
 }
 
@@ -41,7 +42,7 @@ impl Progress {
         Self { rows_left: options.hints.sampled_rows, bytes_left: options.look_ahead_bytes, searched: 0 }
     }
 
-    /// The rows of the next batch.
+    /// The number of rows in the next batch.
     fn batch_rows(&self) -> usize {
         if self.rows_left > 0 {
             self.rows_left.min(ROWS)
@@ -63,7 +64,7 @@ struct Column {
 }
 
 impl Column {
-    /// Whether each of the next texts counts for its type.
+    /// Whether the column's type is still open, so that each of the next texts counts for the guess.
     fn is_open(&self, progress: &Progress) -> bool {
         let lacks_type = self.is_needed && !self.guess.has_value() && !self.guess.is_given();
         progress.rows_left > 0 || (lacks_type && progress.searched < SEARCHED_BYTES_MAX)
@@ -75,7 +76,7 @@ impl Column {
     }
 }
 
-/// `own` has the column for each field of the file.
+/// `own` has the index into `columns` for each field of the file.
 fn sample_csv(
     options: &Files,
     (file, layout): (&File, &Layout),
@@ -95,7 +96,7 @@ fn sample_csv(
         let Some(chunk) = chunks.as_mut().and_then(Iterator::next) else { return Ok(()) };
         let chunk = chunk?;
         let mut cells = layout.cells(&chunk, &positions, &options.settings);
-        // Tasks report the bad rows.
+        // The faults are discarded here, since the tasks report the bad rows.
         while let Some(batch) = cells.next(progress.batch_rows(), &mut Vec::new()) {
             for (texts, position) in batch.columns.iter().zip(&positions) {
                 let column = &mut columns[own[*position]];
@@ -114,7 +115,7 @@ fn sample_csv(
     }
 }
 
-/// The columns in the order of their first files. `is_needed` includes those with a given type.
+/// The columns in the order of their first occurrence in the files. `is_needed` is also true for needed columns with a given type.
 pub(super) fn of_csv(
     options: &Files,
     files: &[File],
@@ -135,7 +136,7 @@ pub(super) fn of_csv(
             if at == columns.len() {
                 let guess = Guess::new(options.hints.date_format.as_deref(), options.given_type(name));
                 columns.push(Column { name: name.clone(), guess, is_needed: is_needed(name) });
-                // A column that a later file adds has a search of its own.
+                // A column that a later file adds gets the full search budget again.
                 progress.searched = 0;
             }
             own.push(at);
@@ -145,7 +146,7 @@ pub(super) fn of_csv(
     let layouts = files.iter().filter_map(|file| file.layout.as_ref());
     let mut delimiters = layouts.map(|layout| layout.dialect.delimiter);
     let delimiter = delimiters.find(|delimiter| *delimiter != b',').unwrap_or(b',');
-    // Other columns can raise a doubt, but never turn a point into a mark of thousands.
+    // Other columns can make this column ambiguous, but they never turn its point into a thousands separator.
     let shows_comma = columns.iter().any(|column| column.guess.shows_comma(delimiter) == Some(true));
     let shows_point = columns.iter().any(|column| column.guess.shows_comma(delimiter) == Some(false));
     let may_have_comma = delimiter == b';' && !shows_point;
@@ -187,13 +188,13 @@ struct Fields {
 }
 
 impl Fields {
-    /// The needed ones that still lack a type.
+    /// The names of the needed fields that still lack a type.
     fn lacking(&self, is_needed: &dyn Fn(&str) -> bool) -> Vec<String> {
         let lacking = self.shapes.iter().filter(|(name, shape)| is_needed(name) && !shape.is_known());
         lacking.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Whether there are too many fields, of which the average object has under a hundredth.
+    /// Whether there are too many fields, and the average object has under a hundredth of them.
     fn are_too_rare(&self) -> bool {
         let count = self.shapes.len();
         count > RARE_FIELDS_MAX && 100 * self.values < self.rows * count as u64
@@ -202,11 +203,11 @@ impl Fields {
 
 #[derive(Default)]
 pub(super) struct JsonColumns {
-    /// Those that are not needed have no type.
+    /// Fields that are not needed have no type.
     pub(super) fields: Vec<Field>,
-    /// How many times larger than their text the columns are, since a missing field takes memory, too.
+    /// How many times larger the decoded columns are than their text. They can be larger because a missing field takes memory, too.
     pub(super) growth: u64,
-    /// Whether they have another order than in the files.
+    /// Whether the order of `fields` differs from the order in the files.
     pub(super) is_reordered: bool,
 }
 
@@ -272,8 +273,8 @@ pub(super) fn of_json(options: &Files, files: &[File], is_needed: &dyn Fn(&str) 
     })
 }
 
-/// The columns in the names of folders, from each value with the type that its write has recorded.
-/// Other values are integers, dates or texts.
+/// The columns that are encoded in folder names. Each value comes with the type that its write has recorded, if any. Values without a
+/// recorded type are read as integers, dates or texts.
 pub(super) fn of_partitions<'a>(
     date_format: Option<&str>,
     values: impl Iterator<Item = (&'a Partition, Option<&'a DataType>)>,
@@ -290,7 +291,7 @@ pub(super) fn of_partitions<'a>(
             continue;
         }
         let Some(value) = value else { continue };
-        // A folder of null has a name of its own, so a value such as `NA` is a text.
+        // Null has a special folder name, so a value such as `NA` is a text and not null.
         if is_null_text(value) || value.trim() != value {
             *known = DataType::Utf8;
         } else {
@@ -314,7 +315,7 @@ fn partition_reading(guess: &Guess, known: &DataType) -> Reading {
     (of, Spelling { is_given: !known.is_null(), ..Spelling::default() })
 }
 
-/// The columns in the names of the folders of files that no manifest lists.
+/// The columns that are encoded in folder names, for files that are not listed in a manifest.
 pub(crate) fn partition_columns(files: &[Vec<Partition>]) -> Vec<Field> {
     let columns = of_partitions(None, files.iter().flatten().map(|partition| (partition, None)));
     columns.into_iter().map(|(name, (of, _))| Field::new(name, of, true)).collect()

@@ -1,4 +1,4 @@
-//! Lists a folder as of the last complete write of each table in it, or of the table that it is a partition of.
+//! Lists a folder as of the last complete write of each table in it. If the folder is a partition, the enclosing table's last write counts.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -12,12 +12,12 @@ use crate::{
     Result,
 };
 
-/// How often a folder is listed while writes commit during the listings.
+/// The maximum number of attempts to list a folder. A listing is repeated if a write has committed during it.
 const LISTINGS_MAX: u32 = 100;
 
 struct Table {
     location: Location,
-    /// The path from the table to the listed folder, if that is one of its partitions.
+    /// The path from the table to the listed folder, if the listed folder is a partition of the table. Otherwise empty.
     above: String,
     /// `None` for a folder of an earlier release.
     manifest: Option<Manifest>,
@@ -36,20 +36,20 @@ impl Table {
             }
             Err(_) => false,
         };
-        // The error of a newer format precedes that of its manifest.
+        // The format is checked first, so that a newer format is reported as such, and not as a damaged manifest.
         check_format(location)?;
         let loaded = loaded?;
         let manifest = loaded.map(|(manifest, _)| manifest);
         Ok(Some(Self { location: location.clone(), above: above.to_owned(), manifest, is_complete }))
     }
 
-    /// The path of one of its files in a listing that has this table at `root`. `None` for a file outside of the listed folder.
+    /// The path of the table's `file` in a listing that has the table at `root`. `None` for a file outside of the listed folder.
     fn listed_path(&self, root: &str, file: &str) -> Option<String> {
         let below_folder = file.strip_prefix(&self.above)?;
         Some(format!("{root}{below_folder}"))
     }
 
-    /// The table at this folder, or the one of which it is a partition.
+    /// The table at this folder, or the table that has this folder as a partition.
     fn around(folder: &Location) -> Result<Option<Self>> {
         let mut folder = folder.resolved();
         let mut above = String::new();
@@ -69,11 +69,11 @@ impl Table {
 }
 
 pub(super) struct Snapshot {
-    /// All files, also those that do not count.
+    /// All listed files, including those for which `counts` is false.
     pub(super) entries: Vec<Entry>,
-    /// By their paths in the listing.
+    /// The tables, by their paths in the listing.
     tables: BTreeMap<String, Table>,
-    /// The paths in the listing that a manifest lists.
+    /// The files that the manifests name, as paths in the listing.
     listed: HashSet<String>,
 }
 
@@ -83,7 +83,7 @@ impl Snapshot {
         let paths = || entries.iter().map(|entry| entry.name.as_str());
         let marked = paths().filter_map(|path| path.strip_suffix(MANIFEST).or(path.strip_suffix(PLAN)));
         let marked: BTreeSet<&str> = marked.filter(|root| root.is_empty() || root.ends_with('/')).collect();
-        // A listing can miss a manifest that is newer than its start.
+        // A listing can miss a manifest that was created after the listing began. So the roots are also derived from the file names.
         let mut roots = marked.clone();
         for path in paths().filter(|path| Name::parse(path).is_some()) {
             roots.insert(root_of(path, |parent| marked.contains(parent)));
@@ -108,7 +108,7 @@ impl Snapshot {
         Ok(Self { entries, tables, listed })
     }
 
-    /// Fails if a table with chosen files has no complete write, or has lost such a file.
+    /// Fails if a table with chosen files has no complete write, or if one of its chosen files is missing.
     pub(super) fn of(folder: &Location, is_chosen: &dyn Fn(&str) -> bool) -> Result<Self> {
         let mut previous: Option<Self> = None;
         for _ in 0..LISTINGS_MAX {
@@ -128,7 +128,7 @@ impl Snapshot {
                     Some(path) => paths.contains(path.as_str()) || !is_chosen(&path),
                     None => true,
                 });
-                // A file that a manifest has listed before a listing and after it has existed throughout.
+                // If the manifest named a file both before and after this listing, no write explains why the listing lacks the file.
                 let was_listed = |file: &&str| {
                     let Some(previous) = &previous else { return false };
                     table.listed_path(root, file).is_some_and(|path| previous.listed.contains(&path))
@@ -154,7 +154,7 @@ impl Snapshot {
         table.manifest.as_ref()
     }
 
-    /// False for a file of a write that has not committed, or was replaced.
+    /// Whether readers see this file. False if its write has not committed, or if the file was replaced.
     pub(super) fn counts(&self, path: &str) -> bool {
         self.listed.contains(path) || !self.manifest_of(path).is_some_and(|manifest| manifest.has_made(path))
     }

@@ -26,11 +26,11 @@ use crate::{
     Error, Result, Table,
 };
 
-/// The most files in one block. Opening each takes time.
+/// The maximum number of files in one block. It is limited because opening a file takes time.
 const FILES_MAX: u64 = 64;
 /// The usual ratio of text to its compressed size.
 const COMPRESSION: u64 = 8;
-/// A block may be so many times larger than its text.
+/// The maximum factor by which a block may be larger than its text.
 const GROWTH_MAX: u64 = 4;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -60,7 +60,7 @@ impl File {
         }
     }
 
-    /// An estimate.
+    /// An estimate of the file's size after decompression.
     fn unpacked_bytes(&self) -> u64 {
         let is_packed =
             self.stamp.location.to_path().extension().is_some_and(|ending| ending == "gz" || ending == "zst");
@@ -78,7 +78,7 @@ pub(crate) struct Opened {
     /// All columns. Those that the run does not need can lack their type.
     pub(crate) empty: Table,
     spellings: Vec<Spelling>,
-    /// An estimate.
+    /// An estimate of the number of rows.
     pub(crate) rows: u64,
     /// `block_bytes` is divided by this number. It exceeds 1 if the decoded columns of JSON are much larger than their text.
     divisor: u64,
@@ -102,7 +102,7 @@ impl Files {
         Some(field.data_type().clone())
     }
 
-    /// Adds the columns in the names of folders. A file's own column precedes one in its path.
+    /// Adds the columns that are encoded in folder names. A column that a file stores itself takes precedence over one in the file's path.
     fn add_partitions(
         &self,
         listed: &[Listed],
@@ -206,7 +206,7 @@ impl Files {
         let schema = Schema::new(found.iter().map(|(field, _)| field.clone()).collect::<Vec<_>>());
         let spellings: HashMap<_, _> = found.iter().map(|(field, spelling)| (field.name(), spelling)).collect();
         let given = |field: Field| {
-            // JSON has no header, and an empty file has no names.
+            // The name cannot be checked for JSON, which has no header, or for an empty file, which has no names.
             if self.settings.format != Format::JsonLines && !found.is_empty() {
                 index_of(&schema, field.name()).map_err(|error| first.error(error))?;
             }
@@ -239,7 +239,7 @@ impl Files {
 }
 
 impl Opened {
-    /// Equal for two runs only if the files and the options are.
+    /// The signatures of two runs are equal only if their files and options are equal.
     pub(crate) fn signature(&self) -> String {
         let stamps: Vec<_> = self.files.iter().map(|file| &file.stamp).collect();
         let divisor = if self.divisor > 1 { format!(" / {}", self.divisor) } else { String::new() };
@@ -336,7 +336,7 @@ fn pieces(file: &File, columns: &Columns, pruner: &Pruner, block_bytes: u64) -> 
         return Ok(Box::new(std::iter::once(Ok(whole))));
     }
     let text = Text::open(&file.stamp, &columns.settings)?;
-    // Other text would be downloaded or unpacked twice.
+    // Only plain local text is read again by the task. Any other text would be downloaded or unpacked twice.
     let is_read_again = text.is_plain && matches!(file.stamp.location, Location::Local(_));
     let pieces = file.chunks_of(text, block_bytes).map(move |chunk| {
         let chunk = chunk?;

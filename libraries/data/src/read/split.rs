@@ -81,7 +81,7 @@ impl Columns {
         self.empty.schema_ref().fields()
     }
 
-    /// The one value that a column has in all rows of a file, from its path.
+    /// If a column comes from the file's path, returns the value that the column has in all rows of the file.
     pub(super) fn constant(&self, at: usize, file: &File) -> Result<Option<ArrayRef>> {
         let field = &self.fields()[at];
         let text = match file.partitions.iter().rfind(|(name, _)| name == field.name()) {
@@ -167,7 +167,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Adds the rows at `starts` that have none of the `faults`, and reports those.
+    /// Reports the `faults`, and adds the rows at `starts` that have no fault.
     fn add_records(
         &mut self,
         chunk: &Chunk,

@@ -1,4 +1,4 @@
-//! Text files as UTF-8, and their division at the ends of records.
+//! Reads text files as UTF-8, and divides them into chunks at record boundaries.
 
 use std::{
     io::{BufRead, BufReader, Read},
@@ -17,7 +17,7 @@ pub(super) const RECORD_BYTES_MAX: u64 = 64 << 20;
 pub(super) const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 pub(super) const NOT_UTF8: &str = "is not UTF-8; give the encoding, as in `Files::encoding(\"windows-1252\")`";
 
-/// The first bytes of files that are no text.
+/// The first bytes of files that are not text.
 const OTHER_FILES: [(&[u8], &str); 5] = [
     (b"PK\x03\x04", "a ZIP archive or a workbook; unpack it, or save it as CSV"),
     (b"\xd0\xcf\x11\xe0", "a workbook; save it as CSV"),
@@ -30,7 +30,7 @@ const OTHER_FILES: [(&[u8], &str); 5] = [
 pub(super) struct Text {
     stamp: Stamp,
     reader: Box<dyn Read + Send>,
-    /// Whether its bytes are those of the file.
+    /// Whether the reader gives the file's bytes unchanged.
     pub(super) is_plain: bool,
 }
 
@@ -41,7 +41,7 @@ fn shows_utf8(start: &[u8]) -> bool {
     is_valid && !valid.is_ascii()
 }
 
-/// Whether each second byte at the start of a file is zero.
+/// Whether every second byte at the start of a file is zero.
 fn shows_utf16(start: &[u8]) -> bool {
     matches!(start, [1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, ..])
 }
@@ -70,7 +70,8 @@ impl Text {
         if let Some(label) = &settings.encoding {
             let encoding = Encoding::for_label(label.as_bytes())
                 .ok_or_else(|| stamp.error(format!("there is no encoding `{label}`")))?;
-            // A folder can also have files in UTF-8. Text in another encoding is hardly ever valid UTF-8.
+            // A single-byte encoding is ignored for a file that looks like UTF-8, since a folder can mix encodings. Text in another
+            // encoding is hardly ever valid UTF-8.
             let is_overruled = encoding.is_single_byte() && shows_utf8(start);
             if !is_overruled {
                 given = Some(encoding);
@@ -113,7 +114,7 @@ pub(super) fn line_ends(text: &[u8]) -> u64 {
 /// Whole records of a file.
 pub(super) struct Chunk {
     pub(super) text: Bytes,
-    /// Its position in the text of the file.
+    /// The chunk's position in the text of the file.
     pub(super) start: u64,
     /// The number of its first line, from 1.
     pub(super) line: u64,
@@ -121,10 +122,10 @@ pub(super) struct Chunk {
 
 /// A record that cannot be read.
 pub(super) struct Fault {
-    /// Its position in its chunk.
+    /// The record's position in its chunk.
     pub(super) at: usize,
     pub(super) reason: String,
-    /// Whether the record is sound, and only a guessed type is too narrow for it. It is never skipped then.
+    /// Whether the record itself is valid, and only a guessed type is too narrow for it. Such a record is never skipped.
     pub(super) is_sound: bool,
 }
 
@@ -148,7 +149,7 @@ impl Chunk {
         }
     }
 
-    /// Fails for the first of `faults`. With `skipped`, it counts them instead. A record can have several.
+    /// Fails with the first of `faults`. With `skipped`, it counts the faulty records instead. One record can have several faults.
     pub(super) fn report(&self, stamp: &Stamp, mut faults: Vec<Fault>, skipped: Option<&mut Skipped>) -> Result<()> {
         faults.sort_by_key(|fault| (fault.at, fault.is_sound));
         faults.dedup_by_key(|fault| fault.at);
@@ -171,7 +172,7 @@ impl Chunk {
 /// The chunks of a file, one at least.
 pub(super) struct Chunks {
     text: Text,
-    /// The dialect of CSV, where a quoted field can contain the end of a line. It applies from this position on.
+    /// The CSV dialect, and the position from which it applies. The dialect is needed since a quoted field can contain a line end.
     dialect: Option<(Dialect, u64)>,
     chunk_bytes: u64,
     rest: Vec<u8>,

@@ -1,4 +1,4 @@
-//! `Scan`: the leaf of a query's plan. It gives the blocks of a dataset, after the operators that have moved into its tasks.
+//! `Scan`: the leaf of a query's plan. It gives the blocks of a dataset, transformed by the operators that have moved into its tasks.
 
 use std::{fmt, sync::Arc};
 
@@ -47,7 +47,7 @@ const BATCH_ROWS: usize = 8_192;
 pub(super) struct Provider {
     dataset: Dataset,
     schema: SchemaRef,
-    /// An estimate, by which the planner chooses the smaller side of a join.
+    /// An estimate of the number of rows. The planner uses it to choose the smaller side of a join.
     rows: Option<u64>,
     /// Whether the query selects `*`.
     has_wildcard: bool,
@@ -62,7 +62,7 @@ impl Provider {
             rows = Some(opened.rows);
             dataset.source = Arc::new(Source::Opened(Arc::new(opened)));
         }
-        // Only its results show the columns of a function. A query may scan them several times.
+        // A function's columns are known only from its results. These are materialized, since a query may scan them several times.
         let prepared = dataset.prepare(&dataset.demand(Needed::All))?;
         let has_known_columns = prepared.empty.is_some();
         drop(prepared);
@@ -131,7 +131,7 @@ impl Scan {
         Self { source, columns, operators, rows, properties }
     }
 
-    /// The scan with one more operator. The earlier ones become its input.
+    /// The scan with one more operator. The scan's earlier operators become the input of the new one.
     fn with(&self, operator: Operator) -> Result<Self> {
         let mut source = self.source.clone();
         let is_first = self.operators.children().is_empty();
@@ -156,7 +156,7 @@ impl Scan {
     }
 }
 
-/// The value of a subquery exists only in the driver.
+/// Whether the operator uses a subquery. It then cannot move into tasks, since a subquery's value exists only in the driver.
 fn uses_subquery(operator: &Operator) -> bool {
     let mut is_found = false;
     let visited = operator.apply_expressions(&mut |expr| {
@@ -167,7 +167,7 @@ fn uses_subquery(operator: &Operator) -> bool {
     is_found || visited.is_err()
 }
 
-/// Moves each operator that needs only one block at a time into the scan below it. An aggregation is divided for that.
+/// Moves each operator that needs only one block at a time into the scan below it. An aggregation is split, and its partial phase moves.
 pub(super) fn move_into_tasks(plan: Operator) -> Result<Operator> {
     plan.transform_up(move_into_scan).data()
 }
@@ -192,7 +192,7 @@ fn move_into_scan(operator: Operator) -> Result<Transformed<Operator>> {
     } else {
         return Ok(Transformed::no(operator));
     };
-    // DataFusion cannot encode each expression.
+    // The operator stays in the driver if DataFusion cannot encode one of its expressions.
     let scan = moved.downcast_ref::<Scan>().or_else(|| scan_below(&moved));
     let is_movable = scan.is_some_and(|scan| scan.dataset().is_ok());
     Ok(if is_movable { Transformed::yes(moved) } else { Transformed::no(operator) })

@@ -64,7 +64,7 @@ impl VisitorMut for Syntax {
 }
 
 impl Syntax {
-    /// Also rewrites the [keys of outer joins](using).
+    /// Checks the statement and collects its properties. Also rewrites the [keys of outer joins](using).
     pub(super) fn of(statement: &mut Statement) -> Result<Self> {
         let mut syntax = Self::default();
         let Statement::Statement(statement) = statement else { return Ok(syntax) };

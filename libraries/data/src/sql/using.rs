@@ -1,5 +1,8 @@
-//! The key of an outer join with `USING`. DataFusion takes it from one side, even for rows that only the other side has. After two inner
-//! joins with the same key, it has that key twice, and in `WHERE` it finds each key ambiguous.
+//! Corrects the keys of joins with `USING`. DataFusion has three faults here:
+//!
+//! - It takes the key of an outer join from one side, even for rows that only the other side has.
+//! - After two inner joins with the same key, its result has that key twice.
+//! - It rejects a key in `WHERE` as ambiguous.
 //!
 //! So the query is rewritten before it is planned: each use of such a key is qualified with its table, and `*` is expanded for each table.
 
@@ -24,7 +27,7 @@ enum Kept {
 
 struct Key {
     name: Ident,
-    /// In SQL.
+    /// The SQL expression that replaces the name.
     value: String,
     /// Whether the value is not simply the left column.
     is_merged: bool,
@@ -139,7 +142,7 @@ fn all_keys(select: &Select) -> Result<Option<Vec<Key>>, String> {
     Ok(keys)
 }
 
-/// The `*` of one table: without the keys that it shares with the tables before it, and with the values of the other merged keys.
+/// The `*` of one table. It excludes the keys that the table shares with earlier tables, and replaces other merged keys by their values.
 fn wildcard_of(table: &TableFactor, shared: &[&Ident], keys: &[Key]) -> Result<SelectItem, String> {
     let excluded: Vec<_> = shared.iter().map(ToString::to_string).collect();
     let mut replaced = Vec::new();
@@ -160,7 +163,7 @@ fn wildcard_of(table: &TableFactor, shared: &[&Ident], keys: &[Key]) -> Result<S
     parsed(&text, |parser| parser.parse_select_item())
 }
 
-/// The columns of each table, with each key once, at its first place.
+/// Expands `*` to the columns of each table. Each key appears once, at its first position.
 fn expand_wildcard(select: &Select, keys: &[Key]) -> Result<Vec<SelectItem>, String> {
     let mut items = Vec::new();
     for from in &select.from {
@@ -228,7 +231,7 @@ fn is_in_result(key: &Key, select: &Select) -> bool {
     has_wildcard(select) || names.any(|name| name.value == key.name.value)
 }
 
-/// Precedes [`rewrite_select`] for the body of the query.
+/// Rewrites the keys in `ORDER BY`. It must run before [`rewrite_select`] rewrites the body of the query.
 pub(super) fn rewrite_order(query: &mut Query) -> Result<(), String> {
     let SetExpr::Select(select) = &*query.body else { return Ok(()) };
     let Some(order) = &mut query.order_by else { return Ok(()) };

@@ -1,11 +1,11 @@
-//! The keys, the region and the endpoint in the files of the AWS tools. `object_store` reads only variables.
+//! Reads the keys, the region and the endpoint from the files of the AWS tools. `object_store` itself reads only environment variables.
 
 use std::{collections::BTreeMap, env, fs, path::PathBuf};
 
 use actinic::library::warn_once;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 
-/// With one of these, the program or its platform has chosen the credentials.
+/// If one of these keys is set, the program or its platform has chosen the credentials.
 const OTHER_SOURCES: [Key; 4] = [
     Key::AccessKeyId,
     Key::WebIdentityTokenFile,
@@ -44,7 +44,7 @@ pub(super) fn apply(mut builder: AmazonS3Builder) -> AmazonS3Builder {
     let title = if name == "default" { name.to_owned() } else { format!("profile {name}") };
     let mut profile = section("AWS_CONFIG_FILE", "config", &title);
     profile.extend(section("AWS_SHARED_CREDENTIALS_FILE", "credentials", name));
-    // The keys in a profile with a role are not those of the role.
+    // A profile with a role is not used, since its keys are not the role's keys.
     if !profile.contains_key("aws_access_key_id") || profile.contains_key("role_arn") {
         if chosen.is_some() {
             warn_once("`AWS_PROFILE` names no profile with keys; set the variables from `aws configure export-credentials --format env`");

@@ -1,7 +1,7 @@
-//! The clients of a process, and the threads on which their requests run.
+//! The object store clients of a process, and the threads on which their requests run.
 //!
-//! A request fails when it makes no progress, not when it takes long. The client sees no progress of an upload, so uploads have
-//! clients of their own, with a long time for each part.
+//! A request fails when it makes no progress, not when it takes long. A client cannot observe the progress of an upload, so uploads use
+//! separate clients, with a long timeout for each part.
 
 use std::{
     collections::HashMap,
@@ -30,7 +30,7 @@ pub(super) enum Traffic {
     Upload,
 }
 
-/// Whether the options or the variables of a cloud have this setting. The names are in lower case.
+/// Whether the options, or the environment variables of any cloud, have this setting. The names in `options` must be in lower case.
 fn is_set(options: &StoreOptions, setting: &str) -> bool {
     ["", "aws_", "azure_", "google_"].into_iter().any(|cloud| {
         let name = format!("{cloud}{setting}");
@@ -38,7 +38,7 @@ fn is_set(options: &StoreOptions, setting: &str) -> bool {
     })
 }
 
-/// The options of the program, and the time limits that it has not set.
+/// The program's options, with a default for each time limit that the program has not set.
 fn with_timeouts(options: &StoreOptions, traffic: Traffic) -> StoreOptions {
     let mut all: StoreOptions =
         options.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone())).collect();
@@ -57,9 +57,10 @@ fn with_timeouts(options: &StoreOptions, traffic: Traffic) -> StoreOptions {
     all
 }
 
-/// A machine without certificates can still use plain HTTP. `build` gets the value of `NoSystemCertificates`.
+/// Builds a client. If that fails for plain HTTP, retries without root certificates, which the machine may lack. `build` gets the value
+/// of `NoSystemCertificates`.
 fn with_or_without_roots<T>(is_plain: bool, build: impl Fn(Option<&str>) -> Result<T>) -> Result<T> {
-    // The HTTP client needs a default. One that the program has installed stays.
+    // The HTTP client needs a default crypto provider. If the program has installed a provider, that provider stays.
     #[allow(deprecated, reason = "the other provider of rustls, aws-lc, is a large build in C")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     match build(None) {
@@ -120,7 +121,7 @@ pub(super) fn of_bucket(url: &str, options: &StoreOptions, traffic: Traffic) -> 
     Ok(stores[&key].clone())
 }
 
-/// The client for web servers. `is_plain`: their URLs begin with `http:`.
+/// The client for web servers. `is_plain` says that their URLs begin with `http:`.
 pub(super) fn of_web(is_plain: bool, options: &StoreOptions) -> Result<HttpClient> {
     static CLIENTS: LazyLock<Mutex<HashMap<(bool, StoreOptions), HttpClient>>> = LazyLock::new(Mutex::default);
     let key = (is_plain, options.clone());

@@ -1,4 +1,4 @@
-//! The local file system. Unlike that of `object_store`, it takes each name that the system allows.
+//! The local file system. Unlike the local store of `object_store`, this module accepts every name that the system allows.
 
 use std::{
     collections::BTreeSet,
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::{Entry, Location, Stamp};
 use crate::{Error, Result};
 
-/// Begins the name of a file while it is written.
+/// The prefix of a file's name while the file is being written.
 pub(crate) const TEMPORARY_PREFIX: &str = ".incomplete-";
 
 fn is_missing(error: &io::Error) -> bool {
@@ -40,7 +40,7 @@ pub(super) fn stamp(path: &Path) -> Result<Option<Stamp>> {
     }
 }
 
-/// The path of a folder without links, and its entries.
+/// The canonical path of a folder, and the folder's entries.
 fn open_folder(folder: &Path) -> io::Result<(PathBuf, fs::ReadDir)> {
     let resolved = folder.canonicalize()?;
     let entries = fs::read_dir(folder)?;
@@ -53,11 +53,11 @@ pub(super) fn list(root: &Path) -> Result<Vec<Entry>> {
     let mut open = vec![(root.to_owned(), String::new())];
     while let Some((folder, prefix)) = open.pop() {
         let (resolved, entries) = match open_folder(&folder) {
-            // An overwrite has removed it.
+            // An overwrite has removed the subfolder during the listing.
             Err(error) if is_missing(&error) && folder != root => continue,
             opened => opened.map_err(Error::of_file(&folder))?,
         };
-        // A link can lead back.
+        // A symbolic link can lead back to a folder that was already listed.
         let is_new = seen.insert(resolved);
         if !is_new {
             continue;
@@ -109,7 +109,7 @@ pub(super) fn read(file: &File, range: &Range<u64>) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// The file gets its name once it is on disk, so it is either complete or missing.
+/// Writes the file atomically. It gets its final name only once it is on disk, so it is either complete or missing.
 pub(super) fn put(path: &Path, content: &[u8]) -> io::Result<()> {
     let folder = path.parent().ok_or(ErrorKind::InvalidInput)?;
     let temporary = folder.join(format!("{TEMPORARY_PREFIX}{:x}", fastrand::u64(..)));

@@ -1,4 +1,4 @@
-//! S3, GCS and Azure, through `object_store`. It repeats throttled and failed requests, and continues cut downloads.
+//! S3, GCS and Azure, through `object_store`. That crate retries throttled and failed requests, and resumes interrupted downloads.
 //!
 //! Each process takes credentials from its own environment. Only explicit options travel with tasks.
 
@@ -23,13 +23,13 @@ use super::{
 };
 use crate::{Error, Result};
 
-/// The most that one request reads, and the usual size of a part of an upload.
+/// The most bytes that one request reads. It is also the usual size of a part of an upload.
 pub(super) const REQUEST_BYTES_MAX: u64 = 8 << 20;
 /// The most parts that S3 allows in one upload.
 const PARTS_MAX: usize = 10_000;
-/// A put up to this size passes any link within the time of an ordinary request.
+/// A put up to this size finishes within the timeout of an ordinary request, even on a slow link.
 const SMALL_PUT_BYTES: usize = 16 << 10;
-/// How often a request is repeated, or a listing continues after the same key, if its connection is cut.
+/// The maximum number of retries after a cut connection. For a listing, the count restarts with each key that arrives.
 const CUTS_MAX: u32 = 10;
 
 type StoreResult<T> = object_store::Result<T>;
@@ -48,7 +48,7 @@ pub(crate) struct Object {
 }
 
 impl Object {
-    /// `rest` follows the colon of the scheme. As in the tools of the clouds, the key in a bucket has no escapes.
+    /// `rest` is the text after the scheme's colon. As in the clouds' own tools, a key in a bucket is not percent-decoded.
     pub(super) fn parse(scheme: &str, rest: &str, options: &StoreOptions) -> Result<Self, String> {
         let (url, key) = match scheme {
             "http" | "https" => {
@@ -89,7 +89,7 @@ impl Object {
 
     pub(super) fn error(&self, reason: impl ToString) -> Error {
         let mut reason = reason.to_string();
-        // The client's errors have the whole URL, and its query can be a signature.
+        // The query is hidden, since the client's errors include the whole URL, and the query can be a signature.
         if let Some((_, query)) = self.bucket.url.split_once('?')
             && !query.is_empty()
         {
@@ -98,7 +98,8 @@ impl Object {
         Error::File { path: self.to_string().into(), reason }
     }
 
-    /// `object_store` does not repeat a request if the body of a refusal is cut, as for a missing object.
+    /// Runs a request, and retries it if the response body is cut. `object_store` does not retry if the cut body belongs to an error
+    /// response, such as the one for a missing object.
     fn request<T: Send + 'static, F: Future<Output = StoreResult<T>> + Send + 'static>(
         &self,
         traffic: Traffic,
@@ -138,7 +139,7 @@ impl Object {
         Ok(meta.map(|meta| self.stamp_of(&meta)))
     }
 
-    /// The three clouds list keys in their order, so a listing can continue after the last one.
+    /// All three clouds list keys in sorted order, so an interrupted listing can continue after the last key received.
     pub(super) fn list(&self) -> Result<Vec<Entry>> {
         let all = self.request(Traffic::Ordinary, |store, path| async move {
             let mut all = Vec::<ObjectMeta>::new();
@@ -219,7 +220,7 @@ impl Object {
                 Ok(_) => Ok(Conditional::Written),
                 Err(AlreadyExists { .. } | Precondition { .. }) => Ok(Conditional::Refused),
                 Err(NotImplemented { .. } | NotSupported { .. }) => Ok(Conditional::Unsupported),
-                // The client has no type for this status.
+                // The client has no error variant for this status.
                 Err(error) if error.to_string().contains("501 Not Implemented") => Ok(Conditional::Unsupported),
                 Err(error) => Err(error),
             }
@@ -247,7 +248,7 @@ fn traffic_of(content: &[u8]) -> Traffic {
     }
 }
 
-/// A failed request repeats only its own part.
+/// Uploads the content in parts, so that a failed request repeats only its own part.
 async fn put_in_parts(store: &dyn ObjectStore, path: &Path, content: Bytes) -> StoreResult<()> {
     let part_bytes = (REQUEST_BYTES_MAX as usize).max(content.len().div_ceil(PARTS_MAX));
     let mut upload = store.put_multipart(path).await?;
@@ -261,7 +262,7 @@ async fn put_in_parts(store: &dyn ObjectStore, path: &Path, content: Bytes) -> S
         Err(error) => Err(error),
     };
     if sent.is_err() {
-        // The store would keep the parts.
+        // Without an abort, the store would keep the uploaded parts.
         let _ = upload.abort().await;
     }
     sent
@@ -302,7 +303,7 @@ async fn fetch(store: Store, path: Path, expected: Stamp, range: Range<u64>) -> 
     Ok(if parts.len() == 1 { parts.swap_remove(0) } else { parts.concat().into() })
 }
 
-/// Without a password, a query and options.
+/// Prints the URL without its password, its query and the options.
 impl fmt::Display for Object {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_http()
@@ -315,7 +316,7 @@ impl fmt::Display for Object {
     }
 }
 
-/// Reads an object in growing ranges. One long response would time out while its reader waits.
+/// Reads an object in ranges of growing size. A single long response would time out while its reader pauses.
 pub(super) struct Stream {
     stamp: Stamp,
     fetched: u64,

@@ -1,6 +1,6 @@
 //! One file on a web server. Each request is a `GET` of the exact URL, since a signature can cover the method.
 //!
-//! If the server sends no ranges, each process that needs the file downloads it once, into a temporary file.
+//! If the server does not support range requests, each process that needs the file downloads it once, into a temporary file.
 
 use std::{collections::VecDeque, fs::File, io::Write, ops::Range, sync::Arc, time::Duration};
 
@@ -14,12 +14,12 @@ use super::{client, local, remote::REQUEST_BYTES_MAX, Location, Object, Stamp};
 use crate::{tasks::Hasher, Result};
 
 const ATTEMPTS_MAX: u32 = 8;
-/// The pause after the first failure. It doubles.
+/// The pause after the first failure. It doubles after each further failure.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The downloads that a process keeps, and their size. The latest one always stays.
+/// Limits on the number and the total size of the downloads that a process keeps. The latest download is always kept.
 const DOWNLOADS_MAX: usize = 64;
 const DOWNLOADS_BYTES_MAX: u64 = 4 << 30;
-/// Begins the version of a file that is downloaded whole. A hash of its content follows.
+/// The prefix of the version of a file that is downloaded whole. A hash of the file's content follows the prefix.
 const WHOLE: &str = "whole ";
 
 static DOWNLOADS: Mutex<VecDeque<(Stamp, Arc<File>)>> = Mutex::new(VecDeque::new());

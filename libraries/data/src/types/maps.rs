@@ -23,7 +23,7 @@ pub(super) fn key_and_value(entry: &Field) -> Option<[&DataType; 2]> {
     Some([key.data_type(), value.data_type()])
 }
 
-/// Each field that is not null becomes an entry.
+/// Converts structs to maps. Each field that is not null becomes an entry.
 pub(super) fn as_maps(structs: &StructArray, entry: &FieldRef) -> Result<ArrayRef> {
     let invalid = || Error::Invalid(format!("the entries of a map cannot have the type {}", entry.data_type()));
     let DataType::Struct(fields) = entry.data_type() else { return Err(invalid()) };
@@ -43,7 +43,7 @@ pub(super) fn as_maps(structs: &StructArray, entry: &FieldRef) -> Result<ArrayRe
     }
     let keys = StringArray::from_iter_values(cells.iter().map(|(at, _)| structs.fields()[*at].name()));
     let mut columns = structs.columns().iter().map(|column| convert(column, value)).collect::<Result<Vec<_>>>()?;
-    // A struct can lack fields.
+    // `interleave` needs at least one array, and a struct can have no fields.
     columns.push(new_empty_array(value));
     let values = interleave(&columns.iter().map(AsRef::as_ref).collect::<Vec<_>>(), &cells)?;
     let keys = cast(&keys, key)?;

@@ -1,4 +1,4 @@
-//! The bytes of one file.
+//! Encodes a table as the bytes of one file.
 
 use std::io::Write;
 
@@ -15,7 +15,7 @@ use crate::{
     Error, Result, Table,
 };
 
-/// The rows of a row group, which a filter can skip.
+/// The maximum number of rows in a row group. A row group is the unit that a filter can skip.
 const GROUP_ROWS_MAX: usize = 1 << 17;
 
 pub(super) fn encode(table: &Table, format: Format, shape: &Shape) -> Result<Vec<u8>> {
@@ -41,10 +41,10 @@ pub(super) fn encode(table: &Table, format: Format, shape: &Shape) -> Result<Vec
     Ok(packed.map_err(ArrowError::from)?)
 }
 
-/// The table with the types that a file of Parquet gives back.
+/// The table with the types that it has when it is read back from Parquet.
 pub(super) fn for_parquet(table: &Table) -> Result<Table> {
     map_columns(table, |values| match values.data_type() {
-        // Parquet has no seconds, and other readers would show plain numbers.
+        // Parquet has no timestamps in seconds, so other readers would show plain numbers.
         DataType::Timestamp(TimeUnit::Second, zone) => {
             cast(&values, &DataType::Timestamp(TimeUnit::Millisecond, zone.clone()))
         }
@@ -80,11 +80,11 @@ fn json(table: &Table) -> Result<Vec<u8>> {
     Ok(text)
 }
 
-/// Adds a field of CSV. The signs of formulas are those that OWASP lists under "CSV Injection".
+/// Adds a CSV field. The characters that start a formula are those that OWASP lists under "CSV Injection".
 fn push_text(line: &mut String, text: &str, escapes_formulas: bool) {
     let is_formula =
         escapes_formulas && (text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']));
-    // Some spreadsheets divide at semicolons, and a reader could take spaces for padding.
+    // Semicolons are quoted since some spreadsheets split at them. Blank texts are quoted since a reader could take spaces for padding.
     let is_quoted = text.trim_ascii().is_empty()
         || text.contains(['"', ',', '\n', '\r'])
         || (escapes_formulas && text.contains([';', '\t']));
@@ -101,7 +101,7 @@ fn push_text(line: &mut String, text: &str, escapes_formulas: bool) {
     line.push_str(quote);
 }
 
-/// Arrow's writer gives null and the empty text the same field.
+/// Encodes CSV without Arrow's writer, which writes null and the empty text in the same way.
 fn csv(table: &Table, escapes_formulas: bool) -> Result<Vec<u8>> {
     let options = FormatOptions::default();
     let mut text = String::from(if escapes_formulas { "\u{feff}" } else { "" });
@@ -131,7 +131,7 @@ fn csv(table: &Table, escapes_formulas: bool) -> Result<Vec<u8>> {
             }
             value.clear();
             formatter.value(row).write(&mut value)?;
-            // Readers skip an empty line.
+            // With a single column, null is written as `""`, since readers skip an empty line.
             if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) || columns.len() == 1 {
                 push_text(&mut text, &value, escapes_formulas && *is_text);
             }

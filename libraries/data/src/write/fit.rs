@@ -1,4 +1,4 @@
-//! Gives appended rows the columns of their table. Other tools take the types of all files from the first one.
+//! Converts appended rows to the columns of their table, since other tools take the types of all files from the first file.
 
 use actinic::library::warn_once;
 use arrow::{
@@ -32,19 +32,19 @@ fn converted(values: &ArrayRef, to: &DataType) -> Option<Result<ArrayRef>> {
         (DataType::Utf8, DataType::Timestamp(..)) => Some(cast(values, to)),
         (DataType::Utf8, DataType::Date32) => Some(cast_exactly(values, &from, to)),
         _ if from.is_floating() && to.is_decimal() => Some(cast_exactly(values, &from, to)),
-        // A guessed `i64` is wider than most decimals, but its values fit.
-        // Postal codes are guessed as integers, unless one begins with a zero.
+        // A guessed `i64` is wider than most decimal types, but its values usually fit.
+        // A text column can get integers, since postal codes are guessed as integers unless one of them begins with a zero.
         _ if from.is_integer() && (to.is_decimal() || *to == DataType::Utf8) => Some(cast(values, to)),
         _ if wider(&from, to).as_ref() == Some(to) => Some(cast(values, &from).and_then(|plain| convert(&plain, to))),
         _ => None,
     }
 }
 
-/// Converts appended rows to the `earlier` columns of the table. `is_typed`: the format stores types, as Parquet does. The rows then get
-/// nulls for the stored columns that they lack.
+/// Converts appended rows to the `earlier` columns of the table. `is_typed` says that the format stores types, as Parquet does. The rows
+/// then get nulls for the stored columns that they lack.
 pub(super) fn fitted(table: &Table, earlier: &TableColumns, is_typed: bool) -> Result<Table> {
     let mut columns = columns_of(table);
-    // An empty file of JSON has no columns.
+    // Rows from an empty JSON file have no columns, so they take all columns of the table.
     let takes_all = table.num_columns() == 0 && table.num_rows() == 0;
     for (name, to, is_partition) in earlier.all() {
         let Ok(at) = table.schema_ref().index_of(name) else {

@@ -1,4 +1,4 @@
-//! `Folder`: carries the steps of a write out on the [manifest](crate::manifest) of its table, and removes the garbage.
+//! `Folder`: applies the steps of a write to the [manifest](crate::manifest) of its table, and removes the garbage.
 //!
 //! Invariant: once the commit is stored, the write succeeds. A failed removal only leaves garbage for the next write.
 
@@ -26,8 +26,9 @@ use crate::{
     Error, Result,
 };
 
-/// How often a change of the manifest is tried: after the changes of other runs, and after failed requests.
+/// The maximum number of attempts to change the manifest while other runs also change it.
 const CONFLICTS_MAX: u64 = 200;
+/// The maximum number of retries after a failed put of the manifest.
 const FAILURES_MAX: u32 = 5;
 
 /// The files of each complete block of an earlier run.
@@ -172,7 +173,7 @@ impl Folder {
         Err(file.error(format!("the store has refused {CONFLICTS_MAX} conditional puts; use fewer writers at a time")))
     }
 
-    /// Stores the manifest without a condition, and waits until its name is on disk.
+    /// Stores the manifest without a condition, and waits until its directory entry is on disk.
     fn put_manifest(&self, file: &Location, manifest: &Manifest) -> Result<Conditional> {
         file.put(manifest.encode())?;
         self.location.sync()?;
@@ -185,7 +186,7 @@ impl Folder {
         names.any(|name| name.prefix == prefix)
     }
 
-    /// The other runs with open writes that have ended.
+    /// The tokens of the other runs that have ended but still have an open write.
     fn ended_runs(&self) -> Result<Vec<String>> {
         let stored = Manifest::load(&self.location)?;
         let manifest = match &stored {
@@ -199,7 +200,7 @@ impl Folder {
         Ok(ended)
     }
 
-    /// Without `_SUCCESS`, a folder of an earlier release does not tell whether its last write was complete.
+    /// Refuses an append to a folder of an earlier release that lacks `_SUCCESS`, since it is unknown whether the last write was complete.
     fn check_released(&self, manifest: &Manifest, plan: &str) -> Result<()> {
         let in_doubt = manifest.open.iter().find(|write| write.token == released::TOKEN && write.plan != plan);
         let Some(OpenWrite { prefix, .. }) = in_doubt else { return Ok(()) };
@@ -212,8 +213,8 @@ impl Folder {
         Ok(())
     }
 
-    /// Continues a write with this plan that has ended, or else begins one. Returns the prefix of its files.
-    /// With `checks_program`, it refuses to continue the write of another `program`.
+    /// Continues the open write of an ended run with the same plan, or else begins a new write. Returns the prefix of the write's files,
+    /// and its complete blocks. With `checks_program`, it refuses to continue the write of another `program`.
     pub(super) fn begin(&mut self, plan: &str, program: &str, checks_program: bool) -> Result<(String, Done)> {
         let own = OpenWrite {
             token: self.presence.token.clone(),
@@ -252,7 +253,8 @@ impl Folder {
         Ok((prefix, done))
     }
 
-    /// Drops the writes of ended runs, apart from one with the same plan. Returns the prefix of that one.
+    /// Takes over an ended run's write that has the same plan, and drops the other writes of ended runs. Returns the continued write's
+    /// prefix.
     fn take_over(
         &self,
         manifest: &mut Manifest,
@@ -278,7 +280,7 @@ impl Folder {
         Ok(prefix)
     }
 
-    /// The columns of the table after a write that has these.
+    /// The columns of the table after a write with the columns `added`.
     fn columns_after(&self, manifest: &Manifest, added: &TableColumns) -> Result<TableColumns> {
         let is_typed = self.format == Format::Parquet;
         let earlier = self.columns_kept_of(manifest);
@@ -292,7 +294,8 @@ impl Folder {
         Ok(later)
     }
 
-    /// Commits the write of this run in the manifest. An error ends the write for good, and the changed manifest must still be stored.
+    /// Commits the write of this run in the manifest. An error ends the write for good, but the caller must still store the changed
+    /// manifest.
     fn commit_in(
         &self,
         manifest: &mut Manifest,
@@ -340,7 +343,7 @@ impl Folder {
         let commit = Commit { token: self.presence.token.clone(), files, is_empty };
         let earlier = self.kept_columns();
         let is_typed = self.format == Format::Parquet;
-        // A refused commit is no error of the update, since the manifest without this write must be stored.
+        // A refused commit must not fail the update, since the update has to store the manifest from which this write was dropped.
         let outcome = self.update(|manifest| Ok(self.commit_in(manifest, &commit, columns, &ended)))?;
         self.tidy();
         outcome?;
@@ -360,7 +363,7 @@ impl Folder {
         Ok(())
     }
 
-    /// Removes the garbage. Returns the other paths of the table, and its manifest.
+    /// Removes the garbage. Returns the remaining paths of the table, and its manifest.
     fn sweep(&self) -> Result<(Vec<String>, Option<Manifest>)> {
         let entries = self.location.list()?;
         let Some((manifest, _)) = Manifest::load(&self.location)? else { return Ok((Vec::new(), None)) };
@@ -372,7 +375,7 @@ impl Folder {
         };
         let (garbage, kept): (Vec<_>, Vec<_>) = own_paths(&entries).into_iter().partition(is_garbage);
         concurrently(&garbage, |path| self.location.join(path).remove())?;
-        // In reverse, so that a folder precedes the one around it.
+        // The order is reversed, so that a subfolder is removed before its parent.
         let folders: BTreeSet<_> = garbage.iter().flat_map(|path| parents(path)).collect();
         for folder in folders.into_iter().rev() {
             if let Location::Local(path) = self.location.join(folder) {

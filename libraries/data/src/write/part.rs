@@ -28,7 +28,7 @@ pub(crate) struct Part {
     folder: Location,
     format: Format,
     shape: Shape,
-    /// The columns of the files that it is appended to.
+    /// The columns of the earlier files, if this is an append.
     earlier: TableColumns,
     prefix: String,
     block: u64,
@@ -83,7 +83,7 @@ impl Part {
         }
     }
 
-    /// The rows with the columns of the table that they are appended to.
+    /// Converts the rows to the columns of the table to which they are appended.
     pub(crate) fn fitted(&self, table: &Table) -> Result<Table> {
         let has_earlier_columns = self.earlier.all().next().is_some();
         if !has_earlier_columns {
@@ -92,7 +92,7 @@ impl Part {
         fitted(table, &self.earlier, self.format == Format::Parquet).map_err(|error| self.folder.error(error))
     }
 
-    /// The columns that stay in the files.
+    /// The table without its partition columns, as it is stored in the files.
     pub(super) fn stored(&self, table: &Table) -> Result<Table> {
         let stored = Op::Drop(self.shape.partitions.clone()).apply(table, table)?;
         self.check_columns(table.schema_ref())?;
@@ -110,7 +110,7 @@ impl Part {
         Ok(())
     }
 
-    /// The rows of each folder, by its path with the last slash.
+    /// The rows of each partition, by the path of its folder with a trailing slash.
     fn partitions(&self, table: &Table) -> Result<BTreeMap<String, Table>> {
         let stored = self.stored(table)?;
         if self.shape.partitions.is_empty() {
@@ -147,7 +147,7 @@ impl Part {
         Ok(partitions)
     }
 
-    /// Returns its path below the folder.
+    /// Writes one file, and returns the file's path below the folder.
     fn write_file(&self, path: &str, (number, files): (usize, usize), table: &Table) -> Result<String> {
         let count = if files > 1 { format!("-{:05}-of-{files}", number + 1) } else { String::new() };
         let path = format!("{path}{}{:08}{count}.{}", self.prefix, self.block, self.ending());
@@ -184,7 +184,7 @@ impl Part {
                 files.push((number, path, rows));
             }
         }
-        // An earlier release also wrote a file for a block without rows.
+        // An earlier release also wrote a file for a block without rows, so the empty block is compared with that file.
         if files.is_empty() && self.is_written {
             let stored = self.stored(table)?;
             self.write_file("", (0, 1), &stored)?;
@@ -192,14 +192,14 @@ impl Part {
         concurrently(&files, |(number, path, rows)| self.write_file(path, (*number, files.len()), rows))
     }
 
-    /// Replaces a file of Parquet by one with the same rows, and with these columns.
+    /// Replaces a Parquet file by a file with the same rows and with this schema.
     pub(crate) fn retype(&self, file: &Stamp, schema: SchemaRef) -> Result<()> {
         let content = file.read(0..file.bytes)?;
         let builder = ParquetRecordBatchReaderBuilder::try_new(content).map_err(|error| file.error(error))?;
         let reader = builder.build().map_err(|error| file.error(error))?;
         let batches = reader.collect::<Result<Vec<_>, _>>()?;
         let table = concat(&batches)?;
-        // Only the joined rows need to stay in memory.
+        // Only the concatenated rows need to stay in memory.
         drop(batches);
         let table = conform(&table, schema)?;
         let content = encode(&table, self.format, &self.shape)?;

@@ -1,7 +1,7 @@
-//! `Presence`: shows other writers that a run is alive, so that they leave its files alone.
+//! `Presence`: shows other writers that a run is alive, so that they leave the run's files alone.
 //!
-//! In a local folder, a run holds a lock, and is the only writer. In an object store, it rewrites the object `_running-TOKEN` at an
-//! interval. A run that wrongly counts as ended fails at its commit, so no row depends on these times.
+//! In a local folder, a run holds a lock, and is the only writer. In an object store, a run rewrites the object `_running-TOKEN` at an
+//! interval. A run that wrongly counts as ended fails at its commit, so a wrong timeout cannot lose or duplicate rows.
 
 use std::{
     fs::{self, File},
@@ -19,7 +19,7 @@ use crate::{
 
 pub(super) const LOCK: &str = "_lock";
 pub(super) const RUNNING: &str = "_running-";
-/// GCS takes one write a second for each name.
+/// The interval at which a run rewrites its object. GCS allows only one write per second for each name.
 const BEAT: Duration = Duration::from_secs(2);
 /// A run that has not rewritten its object for this time has ended.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -58,7 +58,8 @@ fn checks_conditions(sign: &Location) -> Result<bool> {
 
 /// Whether the store refuses a conditional put of `sign`.
 fn is_refused(sign: &Location, expected: Option<&Revision>) -> Result<bool> {
-    // MinIO closes its connection after a refusal, and the client repeats no conditional put that meets a closed one.
+    // A put is retried here: MinIO closes the connection after a refusal, and the client does not retry a conditional put that finds its
+    // connection closed.
     let mut retries = 0;
     loop {
         match sign.put_if(b"0".into(), expected) {
@@ -91,7 +92,7 @@ impl Presence {
             let mut count: u64 = 0;
             while stopped.recv_timeout(BEAT) == Err(mpsc::RecvTimeoutError::Timeout) {
                 count += 1;
-                // The commit reports a store that stays out of reach.
+                // An error is ignored here. If the store stays unreachable, the commit reports that.
                 let _ = own.put(count.to_string().into());
             }
             let _ = own.remove();
@@ -106,7 +107,7 @@ impl Presence {
         Ok(presence)
     }
 
-    /// The tokens of the runs that have ended. In an object store, it watches the object of each run until that changes or disappears, for
+    /// The tokens of the runs that have ended. In an object store, it watches each run's object until the object changes or disappears, for
     /// `SILENCE_MAX` at most.
     pub(super) fn ended(&self, tokens: &[String]) -> Result<Vec<String>> {
         let answers = concurrently(tokens, |token| self.has_ended(token))?;

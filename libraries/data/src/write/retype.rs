@@ -1,4 +1,4 @@
-//! Gives all files of one write the same types, before its commit. Other tools take the types of all files from the first one.
+//! Gives all files of one write the same types before the commit, since other tools take the types of all files from the first file.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -16,7 +16,7 @@ use crate::{
     RecordBatch, Result, Table,
 };
 
-/// Widens the columns to the types of a file of an earlier run.
+/// Widens `columns` to also hold the types `found` in `file`, which an earlier run has written.
 fn widened(columns: &Schema, file: &Stamp, found: &Schema) -> Result<SchemaRef> {
     let mut fields: Vec<Field> = columns.fields().iter().map(|field| Field::clone(field)).collect();
     for stored in found.fields() {
@@ -30,11 +30,11 @@ fn widened(columns: &Schema, file: &Stamp, found: &Schema) -> Result<SchemaRef> 
     Ok(Arc::new(Schema::new(fields)))
 }
 
-/// The files of a write of Parquet, by their paths below its folder.
+/// The files of a Parquet write, by their paths below the folder.
 pub(super) struct OwnFiles<'a> {
     pub(super) folder: &'a Location,
     pub(super) all: &'a [String],
-    /// How many files at the start of `all` an earlier run has written.
+    /// The number of files at the start of `all` that an earlier run has written.
     pub(super) resumed: usize,
 }
 
@@ -66,7 +66,7 @@ pub(super) fn retype(files: OwnFiles<'_>, part: &Part, columns: &Table, limits: 
             let options = retype_file.options().num_cpus(limits.task_cpus());
             tasks.push(options.remote(part.clone(), stamp.clone(), RecordBatch::from(stored.clone())));
         }
-        // No file is written after its run has returned, so each task ends before the first error counts.
+        // All tasks are awaited before the first error is returned, so that no file is written after the run has returned.
         let results: Vec<_> = tasks.iter().map(|task| task.get()).collect();
         for result in results {
             result?;

@@ -32,7 +32,7 @@ fn stored_manifest(folder: &Location) -> Result<Option<Manifest>> {
     Ok(loaded.map(|(manifest, _)| manifest))
 }
 
-/// The paths in a listing that belong to the table at its top, and not to another one within it.
+/// The paths in a listing that belong to the table at the listing's root, and not to a nested table.
 pub(super) fn own_paths(entries: &[Entry]) -> Vec<&str> {
     let marked = entries.iter().filter_map(|entry| entry.name.strip_suffix(MANIFEST).or(entry.name.strip_suffix(PLAN)));
     let tables: HashSet<&str> = marked.collect();
@@ -45,14 +45,14 @@ pub(super) struct Survey {
     pub(super) manifest: Manifest,
     /// Files that the manifest lists in partitions that a user has deleted as a whole. The commit drops them from the manifest.
     pub(super) removed: HashSet<String>,
-    /// The manifest's discarded prefixes that have no garbage file left in the folder. The manifest can forget them.
+    /// The manifest's discarded prefixes that have no garbage file left in the folder. The manifest can forget these prefixes.
     pub(super) swept: BTreeSet<String>,
     pub(super) entries: Vec<Entry>,
     is_stored: bool,
 }
 
 impl Survey {
-    /// Fails if the folder has files that this mode must not mix with its own.
+    /// Fails if the folder has files that a write in this mode must not mix with its own files.
     pub(super) fn of(folder: &Location, mode: Mode) -> Result<Self> {
         let marks = Marks::load(folder)?;
         let mut stored = stored_manifest(folder)?;
@@ -116,7 +116,8 @@ impl Survey {
         }
         let in_paths: Vec<_> = files.iter().map(|file| partitions(&file.name)).collect();
         let keys = partition_columns(&in_paths);
-        // A write without rows has one file outside of the partitions.
+        // A single file outside of any partition does not show that the table is unpartitioned: a write without rows also leaves such a
+        // file.
         let is_known = !keys.is_empty() || files.len() > 1;
         let keys = if is_known { Some(keys.as_slice()) } else { None };
         self.manifest.columns = TableColumns::new(&stored, keys);

@@ -23,7 +23,7 @@ pub(in crate::compute) static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 2]> = LazyLoc
     [function(Kind::InZone, 2), function(Kind::Length, 1)]
 });
 
-/// The instant at which the clocks of a zone show a time without a zone.
+/// The instant at which the clocks of `zone` show `time`, which has no zone.
 pub(super) fn in_zone(time: Expr, zone: &Arc<str>) -> Expr {
     // The second argument carries the zone in its type.
     FUNCTIONS[0].call(vec![time, lit(ScalarValue::TimestampSecond(Some(0), Some(zone.clone())))])
@@ -59,7 +59,8 @@ fn out_of_range(what: &str) -> ArrowError {
     ArrowError::ComputeError(format!("{what} is out of range"))
 }
 
-/// As in DuckDB, a repeated time is its later instant, and a skipped one has the offset of the day before. Arrow's cast refuses both.
+/// The UTC offset of a local time. As in DuckDB, a repeated time means its later instant, and a skipped time has the offset of the day
+/// before. Arrow's cast rejects both kinds of time.
 fn offset_seconds(local_seconds: i64, zone: Tz) -> Option<i64> {
     let local = DateTime::from_timestamp(local_seconds, 0)?.naive_utc();
     let offset = match zone.offset_from_local_datetime(&local).latest() {
@@ -72,7 +73,7 @@ fn offset_seconds(local_seconds: i64, zone: Tz) -> Option<i64> {
     Some(offset.fix().local_minus_utc().into())
 }
 
-/// The instant of a local time. Both count `ticks` for a second.
+/// The instant of a local time. `ticks` is the number of units per second, for both `local` and the result.
 fn instant(local: i64, ticks: i64, zone: Tz) -> Result<i64, ArrowError> {
     let offset = offset_seconds(local.div_euclid(ticks), zone);
     let instant = offset.and_then(|seconds| local.checked_sub(seconds * ticks));

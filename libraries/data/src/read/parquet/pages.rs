@@ -1,6 +1,6 @@
-//! `Pages`: a Parquet file in a store, for the reader of `parquet`, which asks for each page and each header by itself.
+//! `Pages`: buffers a Parquet file in a store for the reader of the crate `parquet`, which requests each page and header separately.
 //!
-//! It keeps one window of each column chunk. So a task makes few requests, and its memory does not grow with a row group.
+//! `Pages` keeps one window of each column chunk. So a task makes few requests, and its memory does not grow with the size of a row group.
 
 use std::{
     io::{self, Read},
@@ -18,7 +18,7 @@ use parquet::{
 use crate::{store::Stamp, Result};
 
 const WINDOW_BYTES: u64 = 4 << 20;
-/// Most footers are smaller.
+/// The bytes that are fetched from the end of a file. Most footers are smaller than this.
 const FOOTER_BYTES: u64 = 64 << 10;
 
 struct Window {
