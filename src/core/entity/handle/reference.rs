@@ -179,12 +179,17 @@ impl EntityRef {
     /// since the stop needs an empty mailbox.
     fn repeating(&self, tick: Tick) -> Tick {
         let entity = self.address.clone();
-        let is_own = self.own_activation().is_some();
+        let is_set_from_outside = self.own_activation().is_none();
         Box::new(move || {
-            if let Some(own) = local_activation(&entity)
-                && own.must_stop.load(Ordering::Relaxed)
+            if let Some(activation) = local_activation(&entity)
+                && activation.must_stop.load(Ordering::Relaxed)
             {
-                return if is_own { own.cell.run_own_tick(true, &tick) } else { true };
+                if is_set_from_outside {
+                    // The timer goes on.
+                    return true;
+                }
+                let must_end = true;
+                return activation.cell.run_own_tick(must_end, &tick);
             }
             tick()
         })

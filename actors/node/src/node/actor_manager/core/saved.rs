@@ -67,7 +67,12 @@ impl Record {
                     journal.on_call();
                 }
             }
-            StateUpdate::Call { position, .. } => return (position as usize) < saved.log.len(),
+            StateUpdate::Call { position, .. } => {
+                let is_repeated = (position as usize) < saved.log.len();
+                if !is_repeated {
+                    return false;
+                }
+            }
         }
         true
     }
@@ -95,8 +100,9 @@ impl ActorManagerCore {
 
         let mut are_all_kept = true;
         for update in updates {
-            are_all_kept = record.update(host, update, effects);
-            if !are_all_kept {
+            let is_kept = record.update(host, update, effects);
+            if !is_kept {
+                are_all_kept = false;
                 break;
             }
         }

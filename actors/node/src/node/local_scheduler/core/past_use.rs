@@ -28,7 +28,27 @@ pub(super) struct Activity {
     pub(super) has_tasks: bool,
 }
 
+/// How well the past use of a job serves as a measure for other jobs, the best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Standing {
+    RunsAndWaits,
+    Runs,
+    Waits,
+    Idle,
+}
+
 impl Activity {
+    fn standing(&self) -> Standing {
+        if self.share > 0 {
+            return if self.waits { Standing::RunsAndWaits } else { Standing::Runs };
+        }
+        if self.waits {
+            Standing::Waits
+        } else {
+            Standing::Idle
+        }
+    }
+
     pub(super) fn is_active(self) -> bool {
         self.share > 0 || self.waits
     }
@@ -61,13 +81,12 @@ impl PastUse {
         let elapsed = u128::from(now.since(self.updated));
         self.updated = now;
         // By priority: the limit of past use. If a job both runs and waits, such a job sets the limit.
-        let mut limits: SortedMap<i32, (bool, u128)> = SortedMap::new();
+        let mut limits: SortedMap<i32, (Standing, u128)> = SortedMap::new();
         for account in self.accounts.values_mut().filter(|account| account.activity.is_active()) {
             account.used = account.used_after(elapsed);
             account.active_at = now;
             if account.activity.share > 0 {
-                let is_satisfied = !account.activity.waits;
-                let own = (is_satisfied, account.used_after(LEAD_MS_MAX));
+                let own = (account.activity.standing(), account.used_after(LEAD_MS_MAX));
                 let least = limits.entry(account.activity.priority).or_insert(own);
                 *least = own.min(*least);
             }
@@ -103,9 +122,7 @@ impl PastUse {
             return account.used;
         }
         // A new job starts from a rival that both runs and waits, if there is one. Any other job can be far behind.
-        let rival = self
-            .with_priority(priority)
-            .min_by_key(|rival| (rival.activity.share == 0, !rival.activity.waits, rival.used));
+        let rival = self.with_priority(priority).min_by_key(|rival| (rival.activity.standing(), rival.used));
         rival.map_or(0, |rival| rival.used)
     }
 
@@ -124,13 +141,13 @@ impl PastUse {
         let Some(rival) = self.accounts.get(&rival) else { return false };
         let Some(own) = self.accounts.get(&job) else { return false };
         // If the job also has tasks, they would take the same resources. Then holding back its actor or bundle would not reduce its lead.
-        let is_useful = !pins || !own.activity.has_tasks || rival.activity.share < own.activity.share;
+        let is_futile = pins && own.activity.has_tasks && own.activity.share <= rival.activity.share;
         let has_used_less = rival.used_after(HORIZON_MS) < own.used_after(HORIZON_MS);
         let is_own_turn = pins && self.has_turn(own, rival);
         let is_rivals_turn = pins && self.has_turn(rival, own);
         let keeps_turn =
             is_rivals_turn && rival.used < own.used.saturating_add(rival.activity.share * u128::from(TURN_MS));
-        is_useful && !is_own_turn && (keeps_turn || has_used_less)
+        !is_futile && !is_own_turn && (keeps_turn || has_used_less)
     }
 
     /// Whether the job of `one` has got resources within [`TURN_MS`], while the job of `other` holds none.
