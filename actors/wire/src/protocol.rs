@@ -244,7 +244,8 @@ impl JobShare {
 
 impl Default for JobShare {
     fn default() -> Self {
-        Self { priority: 0, weight: NonZeroU32::MIN }
+        const DEFAULT_WEIGHT: NonZeroU32 = NonZeroU32::MIN;
+        Self { priority: 0, weight: DEFAULT_WEIGHT }
     }
 }
 

@@ -59,7 +59,8 @@ impl ReadError {
         match self {
             Self::Io(source) => NetError::of(&address, source),
             Self::Frame(source) => NetError::Garbled { address, source },
-            Self::Silent(waited) | Self::Slow { took: waited, .. } => NetError::Silent { address, waited },
+            Self::Silent(waited) => NetError::Silent { address, waited },
+            Self::Slow { took, .. } => NetError::Silent { address, waited: took },
         }
     }
 }

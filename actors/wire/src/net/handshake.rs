@@ -164,8 +164,9 @@ pub async fn receive(socket: TcpStream, membership: &Membership) -> io::Result<(
     let is_local = !is_beyond_loopback(peer);
     // On loopback, a rotation of the token can turn encryption on or off.
     let fits_caller = |credentials: &Membership| credentials.tls.is_on() == speaks_tls;
+    let needs_previous = |previous: &Membership| is_local && !fits_caller(membership) && fits_caller(previous);
     let tls = match &membership.previous {
-        Some(previous) if is_local && !fits_caller(membership) && fits_caller(previous) => &previous.tls,
+        Some(previous) if needs_previous(previous) => &previous.tls,
         _ => &membership.tls,
     };
     let requires_tls = tls.is_on();

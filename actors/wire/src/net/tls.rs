@@ -118,7 +118,8 @@ impl Tls {
             None => None,
         };
         let connector = TlsConnector::from(Arc::new(client));
-        Ok(Self(Some(Arc::new(Inside { connector, acceptor, kind: Kind::Pinned(identity) }))))
+        let inside = Inside { connector, acceptor, kind: Kind::Pinned(identity) };
+        Ok(Self(Some(Arc::new(inside))))
     }
 
     /// The same configuration, except that a caller that does not name the current certificate gets the certificate of `previous`.
@@ -129,7 +130,8 @@ impl Tls {
         let acceptor = acceptor_with(&[own, previous])?;
         let kind = Kind::Pinned(Some(own.clone()));
         let connector = inside.connector.clone();
-        Ok(Self(Some(Arc::new(Inside { connector, acceptor: Some(acceptor), kind }))))
+        let inside = Inside { connector, acceptor: Some(acceptor), kind };
+        Ok(Self(Some(Arc::new(inside))))
     }
 
     /// With certificates of the operator's own PKI.
@@ -157,7 +159,8 @@ impl Tls {
         let server = builder.with_client_cert_verifier(client_verifier).with_single_cert(chain, key)?;
         let connector = TlsConnector::from(Arc::new(client));
         let acceptor = Some(acceptor_of(server));
-        Ok(Self(Some(Arc::new(Inside { connector, acceptor, kind: Kind::Files }))))
+        let inside = Inside { connector, acceptor, kind: Kind::Files };
+        Ok(Self(Some(Arc::new(inside))))
     }
 
     /// Whether connections are encrypted.

@@ -299,8 +299,8 @@ pub enum WorkerToWorker {
     },
     /// Drop the task if it has not started; otherwise request its cancellation.
     Cancel(TaskId),
-    /// A task of the receiver is about to end, but its children are not done. A [`WorkerToWorker::Cancel`] for the task that goes to
-    /// the sender still reaches the children.
+    /// A task of the receiver is about to end, but its children are not done. The receiver can still cancel the children by sending a
+    /// [`WorkerToWorker::Cancel`] for the task to the sender.
     HasChildren(TaskId),
     /// Run a method of an actor.
     Call(ActorId, Box<RunTask>),

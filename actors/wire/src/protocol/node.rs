@@ -61,7 +61,7 @@ pub struct Contention {
     pub lasting: ResourceSet,
     /// The expected maximum life of an actor or a bundle, in milliseconds.
     pub patience_ms: u64,
-    /// The jobs whose blocked leases hold resources that a job of higher priority lacks, each with that higher priority.
+    /// Jobs whose blocked leases hold resources that a job of higher priority lacks. Each entry has the holder and the higher priority.
     pub inheriting: Vec<(JobId, i32)>,
 }
 

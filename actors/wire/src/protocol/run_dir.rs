@@ -11,7 +11,7 @@
 use std::{
     ffi::OsString,
     fs::{self, DirBuilder, File, OpenOptions},
-    io,
+    io::{self, Write},
     net::ToSocketAddrs,
     os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
@@ -142,7 +142,8 @@ impl NodeRunDir {
         let draft = run.join(format!("draft-{}", std::process::id()));
         let path = run.join(format!("{NODE_PREFIX}{}", node.short()));
         private_folder(&draft, RUN_FOLDER)?;
-        let lock = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(draft.join("lock"))?;
+        let mut lock =
+            OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(draft.join("lock"))?;
         let renamed = lock.lock().and_then(|()| fs::rename(&draft, &path));
         if let Err(error) = renamed {
             let _ = fs::remove_dir_all(&draft);
@@ -154,7 +155,7 @@ impl NodeRunDir {
             });
         }
         let pid = std::process::id().to_string();
-        let _ = io::Write::write_all(&mut &lock, pid.as_bytes());
+        let _ = lock.write_all(pid.as_bytes());
         Ok(Self { path, _lock: lock, publishing: Mutex::default() })
     }
 
@@ -185,7 +186,7 @@ impl NodeRunDir {
         let text = serde_json::to_vec_pretty(&card()).map_err(io::Error::other)?;
         let draft = self.path.join("card.draft");
         let mut file = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&draft)?;
-        io::Write::write_all(&mut file, &text)?;
+        file.write_all(&text)?;
         fs::rename(draft, self.path.join("card.json"))
     }
 
@@ -266,8 +267,8 @@ pub fn starting() -> Vec<u32> {
 pub fn by_cluster(nodes: Vec<Found>) -> Vec<Vec<Found>> {
     let mut clusters: Vec<Vec<Found>> = Vec::new();
     for found in nodes {
-        match clusters.iter_mut().find(|nodes| nodes[0].card.cluster == found.card.cluster) {
-            Some(nodes) => nodes.push(found),
+        match clusters.iter_mut().find(|members| members[0].card.cluster == found.card.cluster) {
+            Some(members) => members.push(found),
             None => clusters.push(vec![found]),
         }
     }
@@ -281,9 +282,10 @@ pub fn clusters_at(nodes: Vec<Found>, address: &str) -> Vec<Vec<Found>> {
     let is_known = nodes.is_empty() || is_auto(address) || has_node_of(&nodes, address);
     let address = if is_known { address.to_owned() } else { resolve(address) };
     let mut clusters = by_cluster(nodes);
-    clusters.retain(|nodes| {
-        let is_temporary = nodes.iter().all(|found| found.card.attached);
-        (is_auto(&address) && !is_temporary) || has_node_of(nodes, &address)
+    clusters.retain(|members| {
+        let is_temporary = members.iter().all(|found| found.card.attached);
+        let is_selected_by_auto = is_auto(&address) && !is_temporary;
+        is_selected_by_auto || has_node_of(members, &address)
     });
     clusters
 }

@@ -45,7 +45,7 @@ impl InputBytes {
 
     #[must_use]
     pub fn at(&self, node: NodeId) -> u64 {
-        match self.on.iter().find(|(there, _)| *there == node) {
+        match self.on.iter().find(|(holder, _)| *holder == node) {
             Some((_, bytes)) => *bytes,
             None => 0,
         }
@@ -53,10 +53,10 @@ impl InputBytes {
 
     /// Input bytes on the selected nodes. An object on several of these nodes counts more than once, but the sum is capped at the total.
     #[must_use]
-    pub fn at_any(&self, of: impl Fn(NodeId) -> bool) -> u64 {
+    pub fn at_any(&self, is_selected: impl Fn(NodeId) -> bool) -> u64 {
         let mut sum = 0_u64;
         for (node, bytes) in &self.on {
-            if of(*node) {
+            if is_selected(*node) {
                 sum = sum.saturating_add(*bytes);
             }
         }

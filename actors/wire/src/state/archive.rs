@@ -253,8 +253,8 @@ fn read_batches(path: &Path, warnings: &mut Vec<String>) -> io::Result<Vec<Batch
 
 fn read_node(path: &Path, warnings: &mut Vec<String>) -> io::Result<History> {
     let mut history = History::new(NODE_TASKS_MAX);
-    for path in [path.to_owned(), path.with_extension("logs")] {
-        let old_path = old(&path);
+    for current_path in [path.to_owned(), path.with_extension("logs")] {
+        let old_path = old(&current_path);
         let has_previous = old_path.try_exists()?;
         let previous = if has_previous { read_batches(&old_path, warnings)? } else { Vec::new() };
         let mut previous_tasks = 0;
@@ -264,7 +264,7 @@ fn read_node(path: &Path, warnings: &mut Vec<String>) -> io::Result<History> {
             previous_logs += logs.len() as u64;
             history.add(Batch { tasks, logs, events, ..Batch::default() });
         }
-        let mut current = read_batches(&path, warnings)?;
+        let mut current = read_batches(&current_path, warnings)?;
         // The first batch of the current file counts the rows of the previous file as dropped, although they were just read.
         if let Some(first) = current.first_mut() {
             first.dropped_tasks = first.dropped_tasks.saturating_sub(previous_tasks);

@@ -153,6 +153,7 @@ enum Operator {
     Equal,
     Unequal,
     Contains,
+    /// The wanted order, and whether equality is also accepted.
     Compare(Ordering, bool),
 }
 
@@ -434,7 +435,9 @@ impl<R: Row> Selection<R> {
 
     fn trim(&mut self) {
         let plan = &self.plan;
-        self.best.order_by(|((value, key), _), ((other_value, other_key), _)| {
+        self.best.order_by(|(position, _), (other_position, _)| {
+            let (value, key) = position;
+            let (other_value, other_key) = other_position;
             plan.order_of_values(value, other_value).then(key.cmp(other_key))
         });
         if self.best.len() > plan.limit {

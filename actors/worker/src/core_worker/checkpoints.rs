@@ -63,7 +63,10 @@ fn own_value(reference: &AnyRef) -> Option<WireValue> {
 
 /// Whether the next host could read the object only while a worker keeps it.
 fn needs_worker(reference: &AnyRef) -> bool {
-    let is_of_worker = |borrowed: &BorrowedRef| borrowed.wire().owner.worker.0 < ProcessId::FIRST_DRIVER;
+    let is_of_worker = |borrowed: &BorrowedRef| {
+        let owner = borrowed.wire().owner;
+        owner.worker.0 < ProcessId::FIRST_DRIVER
+    };
     let depends = match reference.downcast_ref::<OwnedRef>() {
         Some(owned) => owned.object.borrowed().is_none_or(|borrowed| is_of_worker(&borrowed)),
         None => reference.downcast_ref::<BorrowedRef>().is_some_and(is_of_worker),

@@ -235,17 +235,17 @@ fn choose(nodes: Vec<Found>, address: &str) -> Result<Vec<Found>, ConnectError> 
     let heads: SortedSet<String> = nodes.iter().map(|found| found.card.head.clone()).collect();
     let mut clusters = run_dir::clusters_at(nodes, address);
     // Nodes of an earlier cluster may still list the address.
-    if let Some(at) = clusters.iter().position(|nodes| nodes.iter().any(is_named)) {
+    if let Some(at) = clusters.iter().position(|members| members.iter().any(is_named)) {
         let named_cluster = clusters.swap_remove(at);
         clusters = vec![named_cluster];
     }
     if clusters.len() > 1 {
-        let addresses: Vec<&str> = clusters.iter().map(|nodes| nodes[0].card.address.as_str()).collect();
+        let addresses: Vec<&str> = clusters.iter().map(|members| members[0].card.address.as_str()).collect();
         return Err(ConnectError::SeveralClusters { addresses: addresses.join(", ") });
     }
-    if let Some(mut nodes) = clusters.pop() {
-        nodes.order_by_key(|found| !is_named(found));
-        return Ok(nodes);
+    if let Some(mut members) = clusters.pop() {
+        members.order_by_key(|found| !is_named(found));
+        return Ok(members);
     }
     let here = if heads.is_empty() {
         String::new()

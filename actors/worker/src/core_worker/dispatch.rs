@@ -272,7 +272,7 @@ impl CoreWorker {
                 }
             }
             ActorNotice::DelaysDrain(node) => {
-                if let Some(actor) = &self.actors.find(actor) {
+                if let Some(actor) = self.actors.find(actor) {
                     actor.on_delays_drain(node);
                 }
             }
@@ -331,8 +331,8 @@ impl FrameHandler for NodeHandler {
                     }
                 }
                 NodeToWorker::Probe(lease) => {
-                    if let Some(reply) = &core.runner.receiver.on_probe(lease) {
-                        core.link.send(reply);
+                    if let Some(reply) = core.runner.receiver.on_probe(lease) {
+                        core.link.send(&reply);
                     }
                 }
                 NodeToWorker::ProbeOwner { lease, worker } => {

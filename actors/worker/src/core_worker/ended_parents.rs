@@ -77,10 +77,11 @@ impl EndedParents {
     }
 
     pub(super) fn on_unreturned_children(&self, worker: ProcessId, parent: Option<String>) {
-        match parent {
-            Some(parent) => self.unreturned.lock().insert(worker, parent),
-            None => self.unreturned.lock().remove(&worker),
-        };
+        if let Some(parent) = parent {
+            self.unreturned.lock().insert(worker, parent);
+        } else {
+            self.unreturned.lock().remove(&worker);
+        }
     }
 
     pub(super) fn on_process_died(&self, worker: ProcessId, reason: &str) {

@@ -116,7 +116,8 @@ impl FingerprintHasher {
     /// The lowest bit is set, since zero in [`Fingerprint::arguments`] means unknown.
     #[must_use]
     pub fn into_hash(self) -> NonZeroU64 {
-        NonZeroU64::MIN | self.state
+        const LOWEST_BIT: NonZeroU64 = NonZeroU64::MIN;
+        LOWEST_BIT | self.state
     }
 }
 
@@ -127,7 +128,8 @@ fn hash_of(value: impl Hash) -> NonZeroU64 {
 }
 
 /// An object without a fingerprint equals only itself.
-fn hash_of_borrowed(WireRef { id, fingerprint, .. }: WireRef) -> NonZeroU64 {
+fn hash_of_borrowed(reference: WireRef) -> NonZeroU64 {
+    let WireRef { id, fingerprint, .. } = reference;
     let upper_half = u64::from(fingerprint.function) << 32;
     let hash = upper_half | u64::from(fingerprint.arguments);
     NonZeroU64::new(hash).unwrap_or_else(|| hash_of(id))

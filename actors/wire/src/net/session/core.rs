@@ -67,7 +67,8 @@ pub struct SessionCore {
 /// Whether a session can begin with this segment.
 #[must_use]
 pub fn is_opening(segment: &[u8]) -> bool {
-    segment.get(4..HEADER_BYTES).is_some_and(|offsets| offsets.iter().all(|byte| *byte == 0))
+    let Some(offsets) = segment.get(size_of::<u32>()..HEADER_BYTES) else { return false };
+    offsets.iter().all(|byte| *byte == 0)
 }
 
 impl SessionCore {

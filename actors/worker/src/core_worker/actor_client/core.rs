@@ -133,7 +133,8 @@ struct Flow {
 
 impl Flow {
     fn has_room(&self) -> bool {
-        !self.is_crowded && (self.relayed_bytes <= RELAYED_BYTES_MAX || self.checks > RELAYED_CHECKS_MAX)
+        let may_relay_more = self.relayed_bytes <= RELAYED_BYTES_MAX || self.checks > RELAYED_CHECKS_MAX;
+        !self.is_crowded && may_relay_more
     }
 }
 

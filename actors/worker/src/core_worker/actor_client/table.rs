@@ -218,7 +218,7 @@ impl ActorClient {
     /// Drops all callbacks, since this process receives no further status of any actor.
     pub(in crate::core_worker) fn drop_watches(&self) {
         let watched = std::mem::take(&mut self.state.lock().watched);
-        for on_death in watched.into_values().flat_map(|(_, on_death)| on_death) {
+        for on_death in watched.into_values().flat_map(|(_, callbacks)| callbacks) {
             panics::contain_drop(on_death);
         }
     }

@@ -6,7 +6,7 @@ use actinic_actors_engine::runtime::actor::{
     timer::{self, Tick, TimerOwner, TimerTarget},
     TimerHandle,
 };
-use actinic_actors_wire::protocol::{ActorRequest, ProcessId, WireActor};
+use actinic_actors_wire::protocol::{ActorRequest, ProcessId};
 use actinic_gcs::ActorId;
 
 use super::{ActorClient, RemoteActor, WeakRemoteActor};
@@ -15,7 +15,8 @@ impl RemoteActor {
     /// `when` is the period, and whether the timer repeats. Calls `tick` after each period, until it returns `false` or the actor is dead.
     pub fn start_timer(self: &Arc<Self>, when: (Duration, bool), tick: Tick) -> TimerHandle {
         let Some(engine) = self.engine() else { return TimerHandle::ended() };
-        let WeakRemoteActor { wire: WireActor { id, .. }, owner, client, .. } = self.downgrade();
+        let WeakRemoteActor { wire, owner, client, .. } = self.downgrade();
+        let id = wire.id;
         let crash = move |reason: String| {
             actinic_actors_base::log!(warn, actor = %id, "{reason}");
             if let Some(client) = client.upgrade() {

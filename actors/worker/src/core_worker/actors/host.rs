@@ -121,7 +121,7 @@ impl ActorHost {
 
     /// A hosted actor continues in another process.
     pub(in crate::core_worker) fn abandon_moved(&self, actor: ActorId, lease: LeaseId) {
-        if self.hosted.lease_of(actor).is_some_and(|(_, own)| own == lease) {
+        if self.hosted.lease_of(actor).is_some_and(|(_, current_lease)| current_lease == lease) {
             self.hosted.state.lock().departure = Some(Departure::Moved);
             self.hosted.abandon(actor);
             let cell = self.link.engine().and_then(|engine| engine.actors.get(actor));
@@ -170,7 +170,7 @@ impl ActorHost {
         let id = run.id;
         let function = run.function;
         let classes = &self.hosted.classes;
-        let direct = classes.direct.filter(|(direct, _)| *direct == function);
+        let direct = classes.direct.filter(|(direct_function, _)| *direct_function == function);
         let imported = if let Some((_, import)) = direct {
             import(args, actor, &run)
         } else if let Some(cell) = engine.actors.get(actor) {

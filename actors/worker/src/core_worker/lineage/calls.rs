@@ -81,7 +81,8 @@ impl RepeatableCall {
         *self.refusal.lock() = refusal;
         run.caller = Some(run.id);
         if refusal.is_some() {
-            run.function = FunctionId(0);
+            const NO_METHOD: FunctionId = FunctionId(0);
+            run.function = NO_METHOD;
         }
     }
 

@@ -335,10 +335,10 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
             for input in inputs {
                 if let Some(found) = find(input) {
                     recovery.found.push((input, found));
-                } else if let Some(of_input) = self.entries.get_mut(&input.task) {
+                } else if let Some(producer) = self.entries.get_mut(&input.task) {
                     recovery.awaited.insert(input);
-                    of_input.dependents.push((task, input));
-                    if of_input.recovery.is_none() && !tasks.contains(&input.task) {
+                    producer.dependents.push((task, input));
+                    if producer.recovery.is_none() && !tasks.contains(&input.task) {
                         tasks.push(input.task);
                     }
                 }

@@ -106,11 +106,11 @@ impl Lineage {
         let mut tasks = SortedSet::new();
         let mut bequests = Vec::new();
         while let Some(WireRef { id: object, owner, .. }) = reached.pop_front() {
-            let own = self.values.references.object(object);
+            let owned_object = self.values.references.object(object);
             if owner == heir {
                 continue;
             }
-            let is_owned_or_inherited = own.is_some() || inheritance.contains(object, None);
+            let is_owned_or_inherited = owned_object.is_some() || inheritance.contains(object, None);
             if !is_owned_or_inherited {
                 continue;
             }
@@ -123,14 +123,14 @@ impl Lineage {
             let call = if tasks.contains(&object.task) {
                 None
             } else {
-                match &own {
-                    Some(own) if own.is_ready() => None,
-                    Some(own) => own.clone().producer().and_then(|task| InheritedCall::of(self, &*task)),
+                match &owned_object {
+                    Some(owned) if owned.is_ready() => None,
+                    Some(owned) => owned.clone().producer().and_then(|task| InheritedCall::of(self, &*task)),
                     None => inheritance.call(object),
                 }
             };
-            let value = match own {
-                Some(own) => own.encoded(),
+            let value = match owned_object {
+                Some(owned) => owned.encoded(),
                 None => inheritance.value(object),
             };
             let value = value.map(|outcome| {

@@ -35,10 +35,7 @@ impl<T: QueuedCall> EffectQueue<T> {
     /// As [`EffectQueue::push`], for the effects that `decide` adds. It reuses the allocation of an empty queue.
     pub fn push_with(&mut self, decide: impl FnOnce(&mut Vec<ActorCallEffect<T>>)) -> bool {
         let was_empty = self.effects.is_empty();
-        let mut effects = Vec::new();
-        if was_empty {
-            effects = std::mem::take(&mut self.effects).into();
-        }
+        let mut effects = if was_empty { Vec::from(std::mem::take(&mut self.effects)) } else { Vec::new() };
         decide(&mut effects);
         if was_empty {
             self.effects = effects.into();

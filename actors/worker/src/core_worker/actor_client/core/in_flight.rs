@@ -65,8 +65,8 @@ impl<T> CallsInFlight<T> {
 
     /// Counts the calls that were sent before `call`. Counting may stop at `most`.
     pub(super) fn count_before(&self, call: TaskId, most: usize) -> usize {
-        if let Some(own) = self.overtaken.get(&call) {
-            let earlier = self.overtaken.values().filter(|sent| sent.number < own.number);
+        if let Some(found) = self.overtaken.get(&call) {
+            let earlier = self.overtaken.values().filter(|sent| sent.number < found.number);
             return earlier.take(most).count();
         }
         let earlier_in_order = self.in_order.iter().take_while(|sent| sent.id != call);
